@@ -45,13 +45,14 @@ endif
 .PHONY: install
 install: $(INSTALLED) bytecode
 
+# If a port is in use: make run PORT_BASE=19000
 run: install
-	@exec $(BIN)/ordinal run $(CONFIG) $(BOTS)
+	@exec $(BIN)/ordinal run $(CONFIG) $(BOTS)$(if $(PORT_BASE), --port-base $(PORT_BASE))
 
 # The same venue on three nodes and three NATS servers, all on this machine (docs/venue/cluster.md).
 run-cluster: CONFIG = config/cluster.toml
 run-cluster: $(INSTALLED_CLUSTER) bytecode
-	@exec $(BIN)/ordinal run-cluster $(CONFIG) $(BOTS)
+	@exec $(BIN)/ordinal run-cluster $(CONFIG) $(BOTS)$(if $(PORT_BASE), --port-base $(PORT_BASE))
 
 check: $(INSTALLED_CHECK)
 	$(BIN)/ruff check .

@@ -47,6 +47,7 @@ from ordinal.files import make_directory, sync_directory
 from ordinal.history.audit.replay import AuditReport, audit_venue
 from ordinal.history.audit.workers import Progress
 from ordinal.history.venue_log import DATA_DIR_HINT, fetch_partitions, observer_config, read_log
+from ordinal.remedies import format_command
 from ordinal.supervisor.data_directory import (
     BACKUP_MARKER,
     RESTORE_MARKER,
@@ -280,7 +281,7 @@ async def _wait_until_settled(venue: Venue, data_dir: Path, copied: History) -> 
     deadline = time.monotonic() + _SETTLE_TIMEOUT_S
     while reason := await _describe_unsettled(venue, data_dir, copied):
         if time.monotonic() > deadline:
-            raise CheckFailedError(f"{data_dir}: after {_SETTLE_TIMEOUT_S} s, {reason}; see ordinal status")
+            raise CheckFailedError(f"{data_dir}: after {_SETTLE_TIMEOUT_S} s, {reason}; see {format_command('status')}")
         await asyncio.sleep(_POLL_S)
 
 

@@ -47,6 +47,14 @@ class ConfigError(UsageError):
     """The config is invalid. There is one line per problem, with the file, the key and the allowed values."""
 
 
+class PortsInUseError(ConfigError):
+    """A server cannot have its ports. `free_base` is a port base with which it can, if one is known."""
+
+    def __init__(self, lines: str | Iterable[str], free_base: int | None) -> None:
+        super().__init__(lines)
+        self.free_base = free_base
+
+
 class UnreachableError(CommandError):
     """The venue did not respond."""
 

@@ -2,6 +2,7 @@
 
 import asyncio
 import gc
+import os
 import re
 import shutil
 import signal
@@ -15,7 +16,7 @@ import uvloop
 
 from ordinal.exchange.telemetry.log import structlog
 from tests.kit.fix_client import close_all
-from tests.kit.program import forked_commands
+from tests.kit.program import ORDINAL, forked_commands
 from tests.kit.quickfix_binding import skip_users_of_absent_binding
 from tests.kit.servers import note_test
 from tests.tidy.sources import imports, within
@@ -33,6 +34,8 @@ process without a fork, which takes both cores. The last group shares the parsed
 """
 _LONG_FILE = re.compile(r"^pytestmark = \[?pytest\.mark\.long\b", re.MULTILINE)
 
+# As in an activated environment. Otherwise, the commands that errors recommend would begin with the program's path.
+os.environ["PATH"] += f"{os.pathsep}{Path(ORDINAL).parent}"
 pytest.register_assert_rewrite("tests.tutorials.readme_paths")
 skip_users_of_absent_binding()  # before any other conftest.py imports it
 

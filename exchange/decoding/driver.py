@@ -23,6 +23,7 @@ from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import kind_and_reason
 from ordinal.exchange.telemetry.status import DecoderStatus
+from ordinal.remedies import format_command
 
 log = logger()
 
@@ -219,10 +220,8 @@ class DecoderDriver:
             "decoder crashed", decoder=kind, partition=partition, tag=self._tag, position=position,
             stream=crash.stream, reason=str(crash), exc_info=crash,
         )  # fmt: skip
-        self.stop_applying(
-            f"crashed by {partition} position {position} of {crash.stream} ({crash}): "
-            f"ordinal admin CONFIG quarantine {partition} {position} --decoder {kind} --why TEXT"
-        )
+        remedy = format_command("admin", f"quarantine {partition} {position} --decoder {kind} --why TEXT")
+        self.stop_applying(f"crashed by {partition} position {position} of {crash.stream} ({crash}): {remedy}")
         self._runner.applied = End(position)
         self._publish()
 

@@ -31,6 +31,7 @@ from ordinal.exchange.streams.local.storage.segment import (
     load_index,
     read_blocks,
 )
+from ordinal.remedies import format_command
 from ordinal.times import LogTimeNs, UtcNs
 
 SEQUENCERS = "sequencers"
@@ -175,7 +176,7 @@ def _find_cut(logs: dict[Path, LoadedLog], wall_clock: Callable[[], UtcNs]) -> d
     if len(logs) == 1:
         return ends
     now = wall_clock()
-    remedy = "correct the clock or, if it is right, run ordinal admin accept-clock"
+    remedy = f"correct the clock or, if it is right, run: {format_command('admin', 'accept-clock --why TEXT')}"
     for directory, loaded in logs.items():
         if _find_last_time(loaded) > now:
             raise LogError(f"{directory}: has records that are later than this host's clock; {remedy}")

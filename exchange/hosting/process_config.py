@@ -21,6 +21,7 @@ from ordinal.exchange.streams.address import JetStreamAddress, SequencerAddress
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.retention import Retention
 from ordinal.exchange.streams.tls import TlsEntry
+from ordinal.remedies import CommandTarget
 
 CLOCK = "clock"
 """The role kind that publishes clock ticks. It runs as a replica pair beside decoders, but has no input."""
@@ -219,6 +220,7 @@ class ProcessConfig:
     """The store directory of the node's own NATS server, if it has one."""
     nodes: Mapping[str, NodeEntry] = field(default_factory=dict)
     """The nodes of a cluster, by name. Only monitors, auditors and commands have them."""
+    command_target: CommandTarget = field(default_factory=CommandTarget)
 
     @property
     def services(self) -> tuple[str, ...]:

@@ -37,6 +37,7 @@ from ordinal.exchange.telemetry.status import (
     TradingStatus,
 )
 from ordinal.exchange.telemetry.status_socket import mark_progress
+from ordinal.remedies import format_command
 
 if TYPE_CHECKING:
     from ordinal.exchange.matching.matcher import Matcher
@@ -129,7 +130,7 @@ class _Decoders:
             log.warning(
                 "version is not active", decoder=kind, partition=partition, installed=version, active=decisions.version
             )
-        activate = f"ordinal admin CONFIG activate {kind} {partition} --version {version} --why TEXT"
+        activate = format_command("admin", f"activate {kind} {partition} --version {version} --why TEXT")
         driver.stop_applying(f"installed version {version} is not active, {active}: {activate}")
 
     def _on_decision(self, decision: PairDecision) -> None:

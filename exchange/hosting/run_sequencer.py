@@ -39,6 +39,7 @@ from ordinal.exchange.streams.local.storage.scrubber import Scrubber
 from ordinal.exchange.streams.tls import streams_context, watch_handshakes
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.remedies import format_command
 from ordinal.times import UtcNs
 
 log = logger()
@@ -115,7 +116,7 @@ async def _start(
     try:
         repaired = await repair(data_dir, limits, committers, config.settle_level, loss is not None, disk)
     except LogLostError as error:
-        accept = f"ordinal admin CONFIG accept-loss --data {Path(config.run_dir).parent} --why TEXT"
+        accept = format_command("admin", "accept-loss --why TEXT")
         reason = f"{log_directory(data_dir)}: {error}; restore the log, or accept the loss: {accept}"
         raise LogError(reason, error.retryable) from error
     moved = [

@@ -9,6 +9,7 @@ from ordinal.exchange.records.platform.venue_time import MAX_CLOCK_STEP_DAYS, MA
 from ordinal.exchange.records.positions import End, Position
 from ordinal.exchange.streams.api import History
 from ordinal.exchange.streams.search import find_first
+from ordinal.remedies import format_command
 from ordinal.times import SECOND_NS, LogTimeNs, UtcNs
 
 TOLERANCE_NS = 2 * SECOND_NS
@@ -17,7 +18,6 @@ MAX_READING_GAP_NS = 10 * SECOND_NS
 """While the system clock is not followed, a longer gap between its readings counts as a step, not as elapsed time."""
 _SLEW_DIVISOR = 10
 """While venue time is ahead, it loses one part in this many, so that the system clock catches up."""
-_REMEDY = "ordinal admin CONFIG accept-clock --why TEXT"
 
 
 class VenueClock(msgspec.Struct, array_like=True, gc=False):
@@ -61,7 +61,8 @@ class VenueClock(msgspec.Struct, array_like=True, gc=False):
             problem = f"{times} ahead of {system}"
         else:
             problem = f"{times} behind {system}, and follows no step of more than {MAX_CLOCK_STEP_DAYS} days"
-        return f"{problem}; correct the system clock or, if it is right, run: {_REMEDY}"
+        remedy = format_command("admin", "accept-clock --why TEXT")
+        return f"{problem}; correct the system clock or, if it is right, run: {remedy}"
 
 
 def _format_time(time: UtcNs) -> str:

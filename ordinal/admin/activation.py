@@ -37,6 +37,7 @@ from ordinal.exchange.streams.api import SEQUENCED, HistoryRemovedError, level_n
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.status import PartitionStatus
 from ordinal.history.venue_log import fetch_partitions, level_end, observer_config, read_log
+from ordinal.remedies import format_command
 
 log = logger()
 
@@ -85,10 +86,8 @@ async def activate_installed(venue: Venue, data_dir: Path, only_new: bool = Fals
                 ]
                 if running and active is not None:  # with no active version, the replicas are about to pause
                     arguments = f"{pair.kind} {pair.partition} --version {pair.installed_version(venue)} --why TEXT"
-                    message = (
-                        f"is not running the installed version; run: ordinal admin {venue.file} activate {arguments}"
-                    )
-                    raise CheckFailedError(f"{running[0]} {message}")
+                    command = format_command("admin", f"activate {arguments}")
+                    raise CheckFailedError(f"{running[0]} is not running the installed version; run: {command}")
                 activated.append(await _build_activation(queries, pair, CONFIG, "installed"))
         await peer.publish(COMMAND, STREAM, [*map(encode, activated)])
         for activation in activated:
@@ -111,8 +110,8 @@ async def _fetch_replicas(
         return await fetch_replica_status(venue, client, *pair, needs_all_nodes, lost_node)
     except SilentNodeError as error:
         arguments = f"{pair.kind} {pair.partition} --version {pair.installed_version(venue)} --lost-node {error.node}"
-        remedy = f"or make sure that its host is off, and run: ordinal admin {venue.file} activate {arguments}"
-        raise UnreachableError(f"{error.lines[0]}, {remedy} --why TEXT") from error
+        command = format_command("admin", f"activate {arguments} --why TEXT")
+        raise UnreachableError(f"{error.lines[0]}, or make sure that its host is off, and run: {command}") from error
 
 
 def check_input_retained(venue: Venue, data_dir: Path) -> None:
@@ -294,7 +293,7 @@ async def _wait_until_resumed(venue: Venue, client: StatusClient, pairs: list[Re
         pending = [pair for pair, statuses in replicas.items() if not any(map(_has_resumed, statuses))]
         if not pending:
             return
-    raise CheckFailedError((*summary, f"no replica resumed within {TIMEOUT_S:g} s: see ordinal status"))
+    raise CheckFailedError((*summary, f"no replica resumed within {TIMEOUT_S:g} s: see {format_command('status')}"))
 
 
 def _has_resumed(replica: RunningReplica | None) -> bool:

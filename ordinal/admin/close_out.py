@@ -41,6 +41,7 @@ from ordinal.exchange.records.trading.trade_tape import (
 from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.gateway.ledger_api.responses import Balances
 from ordinal.gateway.messages.value_texts import average_price
+from ordinal.remedies import format_command
 from ordinal.times import UtcNs
 
 _STREAM = operator_commands.emergency_stream(f"{OPERATOR}/close-out")
@@ -192,4 +193,4 @@ async def _describe_debt(context: Context, name: str) -> str:
         if (balances := await read_booked_balances(context, name)) is not None:
             debts = ", ".join(f"{amount} {asset}" for asset, amount in balances.overdrawn.items())
             return f"{name} is still overdrawn by {debts}" if debts else f"{name} is no longer overdrawn"
-    return "the ledger has not booked it yet; see `ordinal ledger overdrawn`"
+    return f"the ledger has not booked it yet; see `{format_command('ledger', 'overdrawn')}`"

@@ -26,6 +26,7 @@ from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.telemetry.status import GatewayStatus, HttpServerStatus, ProcessStatus, select_parts
 from ordinal.gateway.http.tokens import check_role
 from ordinal.polling import poll_statuses
+from ordinal.remedies import format_command
 
 _Result = TypeVar("_Result")
 
@@ -142,7 +143,7 @@ async def wait_for_tokens(peer: OperatorPeer, end: int) -> str:
         behind = list(dict.fromkeys(name for name, plan_log in ends if plan_log < end))
         if not behind:
             return ""
-    return f", but {', '.join(behind)} did not apply it within {TIMEOUT_S:g} s; see ordinal status"
+    return f", but {', '.join(behind)} did not apply it within {TIMEOUT_S:g} s; see {format_command('status')}"
 
 
 def find_partition(state: VenueState, symbol: str) -> str:

@@ -39,6 +39,7 @@ from ordinal.exchange.streams.api import (
 )
 from ordinal.history.venue_log import explain_stop, name_venue
 from ordinal.polling import PartitionPoller
+from ordinal.remedies import format_command
 
 _Outcome = Confirmation | CommandError
 
@@ -143,7 +144,7 @@ async def _deliver_or_keep(delivering: asyncio.Future[str], delivery: _Delivery,
     except (UnknownNameError, RejectedError) as error:
         if not keeper.has_kept:
             raise
-        note = "the command was pending meanwhile, and may have taken effect that way; see ordinal status"
+        note = f"the command was pending meanwhile, and may have taken effect that way; see {format_command('status')}"
         raise type(error)([*error.lines, note, *await keeper.discard()]) from error
     except (CheckFailedError, UnreachableError) as error:
         if not (unsettled := delivery.list_unsettled()):
@@ -270,7 +271,9 @@ def _summarize_kill_switch(command: KillSwitchSet, outcomes: Mapping[str, _Outco
         is_unsent = all(isinstance(outcome, UnreachableError) for outcome in outcomes.values())
         raise (UnreachableError if is_unsent else CheckFailedError)((heading, *lines))
     if not command.active and not canceled:
-        raise RejectedError(f"no kill switch of {command.target} is active; ordinal status lists those that are")
+        raise RejectedError(
+            f"no kill switch of {command.target} is active; `{format_command('status')}` lists those that are"
+        )
     return "\n".join((f"kill switch of {command.target} {describe(sum(canceled))}", *lines))
 
 

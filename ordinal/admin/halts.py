@@ -3,12 +3,9 @@
 import shlex
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass
-from pathlib import Path
 
 from ordinal.admin.operator_peer import TIMEOUT_S, OperatorPeer, repeat_until_timeout
 from ordinal.admin.stream_summary import StreamSummary
-from ordinal.config.venue import Venue
-from ordinal.config_paths import place_data_dir
 from ordinal.errors import UnreachableError
 from ordinal.exchange.hosting.pending_commands import PendingCommands, call_with_timeout
 from ordinal.exchange.matching.matcher import Matcher
@@ -26,6 +23,7 @@ from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.telemetry.reasons import system_reason_of
 from ordinal.exchange.telemetry.status import DecoderHostStatus, KillSwitchStatus
 from ordinal.polling import poll_statuses
+from ordinal.remedies import format_command
 
 
 async def lock_halts(peer: OperatorPeer, partitions: Collection[str]) -> set[str]:
@@ -72,12 +70,10 @@ async def _fetch_controls(peer: OperatorPeer, partition: str) -> tuple[dict[str,
     raise UnreachableError(f"{partition}: no matcher is up to date after {TIMEOUT_S:g} s; nothing was published")
 
 
-def explain_halt(venue: Venue, data_dir: Path, symbol: str) -> str:
+def explain_halt(symbol: str) -> str:
     """Return the end of the error for an action that needs a halt, with the command to run."""
-    command = ["ordinal", "admin", str(venue.file), "instrument", "halt", symbol]
-    if data_dir != place_data_dir(venue.file):
-        command += ["--data", str(data_dir)]
-    return f"needs a halt and cancels its resting orders; first run: {shlex.join(command)}"
+    command = format_command("admin", f"instrument halt {shlex.quote(symbol)}")
+    return f"needs a halt and cancels its resting orders; first run: {command}"
 
 
 @dataclass(slots=True)

@@ -14,6 +14,7 @@ from ordinal.exchange.hosting.safe_mode_request import remove_request
 from ordinal.exchange.record_text import time_text
 from ordinal.exchange.records.trading.reference_data import SafeModeSet
 from ordinal.exchange.telemetry.reasons import system_reason_of
+from ordinal.remedies import format_command
 
 _REMEDY = (
     "safe mode stays on, because a restore can bring back a wrong result; replace it with `instrument settle`, or use"
@@ -49,4 +50,7 @@ async def leave_safe_mode(context: Context, why: str, confirm: bool) -> list[str
         await tell_members(peer, context.writer, record)
         warning = await wait_for_tokens(peer, context.writer.log.end)
     payments = map(describe_payment, context.writer.log.state.announced.values())
-    return [f"safe mode left{warning}; halts and kill switches stay, and ordinal status lists them", *payments]
+    return [
+        f"safe mode left{warning}; halts and kill switches stay, and `{format_command('status')}` lists them",
+        *payments,
+    ]

@@ -36,6 +36,7 @@ from ordinal.exchange.streams.api import (
 )
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.history.venue_log import name_venue
+from ordinal.remedies import format_command
 from ordinal.times import MILLISECOND_NS
 
 TIMEOUT_S = 10.0
@@ -193,7 +194,8 @@ class OperatorPeer:
             raise CheckFailedError(f"{subject}: {error}") from error
         except ForeignRecordsError as error:
             problem = "another command, or a start of the venue, has taken over while this command was disconnected"
-            raise CheckFailedError(f"{subject}: {problem}; check `ordinal status` before you repeat it") from error
+            remedy = f"check `{format_command('status')}` before you repeat it"
+            raise CheckFailedError(f"{subject}: {problem}; {remedy}") from error
 
     async def open(self, partition: str, stream: str, spares: Iterable[str] = ()) -> str:
         """Become the exclusive writer of a stream, or else of one of `spares`, and return its name.
@@ -353,7 +355,7 @@ class OperatorPeer:
     def _describe_incomplete(
         self, writer: Publication, confirmation: Confirmation, error: Exception, repeatable: bool
     ) -> str:
-        partition, tail = writer.partition, f"ordinal tail {self.venue.file} {writer.partition}"
+        partition, tail = writer.partition, format_command("tail", writer.partition)
         if confirmation.settled:
             position = confirmation.positions[0]
             advice = "" if repeatable else f". Do not repeat it; check {tail} --stream tape --from {position}"

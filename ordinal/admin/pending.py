@@ -1,6 +1,7 @@
 """Makes a kill switch or a halt pending if it cannot be sequenced, and tells the operator so (decision 224)."""
 
 import asyncio
+import shlex
 import time
 from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
@@ -34,6 +35,7 @@ from ordinal.exchange.records.trading.operator_commands import (
 from ordinal.exchange.streams.api import History, LogError
 from ordinal.exchange.telemetry.reasons import system_reason_of
 from ordinal.history.venue_log import explain_stop, read_entities, read_log
+from ordinal.remedies import format_command
 from ordinal.times import SECOND_NS
 
 _LOG_TIMEOUT_S = 10.0
@@ -99,11 +101,10 @@ class CommandKeeper:
                 f"NOT KEPT: the {self._subject} is not pending: {self._failure}",
                 "Orders can trade as soon as the venue returns. Repeat the command until it succeeds",
             ]
-        undo = "instrument resume" if isinstance(self._command, InstrumentHalted) else "unkill"
         lines = [
             f"PENDING: the {self._subject} is kept on this host, and will be in force before any later order trades",
             *await self._describe_name(is_name_checked),
-            f"`ordinal status` shows it, and `ordinal admin {undo}` removes it",
+            f"`{format_command('status')}` shows it, and `{self._format_undo()}` removes it",
         ]
         if not self._store.is_reserved():
             lines.append("WARNING: only a sequencer of release 1.2 or later applies it, and none has started here yet")
@@ -114,6 +115,12 @@ class CommandKeeper:
                 "stop it, repair the disk, and repeat this command before you start it",
             ]
         return lines
+
+    def _format_undo(self) -> str:
+        if isinstance(self._command, InstrumentHalted):
+            return format_command("admin", f"instrument resume {shlex.quote(self._command.symbol)}")
+        switch = f"{self._command.scope.name.lower()} {self._command.name}".rstrip()
+        return format_command("admin", f"unkill {switch}")
 
     async def _describe_name(self, is_checked: bool) -> list[str]:
         command = self._command

@@ -24,6 +24,7 @@ from ordinal.exchange.records.platform.decoder_commands import STREAM, PositionQ
 from ordinal.exchange.records.positions import Record
 from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.history.venue_log import explain_silence, fetch_settled_ends
+from ordinal.remedies import format_command
 
 
 class QuarantineTarget(NamedTuple):
@@ -64,7 +65,9 @@ async def quarantine(
     decision = f"{target} quarantined: {publication.location}"
     await _wait_until_passed(venue, peer.statuses, target, running, decision)
     lines = [decision, f"skipped record: {record.stream}[{record.stream_position}] {payload_text(record.payload)}"]
-    lines += (f"{name} is suspended until: ordinal admin {venue.file} reset-budgets {name}" for name in affected)
+    for name in affected:
+        remedy = format_command("admin", f"reset-budgets {name}")
+        lines.append(f"{name} is suspended until: {remedy}")
     return "\n".join(lines)
 
 
@@ -111,7 +114,7 @@ async def _wait_until_passed(
         if not pending:
             return
     names = ", ".join(sorted(pending))
-    raise CheckFailedError(f"{decision}; {names} has not passed it in {TIMEOUT_S:g} s: see ordinal status")
+    raise CheckFailedError(f"{decision}; {names} has not passed it in {TIMEOUT_S:g} s: see {format_command('status')}")
 
 
 def _usage_error(target: QuarantineTarget, reason: str) -> UsageError:

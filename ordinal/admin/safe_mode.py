@@ -21,6 +21,7 @@ from ordinal.exchange.records.trading.reference_data import SafeModeSet
 from ordinal.exchange.records.trading.rules import Rules
 from ordinal.exchange.telemetry.status import SafeModeStatus
 from ordinal.monitor.safe_mode import summarize_safe_mode
+from ordinal.remedies import format_command
 
 _ENTERED = "SAFE_MODE", "Nothing trades and no money moves until the operator ends safe mode. Cancels are accepted."
 _LEFT = "SAFE_MODE_ENDED", "Orders are accepted again, and resting orders can trade. Halts stay in force."
@@ -36,7 +37,8 @@ async def enter_safe_mode(peer: OperatorPeer, writer: VenueWriter, attribution: 
         return
     if not state.is_new and state.rules < Rules.RELEASE_1_2 and (steps := await list_outdated_processes(peer)):
         problem = "safe mode: not entered, because a process of an earlier release would ignore it"
-        raise UsageError(f"{problem}; first {', '.join(steps)}. To stop trading now, run `ordinal admin kill venue`")
+        kill = format_command("admin", "kill venue")
+        raise UsageError(f"{problem}; first {', '.join(steps)}. To stop trading now, run `{kill}`")
     record = SafeModeSet(True, attribution.who, attribution.why)
     encode_checked(record)
     await writer.commit(peer, [record])

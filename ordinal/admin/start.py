@@ -30,6 +30,7 @@ from ordinal.exchange.records.trading.reference_data import RefdataRecord
 from ordinal.exchange.records.trading.rules import LATEST_RULES
 from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.telemetry.log import logger
+from ordinal.remedies import format_command
 
 log = logger()
 
@@ -87,8 +88,8 @@ async def publish_reference_data(
     if warns and (differences := list_differences(venue, writer.log.state)):
         more = len(differences) - _LISTED_DIFFERENCES
         shown = "; ".join(differences[:_LISTED_DIFFERENCES]) + (f"; and {more} more" if more > 0 else "")
-        remedy = f"`ordinal apply {venue.file}` gives the venue the file's values; to complete the file, "
-        remedy += "copy from `ordinal config dump`"
+        remedy = f"`{format_command('apply')}` gives the venue the file's values; to complete the file, "
+        remedy += f"copy from `{format_command('config dump')}`"
         log.warning("the config differs from the venue", differences=shown, remedy=remedy)
     return is_new
 
@@ -101,7 +102,8 @@ def _check_all_are_checked(venue: Venue, state: VenueState) -> None:
     unchecked = [name for name, record in state.participants.items() if not record.participant.credit_check]
     if venue.require_credit_check and unchecked:
         problem = f"true, but these participants have no credit check: {list_names(unchecked)}"
-        remedy = "start without the key, and run `ordinal admin participant change NAME --set credit_check=true` first"
+        command = format_command("admin", "participant change NAME --set credit_check=true")
+        remedy = f"start without the key, and run `{command}` first"
         raise ConfigError(f"{venue.file}: venue.require_credit_check: {problem}; {remedy}")
 
 

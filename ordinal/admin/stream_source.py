@@ -21,6 +21,7 @@ from ordinal.exchange.telemetry.status import Check
 from ordinal.gateway.http.child_query import ChildWorker
 from ordinal.history import pages
 from ordinal.history.pages import Outline, OutlineQuery, Page, PageQuery
+from ordinal.remedies import format_command
 
 _POLL_S = 0.05
 _IDLE_S = 60
@@ -56,7 +57,7 @@ class StreamSource:
 
     async def _ask(self, holder: str, query: PageQuery | OutlineQuery) -> bytes:
         if self._worker is None:
-            raise ApiError("not_ready", "only a monitor serves streams; see ordinal status")
+            raise ApiError("not_ready", f"only a monitor serves streams; see {format_command('status')}")
         return await self._worker.run(holder, query)
 
     async def fetch_state(self, partition: str, streams: Iterable[str] = ()) -> PartitionState:

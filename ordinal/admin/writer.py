@@ -154,7 +154,7 @@ class VenueWriter:
                 continue
             for key, _, old, new in changes:
                 action = "delisting" if old is None else f"changing {old} to {new}"
-                explanation = explain_halt(self._venue, self._data_dir, symbol)
+                explanation = explain_halt(symbol)
                 problems.append(Problem(key, f"{action} {explanation}", is_conflict=True))
         if problems:
             raise InvalidKeysError(problems)

@@ -43,6 +43,7 @@ from ordinal.exchange.streams.tls import client_context
 from ordinal.exchange.telemetry.log import set_up_logging
 from ordinal.exchange.telemetry.reasons import system_reason_of
 from ordinal.history.venue_log import explain_stop, name_venue
+from ordinal.remedies import format_command
 
 TOKEN_VARIABLE = "ORDINAL_TOKEN"
 _AUTHORITIES_VARIABLE = "ORDINAL_AUTHORITIES"
@@ -156,7 +157,9 @@ class AdminTarget:
                     if error.code != "unreachable":
                         raise
             if needs_monitor:
-                raise UnreachableError(f"{name_venue(venue, data_dir)}: no monitor responds; see ordinal status")
+                raise UnreachableError(
+                    f"{name_venue(venue, data_dir)}: no monitor responds; see {format_command('status')}"
+                )
             removes_halt = call.path.endswith("/resume") and is_pending_halt(data_dir, call.parameters["symbol"])
             if not removes_halt and (reason := await explain_stop(venue, data_dir)):
                 raise UnreachableError(f"{name_venue(venue, data_dir)}: {reason}; nothing was published")

@@ -13,6 +13,7 @@ from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import default_data_dir
 from ordinal.exchange.record_text import time_text
 from ordinal.history.venue_log import name_venue
+from ordinal.remedies import format_command
 
 
 def backup(
@@ -55,8 +56,8 @@ def restore(
     manifest = (restore_cluster if venue.jetstream else restore_backup)(venue, directory, data_dir, attribution)
     print(f"{name_venue(venue, data_dir)}: restored up to {time_text(manifest.last_time)}; later records are lost")
     print("The next start halts every instrument, cancels every order and resets every session.")
-    print(f"The venue opens in safe mode. Once you have repaired it: ordinal admin {config} leave-safe-mode")
-    print(f"To reopen an instrument: ordinal admin {config} instrument resume SYMBOL")
+    print(f"The venue opens in safe mode. Once you have repaired it: {format_command('admin', 'leave-safe-mode')}")
+    print(f"To reopen an instrument: {format_command('admin', 'instrument resume SYMBOL')}")
     changed = list_changed_files(venue, manifest)
     for file in changed:
         print(f"{file} has changed since the backup; the earlier one is in {directory / CONFIG_DIR}")

@@ -9,13 +9,14 @@ from ordinal.cli.parameters import AllowDemoCredentials, Bots, Config, Data, Hos
 from ordinal.cli.venue_command import describe_data, list_endpoints, offer_sign_in, print_banner
 from ordinal.config.demo_credentials import check_demo_credentials
 from ordinal.config.loader import load_venue
-from ordinal.config.process_plan import join_address, nats_store_dir
+from ordinal.config.process_plan import build_command_target, join_address, nats_store_dir
 from ordinal.errors import UsageError
 from ordinal.exchange.streams.venue_time import VenueClock
 from ordinal.exchange.telemetry.log import hide_routine_events, set_up_server_logging
 from ordinal.exchange.telemetry.status import SafeModeStatus
 from ordinal.fix_tools.bots.plan import plan_bots
 from ordinal.monitor.safe_mode import describe_safe_mode
+from ordinal.remedies import set_command_target
 from ordinal.supervisor.data_directory import prepare_data_dir
 from ordinal.supervisor.local_cluster import (
     RESTART_DELAY_S,
@@ -62,6 +63,7 @@ def run_cluster(
         lines += [f"To watch a failover, kill -9 a node, its server or both. They restart after {RESTART_DELAY_S} s."]
         print_banner(venue.name, lines, clock)
 
+    set_command_target(build_command_target(venue, data_dir))
     hide_routine_events(True)
     set_up_server_logging("cluster")
     uvloop.run(run_local_cluster(venue, data_dir, program, announce, bot_plan, safe_mode))

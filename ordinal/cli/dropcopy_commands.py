@@ -3,6 +3,7 @@
 import getpass
 import json
 import logging
+import os
 import re
 import sys
 import time
@@ -31,6 +32,7 @@ from ordinal.errors import CheckFailedError, UnreachableError, UsageError
 from ordinal.exchange.record_text import printable
 from ordinal.files import warn_if_readable
 from ordinal.output import queue_output
+from ordinal.remedies import CommandTarget, format_command, set_command_target
 from ordinal.times import DAY_NS, SECOND_NS, UtcNs
 
 if TYPE_CHECKING:
@@ -41,13 +43,14 @@ if TYPE_CHECKING:
     from ordinal.dropcopy.health import IngestionHealth
 
 _URL_PASSWORD = re.compile(r"://[^/@]*:[^/]*@|[?&]password=")
+_DB_VARIABLE = "ORDINAL_DROPCOPY_DB"
 _MAX_ID = 2**63 - 1
 _FILL_COLUMNS = ("time", "exec_id", "account", "symbol", "side", "quantity", "price", "fee")
 
 ConfigFile = Annotated[Path, typer.Argument(metavar="CONFIG", help="A drop-copy config, such as config/dropcopy.toml.")]
 Db = Annotated[
     str | None,
-    typer.Option("--db", metavar="URL", envvar="ORDINAL_DROPCOPY_DB", help="Database URL. Overrides the config."),
+    typer.Option("--db", metavar="URL", envvar=_DB_VARIABLE, help="Database URL. Overrides the config."),
 ]
 Connect = Annotated[str | None, typer.Option(metavar="HOST:PORT", help="The venue's address. Overrides the config.")]
 Http = Annotated[str | None, typer.Option(metavar="HOST:PORT", help="Serve health and metrics on this address.")]
@@ -234,7 +237,7 @@ def accept_loss(
     choices = [choice for choice in (hole, position, amendment, order, config_change or None) if choice is not None]
     if len(choices) != 1 or (isinstance(choices[0], int) and not 1 <= choices[0] <= _MAX_ID):
         options = "--hole, --position, --amendment, --order or --config-change"
-        raise UsageError(f"accept-loss: give one of {options}; see `ordinal dropcopy status`")
+        raise UsageError(f"accept-loss: give one of {options}; see `{format_command('dropcopy status')}`")
     if not by.strip() or not why.strip():
         raise UsageError("accept-loss: --by and --why must not be empty")
     with _open(file, db) as (config, database):
@@ -390,6 +393,7 @@ def _find_login_name() -> str:
 def _load(file: Path, db: str | None, connect: str | None = None, http: str | None = None) -> "DropCopyConfig":
     from ordinal.dropcopy.config import load_config
 
+    set_command_target(CommandTarget(str(file), db=_format_db_option(db)))
     overrides: dict[str, Any] = {"database": db}
     if connect is not None:
         overrides["source"] = {"connect": connect}
@@ -404,6 +408,13 @@ def _load(file: Path, db: str | None, connect: str | None = None, http: str | No
     if tls is not None and (key := tls.key or tls.certificate) is not None:
         warn_if_readable(Path(key), "a private key")
     return config
+
+
+def _format_db_option(db: str | None) -> str | None:
+    """Return the value of --db in a recommended command, if it needs one. Logs and health must not show a password."""
+    if db is None or db == os.environ.get(_DB_VARIABLE):
+        return None
+    return "URL" if "password" in db or _URL_PASSWORD.search(db) else db
 
 
 @contextmanager

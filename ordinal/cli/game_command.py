@@ -15,7 +15,7 @@ from ordinal.cli.parameters import PortBase, PublicUrl, TrustedProxies
 from ordinal.cli.venue_command import print_banner
 from ordinal.config.deployment import deployment_path, load_deployment
 from ordinal.config.loader import load_venue
-from ordinal.config.process_plan import default_data_dir
+from ordinal.config.process_plan import build_command_target, default_data_dir
 from ordinal.config.proxy import ProxySettings, read_proxy_options, warn_of_untrusted_proxy
 from ordinal.config.venue import Venue
 from ordinal.config_paths import link_data_dir
@@ -26,6 +26,7 @@ from ordinal.exchange.telemetry.log import hide_routine_events, set_up_server_lo
 from ordinal.exchange.telemetry.status import SafeModeStatus
 from ordinal.files import make_output_private
 from ordinal.monitor.safe_mode import describe_safe_mode
+from ordinal.remedies import set_command_target
 from ordinal.supervisor.data_directory import check_outside_backups
 from ordinal.supervisor.node import lock_data_dir, run_venue
 
@@ -76,6 +77,7 @@ def game(
         lines = [*_list_links(venue, directory), *_describe_game(loaded, directory, data_dir, is_new)]
         print_banner("the game", [*lines, *describe_safe_mode(in_force)], clock)
 
+    set_command_target(build_command_target(venue, data_dir))
     hide_routine_events(True)
     set_up_server_logging(NODE)
     uvloop.run(run_venue(venue, data_dir, announce, host_module=_SERVER_MODULE))

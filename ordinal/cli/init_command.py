@@ -17,7 +17,7 @@ from ordinal.cli.venue_command import serve_venue, show_errors_on_terminal
 from ordinal.config.loader import default_credentials_file, load_venue
 from ordinal.config.location import CONFIG_VARIABLE, DEFAULT_CONFIG
 from ordinal.config.tables import DEFAULT_PORT_BASE
-from ordinal.errors import UsageError
+from ordinal.errors import PortsInUseError, UsageError
 from ordinal.exchange.telemetry.reasons import system_reason_of
 from ordinal.files import make_directory, sync_directory, sync_file
 from ordinal.gateway.http.tokens import generate_token, hash_token
@@ -254,8 +254,9 @@ def demo(
 
     Example: ordinal demo --port-base 9100
     """
+    written: list[Path] = []
     if not DEFAULT_CONFIG.exists():
-        _write_files(0 if port_base is None else port_base - DEFAULT_PORT_BASE)
+        written = _write_files(0 if port_base is None else port_base - DEFAULT_PORT_BASE)
     elif (name := load_venue(DEFAULT_CONFIG).name) != _VENUE_NAME:
         remedy = "run ordinal demo in an empty directory"
         raise UsageError(f'{DEFAULT_CONFIG}: is the venue "{name}", not the demo; {remedy}')
@@ -265,11 +266,16 @@ def demo(
         venue = load_venue(DEFAULT_CONFIG, port_base, host, plain_tcp)
         if venue.accept_clock is None:  # release 1.2 and earlier wrote the file without this key
             venue = replace(venue, accept_clock=True)
-        serve_venue(venue, data, allow_demo_credentials, bots=not no_bots)
+        try:
+            serve_venue(venue, data, allow_demo_credentials, bots=not no_bots)
+        except PortsInUseError:
+            for file in written:  # the next run writes them for its own ports
+                file.unlink()
+            raise
 
 
-def _write_files(port_shift: int) -> None:
-    """Copy the demo's files to the working directory. Raise UsageError if one exists or cannot be written.
+def _write_files(port_shift: int) -> list[Path]:
+    """Copy the demo's files to the working directory, and return them. Raise UsageError if one cannot be created.
 
     `port_shift` is added to the ports of drop-copy ingestion, which would otherwise connect to another venue.
     """
@@ -281,3 +287,4 @@ def _write_files(port_shift: int) -> None:
     files[_INGESTION_CONFIG] = _LOOPBACK_PORT.sub(lambda port: str(int(port[0]) + port_shift), text), mode
     create_files(Path(), files)
     print(f"wrote {', '.join(map(str, files))}")
+    return list(files)

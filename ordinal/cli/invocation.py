@@ -2,6 +2,7 @@
 
 import errno
 import os
+import shlex
 import sys
 from collections.abc import Callable
 from functools import cache
@@ -12,10 +13,11 @@ import typer
 from typer.core import TyperGroup, TyperOption
 
 from ordinal.config.location import find_config
-from ordinal.errors import CommandError, UnreachableError
+from ordinal.errors import CommandError, PortsInUseError, UnreachableError
 from ordinal.exchange.record_text import printable
 from ordinal.exchange.streams.api import HistoryRemovedError, LogError
 from ordinal.exchange.telemetry.reasons import system_reason_of
+from ordinal.remedies import CommandTarget, find_program, set_command_target
 
 _PARSER_USAGE_ERROR: type[Exception] = typer.BadParameter.__mro__[2]
 """The parser's base class for usage errors, which typer does not export."""
@@ -101,6 +103,9 @@ def invoke(app: typer.Typer, arguments: list[str]) -> int:
     except CommandError as error:
         for line in error.lines:
             print(printable(line), file=sys.stderr)
+        if isinstance(error, PortsInUseError) and error.free_base is not None:
+            command = _format_with_port_base(arguments, error.free_base)
+            print(printable(f"To use free ports, run: {command}"), file=sys.stderr)
         return error.exit_code
     except HistoryRemovedError as error:
         remedy = "choose a later range, or pass a backup to --data"
@@ -122,6 +127,19 @@ def invoke(app: typer.Typer, arguments: list[str]) -> int:
         print(f"ordinal: write failed: {system_reason_of(error)}", file=sys.stderr)
         discard_stdout()
         return 1
+    finally:
+        set_command_target(CommandTarget())
+
+
+def _format_with_port_base(arguments: list[str], port_base: int) -> str:
+    """Return the shell command that has these arguments, but another port base."""
+    kept, words = [], iter(arguments)
+    for word in words:
+        if word == "--port-base":
+            next(words)
+        elif not word.startswith("--port-base="):
+            kept.append(word)
+    return f"{find_program()} {shlex.join(kept)} --port-base {port_base}"
 
 
 def discard_stdout() -> None:

@@ -35,6 +35,7 @@ from ordinal.history.venue_log import (
     read_log,
     read_settled_log,
 )
+from ordinal.remedies import format_command
 
 _Result = TypeVar("_Result")
 
@@ -106,7 +107,7 @@ class LedgerTarget:
                 raise
             where = f"in {run_dir(self._data_dir)}; start the venue, or {DATA_DIR_HINT}"
             if select_engine(config).is_clustered:
-                where = f"({error.message}); see ordinal status"
+                where = f"({error.message}); see {format_command('status')}"
             raise UnreachableError(f"no ledger service responds {where}") from error
 
     def _open_log(self) -> Transport:

@@ -3,6 +3,7 @@
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
@@ -10,9 +11,30 @@ import typer
 
 from ordinal.config.location import CONFIG_VARIABLE, DEFAULT_CONFIG, find_config
 from ordinal.errors import UsageError
+from ordinal.remedies import get_command_target, set_command_target
 
 if TYPE_CHECKING:  # the functions import rich themselves, because the supervisor does not need it
     from rich.console import Console
+
+
+# The commands that a command recommends repeat its own config, data directory and port base.
+
+
+def _note_config(config: Path) -> Path:
+    if config != find_config():
+        set_command_target(replace(get_command_target(), config=str(config)))
+    return config
+
+
+def _note_data(data: Path | None) -> Path | None:
+    set_command_target(replace(get_command_target(), data=None if data is None else str(data)))
+    return data
+
+
+def _note_port_base(port_base: int | None) -> int | None:
+    set_command_target(replace(get_command_target(), port_base=port_base))
+    return port_base
+
 
 Config = Annotated[
     Path,
@@ -21,15 +43,21 @@ Config = Annotated[
         help=f"The venue's config. Default: {CONFIG_VARIABLE}, or else ./{DEFAULT_CONFIG}.",
         default_factory=find_config,
         show_default=False,
+        callback=_note_config,
     ),
 ]
 """The parameter must be named `config`, so that `RootGroup` can insert the default before other arguments."""
 Data = Annotated[
     Path | None,
-    typer.Option("--data", help="Data directory. Default: data/NAME next to NAME.toml, or next to config/."),
+    typer.Option(
+        "--data", help="Data directory. Default: data/NAME next to NAME.toml, or next to config/.", callback=_note_data
+    ),
 ]
 PortBase = Annotated[
-    int | None, typer.Option("--port-base", help="The venue's port base: with 9100, port 9001 becomes 9101.")
+    int | None,
+    typer.Option(
+        "--port-base", help="The venue's port base: with 9100, port 9001 becomes 9101.", callback=_note_port_base
+    ),
 ]
 Host = Annotated[str | None, typer.Option("--host", help="Listen address. Overrides the config.")]
 PlainTcp = Annotated[

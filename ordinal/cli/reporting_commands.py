@@ -30,6 +30,7 @@ from ordinal.history.reporting.member_trades import MemberTrades
 from ordinal.history.reporting.merged_tape import Coverage, MergedTape, parse_cut
 from ordinal.history.reporting.surveillance import analyze_events, print_findings
 from ordinal.history.venue_log import fetch_partitions, observer_config, read_log_with_ends
+from ordinal.remedies import format_command
 from ordinal.supervisor.supervision import pid_of
 
 Day = Annotated[
@@ -196,7 +197,9 @@ def _open_tape(
     lacks_ends = not status and not select_engine(observer).stores_only_settled
     if lacks_ends and uvloop.run(pid_of(run_dir(data_dir) / f"{NODE}.sock")) is not None:
         # Reading it as a stopped venue would include unsettled records.
-        raise UnreachableError(f"{data_dir}: the venue is running, but no sequencer responds; see ordinal status")
+        raise UnreachableError(
+            f"{data_dir}: the venue is running, but no sequencer responds; see {format_command('status')}"
+        )
     settled = {entry.name: End(entry.levels[f"committed:{venue.settle_level}"]) for entry in status}
     try:
         log, settled = read_log_with_ends(observer, settled)

@@ -24,6 +24,7 @@ from ordinal.errors import CheckFailedError, UnreachableError, UsageError
 from ordinal.exchange.record_text import printable
 from ordinal.exchange.telemetry.reasons import system_reason_of
 from ordinal.gateway.messages.dictionary.wire_format import Dialect
+from ordinal.remedies import CommandTarget, set_command_target
 
 _FOLLOW_S = 0.2
 _LOOPBACK = "127.0.0.1"
@@ -83,6 +84,7 @@ def _run(
     from ordinal.sandbox.proxy.tls import AUTHORITY_NAME
     from ordinal.sandbox.rules.rules import InvalidRulesError, Rules, load_example
     from ordinal.sandbox.server import Sandbox
+    from ordinal.sandbox.venue import CONFIG_NAME
 
     exit_with_supervisor()  # such as a test's process
     try:
@@ -97,6 +99,7 @@ def _run(
     gc.set_threshold(_YOUNG_OBJECTS, 1, 1)
     with ExitStack() as stack:
         directory = (data or Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="ordinal-")))).absolute()
+        set_command_target(CommandTarget(printable(str(directory / CONFIG_NAME))))
 
         def announce(ports: Mapping[str, int]) -> None:
             lines = [*_describe(host, ports, rules_file, directory, is_temporary=data is None)]

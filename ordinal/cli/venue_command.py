@@ -27,7 +27,7 @@ from ordinal.cli.parameters import (
 from ordinal.config.demo_credentials import check_demo_credentials, warn_of_readable_secrets
 from ordinal.config.loader import load_venue
 from ordinal.config.ports import FIX_PORTS
-from ordinal.config.process_plan import join_address
+from ordinal.config.process_plan import build_command_target, join_address
 from ordinal.config.proxy import read_proxy_options, warn_of_untrusted_proxy
 from ordinal.config.venue import Venue
 from ordinal.errors import CommandError
@@ -39,6 +39,7 @@ from ordinal.exchange.telemetry.status import SafeModeStatus
 from ordinal.fix_tools.bots.plan import plan_bots
 from ordinal.monitor.pending_rows import PendingRow, list_pending_commands
 from ordinal.monitor.safe_mode import describe_safe_mode
+from ordinal.remedies import set_command_target
 from ordinal.supervisor.data_directory import check_node, prepare_data_dir, replace_sign_in_code
 from ordinal.supervisor.node import run_venue
 
@@ -93,6 +94,7 @@ def serve_venue(
         lines += [*describe_data(venue, data_dir, is_new), *describe_pending(pending, data_dir)]
         print_banner(name, [*lines, *describe_safe_mode(in_force)], clock)
 
+    set_command_target(build_command_target(venue, data_dir))
     hide_routine_events(True)
     set_up_server_logging(NODE if node is None else f"{NODE}-{node}")
     uvloop.run(run_venue(venue, data_dir, announce, bot_plan, node, safe_mode=attribute_safe_mode(safe_mode)))

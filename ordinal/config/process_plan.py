@@ -27,6 +27,7 @@ from ordinal.exchange.hosting.process_config import (
     ProcessConfig,
     Role,
 )
+from ordinal.exchange.record_text import printable
 from ordinal.exchange.records.ledger.names import TRANSACTIONS, TRANSACTOR, operations_stream
 from ordinal.exchange.records.partitions import CLEARING, COMMAND, SESSION, STATE
 from ordinal.exchange.records.platform import decoder_commands, epochs, venue_time
@@ -41,6 +42,7 @@ from ordinal.exchange.records.trading import (
 )
 from ordinal.exchange.streams.access import Access
 from ordinal.exchange.streams.address import JETSTREAM, JetStreamAddress, SequencerAddress
+from ordinal.remedies import CommandTarget
 
 OPERATOR = "operator"
 """The peer name under which `run`, `admin` and `process CONFIG operator` write reference data and commands."""
@@ -121,6 +123,16 @@ def peer_config(venue: Venue, data_dir: Path, peer: str, node: str | None = None
     data_dir = data_dir.resolve()
     process = Process(peer, (), {}, "unix", node=node)
     return _process_config(venue, process, data_dir, access_table(venue))
+
+
+def build_command_target(venue: Venue, data_dir: Path) -> CommandTarget:
+    """Return what a command needs to reach a venue from any working directory. Only a cluster is reached by ports."""
+    data_dir = data_dir.resolve()
+    return CommandTarget(
+        config=printable(str(venue.file.absolute())),
+        data=None if data_dir == place_data_dir(venue.file) else printable(str(data_dir)),
+        port_base=venue.port_base if venue.nodes else None,
+    )
 
 
 def nats_password(venue: Venue, user: str) -> str:
@@ -261,6 +273,7 @@ def _process_config(venue: Venue, process: Process, data_dir: Path, access: tupl
         market_data_partitions=venue.market_data_partitions,
         projections=dict(venue.projections),
         jetstream=_jetstream_address(venue, process, data_dir, access),
+        command_target=build_command_target(venue, data_dir),
         node=process.node,
         nats_store=str(nats_store_dir(venue, data_dir)) if process.node in venue.server_nodes else None,
         nodes=_node_entries(venue) if needs_nodes else {},

@@ -22,6 +22,7 @@ from ordinal.exchange.records.trading.entities import (
 )
 
 DEFAULT_PORT_BASE = 9000
+MAX_PORT_BASE = 65000
 
 _Port = Annotated[int, Meta(ge=1, le=65535)]
 _Path = Annotated[str, Meta(min_length=1)]
@@ -38,7 +39,7 @@ class VenueTable(Table, frozen=True, kw_only=True):
     layout: Literal["standard", "low-latency", "single"] = "standard"
     credentials: Annotated[str, Meta(description="the path of the credentials file, relative to this one")] = ""
     host: Annotated[str, Meta(min_length=1, description="the address that ports listen on, in quotes")] = "127.0.0.1"
-    port_base: Annotated[int, Meta(ge=1, le=65000, description="1 to 65000 (overridden by --port-base)")] = (
+    port_base: Annotated[int, Meta(ge=1, le=MAX_PORT_BASE, description="1 to 65000 (overridden by --port-base)")] = (
         DEFAULT_PORT_BASE
     )
     day_end: TimeOfDay | None = None

@@ -17,6 +17,7 @@ from ordinal.dropcopy.database.log import DATA_LOST, read_open_holes
 from ordinal.dropcopy.database.schema import confirmations, consumer_watermarks, dropcopy_log, source
 from ordinal.dropcopy.database.store import Database
 from ordinal.dropcopy.errors import USE_NEW_DATABASE, IngestionError
+from ordinal.remedies import format_command
 from ordinal.times import SECOND_NS, UtcNs
 
 MAX_HOLES = 100
@@ -302,7 +303,9 @@ def confirm_current(database: Database, config: DropCopyConfig, who: str, why: s
     Raises IngestionError if the source has a problem other than old evidence, or has feed heartbeats.
     """
     if config.profile.feed_heartbeats:
-        raise IngestionError("confirm: only feed heartbeats prove this feed current; see `ordinal dropcopy status`")
+        raise IngestionError(
+            f"confirm: only feed heartbeats prove this feed current; see `{format_command('dropcopy status')}`"
+        )
     with database.write() as connection:
         source = assess_health(read_facts(connection), config, now).checks[0]
         if not source.caught_up:

@@ -26,6 +26,7 @@ from ordinal.exchange.streams.api import History, LogError, LogNotFoundError
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.exchange.telemetry.status import PartitionStatus, ProcessStatus
 from ordinal.polling import NO_INDEXER, PartitionPoller, list_supervisors, poll_statuses
+from ordinal.remedies import format_command
 
 DATA_DIR_HINT = "use --data to select another data directory"
 """The remedy in errors about a data directory that lacks what a command needs."""
@@ -123,7 +124,9 @@ async def fetch_settled_ends(venue: Venue, data_dir: Path) -> dict[str, End] | N
         return {entry.name: End(entry.levels[f"committed:{venue.settle_level}"]) for entry in status}
     async with connect_status(observer_config(venue, data_dir)) as client:
         if await poll_statuses(client, (NODE, *venue.processes), ProcessStatus):
-            raise UnreachableError(f"{data_dir}: the venue is running, but no sequencer responds; see ordinal status")
+            raise UnreachableError(
+                f"{data_dir}: the venue is running, but no sequencer responds; see {format_command('status')}"
+            )
     return None
 
 

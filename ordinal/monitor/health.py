@@ -56,6 +56,7 @@ from ordinal.polling import (
     select_indexer,
     select_statuses,
 )
+from ordinal.remedies import format_command
 from ordinal.times import SECOND_NS, LogTimeNs, MonotonicSeconds
 
 CLOCK_CHECK = "venue time"
@@ -489,7 +490,7 @@ def _check_budgets(polled: Mapping[str, PollResult]) -> Check | None:
         return None
     names = ", ".join(suspended)
     problem = f"the orders of {names} are rejected, because a record about their credit was quarantined"
-    remedy = f"ordinal admin CONFIG reset-budgets {suspended[0]}"
+    remedy = format_command("admin", f"reset-budgets {suspended[0]}")
     return Check("budgets", True, True, False, 0.0, f"{problem}: {remedy}")
 
 
@@ -518,7 +519,7 @@ def _explain_cluster_clock(indexer: str, status: IndexerStatus, partition: Parti
     source = f"{partition.name}, whose leader is NATS server {leader}" if leader else partition.name
     if reason := read_clock(partition).explain():
         # Stall detection compares the times of two partitions (decision 94).
-        return f"{source}: {reason}; until then, gateways may reject new orders as in a stall"
+        return f"{source}: gateways may reject new orders as in a stall, because {reason}"
     if (behind_ns := partition.system_time - status.now) > TOLERANCE_NS:
         problem = f"the system clock of the host of {indexer} is {behind_ns // SECOND_NS} s behind the latest timestamp"
         return f"{problem} of {source}; synchronize the clocks of the hosts"

@@ -233,7 +233,7 @@ class Monitor:
             reason = self.rules_reason or f"the rules of release {self.entities.rules.release} still apply"
             health = _degrade(health, "rules", reason)
         if self.is_in_safe_mode():
-            health = _degrade(health, safe_mode.CHECK, safe_mode.REASON)
+            health = _degrade(health, safe_mode.CHECK, safe_mode.explain_check())
         elif self._overdue:
             health = _degrade(health, "settlements", self._overdue)
         return health

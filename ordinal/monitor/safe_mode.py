@@ -4,15 +4,20 @@ from ordinal.exchange.record_text import printable, time_text
 from ordinal.exchange.records.trading.reference_data import PaymentHeld
 from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.telemetry.status import AnnouncedResult, SafeModeStatus, ValidToken
+from ordinal.remedies import format_command
 
 CHECK = "safe mode"
 """The name of the health check."""
-REASON = "nothing trades or is paid until the operator runs ordinal admin leave-safe-mode (docs/venue/safe-mode.md)"
-"""Anyone can read health, so it names neither the operator nor the incident."""
 
 _LISTED = 100
 """The most tokens, and the most results, that a status has."""
 _ROLES_BY_POWER = ("administrator", "treasury", "market_operator", "onboarding", "trader", "viewer")
+
+
+def explain_check() -> str:
+    """Return the reason of the health check. It needs no token, so it names neither the operator nor the incident."""
+    command = format_command("admin", "leave-safe-mode")
+    return f"nothing trades or is paid (docs/venue/safe-mode.md) until the operator runs {command}"
 
 
 def list_announced_results(state: VenueState) -> list[AnnouncedResult]:
@@ -44,14 +49,15 @@ def describe_safe_mode(status: SafeModeStatus | None) -> list[str]:
     tokens = [f"{it.name} ({it.role}{f' of {it.participant}' if it.participant else ''})" for it in status.tokens]
     results = [f"{it.symbol} at {it.price}, due at {time_text(it.settles_at)}, by {it.who}" for it in status.results]
     opened_by = status.joining_opened_by
+    list_tokens = format_command("admin", "token list")
     rows = [
         ("SAFE MODE", f"entered by {status.who}: {status.why}"),
         *(("valid token", text) for text in tokens),
-        *_describe_rest("valid tokens", len(tokens), status.token_count, "; ordinal admin token list shows all"),
+        *_describe_rest("valid tokens", len(tokens), status.token_count, f"; see {list_tokens}"),
         ("joining", "closed" if opened_by is None else f"open, by {opened_by}; its code works again later"),
         *(("announced result", text) for text in results),
         *_describe_rest("announced result", len(results), status.result_count, ", which are due later"),
-        ("to leave it", "repair what is wrong, and run ordinal admin leave-safe-mode"),
+        ("to leave it", f"repair what is wrong, and run {format_command('admin', 'leave-safe-mode')}"),
     ]
     return [f"  {label:<16} {printable(text)}" for label, text in rows]
 

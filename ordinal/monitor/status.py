@@ -363,7 +363,7 @@ def print_status(status: VenueStatus, console: Console) -> None:
     console.print(f"health: {health.status}{reason}", highlight=False, markup=False)
     for check in health.checks:
         if check.reason:
-            console.print(f"  {check.name}: {printable(check.reason)}", highlight=False, markup=False)
+            console.print(f"  {check.name}: {printable(check.reason)}", highlight=False, markup=False, soft_wrap=True)
     for line in describe_safe_mode(status.safe_mode):
         console.print(line, highlight=False, markup=False, soft_wrap=True)
     for line in _describe_missed_reports(status.sessions):

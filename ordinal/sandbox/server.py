@@ -19,7 +19,7 @@ from ordinal.config.entity_checks import Entities
 from ordinal.config.layouts import PORT_OFFSETS
 from ordinal.config.loader import check_self_contained
 from ordinal.config.process_plan import default_data_dir, join_address
-from ordinal.errors import CheckFailedError, ConfigError, UsageError
+from ordinal.errors import CheckFailedError, ConfigError, PortsInUseError
 from ordinal.exchange.hosting.termination import handle_stop_signals
 from ordinal.exchange.operating_system import check_port_free
 from ordinal.exchange.records.trading.entities import Purpose
@@ -40,7 +40,7 @@ from ordinal.sandbox.routes import ROUTES, Context
 from ordinal.sandbox.rules.rules import Rules
 from ordinal.sandbox.rules.steps import StepError
 from ordinal.sandbox.venue import SandboxVenue, declare_entities, write_config
-from ordinal.supervisor.node import lock_data_dir
+from ordinal.supervisor.node import find_free_port_base, lock_data_dir
 
 _FIX_PORTS: tuple[Purpose, ...] = ("order_entry", "drop_copy", "market_data")
 _ACCEPT_RETRY_S = 0.1
@@ -127,7 +127,11 @@ class Sandbox:
             return bind_tcp(self._host, port, ListenerLimits(http.http_connections, timeout_ms, 0))
         except OSError as error:
             problem = f"{join_address(self._host, port)}: {system_reason_of(error).lower()}"
-            raise UsageError(f"{problem}; choose other ports with --port-base, or another --host") from error
+            addresses = [(self._host, self._port_base + PORT_OFFSETS[each]) for each in (*_FIX_PORTS, "http")]
+            free_base = find_free_port_base(self._port_base, addresses)
+            raise PortsInUseError(
+                f"{problem}; choose other ports with --port-base, or another --host", free_base
+            ) from error
 
     # --- the venue
 

@@ -30,6 +30,7 @@ from ordinal.exchange.telemetry.log import last_error, logger, set_up_server_log
 from ordinal.exchange.telemetry.reasons import kind_and_reason, reason_of
 from ordinal.exchange.telemetry.status import HostStatus, ServiceFailure
 from ordinal.exchange.telemetry.status_socket import serve_status
+from ordinal.remedies import set_command_target
 from ordinal.supervisor.process_memory import BurstDetector, disable_collection, keep_freed_memory, release_freed_memory
 from ordinal.supervisor.restarts import RestartPolicy
 from ordinal.supervisor.start_lock import wait_for_start_lock
@@ -244,6 +245,7 @@ def main(replacements: Mapping[str, Body] | None = None, log_level: str = "info"
     except (OSError, ValueError) as error:
         sys.exit(f"{sys.argv[1]}: not a process config: {reason_of(error)}")
     set_up_server_logging(config.name, log_level)
+    set_command_target(config.command_target)
     keep_freed_memory()
     raise_descriptor_limit()
     # Keep the committer thread's wait for the GIL shorter than a group commit.

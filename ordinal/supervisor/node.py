@@ -5,8 +5,8 @@ import fcntl
 import os
 import signal
 import time
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Collection, Iterator
+from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from typing import BinaryIO
@@ -26,8 +26,9 @@ from ordinal.config.process_plan import (
     serves_only_market_data,
     start_rank,
 )
+from ordinal.config.tables import MAX_PORT_BASE
 from ordinal.config.venue import BOTS, Venue
-from ordinal.errors import CheckFailedError, ConfigErrors, UnreachableError, UsageError
+from ordinal.errors import CheckFailedError, ConfigErrors, PortsInUseError, UnreachableError, UsageError
 from ordinal.exchange.hosting.process_config import (
     DECODER_SERVICE,
     INDEXER,
@@ -54,6 +55,8 @@ from ordinal.supervisor.start_lock import explain_start_lock, take_start_lock
 from ordinal.supervisor.supervision import SupervisedProcess, disconnect_reason
 
 _RETRY_S = 0.25
+_PORT_SHIFTS = range(200, 4200, 200)
+"""A shift of 100 would give the monitor the port of the demo's ingester."""
 
 Announcer = Callable[[bool, SafeModeStatus | None, VenueClock | None], None]
 """Receives whether the start has created the venue, what is in force in safe mode, and the result of `check_clock`."""
@@ -126,7 +129,7 @@ def lock_data_dir(data_dir: Path) -> Iterator[None]:
 
 
 def check_ports_free(venue: Venue, node: str | None = None, servers: bool = False) -> None:
-    """Raise UsageError if a port is in use.
+    """Raise PortsInUseError if a port is in use.
 
     `node` selects the processes of one node, and `servers` adds the ports of the NATS servers.
     Gateways use SO_REUSEPORT, so two venues would otherwise share a port unnoticed.
@@ -146,8 +149,21 @@ def check_ports_free(venue: Venue, node: str | None = None, servers: bool = Fals
             check_port_free(host, port)
         except OSError as error:
             message = f"{port} on {host}: {system_reason_of(error).lower()}"
-            errors.add(key, f"{message}; choose a free port, or shift all with --port-base")
-    errors.raise_if_any()
+            errors.add(key, f"{message}; choose a free port")
+    if errors.lines:
+        # The nodes of a cluster must all have the same port base.
+        free_base = find_free_port_base(venue.port_base, addresses.values()) if node is None else None
+        raise PortsInUseError(errors.lines, free_base)
+
+
+def find_free_port_base(port_base: int, addresses: Collection[tuple[str, int]]) -> int | None:
+    """Return a nearby port base with which a server's (host, port) addresses are all free, or None."""
+    for shift in _PORT_SHIFTS:
+        with suppress(OSError, OverflowError):
+            for host, port in addresses:
+                check_port_free(host, port + shift)
+            return port_base + shift if port_base + shift <= MAX_PORT_BASE else None
+    return None
 
 
 def write_process_config(config: ProcessConfig) -> Path:

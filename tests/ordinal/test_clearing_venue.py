@@ -29,7 +29,7 @@ runs = ["auditor:sym-1", "auditor:clearing"]
 """
 SUSPENDED = (
     "the orders of ECHO are rejected, because a record about their credit was quarantined: "
-    "ordinal admin CONFIG reset-budgets ECHO"
+    "ordinal admin {0.config} reset-budgets ECHO --data {0.data}"
 )
 
 
@@ -173,8 +173,9 @@ async def test_quarantined_grant_suspends_its_member_until_a_reset(tmp_path: Pat
         crash = venue.events("decoder crashed")[0]
         target = crash["partition"], str(crash["position"]), "--decoder", decoder
         printed = administer(venue, "quarantine", *target, "--why", "crashes")
-        assert printed.endswith(f"ECHO is suspended until: ordinal admin {venue.config} reset-budgets ECHO\n")
-        await until_equal(lambda: list(filter(None, venue.reasons().values())), [SUSPENDED])
+        remedy = f"ordinal admin {venue.config} reset-budgets ECHO --data {venue.data}"
+        assert printed.endswith(f"ECHO is suspended until: {remedy}\n")
+        await until_equal(lambda: list(filter(None, venue.reasons().values())), [SUSPENDED.format(venue)])
         assert venue.health()["status"] == "degraded"
         assert "the budgets are suspended" in await buy("B", 1)
 

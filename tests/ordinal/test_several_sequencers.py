@@ -88,7 +88,7 @@ def test_loss_of_only_one_log_cannot_be_accepted(tmp_path: Path) -> None:
     lost.rename(tmp_path / "lost")
     port_base = str(free_port_base(PORT_OFFSETS))
     rejected = ordinal("run", str(config), "--data", str(data), "--port-base", port_base)
-    accept = f"restore the log, or accept the loss: ordinal admin CONFIG accept-loss --data {data} --why TEXT"
+    accept = f"restore the log, or accept the loss: ordinal admin {config} accept-loss --why TEXT --data {data}"
     assert (rejected.returncode, rejected.stderr.splitlines()[-1].endswith(accept)) == (1, True)
     command = ("accept-loss", "--why", "it burnt")
     alone = run_admin(venue, *command)

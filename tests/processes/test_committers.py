@@ -113,7 +113,7 @@ async def test_lost_log_at_settle_level_1_requires_accept_loss(scratch: Path) ->
         config = config_with_committer(scratch, settle_level=level)
         with (
             pytest.raises(
-                VenueError, match=f"accept the loss: ordinal admin CONFIG accept-loss --data {data} --why TEXT"
+                VenueError, match=f"accept the loss: ordinal admin {config} accept-loss --why TEXT --data {data}"
             ),
             running_venue(data, config),
         ):

@@ -454,7 +454,7 @@ async def test_upgrade_goes_on_after_the_only_running_matcher_is_lost(lower_vers
             activate = partial(run_activate, venue, "matcher", "sym-1", "--version", str(VERSION), "--why", "release")
             status, error = activate()
             assert status == 3
-            assert error.endswith(f"activate matcher sym-1 --version {VERSION} --lost-node n3 --why TEXT\n")
+            assert f"activate matcher sym-1 --version {VERSION} --lost-node n3 --why TEXT" in error
             reachable = "--lost-node: n2 is not lost, as it can be reached; omit the option\n"
             assert activate("--lost-node", "n2") == (2, reachable)
             assert activate("--lost-node", "n4") == (2, "--lost-node: n4 is not a node; allowed: n1, n2, n3\n")

@@ -2,7 +2,9 @@
 
 import asyncio
 import json
+import re
 import shutil
+import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from datetime import timedelta
@@ -13,7 +15,7 @@ import pytest
 
 from ordinal import ApiError
 from tests.kit import fix_client
-from tests.kit.configs import CLEARING_DEMO, CLUSTER, set_layout
+from tests.kit.configs import CLEARING_DEMO, CLUSTER, SINGLE, set_layout
 from tests.kit.fake_clock import FakeClock, needs_libfaketime
 from tests.kit.fix_client import FixClient, values
 from tests.kit.operations import administer
@@ -27,7 +29,7 @@ pytestmark = [pytest.mark.long, needs_libfaketime]
 
 YEAR = timedelta(days=365)
 NEXT_WEEK = timedelta(days=7, minutes=30)
-REMEDY = "correct the system clock or, if it is right, run: ordinal admin CONFIG accept-clock --why TEXT"
+REMEDY = "if it is right, run: ordinal admin {0.config} accept-clock --why TEXT --data {0.data}"
 
 
 class Host:
@@ -53,10 +55,12 @@ def host(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Host:
 
 
 def wait_until_clock_fails(venue: RunningVenue, direction: str) -> None:
+    remedy = REMEDY.format(venue)
+
     def read() -> tuple[int, list[bool]]:
         status, body = venue.http("/health/ready")
         reasons = [check["reason"] for check in json.loads(body)["checks"] if check["name"] == "venue time"]
-        return status, [f" {direction} the system clock" in reason and reason.endswith(REMEDY) for reason in reasons]
+        return status, [f" {direction} the system clock" in reason and reason.endswith(remedy) for reason in reasons]
 
     wait_for(read, (503, [True]))
 
@@ -99,7 +103,7 @@ async def test_a_clock_that_is_a_year_ahead_leaves_no_trace(host: Host) -> None:
             await send_order(buyer, name, "54=1|", "|150=F|")
         assert read_unmasked(buyer, 75) == ["20310305"] * 2
         assert second < read_unmasked(buyer, 60)[0] < "20310305-13"
-        assert all(REMEDY in event["reason"] for event in venue.events("clock disagrees"))
+        assert all(REMEDY.format(venue) in event["reason"] for event in venue.events("clock disagrees"))
         assert "nothing was published" in administer(venue, "accept-clock", "--why", "to be sure")
 
 
@@ -208,3 +212,19 @@ async def test_the_demo_of_a_cluster_trades_after_a_long_stop(tmp_path: Path) ->
         venue.wait_until_healthy()
         assert "|150=0|" in await send_order(await venue.logged_on("ACME-1"), "1", "54=1|")
         assert venue.events("clock accepted")
+
+
+async def test_a_real_venue_asks_after_a_week_and_its_remedy_can_be_pasted(host: Host, tmp_path: Path) -> None:
+    data = tmp_path / "Ann's data"
+    with host.clock.installed():
+        with running_venue(data, SINGLE):
+            pass
+        host.clock.set_shift(NEXT_WEEK)
+        with running_venue(data, SINGLE) as venue:
+            assert venue.printed.startswith("demo has started, but REJECTS NEW ORDERS until you confirm the date\n")
+            client = await venue.logged_on("ACME-1")
+            assert "|58=CLOCK_NOT_ACCEPTED" in await send_order(client, "1", "54=1|")
+            (command,) = re.findall(r"run: (.*)", venue.printed)
+            wait_until(lambda: f"run: {command}\n" in venue.run("status").stdout)
+            await asyncio.to_thread(subprocess.run, ["sh", "-c", command], cwd="/", check=True)
+            assert "|150=0|" in await send_order(client, "2", "54=1|")

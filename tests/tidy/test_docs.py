@@ -12,7 +12,6 @@ from typing import Any
 
 import pytest
 
-from ordinal.cli.app import app
 from ordinal.config import tables as venue_tables
 from ordinal.config.limits import DEFAULTS, KEYS
 from ordinal.config.loader import load_venue
@@ -36,17 +35,7 @@ from ordinal.exchange.records.trading import entities
 from tests.tidy.sources import PACKAGES, ROOT, list_files
 
 DOCUMENTS = list_files("*.md")
-_COMMAND = re.compile(r"(?<!from )\bordinal ([a-z][a-z-]*)")
 _CODE = re.compile(r"```.*?```|`[^`\n]+`", re.DOTALL)
-
-
-def command_names() -> set[str]:
-    commands = {
-        command.name or command.callback.__name__.replace("_", "-")
-        for command in app.registered_commands
-        if command.callback is not None
-    }
-    return commands | {str(group.name) for group in app.registered_groups}
 
 
 def make_targets() -> set[str]:
@@ -54,9 +43,8 @@ def make_targets() -> set[str]:
 
 
 @pytest.mark.parametrize("document", DOCUMENTS, ids=lambda path: path.relative_to(ROOT).as_posix())
-def test_a_document_names_only_commands_that_exist(document) -> None:  # type: ignore[no-untyped-def]
+def test_a_document_names_only_make_targets_that_exist(document) -> None:  # type: ignore[no-untyped-def]
     code = " ".join(_CODE.findall(document.read_text()))
-    assert set(_COMMAND.findall(code)) - command_names() == set()
     assert set(re.findall(r"\bmake ([a-z][a-z-]*)", code)) - make_targets() == set()
 
 

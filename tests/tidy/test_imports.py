@@ -60,6 +60,7 @@ def test_a_hot_process_imports_no_cli_validation_or_http_library(entry: str) -> 
         "files",
         "installation",
         "output",
+        "remedies",
         "times",
     }
 

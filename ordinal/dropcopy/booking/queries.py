@@ -10,6 +10,7 @@ from ordinal.dropcopy.config import DropCopyConfig
 from ordinal.dropcopy.database.log import DATA_LOST, parse_losses
 from ordinal.dropcopy.database.schema import Fees, fill_journal, format_amount, holes, net_positions, orders
 from ordinal.dropcopy.errors import InvalidInputError
+from ordinal.remedies import format_command
 from ordinal.times import SECOND_NS, UtcNs
 
 MAX_MISMATCHES = 100
@@ -99,7 +100,9 @@ def read_lost_fills(connection: Connection, hole_id: int) -> list[FillRow]:
     """
     detail = connection.execute(select(holes.c.detail).where(holes.c.id == hole_id)).scalar() or ""
     if not (losses := parse_losses(detail)):
-        raise InvalidInputError(f"--hole: {hole_id} is not a {DATA_LOST} hole; see `ordinal dropcopy status`")
+        raise InvalidInputError(
+            f"--hole: {hole_id} is not a {DATA_LOST} hole; see `{format_command('dropcopy status')}`"
+        )
     # A FIX 4.2 TransactTime may be truncated to seconds.
     since = min(loss.after for loss in losses) - SECOND_NS
     query = select(fill_journal).filter_by(status="booked").where(fill_journal.c.transact_time >= since)

@@ -39,6 +39,7 @@ from ordinal.dropcopy.database.log import read_log, read_open_holes, read_waterm
 from ordinal.dropcopy.database.schema import clearing_records, fill_journal, holes, net_positions
 from ordinal.dropcopy.database.store import Database
 from ordinal.dropcopy.errors import IngestionError, InvalidInputError, reason_of
+from ordinal.remedies import format_command
 from ordinal.times import DAY_NS, SECOND_NS, UtcNs
 
 TOLERANCE_NS = 30 * SECOND_NS
@@ -221,7 +222,9 @@ def reconcile(
     with database.read() as connection:
         _check_settings(connection, settings)
         if unknown := set(hole_ids).difference(connection.scalars(select(holes.c.id))):
-            raise InvalidInputError(f"hole {min(unknown)} does not exist; `ordinal dropcopy status` lists open holes")
+            raise InvalidInputError(
+                f"hole {min(unknown)} does not exist; `{format_command('dropcopy status')}` lists open holes"
+            )
         last_fill_time = None
         if open_holes := [hole for hole in read_open_holes(connection) if hole.id in hole_ids]:
             HoleCoverage(connection, config, path, open_holes).check(covers)

@@ -14,6 +14,7 @@ from ordinal.dropcopy.database.log import read_open_holes, record_decision, reso
 from ordinal.dropcopy.database.schema import consumer_watermarks, dropcopy_log, fill_journal, holes, resolutions
 from ordinal.dropcopy.database.store import Database
 from ordinal.dropcopy.errors import IngestionError
+from ordinal.remedies import format_command
 from ordinal.times import UtcNs
 
 
@@ -22,7 +23,9 @@ def accept_hole(database: Database, hole_id: int, who: str, why: str, now: UtcNs
     with database.write() as connection:
         hole = connection.execute(select(holes).where(holes.c.id == hole_id)).first()
         if hole is None or hole not in read_open_holes(connection, hole.position - 1):
-            raise IngestionError(f"--hole: {hole_id} is not an open hole; `ordinal dropcopy status` lists them")
+            raise IngestionError(
+                f"--hole: {hole_id} is not an open hole; `{format_command('dropcopy status')}` lists them"
+            )
         resolve_hole(connection, hole_id, "accepted", who, why, now)
     return f"hole {hole_id}: {hole.detail}"
 
@@ -33,7 +36,7 @@ def discard_amendment(database: Database, entry_id: int, who: str, why: str, now
         discard = update(fill_journal).filter_by(id=entry_id, status="pending").values(status="discarded")
         if (entry := connection.execute(discard.returning(fill_journal)).first()) is None:
             raise IngestionError(
-                f"--amendment: {entry_id} is not an unmatched bust or correction; see `ordinal dropcopy status`"
+                f"--amendment: {entry_id} is not an unmatched bust or correction; {_refer_to_status()}"
             )
         subject = f"{entry.action} {entry.exec_id} of ExecID {entry.ref_exec_id}"
         record_decision(connection, "accepted", who, f"{subject}: {why}", now)
@@ -48,9 +51,11 @@ def accept_config_change(database: Database, config: DropCopyConfig, who: str, w
     settings = BookingSettings(config)
     with database.write(exclude="trades") as connection:
         if not is_log_pruned(connection):
-            raise IngestionError("--config-change: the log has every booked message; run `ordinal dropcopy rebuild`")
+            raise IngestionError(
+                f"--config-change: the log has every booked message; run `{format_command('dropcopy rebuild')}`"
+            )
         if (conflict := settings.find_conflict(connection)) is None:
-            raise IngestionError("--config-change: the config agrees with the books; see `ordinal dropcopy status`")
+            raise IngestionError(f"--config-change: the config agrees with the books; {_refer_to_status()}")
         subject = f"the config change: {conflict.partition('; ')[0]}"
         settings.store(connection, is_forced=True)
         record_decision(connection, "accepted", who, f"{subject}: {why}", now)
@@ -72,7 +77,7 @@ def accept_order(database: Database, config: DropCopyConfig, order_id: str, who:
                 order.accept()
                 orders.put(key, order)
         if not accepted:
-            raise IngestionError(f"--order: {order_id} has no CumQty mismatch; see `ordinal dropcopy status`")
+            raise IngestionError(f"--order: {order_id} has no CumQty mismatch; {_refer_to_status()}")
         orders.flush()
         for mismatch in accepted:
             record_decision(connection, "accepted", who, f"{mismatch}: {why}", now)
@@ -92,7 +97,7 @@ def accept_stop(database: Database, position: int, who: str, why: str, now: UtcN
         )
         if (stop := connection.execute(stopped.order_by(state.name)).first()) is None:
             raise IngestionError(
-                f"--position: no consumer has stopped at a message at {position}; see `ordinal dropcopy status`"
+                f"--position: no consumer has stopped at a message at {position}; {_refer_to_status()}"
             )
         row = connection.execute(
             select(log.unreadable).where(log.position.between(position, stop.stop_last_position)).limit(1)
@@ -111,3 +116,7 @@ def accept_stop(database: Database, position: int, who: str, why: str, now: UtcN
             )
         )
     return f"{stop.stop_code} at log position {position}"
+
+
+def _refer_to_status() -> str:
+    return f"see `{format_command('dropcopy status')}`"

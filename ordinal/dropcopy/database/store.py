@@ -28,6 +28,7 @@ from sqlalchemy.exc import ArgumentError
 from ordinal.dropcopy.database.schema import VERSION, create_tables, roles, schema_version, source
 from ordinal.dropcopy.errors import DatabaseUnavailableError, InvalidInputError, RoleLockError, reason_of
 from ordinal.files import make_directory
+from ordinal.remedies import format_command
 
 LOCK_TIMEOUT_S = 30
 _ALLOWED = "allowed: sqlite:///PATH or postgresql://USER@HOST/NAME"
@@ -116,7 +117,7 @@ class Database:
 
     def verify(self, identity: str) -> None:
         """Raise InvalidInputError unless the database has the current schema and belongs to this source."""
-        absent = f"database: {self.name} has no drop-copy tables; create them with `ordinal dropcopy run`"
+        absent = f"database: {self.name} has no drop-copy tables; create them with `{format_command('dropcopy run')}`"
         if self.file and not self.file.exists():
             raise InvalidInputError(absent)
         with self.read() as connection:

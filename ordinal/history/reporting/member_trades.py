@@ -32,6 +32,7 @@ from ordinal.history.reporting.merged_tape import Coverage, MergedTape, TapeEven
 from ordinal.history.reporting.rows import MemberTradeRow, build_member_row, build_settlement_row
 from ordinal.history.trace import CLOCK_MARGIN_NS
 from ordinal.history.venue_log import read_state
+from ordinal.remedies import format_command
 from ordinal.times import UtcNs
 
 
@@ -42,7 +43,9 @@ class MemberTrades:
         history = tape.history
         partitions = PartitionKind.SYMBOL.select(history.partitions)
         if not any(participant in read_state(history, name).participants for name in partitions):
-            raise UsageError(f"--participant: no participant {participant}; `ordinal config dump` lists them")
+            raise UsageError(
+                f"--participant: no participant {participant}; `{format_command('config dump')}` lists them"
+            )
         self._tape = tape
         self._participant = participant
         self._ledger: _LedgerFees | None = None

@@ -38,6 +38,7 @@ from ordinal.exchange.streams.merge import Merge
 from ordinal.exchange.streams.search import find_first
 from ordinal.exchange.streams.venue_time import Timeline, find_by_time
 from ordinal.history.audit.workers import Progress
+from ordinal.remedies import format_command
 from ordinal.times import LogTimeNs, UtcNs
 
 _CUT_ENTRY = re.compile(r"([^=]+)=([0-9]{1,19})")
@@ -280,7 +281,9 @@ def decode_tape_at(partition: str, position: int, payload: bytes) -> TapePayload
     """Decode the tape record at a position. Raises CheckFailedError if it is malformed."""
     record = try_decode(decode_tape, payload)
     if record is None:
-        raise CheckFailedError(f"{partition}: the tape record at position {position} is malformed; run ordinal audit")
+        raise CheckFailedError(
+            f"{partition}: the tape record at position {position} is malformed; run {format_command('audit')}"
+        )
     return record
 
 

@@ -81,7 +81,7 @@ async def test_replica_stops_before_a_poison_record_and_publishes_earlier_output
             assert driver.status().position == 3
             assert driver.status().stopped == (
                 "crashed by sym-1 position 3 of in (ValueError: cannot): "
-                "ordinal admin CONFIG quarantine sym-1 3 --decoder echo --why TEXT"
+                "ordinal admin quarantine sym-1 3 --decoder echo --why TEXT"
             )
             assert driver.is_affected_by(PositionQuarantined("echo", "sym-1", 3, "ana", ""))
             assert not driver.is_affected_by(PositionQuarantined("echo", "sym-1", 2, "ana", ""))

@@ -97,7 +97,7 @@ async def test_version_installed_at_run_time_publishes_nothing_until_activated(
         version = pause_reason.split()[2]
         assert pause_reason == (
             f"installed version {version} is not active, {Matcher.version} is: "
-            f"ordinal admin CONFIG activate matcher sym-1 --version {version} --why TEXT"
+            f"ordinal admin {venue.config} activate matcher sym-1 --version {version} --why TEXT --data {venue.data}"
         )
         assert await submit_order(client, "A2", "buy 13 ALFA 9.80") == ["0"], "the other replica continues"
         activate = ("activate", "matcher", "sym-1", "--why", "release")

@@ -115,7 +115,8 @@ def test_mistakes_are_reported(venue: RunningVenue) -> None:
     assert admin(venue, "kill", "participant", "ACNE") == (2, "no participant ACNE; allowed: ACME, BOLT, CRUX\n")
     assert admin(venue, "kill", "session") == (2, "NAME: missing; name the session\n")
     assert admin(venue, "unkill", "session", "ACNE-1") == (
-        1, "no kill switch of session ACNE-1 is active; ordinal status lists those that are\n",
+        1, "no kill switch of session ACNE-1 is active; "
+        f"`ordinal status {venue.config} --data {venue.data}` lists those that are\n",
     )  # fmt: skip
 
 

@@ -35,9 +35,9 @@ async def test_matcher_timeout_reports_the_position_and_the_command_applies_late
             patch.setattr(peers, "TIMEOUT_S", 2.0)
             await admin_client.set_phase(SetPhase(phase="closed", symbols=("ALFA",)))
     line = caught.value.message
-    assert re.sub(r"\b\d+\b(?! s)", "N", re.sub(r"\S+\.toml", "CONFIG", line)) == (
+    assert re.sub(r"\b\d+\b(?! s)", "N", line) == (
         "sym-N position N: published, but no matcher responded in 2 s. It will be applied when one runs. Do not "
-        "repeat it; check ordinal tail CONFIG sym-N --stream tape --from N"
+        "repeat it; check ordinal tail sym-N --stream tape --from N"
     )
     admin_client = create_client(venue.data)
     with pytest.raises(ApiError, match="NOTHING_TO_DO"):

@@ -111,7 +111,9 @@ async def test_poison_record_stops_its_partition_until_quarantined(venue: Runnin
     assert [crash[key] for key in ("level", "decoder", "partition", "stream", "reason")] == [
         "error", "matcher", "sym-1", "orders/ACME/ACME-1", "AssertionError: fault",
     ]  # fmt: skip
-    remedy = f"ordinal admin CONFIG quarantine sym-1 {position} --decoder matcher --why TEXT"
+    remedy = (
+        f"ordinal admin {venue.config} quarantine sym-1 {position} --decoder matcher --why TEXT --data {venue.data}"
+    )
     expected = f"crashed by sym-1 position {position} of orders/ACME/ACME-1 (AssertionError: fault): {remedy}"
     assert wait_for_reasons(venue, "crashed", "matcher:sym-1:a", "matcher:sym-1:b") == [expected, expected]
     audit = venue.run("audit", "sym-1", sources=faulty)

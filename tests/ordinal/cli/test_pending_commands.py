@@ -44,7 +44,9 @@ async def test_commands_for_a_stopped_venue_are_in_force_at_its_start(tmp_path: 
         3,
         f"{data}: the venue is not running\n"
         "PENDING: the kill switch of participant ACME is kept on this host, and will be in force before any later "
-        "order trades\nThe name ACME was checked\n`ordinal status` shows it, and `ordinal admin unkill` removes it\n",
+        "order trades\nThe name ACME was checked\n"
+        f"`ordinal status {config} --data {data}` shows it, "
+        f"and `ordinal admin {config} unkill participant ACME --data {data}` removes it\n",
     )
     assert admin(venue, "instrument", "halt", "GAMA")[0] == 3
     assert "is NOT IN THE LOG; allowed: ALFA, BETA, GAMA, DLTA\n" in admin(venue, "instrument", "halt", "NOPE")[1]

@@ -280,5 +280,8 @@ def test_a_host_whose_clock_is_behind_a_leader_is_named() -> None:
 
 def test_a_partition_whose_time_differs_from_the_others_is_named_with_the_effect() -> None:
     reason = read_clock_reason(stamp("user-1", 700, 100, (100, 100, 100)))
-    assert reason.startswith("user-1, whose leader is NATS server n1: venue time 1970-01-01T00:11:40Z is 0:10:00 ahead")
-    assert reason.endswith("--why TEXT; until then, gateways may reject new orders as in a stall")
+    assert reason.startswith(
+        "user-1, whose leader is NATS server n1: gateways may reject new orders as in a stall, "
+        "because venue time 1970-01-01T00:11:40Z is 0:10:00 ahead"
+    )
+    assert reason.endswith("run: ordinal admin accept-clock --why TEXT")

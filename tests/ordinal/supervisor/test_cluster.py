@@ -58,10 +58,11 @@ def test_trial_starts_nothing_if_a_server_port_is_taken(tmp_path: Path) -> None:
     base = free_port_base(CLUSTER_PORT_OFFSETS)
     with socket.create_server(("127.0.0.1", base + 42)):
         done = ordinal("run-cluster", str(CLUSTER), "--data", str(tmp_path), "--port-base", str(base))
-    assert (done.returncode, done.stderr) == (
+    assert (done.returncode, done.stderr.rpartition(" ")[0]) == (
         2,
         f"{CLUSTER}: node.n2.nats_port: {base + 42} on 127.0.0.1: address already in use; "
-        "choose a free port, or shift all with --port-base\n",
+        "choose a free port\n"
+        f"To use free ports, run: ordinal run-cluster {CLUSTER} --data {tmp_path} --port-base",
     )
 
 

@@ -177,8 +177,8 @@ def test_running_process_cannot_be_started_twice(venue: RunningVenue) -> None:
 def test_two_venues_never_share_a_port(venue: RunningVenue, tmp_path: Path) -> None:
     base = venue.port_base
     second = ordinal("run", str(DEMO), "--data", str(tmp_path / "data"), "--port-base", str(base))
-    in_use = "address already in use; choose a free port, or shift all with --port-base"
-    assert (second.returncode, second.stderr.splitlines()) == (
+    in_use = "address already in use; choose a free port"
+    assert (second.returncode, second.stderr.splitlines()[:-1]) == (
         2,
         [
             f"{DEMO}: process.gateway-1.order_entry_port: {base + 1} on 127.0.0.1: {in_use}",

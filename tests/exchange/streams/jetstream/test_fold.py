@@ -153,7 +153,7 @@ def test_only_an_appended_record_accepts_the_clock() -> None:
     fold.apply(NatsLogEntry(2, 10**9, 0, append(venue_time.STREAM, 0, "a")))
     assert fold.clock.explain() == (
         "venue time 1970-01-01T00:16:40Z is 0:16:39 ahead of the system clock, 1970-01-01T00:00:01Z; correct the "
-        "system clock or, if it is right, run: ordinal admin CONFIG accept-clock --why TEXT"
+        "system clock or, if it is right, run: ordinal admin accept-clock --why TEXT"
     )
 
 

@@ -47,7 +47,8 @@ async def test_exports_of_a_running_and_a_stopped_venue_match_the_fix_reports(tm
 
         with venue.paused("sequencer", "sequencer-2"):
             hung = venue.run("surveillance")
-        error = f"{data}: the venue is running, but no sequencer responds; see ordinal status\n"
+        remedy = f"see ordinal status {venue.config} --data {data}"
+        error = f"{data}: the venue is running, but no sequencer responds; {remedy}\n"
         assert (hung.returncode, hung.stderr) == (3, error)
     second, full = export("second", "--after", first["end_cut"]), export("full")
 

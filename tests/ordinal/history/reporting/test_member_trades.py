@@ -1,5 +1,6 @@
 """`ordinal export --participant`: a member's trade file, and its reconciliation with the member's books."""
 
+import re
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
@@ -96,5 +97,8 @@ async def test_accounts_that_csv_changes_still_reconcile(market: Market, books: 
 async def test_an_unknown_participant_is_rejected(market: Market) -> None:
     async with market.running():
         await market.order("ACME-1", "A1", "BUY 1 ALFA 990")
-    error = "--participant: no participant ../ACME; `ordinal config dump` lists them\n"
-    assert await market.run("export", "--participant", "../ACME") == (2, "", error)
+    code, output, error = await market.run("export", "--participant", "../ACME")
+    assert (code, output) == (2, "")
+    assert re.fullmatch(
+        r"--participant: no participant ../ACME; `ordinal config dump .* --data .*` lists them\n", error
+    )

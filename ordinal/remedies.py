@@ -1,0 +1,55 @@
+"""Formats the commands that errors and health checks recommend, so that they work when they are pasted.
+
+A process works on one venue or one ingester. It names that target once, at its start, as it sets up its log. Any layer
+can then recommend a command without knowing a path. Records and messages to members must not contain the result.
+"""
+
+import shlex
+import shutil
+import sys
+from dataclasses import dataclass
+from functools import cache
+from pathlib import Path
+
+
+@dataclass(frozen=True, slots=True)
+class CommandTarget:
+    """The config and the options with which a command reaches a venue or an ingester. None stands for the default."""
+
+    config: str | None = None
+    data: str | None = None
+    port_base: int | None = None
+    db: str | None = None
+
+
+_target = CommandTarget()
+
+
+def get_command_target() -> CommandTarget:
+    """Return the target of the commands that this process recommends."""
+    return _target
+
+
+def set_command_target(target: CommandTarget) -> None:
+    """Choose the target of the commands that this process recommends."""
+    global _target  # noqa: PLW0603 - one process, one target
+    _target = target
+
+
+def format_command(command: str, arguments: str = "") -> str:
+    """Return a shell command for this process's target. The config goes between `command` and `arguments`.
+
+    The caller quotes any argument that needs it. Put the result at the end of a line or between backticks.
+    """
+    words = [find_program(), command, _target.config and shlex.quote(_target.config), arguments]
+    for option, value in (("--data", _target.data), ("--port-base", _target.port_base), ("--db", _target.db)):
+        if value is not None:
+            words += [option, shlex.quote(str(value))]
+    return " ".join(filter(None, words))
+
+
+@cache
+def find_program() -> str:
+    """Return the program's name, or its quoted path if it is not on PATH, as under `make run` or systemd."""
+    script = Path(sys.executable).with_name("ordinal")
+    return "ordinal" if shutil.which("ordinal") or not script.exists() else shlex.quote(str(script))
