@@ -3,6 +3,10 @@
 A feed heartbeat whose totals match proves the holes before it empty. Otherwise the verifier adopts the venue's totals
 and requests the trades since the last match.
 
+The totals cover one day. A new database therefore also requests the trades if it has not seen every earlier position:
+another client of the session may have received them. That is no hole, because many records of a stream are never
+copied, such as the responses to status requests.
+
 The positions of a stream are the venue's ApplSeqNums, or HopRefIDs in FIX 4.4.
 Only rows, holes and resolutions have log positions.
 """
@@ -76,6 +80,11 @@ class _Stream(msgspec.Struct):
     """Every fill up to `verified_position`, and every fill before this TransactTime, is in the log."""
     needs_replay: bool = False
 
+    def matches(self, totals: _Totals) -> bool:
+        """Whether the reports received on the day of the totals add up to them."""
+        received = (self.fills, self.digest) if totals.day == self.day else (0, 0)
+        return received == (totals.fills, totals.digest)
+
     def is_covered_by(self, totals: _Totals) -> bool:
         """Whether no event since the last feed heartbeat can be missing from a day that the totals omit."""
         return (
@@ -131,8 +140,8 @@ class FeedVerifier:
 
     @property
     def is_recovering(self) -> bool:
-        """Whether holes await a proof or a replay."""
-        return self._state.first_hole > 0
+        """Whether holes await a proof, or a stream awaits a replay."""
+        return self._state.first_hole > 0 or any(stream.needs_replay for stream in self._state.streams.values())
 
     def encode_state(self) -> str:
         """Return the durable state as JSON."""
@@ -241,17 +250,19 @@ class FeedVerifier:
                 return self._on_data_lost(f"{name} went back to position {reported[name].position}", row)
             if name not in reported and HoleKind.UNANNOUNCED_RESET in state.hole_kinds:
                 return self._on_data_lost(f"{name} no longer exists", row)
+        is_match = all(state.streams.get(name, _Stream()).matches(totals) for name, totals in reported.items())
         if differing := self._compare_and_adopt(reported, sent_at):
             self._replay = None
         if incomplete := [stream for stream in state.streams.values() if stream.needs_replay]:
-            detail = f"the feed heartbeat does not confirm the reports received from {', '.join(differing)}"
+            doubted = "the reports of earlier days" if is_match else "the reports received"
+            detail = f"the feed heartbeat does not confirm {doubted} from {', '.join(differing)}"
             if self._is_fix_4_2:
                 return self._give_up(f"{detail}, and FIX 4.2 has no trade replay", row)
             if self._replay is None:
                 request_id = b"%d-%d" % (row.position, row.received_at // SECOND_NS)
                 self._replay = _Replay(request_id, min(stream.verified_time for stream in incomplete))
                 self.reason = "replaying trades that may be missing"
-            return None if self.is_recovering else _build_hole(row, HoleKind.TOTALS_MISMATCH, detail)
+            return None if is_match or state.first_hole else _build_hole(row, HoleKind.TOTALS_MISMATCH, detail)
         state.streams = {name: state.streams[name] for name in reported}
         ages = [totals.tick_age_ns for totals in reported.values() if totals.tick_age_ns is not None]
         if len(ages) == len(reported):
@@ -274,8 +285,7 @@ class FeedVerifier:
         ]
         for name, totals in reported.items():
             stream = state.streams.setdefault(name, _Stream())
-            received = (stream.fills, stream.digest) if totals.day == stream.day else (0, 0)
-            if received != (totals.fills, totals.digest) or (needs_proof and not stream.is_covered_by(totals)):
+            if not stream.matches(totals) or (needs_proof and not stream.is_covered_by(totals)):
                 differing.append(name)
                 if not self._is_fix_4_2 and totals.position > stream.last_number:
                     stream.last_number = totals.position
@@ -310,9 +320,11 @@ class FeedVerifier:
             return self._give_up(f"the trade replay is incomplete: {replay.removed}", row)
         return self._resolve("recovered", f"the venue replayed {replay.received} trade reports", row)
 
-    def _resolve(self, kind: ResolutionKind, why: str, row: LogRow) -> Resolution:
+    def _resolve(self, kind: ResolutionKind, why: str, row: LogRow) -> Resolution | None:
         first = self._state.first_hole
         self._end_recovery()
+        if not first:
+            return None
         return Resolution(first, row.position, kind, f"{why} at log position {row.position}", row.received_at)
 
     def _on_loss_announced(self, text: str, row: LogRow) -> Hole | None:

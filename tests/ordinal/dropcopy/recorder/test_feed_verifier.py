@@ -193,3 +193,39 @@ def test_settlement_counts_once_in_the_totals(version: str, times_received: int)
     totals = f"from 1 reports 2 fills 1 digest {(crc32(b'sym-1-1-1') + crc32(b'sym-1-2-1')) % 2**32:08x} tick_age_ms 0"
     venue.send("B", f"148=BEACON|33=1|58=sym-1/ACME position 2 day 20260105 {totals}|")
     assert len(venue.stored.holes) == (0 if times_received else 1)
+
+
+def start_after_uncopied_records(version: str = "FIX.4.4") -> Harness:
+    """Return a new database whose first report has position 3, as after the console's status request."""
+    venue = Harness("ordinal", version)
+    venue.log_on()
+    hops = "" if version == "FIX.4.2" else "627=1|628=sym-1/ACME|630=3|"
+    venue.send("8", f"{hops}17=sym-1-3-1|150=F|60=20260105-11:00:00.000|")
+    Ordinal.beacon(venue, 3, first=3)
+    return venue
+
+
+def test_new_database_checks_earlier_days_without_a_hole() -> None:
+    venue = start_after_uncopied_records()
+    venue.log_on()
+    Ordinal.beacon(venue, 3, first=3)
+    assert (venue.state.recovering, venue.state.current_at, len(venue.requests)) == (True, None, 2)
+    venue.answer("AQ", "748=1|750=0|")
+    venue.answer("AE")
+    Ordinal.beacon(venue, 3, first=3)
+    assert (venue.state.recovering, venue.state.current_at) == (False, NOW)
+    assert (venue.stored.holes, venue.stored.resolutions) == ([], [])
+
+
+def test_mismatch_during_the_check_of_earlier_days_is_a_hole() -> None:
+    venue = start_after_uncopied_records()
+    Ordinal.beacon(venue, 4, first=3)
+    assert [(hole.kind, hole.position) for hole in venue.stored.holes] == [("totals_mismatch", 4)]
+
+
+def test_earlier_days_that_cannot_be_checked_need_an_operator() -> None:
+    venue = start_after_uncopied_records()
+    venue.answer("AQ", "748=0|750=1|58=HISTORY_REMOVED: sym-1/ACME is retained from 3 on|")
+    assert [hole.kind for hole in venue.stored.holes] == ["unrecoverable"]
+    (hole,) = start_after_uncopied_records("FIX.4.2").stored.holes
+    assert "does not confirm the reports of earlier days from sym-1, and FIX 4.2 has no trade replay" in hole.detail
