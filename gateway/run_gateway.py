@@ -55,6 +55,7 @@ from ordinal.gateway.sessions.delivery.feed_reader import CommitLevels
 from ordinal.gateway.sessions.delivery.stall_detector import StallDetector
 from ordinal.gateway.sessions.journal import LOSS, Resets
 from ordinal.gateway.sessions.journal_reader import read_numbers
+from ordinal.gateway.sessions.ports.logon import LogonPolicy
 from ordinal.gateway.sessions.ports.port import FixPort
 from ordinal.gateway.sessions.ports.registry import Application, SessionRegistry
 from ordinal.gateway.transport.hop import serve_hop
@@ -116,7 +117,7 @@ class Gateway:
         }
         self._acquirer = SessionAcquirer(entry.comp_id, clients, entry.symbol_partitions, self._feed_names, limits)
         self._message_log = MessageLog(Path(config.data_dir), config.name, config.limits.select(MessageLogLimits))
-        self.ports = {name: self._create_port(each) for name, each in applications.items() if name in entry.ports}
+        self.ports = {name: self._create_port(name, each) for name, each in applications.items() if name in entry.ports}
         """By session purpose."""
         self.unread = self._create_unread_meter()
 
@@ -131,12 +132,24 @@ class Gateway:
             self._read_venue_time,
         )
 
-    def _create_port(self, application: Application) -> FixPort:
+    def _create_port(self, purpose: str, application: Application) -> FixPort:
         messages_per_s = self._limits.messages_per_s
         registry = SessionRegistry(application, self._acquirer, self._resets_of, self._list_losses, messages_per_s)
         passwords = Passwords(self._clients[SESSION])
         message_log = self._message_log if self._entry.message_log else None
-        return FixPort(self._entry.comp_id, registry, passwords, self._limits, message_log, self._is_in_safe_mode)
+        demo_password = self._entry.demo_password.encode() if self._entry.demo_password else None
+        find_other_port = partial(self._find_other_port, purpose)
+        policy = LogonPolicy(self._entry.comp_id, demo_password, self._is_in_safe_mode, find_other_port)
+        return FixPort(policy, registry, passwords, self._limits, message_log)
+
+    def _find_other_port(self, own_purpose: str, name: str) -> str | None:
+        """Describe the port of a session, on any gateway. Return None unless the session has another purpose."""
+        records = filter(None, (reader.state.sessions.get(name) for reader in self._references.values()))
+        purpose = next((record.session.purpose for record in records), own_purpose)
+        if purpose == own_purpose:
+            return None
+        numbers = " or ".join(map(str, self._entry.venue_ports.get(purpose, ())))
+        return f"use the {purpose} port, {numbers or 'which no gateway has'}"
 
     def _is_in_safe_mode(self) -> bool:
         is_recorded = any(reader.state.safe_mode is not None for reader in self._references.values())
@@ -409,6 +422,7 @@ class Gateway:
                 for session in port.registry.sessions.values()
             ],
             rejected_logons=rejected,
+            garbled_messages=[garbled for port in ports for garbled in port.garbled.recent],
             refdata={name: reader.end for name, reader in self._references.items()},
             operator={name: reader.commands_end for name, reader in self._references.items()},
             user_partitions={name: dispatcher.status() for name, dispatcher in self._dispatchers.items()},

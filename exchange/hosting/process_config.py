@@ -137,6 +137,10 @@ class GatewayEntry:
     symbol_partitions: tuple[str, ...]
     tls: TlsEntry | None = None
     message_log: bool = True
+    demo_password: str | None = None
+    """The published password, if the venue may use it. A Logon without Password(554) then counts as having it."""
+    venue_ports: Mapping[str, tuple[int, ...]] = field(default_factory=dict)
+    """The port numbers of all gateways by session purpose, to name the right one for a Logon on another."""
 
     @property
     def serves_reports(self) -> bool:

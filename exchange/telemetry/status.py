@@ -382,7 +382,10 @@ def select_latest_sessions(rows: Iterable[SessionStatus]) -> dict[str, SessionSt
 
 
 class RejectedLogon(Struct):
-    """A Logon rejected at wall time `time`. `session` is None if unknown. Both strings may contain a peer's input."""
+    """A Logon that was rejected, or a garbled message that was ignored, at wall time `time`.
+
+    `session` is None if unknown. Both strings may contain a peer's input.
+    """
 
     time: UtcNs
     session: str | None
@@ -436,6 +439,8 @@ class GatewayStatus(ProcessStatus, tag="gateway"):
     """The total that has been queued for the message logs, in bytes."""
     message_log_processed: int = 0
     """The part of that total that no longer waits for the disk."""
+    garbled_messages: list[RejectedLogon] = []
+    """The most recent ones of each port, from sessions that were logged on."""
     stale_market_data: list[str] = []
     """The partitions that it has reported to its market data subscribers as stale."""
     unmeasured_drop_copies: int = 0

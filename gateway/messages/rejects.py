@@ -39,7 +39,11 @@ class GatewayRejectReason(RejectCode):
         "Increase the reconnect interval.",
     )  # fmt: skip
     UNKNOWN_SENDER_COMP_ID = (
-        NO_REPLY, NO_REASON, "no session has this SenderCompID(49)", "Check SenderCompID(49) and the port.",
+        NO_REPLY, NO_REASON, "no session has this SenderCompID(49)", "Check SenderCompID(49).",
+    )  # fmt: skip
+    WRONG_PORT = (
+        NO_REPLY, NO_REASON, "the session belongs to another port",
+        "Connect to the port for the session's purpose: order entry, drop copy or market data.",
     )  # fmt: skip
     TOKEN_SESSION = (
         NO_REPLY, NO_REASON, "the session belongs to a member token",

@@ -5,13 +5,10 @@ import contextlib
 import resource
 import socket
 import ssl
-from collections import Counter, deque
+from collections import Counter
 from collections.abc import Callable
 from typing import cast
 
-from msgspec.structs import asdict
-
-from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.exchange.telemetry.status import RejectedLogon
 from ordinal.gateway.clock import instant
@@ -23,18 +20,17 @@ from ordinal.gateway.messages.rejects import GatewayRejectReason
 from ordinal.gateway.transport.eviction import ConnectionsByAddress, lacks_descriptors, site_of
 from ordinal.gateway.transport.fix_connection import ConnectionHandler, ConnectionOwner, FixConnection
 from ordinal.gateway.transport.metered_socket import MeteredSocket
+from ordinal.gateway.transport.reject_history import RejectHistory
 from ordinal.gateway.transport.turns import Lane, get_turns
 from ordinal.times import SECOND_NS
-
-_MAX_RECENT = 100
-log = logger()
 
 
 class RejectedLogons:
     """A port's most recent rejected connections and Logons, and the counts of all by code, for status and metrics."""
 
     def __init__(self) -> None:
-        self.recent: deque[RejectedLogon] = deque(maxlen=_MAX_RECENT)
+        self._history = RejectHistory("logon rejected")
+        self.recent = self._history.recent
         self.counts: Counter[str] = Counter()
 
     def add(
@@ -50,8 +46,9 @@ class RejectedLogons:
         `numbers` are the session's next inbound and outbound MsgSeqNums, if the gateway knows them.
         """
         version, msg_seq_num = (None, None) if logon is None else (logon.begin_string.decode(), logon.msg_seq_num)
+        now = instant()
         rejected = RejectedLogon(
-            time=instant().wall,
+            time=now.wall,
             session=session,
             reason=reason.text,
             peer=peer,
@@ -61,8 +58,7 @@ class RejectedLogons:
             next_out=numbers[1],
         )
         self.counts[reason.code.name] += 1
-        self.recent.append(rejected)
-        log.warning("logon rejected", **{key: value for key, value in asdict(rejected).items() if key != "time"})
+        self._history.add(rejected, now.monotonic, reason.code.name)
 
 
 class _TlsSocket(MeteredSocket):

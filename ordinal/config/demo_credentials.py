@@ -89,6 +89,11 @@ def find_guarded_host(venue: Venue) -> str | None:
     return _find_exposed_host(venue) if venue.refuses_demo_credentials else None
 
 
+def find_demo_password(venue: Venue) -> str | None:
+    """Return the published password, or None if the venue refuses it."""
+    return DEMO if find_guarded_host(venue) is None else None
+
+
 def _find_exposed_host(venue: Venue) -> str | None:
     hosts = [venue.host, *(node.host for node in venue.nodes.values())]
     if venue.jetstream is not None:

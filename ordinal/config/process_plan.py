@@ -8,6 +8,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 
+from ordinal.config.demo_credentials import find_demo_password
 from ordinal.config.ports import PURPOSES
 from ordinal.config.venue import Process, Venue
 from ordinal.config_paths import AmbiguousPathError, locate, place_data_dir
@@ -349,7 +350,13 @@ def _gateway_entry(venue: Venue, process: Process) -> GatewayEntry:
         symbol_partitions=venue.symbol_partitions,
         tls=venue.tls,
         message_log=venue.message_log,
+        demo_password=find_demo_password(venue),
+        venue_ports={purpose: _list_ports(venue, purpose) for purpose in PURPOSES},
     )
+
+
+def _list_ports(venue: Venue, name: str) -> tuple[int, ...]:
+    return tuple(sorted({process.ports[name] for process in venue.processes.values() if name in process.ports}))
 
 
 def _ledger_entry(venue: Venue, process: Process) -> LedgerServiceEntry:

@@ -125,6 +125,8 @@ class Venue:
         """The purposes that the gateway serves, applied at its next start."""
         self.tls: TlsEntry | None = None
         """TLS settings of the FIX ports, applied at the next gateway start."""
+        self.demo_password: str | None = None
+        """See GatewayEntry. It is applied at the next gateway start."""
         self.sessions: dict[str, dict[str, Any]] = {}
         """The keys with which each session was last published."""
         self.passed_ns = 0
@@ -261,6 +263,8 @@ class Venue:
                 dict.fromkeys(self.ports, 0),
                 SYMBOL_PARTITIONS,
                 self.tls,
+                demo_password=self.demo_password,
+                venue_ports={"order_entry": (9001, 9011), "drop_copy": (9002,), "market_data": (9003,)},
             ),
         )
 

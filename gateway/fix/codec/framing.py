@@ -4,12 +4,13 @@ Only BodyLength and CheckSum delimit a frame (FIX 4.4 vol. 2, message integrity)
 """
 
 import re
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import lru_cache
 from typing import NamedTuple
 from zlib import adler32
 
 from ordinal.gateway.fix.codec.fields import MICROSECOND_DECIMALS, SOH, timestamp_text
+from ordinal.gateway.fix.codec.garbled import explain_garbled, has_trailer
 from ordinal.gateway.fix.codec.layouts import Layout
 from ordinal.gateway.fix.dictionary.tags import SEQUENCE_RESET
 from ordinal.gateway.fix.reject_reasons import Reason, SessionRejectReason
@@ -74,6 +75,7 @@ class Framing:
     __slots__ = (
         "_at",
         "_buffer",
+        "_early_fault",
         "_frame_at",
         "_garbled_messages",
         "_in_garbage",
@@ -87,6 +89,8 @@ class Framing:
         "failure",
         "garbled",
         "garbled_frames",
+        "on_garbled",
+        "public_password",
     )
 
     def __init__(self, begin_string: bytes, message_bytes: int, garbled_messages: int) -> None:
@@ -94,6 +98,12 @@ class Framing:
         self.garbled = 0
         self.garbled_frames: list[bytes] | None = None
         """If set to a list, it receives as much of each garbled frame as has arrived. `garbled_messages` limits it."""
+        self.on_garbled: Callable[[str], None] | None = None
+        """If set, it is called with the fault of each garbled message, as a text for the operator."""
+        self.public_password: bytes | None = None
+        """See `explain_garbled`."""
+        self._early_fault = ""
+        """The fault of the incomplete frame, if `on_garbled` has had it already."""
         self.failure: Reason | None = None
         self._prefix = b"8=" + begin_string + b"\x019="
         self._message_bytes = message_bytes
@@ -198,11 +208,24 @@ class Framing:
                 return begin
         return b"\x00"
 
-    def count_garbled(self) -> None:
+    def explain_unread(self) -> str:
+        """Return why the bytes that `next_frame` has left do not begin with a valid frame."""
+        return explain_garbled(b"".join((self._buffer[self._at :], *self._pending)), self.public_password)
+
+    def count_garbled(self, fault: str) -> None:
         """Count a garbled message, detected here or by the field parser (a repeated MsgType, for example)."""
+        if self.on_garbled is not None and fault != self._early_fault:
+            self.on_garbled(fault)
+        self._early_fault = ""
         self.garbled += 1
         if self.garbled > self._garbled_messages and not self.failure:
             self.failure = SessionRejectReason.TOO_MANY_GARBLED.format(self._garbled_messages)
+
+    def _report_early_trailer(self) -> None:
+        """Report a frame that ends before its BodyLength. It is counted only when more input comes, if any does."""
+        if self.on_garbled is not None and not self._early_fault and has_trailer(self._buffer[self._at :]):
+            self._early_fault = self.explain_unread()
+            self.on_garbled(self._early_fault)
 
     def _join(self) -> bool:
         """Join the pending chunks into the buffer. Return False if too few bytes have arrived."""
@@ -224,6 +247,8 @@ class Framing:
             if type(candidate) is _Candidate:
                 begin_string, body_at, end = candidate
                 frame_end = end + _TRAILER_BYTES
+                if frame_end > len(self._buffer):
+                    self._report_early_trailer()
                 if frame_end - at > self._message_bytes:
                     self.failure = SessionRejectReason.MESSAGE_TOO_LONG.format(self._message_bytes)
                     break
@@ -239,7 +264,7 @@ class Framing:
                 break
             # A garbled frame's BodyLength is unreliable, so resume the search at the next byte to avoid skipping valid
             # frames (FIX 4.4 vol. 2, garbled messages).
-            self.count_garbled()
+            self.count_garbled(self.explain_unread())
             self._at = at + 1
             self._in_garbage = True
             if self.garbled_frames is not None:
@@ -259,7 +284,7 @@ class Framing:
             self._missing_bytes = 1
         if begin > self._at:
             if not self._in_garbage:
-                self.count_garbled()
+                self.count_garbled(self.explain_unread())
             self._in_garbage = True
             self._at = begin
         if self.failure or not buffer.startswith(_BEGIN, begin):

@@ -6,6 +6,7 @@ from ordinal.gateway.fix.codec.fields import (
     Fields,
     FieldViolation,
     encode_fields,
+    escape_value,
     parse_seq_num,
     parse_timestamp,
     parse_unsigned,
@@ -30,6 +31,12 @@ HEART_BT_INT_MIN_S = 1
 """Minimum HeartBtInt(108). A Logon with a lower value is rejected with a Logout."""
 LOGOUT_TIMEOUT_S = 2
 """Time to wait for a Logout reply, or for the peer to disconnect after ours, before the connection is closed."""
+_LOGON_HEADER = {
+    Tag.SENDER_COMP_ID: "SenderCompID(49)",
+    Tag.TARGET_COMP_ID: "TargetCompID(56)",
+    Tag.MSG_SEQ_NUM: "MsgSeqNum(34)",
+    Tag.SENDING_TIME: "SendingTime(52)",
+}
 
 
 class UnidentifiedConnection:
@@ -43,6 +50,8 @@ class UnidentifiedConnection:
         self._dictionaries = dictionaries
         self.close_reason: Reason | None = None
         self.framing = Framing(next(iter(dictionaries)), limits.message_bytes, limits.garbled_messages)
+        self._faults: list[str] = []
+        self.framing.on_garbled = self._faults.append
         self.next_deadline: DeadlineNs = now.monotonic + limits.logon_timeout_s * SECOND_NS
         """The logon deadline."""
         self._logon_timeout_s = limits.logon_timeout_s
@@ -53,41 +62,35 @@ class UnidentifiedConnection:
             return None
         self.framing.receive(data)
         body = self.framing.next_frame()
-        if self.framing.garbled:
+        if self._faults:
             # Skipping it, as a session does, would accept a Logon in the body of a web page's HTTP request.
-            self.close_reason = SessionRejectReason.NO_LOGON.format(detail="garbled, or not FIX")
+            self.close_reason = SessionRejectReason.NO_LOGON.format(detail=self._faults[0])
         elif self.framing.failure:
             self.close_reason = self.framing.failure
         elif body is not None:
-            logon = self._read_logon(self._adopt_version(body), now)
+            logon = self._read_logon(body, now)
             if isinstance(logon, LogonReceived):
+                self.framing.on_garbled = None
                 return logon
             self.close_reason = SessionRejectReason.NO_LOGON.format(detail=logon)
         return None
 
-    def _adopt_version(self, frame: bytes | OtherBeginString) -> bytes:
-        """Adopt the first frame's FIX version and return its body; empty if the version is unsupported."""
-        if isinstance(frame, bytes):
-            return frame
-        if frame.begin_string not in self._dictionaries:
-            return b""
-        self.framing.set_begin_string(frame.begin_string)
-        return frame.body
-
-    def _read_logon(self, body: bytes, now: Instant) -> LogonReceived | str:
-        """Return the parsed Logon, or the reason why it is invalid."""
-        if not body:
-            return "unsupported BeginString(8)"
-        fields = split_fields(body, self._dictionaries[self.framing.begin_string])
+    def _read_logon(self, frame: bytes | OtherBeginString, now: Instant) -> LogonReceived | str:
+        """Adopt the first frame's FIX version. Return the parsed Logon, or the reason why it is invalid."""
+        if isinstance(frame, OtherBeginString):
+            if frame.begin_string not in self._dictionaries:
+                supported = b", ".join(sorted(self._dictionaries)).decode()
+                return f"BeginString(8) is {escape_value(frame.begin_string)}, but must be one of {supported}"
+            self.framing.set_begin_string(frame.begin_string)
+            frame = frame.body
+        fields = split_fields(frame, self._dictionaries[self.framing.begin_string])
         if isinstance(fields, FieldViolation):
-            return "garbled" if fields.reject_reason is None else fields.reject_reason.name
-        if fields[Tag.MSG_TYPE] != LOGON:
-            return "MsgType(35) is not A"
-        msg_seq_num = parse_seq_num(fields, Tag.MSG_SEQ_NUM)
-        if msg_seq_num < 1 or Tag.SENDER_COMP_ID not in fields or Tag.TARGET_COMP_ID not in fields:
-            return "no SenderCompID(49), TargetCompID(56) or MsgSeqNum(34)"
-        if abs(parse_timestamp(fields.get(Tag.SENDING_TIME, b"")) - now.wall) > _MAX_LOGON_SKEW_NS:
-            return "SendingTime(52) is missing, malformed or over a day off"
+            code = fields.reject_reason or SessionRejectReason.TAG_REPEATED
+            # What is not a valid tag may be a part of a password.
+            is_tag = fields.tag.isdigit() and code is not SessionRejectReason.INVALID_TAG_NUMBER
+            return f"{code.name}, tag {escape_value(fields.tag)}" if is_tag else code.name
+        if fault := _find_header_fault(fields, now):
+            return fault
         if self.framing.begin_string == FIXT and Tag.DEFAULT_APPL_VER_ID not in fields:
             return "no DefaultApplVerID(1137)"
         return LogonReceived(
@@ -96,7 +99,7 @@ class UnidentifiedConnection:
             fields[Tag.TARGET_COMP_ID],
             fields.get(Tag.USERNAME),
             fields.get(Tag.PASSWORD),
-            msg_seq_num,
+            parse_seq_num(fields, Tag.MSG_SEQ_NUM),
             fields.get(Tag.RESET_SEQ_NUM_FLAG) == b"Y",
             fields,
         )
@@ -104,7 +107,27 @@ class UnidentifiedConnection:
     def on_time(self, now: Instant) -> None:
         """Enforce the logon timeout. Call this when `next_deadline` has passed."""
         if now.monotonic >= self.next_deadline and not self.close_reason:
-            self.close_reason = SessionRejectReason.LOGON_OVERDUE.format(self._logon_timeout_s)
+            detail = self.framing.explain_unread() if self.framing.unread_bytes else ""
+            self.close_reason = SessionRejectReason.LOGON_OVERDUE.format(self._logon_timeout_s, detail=detail)
+
+    def on_eof(self) -> None:
+        """Set `close_reason` if the peer has left an incomplete message, which it may have taken for a Logon."""
+        if self.framing.unread_bytes and not self.close_reason:
+            self.close_reason = SessionRejectReason.NO_LOGON.format(detail=self.framing.explain_unread())
+
+
+def _find_header_fault(fields: Fields, now: Instant) -> str:
+    """Return why a connection's first message cannot be answered, or an empty string."""
+    if fields[Tag.MSG_TYPE] != LOGON:
+        return f"MsgType(35) is {escape_value(fields[Tag.MSG_TYPE])}, but must be A"
+    if missing := [name for tag, name in _LOGON_HEADER.items() if tag not in fields]:
+        return f"it lacks {', '.join(missing)}"
+    if parse_seq_num(fields, Tag.MSG_SEQ_NUM) < 1:
+        return f"MsgSeqNum(34) is {escape_value(fields[Tag.MSG_SEQ_NUM])}, but must be 1 or more"
+    if abs(parse_timestamp(fields[Tag.SENDING_TIME]) - now.wall) > _MAX_LOGON_SKEW_NS:
+        value = escape_value(fields[Tag.SENDING_TIME])
+        return f"SendingTime(52) is {value}, but must be the current time in UTC, as YYYYMMDD-HH:MM:SS"
+    return ""
 
 
 class Handshake:

@@ -152,7 +152,7 @@ class MessageReceiver:
             message = InboundMessage(parsed.fields, parsed, frame)
             if parsed.reject_reason is None:  # garbled input consumes no MsgSeqNum
                 state.report(message)
-                framing.count_garbled()
+                framing.count_garbled(f"tag {parsed.tag.decode()} appears more than once")
             else:
                 self._on_message(message, now)
         elif frame or not state.is_receiving or not self._validator.is_fast_path(parsed, state.next_in, now):

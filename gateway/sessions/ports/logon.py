@@ -3,10 +3,13 @@
 import hmac
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
+from typing import NamedTuple
 
 from ordinal.exchange.records.trading.entities import Session, find_token_name, name_token_session
 from ordinal.exchange.streams.api import ClaimRejectedError
 from ordinal.exchange.telemetry.log import logger
+from ordinal.exchange.telemetry.status import RejectedLogon
 from ordinal.gateway.clock import instant
 from ordinal.gateway.fix.codec.fields import escape_value
 from ordinal.gateway.fix.dictionary.tags import BY_BEGIN_STRING, Tag
@@ -23,11 +26,23 @@ from ordinal.gateway.sessions.ports.registry import SessionRegistry
 from ordinal.gateway.transport.acceptor import RejectedLogons
 from ordinal.gateway.transport.allowance import BULK_COST
 from ordinal.gateway.transport.fix_connection import FixConnection, PauseReason
+from ordinal.gateway.transport.reject_history import RejectHistory
 from ordinal.times import SECOND_NS, Instant, MonotonicNs
 
 NEW_PASSWORD_BYTES = 8
 """Minimum length of NewPassword(925) in bytes. A Logon with a shorter one is rejected."""
 log = logger()
+
+
+class LogonPolicy(NamedTuple):
+    """What a port must know of its venue to judge a Logon."""
+
+    comp_id: str
+    demo_password: bytes | None
+    """Stands in for a missing Password(554). It is checked like any other, so it opens only a session that has it."""
+    is_in_safe_mode: Callable[[], bool]
+    find_other_port: Callable[[str], str | None]
+    """Describes the port of a SenderCompID, or returns None unless that names a session of another port."""
 
 
 class LogonHandler:
@@ -39,23 +54,24 @@ class LogonHandler:
     def __init__(
         self,
         connection: FixConnection,
-        comp_id: str,
+        policy: LogonPolicy,
         registry: SessionRegistry,
         authenticator: Authenticator,
         passwords: Passwords,
         rejected: RejectedLogons,
+        garbled: RejectHistory,
         limits: GatewayLimits,
-        is_in_safe_mode: Callable[[], bool],
     ) -> None:
-        self._is_in_safe_mode = is_in_safe_mode
         self._connection = connection
-        self._comp_id = comp_id
+        self._policy = policy
         self._registry = registry
         self._authenticator = authenticator
         self._passwords = passwords
         self._rejected = rejected
+        self._garbled = garbled
         self._timeout_s = limits.logon_timeout_s
         self._unidentified = UnidentifiedConnection(VENUE_DICTIONARIES, limits, instant())
+        self._unidentified.framing.public_password = policy.demo_password
         self._session_name: str | None = None
         """The session whose Logon is being checked."""
         self._logon: LogonReceived | None = None
@@ -89,6 +105,10 @@ class LogonHandler:
 
     def on_eof(self) -> bool:
         """Abandon the Logon."""
+        if self._logon is None:
+            self._unidentified.on_eof()
+            if self._unidentified.close_reason is not None:
+                self._record_reject(None, self._unidentified.close_reason)
         return False
 
     def _pause_reading(self) -> None:
@@ -113,9 +133,9 @@ class LogonHandler:
         address = self._connection.address
         if find_token_name(session.name) is not None:
             self._reject(session.name, GatewayRejectReason.TOKEN_SESSION.format())
-        elif logon.target_comp_id.decode("ascii", "replace") != self._comp_id:
-            target = escape_value(logon.target_comp_id)
-            self._reject(session.name, GatewayRejectReason.WRONG_TARGET_COMP_ID.format(detail=target))
+        elif logon.target_comp_id.decode("ascii", "replace") != self._policy.comp_id:
+            detail = f"it is {escape_value(logon.target_comp_id)}, but must be {self._policy.comp_id}"
+            self._reject(session.name, GatewayRejectReason.WRONG_TARGET_COMP_ID.format(detail=detail))
         elif not is_address_allowed(address, session.entry.addresses):
             self._reject(session.name, GatewayRejectReason.WRONG_ADDRESS.format(detail=address))
         elif session.connection is not None:
@@ -144,12 +164,7 @@ class LogonHandler:
         elif not is_address_allowed(self._connection.address, session.entry.addresses):  # changed meanwhile
             self._reject(session.name, GatewayRejectReason.WRONG_ADDRESS.format(detail=self._connection.address))
         elif fault:
-            self._record_reject(session.name, GatewayRejectReason.LOGON_REJECTED.format(detail=fault))
-            # A Logout costs the session a MsgSeqNum and journal records, so only the first failure gets one.
-            if not session.authentication_failed:
-                session.authentication_failed = True
-                await self._reject_by_logout(session, logon, GatewayRejectReason.LOGON_REJECTED.format())
-            self._connection.close(GatewayRejectReason.LOGON_REJECTED.format().text)
+            await self._reject_credentials(session, logon, fault)
         elif reason := self._validate(session, logon):
             await self._reject_by_logout(session, logon, reason)
             self._reject(session.name, reason)
@@ -159,11 +174,12 @@ class LogonHandler:
     async def _authenticate(self, session: SessionContext, logon: LogonReceived) -> str:
         """Return what is wrong with the credentials, or an empty string. The logon timeout pauses during hashing."""
         self._restart_timer()
+        password = self._policy.demo_password if logon.password is None else logon.password
         while True:
             operator_hash, connection = session.password_hash, self._connection
             current = await self._passwords.find_hash(session.entry, operator_hash)
             fault = await self._authenticator.verify(
-                session.name, current, logon.username, logon.password, connection.address, connection.stop_timer
+                session.name, current, logon.username, password, connection.address, connection.stop_timer
             )
             self._restart_timer()
             if session.password_hash == operator_hash:  # otherwise the operator has changed it during the check
@@ -178,7 +194,7 @@ class LogonHandler:
             return reason
         if not session.entry.password_change:
             return GatewayRejectReason.PASSWORD_CHANGE_NOT_ALLOWED.format()
-        if self._is_in_safe_mode():  # a restore may have brought back a stolen password
+        if self._policy.is_in_safe_mode():  # a restore may have brought back a stolen password
             return GatewayRejectReason.PASSWORD_CHANGE_IN_SAFE_MODE.format()
         if len(logon.fields[Tag.NEW_PASSWORD]) < NEW_PASSWORD_BYTES:
             return GatewayRejectReason.PASSWORD_TOO_SHORT.format(NEW_PASSWORD_BYTES)
@@ -218,6 +234,7 @@ class LogonHandler:
             self._reject(session.name, reason)
             return
         session.authentication_failed = False
+        self._unidentified.framing.on_garbled = partial(_record_garbled, self._garbled, session.name, connection.peer)
         events = await owned.accept_logon(now)
         if self._paused_since is not None:
             owned.handler.on_input_delayed(self._paused_since)
@@ -253,8 +270,25 @@ class LogonHandler:
         self._rejected.add(name, reason, self._connection.peer, self._logon, numbers)
 
     def _reject_unknown(self, logon: LogonReceived) -> None:
-        sender = escape_value(logon.sender_comp_id)
-        self._reject(None, GatewayRejectReason.UNKNOWN_SENDER_COMP_ID.format(detail=sender))
+        """Close without a reply. Only the operator learns whether the session exists on another port."""
+        name, detail = logon.sender_comp_id.decode("ascii", "replace"), escape_value(logon.sender_comp_id)
+        if port := self._policy.find_other_port(name):
+            self._reject(name, GatewayRejectReason.WRONG_PORT.format(detail=port))
+            return
+        if name == self._policy.comp_id:
+            detail += " is the venue, and belongs in TargetCompID(56)"
+        self._reject(None, GatewayRejectReason.UNKNOWN_SENDER_COMP_ID.format(detail=detail))
+
+    async def _reject_credentials(self, session: SessionContext, logon: LogonReceived, fault: str) -> None:
+        """Record the fault for the operator. The client learns only what its own Logon shows."""
+        missing = "Password(554) is missing" if logon.password is None else ""
+        self._record_reject(session.name, GatewayRejectReason.LOGON_REJECTED.format(detail=missing or fault))
+        reason = GatewayRejectReason.LOGON_REJECTED.format(detail=missing)
+        # A Logout costs the session a MsgSeqNum and journal records, so only the first failure gets one.
+        if not session.authentication_failed:
+            session.authentication_failed = True
+            await self._reject_by_logout(session, logon, reason)
+        self._connection.close(reason.text)
 
     def _reject_duplicate(self, session: SessionContext) -> None:
         # Close without a reply, which would consume a MsgSeqNum of the live session (FIX session test case 1S).
@@ -304,6 +338,11 @@ class HopLogonHandler(LogonHandler):
             if session.connection is not None:
                 session.connection.abort()
             await self._accept(session, logon)
+
+
+def _record_garbled(history: RejectHistory, session: str, peer: str, fault: str) -> None:
+    now = instant()
+    history.add(RejectedLogon(now.wall, session, fault, peer), now.monotonic)
 
 
 def _validate_version(entry: Session, state: JournalState, logon: LogonReceived) -> Reason | None:

@@ -1,7 +1,6 @@
 """Assembles a FIX port from an acceptor, logon handling and the sessions of one application."""
 
 import asyncio
-from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 
@@ -10,38 +9,39 @@ from ordinal.gateway.message_log.writer import MessageLog
 from ordinal.gateway.messages.rejects import GatewayRejectReason
 from ordinal.gateway.sessions.credentials import Authenticator, Passwords
 from ordinal.gateway.sessions.handler import ConnectionEnd
-from ordinal.gateway.sessions.ports.logon import HopLogonHandler, LogonHandler
+from ordinal.gateway.sessions.ports.logon import HopLogonHandler, LogonHandler, LogonPolicy
 from ordinal.gateway.sessions.ports.registry import SessionRegistry
 from ordinal.gateway.transport.acceptor import Acceptor, RejectedLogons
 from ordinal.gateway.transport.fix_connection import FixConnection
 from ordinal.gateway.transport.hop import HopAcceptor
+from ordinal.gateway.transport.reject_history import RejectHistory
 
 _LOGOUT_S = 2.0
 """How long a shutdown waits for clients to disconnect, and then again for their sessions to be released."""
 
 
 class FixPort:
-    """One FIX port of a gateway. Each has its own connection limits and password threads. `comp_id` is the venue's.
+    """One FIX port of a gateway. Each has its own connection limits and password threads.
 
     The sessions of member tokens connect through `hop` instead of `acceptor`.
     """
 
     def __init__(
         self,
-        comp_id: str,
+        policy: LogonPolicy,
         registry: SessionRegistry,
         passwords: Passwords,
         limits: GatewayLimits,
         message_log: MessageLog | None,
-        is_in_safe_mode: Callable[[], bool],
     ) -> None:
         self.registry = registry
         self.rejected_logons = RejectedLogons()
+        self.garbled = RejectHistory("garbled message ignored")
         self.authenticator = Authenticator(limits.credential_queue, limits.failed_logons)
         rejected = self.rejected_logons
 
         def create_handler(kind: type[LogonHandler], connection: FixConnection) -> LogonHandler:
-            return kind(connection, comp_id, registry, self.authenticator, passwords, rejected, limits, is_in_safe_mode)
+            return kind(connection, policy, registry, self.authenticator, passwords, rejected, self.garbled, limits)
 
         self.acceptor = Acceptor(limits, rejected, partial(create_handler, LogonHandler), message_log)
         self.hop = HopAcceptor(limits, rejected, partial(create_handler, HopLogonHandler), message_log)

@@ -31,7 +31,7 @@ class SessionRow(Struct, frozen=True):
 
 
 class RejectedLogonRow(Struct, frozen=True):
-    """The recent Logons that were rejected for one session and reason. `time` is that of the latest."""
+    """The recent rejected Logons, or garbled messages, of one session and reason. `time` is that of the latest."""
 
     time: str
     count: int
@@ -40,7 +40,7 @@ class RejectedLogonRow(Struct, frozen=True):
 
 
 class SessionList(Struct, frozen=True):
-    """The sessions of the gateways that respond, and their rejected Logons, newest first.
+    """The sessions of the gateways that respond, and their rejected Logons and garbled messages, newest first.
 
     `total` counts the matching sessions on all pages, and `connected` the connected sessions of the whole venue.
     """
@@ -49,6 +49,7 @@ class SessionList(Struct, frozen=True):
     rejected_logons: list[RejectedLogonRow]
     total: int
     connected: int
+    garbled_messages: list[RejectedLogonRow]
 
 
 class InstrumentRow(Struct, frozen=True):

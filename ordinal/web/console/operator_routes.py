@@ -11,6 +11,7 @@ from ordinal.exchange.telemetry.status import (
     OVERDUE_MS,
     DecoderHostStatus,
     GatewayStatus,
+    RejectedLogon,
     SessionStatus,
     UnreadReports,
     count_rejected_reports,
@@ -78,24 +79,26 @@ async def get_pipeline(context: ConsoleContext, parameters: Request) -> Pipeline
 
 
 async def list_sessions(context: ConsoleContext, parameters: Search) -> SessionList:
-    """List the FIX sessions and the recently rejected Logons. `search` matches a CompID or a participant."""
+    """List the FIX sessions, rejected Logons and garbled messages. `search` matches a CompID or a participant."""
     gateways = select_statuses(context.monitor.polled, GatewayStatus).values()
     best = select_latest_sessions(row for gateway in gateways for row in gateway.sessions)
     unread = select_unread(row for gateway in gateways for row in gateway.sessions)
     rejected_reports = count_rejected_reports(row for gateway in gateways for row in gateway.sessions)
-    rejected = group_rejected_logons(logon for gateway in gateways for logon in gateway.rejected_logons)
     page, total = parameters.select((best[name] for name in sorted(best)), lambda it: (it.name, it.participant))
     return SessionList(
         [_present_session(row, unread.get(row.name), rejected_reports[row.name]) for row in page],
-        [
-            RejectedLogonRow(
-                time_text(logon.time), count, logon.session and printable(logon.session), printable(logon.reason)
-            )
-            for logon, count in reversed(rejected)
-        ],
+        _present_rejects([logon for gateway in gateways for logon in gateway.rejected_logons]),
         total,
         sum(row.connected for row in best.values()),
+        _present_rejects([garbled for gateway in gateways for garbled in gateway.garbled_messages]),
     )
+
+
+def _present_rejects(rejects: list[RejectedLogon]) -> list[RejectedLogonRow]:
+    return [
+        RejectedLogonRow(time_text(last.time), count, last.session and printable(last.session), printable(last.reason))
+        for last, count in reversed(group_rejected_logons(rejects))
+    ]
 
 
 def _present_session(row: SessionStatus, unread: UnreadReports | None, rejected_reports: int) -> SessionRow:

@@ -81,13 +81,17 @@ async def test_reset_redelivers_unacknowledged_drop_copies_with_poss_resend(runn
 
 
 async def test_session_is_rejected_on_the_wrong_port(running: Venue) -> None:
-    for comp_id, port in (("ACME-DC", running.port), ("ACME-1", running.fix_port("ACME-DC").acceptor.port)):
+    drop_copy_port = running.fix_port("ACME-DC").acceptor.port
+    for comp_id, port in (("ACME-DC", running.port), ("ACME-1", drop_copy_port), ("ACME-MD", running.port)):
         client = await FixClient.connect(port, comp_id)
         await client.log_on()
         assert await client.until_closed() == []
-    unknown = "UNKNOWN_SENDER_COMP_ID: no session has this SenderCompID(49)"
-    rejected = [logon.reason for logon in running.gateway.status().rejected_logons]
-    assert rejected == [f"{unknown} (ACME-DC)", f"{unknown} (ACME-1)"]
+    wrong = "WRONG_PORT: the session belongs to another port"
+    assert [(logon.session, logon.reason) for logon in running.gateway.status().rejected_logons] == [
+        ("ACME-DC", f"{wrong} (use the drop_copy port, 9002)"),
+        ("ACME-1", f"{wrong} (use the order_entry port, 9001 or 9011)"),
+        ("ACME-MD", f"{wrong} (use the market_data port, 9003)"),  # of another gateway
+    ]
 
 
 async def test_trade_replay_is_followed_by_live_drop_copies(running: Venue) -> None:

@@ -88,7 +88,6 @@ async def test_a_failed_logon_does_not_choose_the_fix_version_of_a_new_session(r
 
 async def test_the_operator_sees_which_credential_failed_and_the_peer_does_not(running: Venue) -> None:
     for session, credentials, cause in (
-        ("ACME-1", "", "Password(554) is missing"),
         ("ACME-2", "554=wrong|", "Password(554) is wrong"),
         ("BOLT-1", "553=jane|554=demo|", "Username(553) is not the SenderCompID"),
         ("BOLT-2", "553=jane|554=wrong|", "Username(553) is not the SenderCompID"),

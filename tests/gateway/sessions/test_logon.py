@@ -13,6 +13,7 @@ from tests.kit.in_process_venue import COPIES, PASSWORD_HASH, Venue, blocked_pas
 from tests.kit.records import session_set
 from tests.kit.waiting import until
 
+WRONG_TARGET = "WRONG_TARGET_COMP_ID: TargetCompID(56) does not match the venue (it is {}, but must be ORDINAL)"
 CREDENTIALS_REJECTED = "35=5|49=ORDINAL|56=ACME-1|34={}|52=T|58=LOGON_REJECTED: credentials do not match|"
 
 
@@ -52,7 +53,7 @@ async def test_password_that_a_wrong_delimiter_joins_to_a_comp_id_is_not_recorde
         assert await client.until_closed() == []
     assert rejected_logons(running) == [
         (None, "UNKNOWN_SENDER_COMP_ID: no session has this SenderCompID(49) (ACME-1^554...)"),
-        ("ACME-1", "WRONG_TARGET_COMP_ID: TargetCompID(56) does not match the venue (ORDINAL^554...)"),
+        ("ACME-1", WRONG_TARGET.format("ORDINAL^554...")),
     ]
 
 
@@ -63,7 +64,7 @@ async def test_a_logon_behind_other_bytes_is_not_accepted(running: Venue, prefix
     await client.send(prefix + logon + client.order_frame("A1", "buy 10 ALFA 9.90"))
     assert await client.until_closed() == []
     assert rejected_logons(running) == [
-        (None, "NO_LOGON: the first message is not a valid Logon (garbled, or not FIX)")
+        (None, "NO_LOGON: the first message is not a valid Logon (the input does not begin with 8=FIX)")
     ]
     assert running.session().numbers == (None, None)
 
@@ -79,8 +80,8 @@ async def test_unknown_sender_and_wrong_target_are_closed_without_a_reply(runnin
     assert await client.until_closed() == []
     assert rejected_logons(running) == [
         (None, "UNKNOWN_SENDER_COMP_ID: no session has this SenderCompID(49) (NOBODY-1)"),
-        ("ACME-1", "WRONG_TARGET_COMP_ID: TargetCompID(56) does not match the venue (OTHER)"),
-        (None, "NO_LOGON: the first message is not a valid Logon (MsgType(35) is not A)"),
+        ("ACME-1", WRONG_TARGET.format("OTHER")),
+        (None, "NO_LOGON: the first message is not a valid Logon (MsgType(35) is 0, but must be A)"),
     ]
     assert running.session().numbers == (None, None)
     await running.logged_on()

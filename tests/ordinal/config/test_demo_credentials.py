@@ -8,6 +8,7 @@ import pytest
 
 from ordinal.config.demo_credentials import check_demo_credentials
 from ordinal.config.loader import load_venue
+from ordinal.config.process_plan import plan_processes
 from ordinal.config.venue import Venue
 from ordinal.errors import ConfigError
 from tests.kit.configs import CONFIGS
@@ -79,3 +80,14 @@ def test_world_writable_credentials_file_is_refused(tmp_path: Path) -> None:
     assert caught.value.lines == (
         f"{config}: venue.credentials: the file is world-writable (mode 0602); run chmod 600 {credentials}",
     )
+
+
+@pytest.mark.parametrize("name", ["demo", "cluster"])
+@pytest.mark.parametrize(
+    ("host", "refuses", "password"), [("127.0.0.1", True, "demo"), ("0.0.0.0", False, "demo"), ("0.0.0.0", True, None)]
+)
+def test_gateways_assume_the_demo_password_only_where_it_is_allowed(
+    tmp_path: Path, name: str, host: str, refuses: bool, password: str | None
+) -> None:
+    venue = replace(load_venue(CONFIGS / f"{name}.toml"), host=host, refuses_demo_credentials=refuses)
+    assert {it.gateway.demo_password for it in plan_processes(venue, tmp_path).values() if it.gateway} == {password}

@@ -23,8 +23,8 @@ def read(data: bytes, piece: int, limits: Limits = DEFAULT_LIMITS) -> tuple[Logo
 
 
 NO_LOGON = "NO_LOGON: the first message is not a valid Logon "
-GARBLED = NO_LOGON + "(garbled, or not FIX)"
-BAD_TIME = "(SendingTime(52) is missing, malformed or over a day off)"
+GARBLED = NO_LOGON + "(the input does not begin with 8=FIX)"
+BAD_TIME = "(SendingTime(52) is 20260104-08:59:59, but must be the current time in UTC, as YYYYMMDD-HH:MM:SS)"
 
 
 @pytest.fixture(params=[0, 1, 30])
@@ -45,29 +45,29 @@ def test_logon_identifies_session(piece: int) -> None:
 @pytest.mark.parametrize(
     ("data", "reason"),
     [
-        (from_client("D", 1, ORDER), NO_LOGON + "(MsgType(35) is not A)"),
-        (from_client("5", 1), NO_LOGON + "(MsgType(35) is not A)"),
+        (from_client("D", 1, ORDER), NO_LOGON + "(MsgType(35) is D, but must be A)"),
+        (from_client("5", 1), NO_LOGON + "(MsgType(35) is 5, but must be A)"),
         (framed("35=A|49=CL1|56=XCHG|34=1|52=20260105-09:00:00|98=0|108=30|", "FIX.3.9"),
-         NO_LOGON + "(unsupported BeginString(8))"),
+         NO_LOGON + "(BeginString(8) is FIX.3.9, but must be one of FIX.4.2, FIX.4.4, FIXT.1.1)"),
         (framed("35=A|49=CL1|56=XCHG|34=1|52=20260105-09:00:00|98=0|108=30|", "FIXT.1.1"),
          NO_LOGON + "(no DefaultApplVerID(1137))"),
-        (from_client("A", 1, "98=0|98=0|"), NO_LOGON + "(TAG_REPEATED)"),
+        (from_client("A", 1, "98=0|98=0|"), NO_LOGON + "(TAG_REPEATED, tag 98)"),
+        (from_client("A", 1, "98=0|554=|"), NO_LOGON + "(TAG_WITHOUT_VALUE, tag 554)"),
         (framed("35=A|56=XCHG|34=1|52=20260105-09:00:00|"),
-         NO_LOGON + "(no SenderCompID(49), TargetCompID(56) or MsgSeqNum(34))"),
+         NO_LOGON + "(it lacks SenderCompID(49))"),
         (framed("35=A|49=CL1|34=1|52=20260105-09:00:00|"),
-         NO_LOGON + "(no SenderCompID(49), TargetCompID(56) or MsgSeqNum(34))"),
+         NO_LOGON + "(it lacks TargetCompID(56))"),
         (framed("35=A|49=CL1|56=XCHG|52=20260105-09:00:00|"),
-         NO_LOGON + "(no SenderCompID(49), TargetCompID(56) or MsgSeqNum(34))"),
-        (from_client("A", 0), NO_LOGON + "(no SenderCompID(49), TargetCompID(56) or MsgSeqNum(34))"),
+         NO_LOGON + "(it lacks MsgSeqNum(34))"),
+        (from_client("A", 0), NO_LOGON + "(MsgSeqNum(34) is 0, but must be 1 or more)"),
         (framed("35=A|49=CL1|56=XCHG|34=1|"),
-         NO_LOGON + BAD_TIME),
+         NO_LOGON + "(it lacks SendingTime(52))"),
         (framed("35=A|49=CL1|56=XCHG|34=1|52=20260104-08:59:59|"), NO_LOGON + BAD_TIME),
         (soh("8=FIX.4.4|9=99999|"), "MESSAGE_TOO_LONG: a message is longer than 65536 bytes"),
-        (soh("8=FIX.4.4|9=x|") * 11 + LOGON, GARBLED),
-        (soh("8=FIX.4.4|9=x|"), GARBLED),
-        (LOGON[:-4] + b"999\x01", GARBLED),
+        (soh("8=FIX.4.4|9=x|") * 11 + LOGON, NO_LOGON + "(BodyLength(9) is not a number)"),
+        (soh("8=FIX.4.4|9=x|"), NO_LOGON + "(BodyLength(9) is not a number)"),
+        (LOGON[:-4] + b"999\x01", NO_LOGON + "(CheckSum(10) must have three digits, from 000 to 255)"),
         (b"POST / HTTP/1.1\r\nHost: localhost:9001\r\n\r\n", GARBLED),
-        (b"\x16\x03\x01", GARBLED),
         (b"\n", GARBLED),
         (b"8=FIT", GARBLED),
     ],
@@ -89,5 +89,6 @@ def test_connection_without_logon_times_out() -> None:
     connection.on_time(at(4.9))
     assert not connection.close_reason
     connection.on_time(at(5))
-    assert connection.close_reason == (SessionRejectReason.LOGON_OVERDUE, "LOGON_OVERDUE: no Logon within 5 s")
+    text = "LOGON_OVERDUE: no Logon within 5 s (CheckSum(10) must end with SOH, the byte 0x01, after its three digits)"
+    assert connection.close_reason == (SessionRejectReason.LOGON_OVERDUE, text)
     assert connection.receive(LOGON[-1:], at(6)) is None

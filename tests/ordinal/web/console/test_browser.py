@@ -177,6 +177,18 @@ async def test_sequence_gap_loads_a_new_snapshot(page: Page, traded: TradedVenue
     await member.log_off()
 
 
+async def test_sessions_page_explains_a_garbled_message(page: Page, traded: TradedVenue) -> None:
+    member = await traded.venue.logged_on("CRUX-2")
+    await member.send(b"8=FIX.4.4\x019=5\x0135=D\x0110=000\x01")
+    await member.log_off()
+    await page.goto(f"{traded.url}/#/sessions")
+    reason = "CheckSum(10) is 000, but must be 183"
+    await expect(page.locator(".garbled td.text")).to_have_text(reason)
+    assert [(it["session"], it["reason"]) for it in traded.venue.events("garbled message ignored")] == [
+        ("CRUX-2", reason)
+    ]
+
+
 async def test_text_from_members_is_inert(page: Page, traded: TradedVenue) -> None:
     await page.goto(f"{traded.url}/#/sessions")
     await expect_rows(page, ".session-list tr:has-text('BOLT-1')", "BOLT-1 *Not connected BOLT Order entry * 5 6 0")

@@ -235,6 +235,7 @@ def test_queries_work_without_a_supervisor(tmp_path: Path) -> None:
         assert get_when(port_base + 80, "sessions", bool) == {
             "sessions": [],
             "rejected_logons": [],
+            "garbled_messages": [],
             "total": 0,
             "connected": 0,
         }

@@ -1,4 +1,4 @@
-// Sessions: every FIX session, and the rejected logons. Each links to its messages.
+// Sessions: every FIX session, the rejected logons and the garbled messages. Each links to its messages.
 
 import { get } from "../api.js";
 import { el, patch } from "../dom.js";
@@ -34,17 +34,14 @@ function sessionState(session) {
 }
 
 export function showSessions(root, query, signal) {
-  const [logons, count] = [scroller(notice("Loading…")), el("span.hint")];
+  const [logons, garbled] = [0, 1].map(() => scroller(notice("Loading…")));
+  const count = el("span.hint");
 
   async function load(page) {
-    const { sessions, rejected_logons: rejected, total, connected } = await get("operator/sessions", page, signal);
+    const { sessions, rejected_logons, garbled_messages, total, connected } = await get("operator/sessions", page, signal);
     patch(count, `${grouped(connected)} connected`);
-    patch(
-      logons,
-      rejected.length
-        ? table(LOGON_COLUMNS, rejected, "cards")
-        : notice("No rejected logons", "A rejected Logon appears here with its reason."),
-    );
+    patch(logons, listRejects(rejected_logons, "No rejected logons", "A rejected Logon appears here with its reason."));
+    patch(garbled, listRejects(garbled_messages, "No garbled messages", "An order with a wrong CheckSum would appear here."));
     return { total, content: table(SESSION_COLUMNS, sessions, "cards.even") };
   }
 
@@ -61,7 +58,11 @@ export function showSessions(root, query, signal) {
     },
     signal,
   );
-  root.append(sessions.node, panel("logons", "Rejected logons", logons));
+  root.append(sessions.node, panel("logons", "Rejected logons", logons), panel("garbled", "Garbled messages", garbled));
+}
+
+function listRejects(rejects, emptyTitle, emptyHint) {
+  return rejects.length ? table(LOGON_COLUMNS, rejects, "cards") : notice(emptyTitle, emptyHint);
 }
 
 function messagesLink(session, text) {

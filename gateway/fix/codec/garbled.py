@@ -1,0 +1,87 @@
+"""Explains why a frame is garbled: the field, its value and the right one.
+
+The texts are for the operator's log. Of the input, they repeat only numbers and a wrong delimiter, because a password
+may be anywhere in a garbled frame.
+"""
+
+import re
+
+from ordinal.gateway.fix.codec.fields import SOH
+from ordinal.gateway.fix.dictionary.tags import CREDENTIAL_TAGS, DATA_TAGS, Tag
+
+TLS_HANDSHAKE = b"\x16\x03"
+"""The first bytes that a TLS client sends."""
+
+_START = re.compile(rb"8=FIXT?\.\d\.\d([^=\x01]{1,6}|\x01)9=")
+"""Its group is the delimiter that the sender uses."""
+_HEAD = re.compile(rb"8=FIX[^\x01]{0,13}\x019=([^\x01]*)\x01?")
+_TRAILER = re.compile(rb"\x0110=([^\x01]*)")
+_NUMBER = re.compile(rb"-?\d{1,20}")
+_DATA_LENGTH = re.compile(rb"\x01(?:%b)=" % b"|".join(DATA_TAGS))
+_SECRET = re.compile(rb"(?<!\x01\d)(?<!\x01\d\d)(?:%b)=([^\x01]*)" % b"|".join(CREDENTIAL_TAGS - {Tag.USERNAME}))
+"""A garbled frame may lack the delimiter before the tag. The end of a longer tag, as 89 of 789, does not count."""
+
+
+def has_trailer(data: bytes) -> bool:
+    """Return whether the start of a frame already has a CheckSum(10), with whichever delimiter the frame uses.
+
+    Its sender then considers it complete, whatever BodyLength(9) says. A data field may contain anything, so a frame
+    with one never counts.
+    """
+    if (start := _START.match(data)) is None:
+        return False
+    delimiter = start[1]
+    frame, _, _ = data.partition(delimiter + b"8=FIX")
+    _, _, after_tag = data[: len(frame) + len(delimiter)].partition(delimiter + b"10=")
+    return (delimiter in after_tag or len(after_tag) > 3) and not _DATA_LENGTH.search(data)
+
+
+def explain_garbled(data: bytes, public_password: bytes | None = None) -> str:
+    """Return the first fault of the garbled frame at the start of `data`. Other frames may follow it.
+
+    `public_password` is a password that is no secret, and so does not keep the text from giving the right CheckSum.
+    """
+    if data.startswith(TLS_HANDSHAKE):
+        return "the client begins a TLS handshake, but this port expects plain FIX"
+    if not data.startswith(b"8=FIX"):
+        return "the input does not begin with 8=FIX"
+    if (start := _START.match(data)) and start[1] != SOH:
+        return f"the delimiter is {start[1].decode('latin-1')!a}, but must be SOH, the byte 0x01"
+    if (head := _HEAD.match(data)) is None:
+        return "BeginString(8) must be followed by SOH, the byte 0x01, and BodyLength(9)"
+    length = int(head[1]) if head[1].isdigit() and _NUMBER.fullmatch(head[1]) else None
+    trailer = _find_trailer(data, head.end(), length)
+    if trailer is None:
+        rest = "" if length is None else ", but no CheckSum(10) follows that many bytes"
+        return f"BodyLength(9) is {_show(head[1])}{rest}"
+    body_end = trailer.start() + 1
+    if length != body_end - head.end():
+        return f"BodyLength(9) is {_show(head[1])}, but must be {body_end - head.end()}"
+    if not data.startswith(b"35=", head.end()):
+        return "MsgType(35) must be the third field"
+    return _explain_checksum(data[:body_end], trailer[1], public_password)
+
+
+def _find_trailer(data: bytes, body_at: int, length: int | None) -> re.Match[bytes] | None:
+    """Find CheckSum(10) where BodyLength(9) puts it, or else the first one before the next frame."""
+    if length is not None and length < len(data) and (trailer := _TRAILER.match(data, body_at + length - 1)):
+        return trailer
+    next_frame_at = data.find(SOH + b"8=FIX", body_at - 1) + 1
+    return _TRAILER.search(data, body_at - 1, next_frame_at or len(data))
+
+
+def _explain_checksum(summed: bytes, value: bytes, public_password: bytes | None) -> str:
+    right = sum(summed) % 256
+    if value[:3] == b"%03d" % right:
+        return "CheckSum(10) must end with SOH, the byte 0x01, after its three digits"
+    if all(secret == public_password for secret in _SECRET.findall(summed)):
+        return f"CheckSum(10) is {_show(value)}, but must be {right:03}"
+    # The message log has every other byte, so the right value would give away the sum of the password's bytes.
+    if len(value) != 3 or not value.isdigit() or int(value) > 255:
+        return "CheckSum(10) must have three digits, from 000 to 255"
+    excess = (int(value) - right) % 256
+    return f"CheckSum(10) is too high by {excess}, modulo 256; its value is hidden in a message with a password"
+
+
+def _show(value: bytes) -> str:
+    return value.decode() if _NUMBER.fullmatch(value) else "not a number"

@@ -1,0 +1,44 @@
+"""Keeps a port's latest rejects for its status, and logs them at a bounded rate."""
+
+from collections import Counter, deque
+
+from msgspec.structs import asdict
+
+from ordinal.exchange.telemetry.log import logger
+from ordinal.exchange.telemetry.status import RejectedLogon
+from ordinal.times import SECOND_NS, MonotonicNs
+
+REJECT_LOG_LINES = 20
+"""Maximum log lines for one session and code in REJECT_LOG_WINDOW_S. Unknown sessions count as one."""
+REJECT_LOG_WINDOW_S = 10
+_MAX_RECENT = 100
+log = logger()
+
+
+class RejectHistory:
+    """The rejects of one kind, which are logged as `event`.
+
+    Each session and code has its own share of the log, so that a flood of one kind does not hide the others.
+    """
+
+    def __init__(self, event: str) -> None:
+        self.recent: deque[RejectedLogon] = deque(maxlen=_MAX_RECENT)
+        self._event = event
+        self._window_end = 0
+        self._logged: Counter[tuple[str | None, str]] = Counter()
+        self._omitted = 0
+
+    def add(self, rejected: RejectedLogon, now: MonotonicNs, code: str = "") -> None:
+        """Record a reject. If the log has no room for it, the next line counts it in `omitted_lines`."""
+        self.recent.append(rejected)
+        if now >= self._window_end:
+            self._window_end = now + REJECT_LOG_WINDOW_S * SECOND_NS
+            self._logged.clear()
+        if self._logged[rejected.session, code] >= REJECT_LOG_LINES:
+            self._omitted += 1
+            return
+        self._logged[rejected.session, code] += 1
+        values = {key: value for key, value in asdict(rejected).items() if key != "time"}
+        if self._omitted:
+            values["omitted_lines"], self._omitted = self._omitted, 0
+        log.warning(self._event, **values)
