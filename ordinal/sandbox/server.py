@@ -1,6 +1,7 @@
 """A sandbox process: its ports, which stay open, and its venue, which a reset replaces."""
 
 import asyncio
+import shlex
 import shutil
 import socket
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
@@ -109,6 +110,11 @@ class Sandbox:
     def _ports(self) -> dict[str, int]:
         return {name: listening.getsockname()[1] for name, listening in self._sockets.items()}
 
+    @property
+    def _reset_command(self) -> str:
+        host = {"0.0.0.0": "127.0.0.1", "::": "::1"}.get(self._host, self._host)
+        return f"ordinal sandbox reset --url {shlex.quote('http://' + join_address(host, self._ports['http']))}"
+
     def _end(self, reason: str) -> None:
         if not self._ended.done():
             self._ended.set_result(reason)
@@ -139,7 +145,7 @@ class Sandbox:
         self, entities: Entities, rules: Rules, handover: Handover | None = None, earlier: Proxy | None = None
     ) -> None:
         venue = self._venue = SandboxVenue(declare_entities(self._config, entities), rules, ROUTES, self._serve_http)
-        await venue.open(self._dialect, self._forecasts)
+        await venue.open(self._dialect, self._forecasts, self._reset_command)
         if handover is not None:
             await venue.proxy.resume(handover)
         if earlier is not None:

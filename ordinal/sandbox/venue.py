@@ -139,10 +139,11 @@ class SandboxVenue:
         # The proxy and the driver would not find a restarted service.
         self._host = Host(self._config, bodies, held=self._config.services, restarts_services=False)
 
-    async def open(self, dialect: str, forecasts: dict[Identity, Forecast]) -> None:
+    async def open(self, dialect: str, forecasts: dict[Identity, Forecast], reset_command: str) -> None:
         """Start the services in order. Raises CommandError.
 
         A session that is created on first use gets `dialect`. For `forecasts`, see NextLogons.
+        `reset_command` resets this sandbox from a shell.
         """
         write_deployment(self._venue, self._data_dir)
         write_process_config(self._config)
@@ -163,7 +164,9 @@ class SandboxVenue:
         with waiting_for("current market data"):
             await self._wait_until(lambda: not self._gateway.market_data.market.stale)
         first_use = FirstUse(self.operator, self._data_dir / "clients.json", dialect)
-        self.proxy = Proxy(self._gateway, first_use, RunIds(find_run_suffix(self._venue.name)), forecasts)
+        self.proxy = Proxy(
+            self._gateway, first_use, RunIds(find_run_suffix(self._venue.name)), forecasts, reset_command
+        )
         client = select_engine(self._config).connect()[DEFAULT_SYMBOL_PARTITION]
         self.driver = self.proxy.driver = RuleDriver(client, self._rules, self.proxy, first_use.instruments)
         # aiohttp caches the application after a reset. Its routes must not keep the old orders in memory.

@@ -12,6 +12,7 @@ from typing import NamedTuple
 from ordinal.exchange.records.trading.order_entry import SIDE_CODES, Side
 from ordinal.gateway.fix.codec.fields import Fields, encode_tags, parse_unsigned
 from ordinal.gateway.fix.codec.framing import TRAILERS, checksum
+from ordinal.gateway.fix.codec.garbled import has_trailer
 from ordinal.gateway.fix.dictionary.tags import (
     ADMIN_MSG_TYPES,
     CREDENTIAL_TAGS,
@@ -40,6 +41,9 @@ VENUE_COMP_ID = "ORDINAL"
 MAX_REQUEST_BYTES = 16_384
 """Maximum size of an order, also in a list, and of a cancel, replace or status request. A longer order is rejected."""
 
+DUPLICATE_TEXT = b"DUPLICATE_CL_ORD_ID: ClOrdID(11) was used before"
+"""The venue's Text(58) for a used ClOrdID, which the sandbox's own rejects have too."""
+
 WRAPPER_ID = b"SANDBOX-WRAPPER"
 """The ClOrdID of an OrderStatusRequest that only takes another message through the gateway."""
 
@@ -50,7 +54,9 @@ _TRAILER_BYTES = len(TRAILERS[0])
 _FRAME = re.compile(rb"8=(FIX[^\x01]*)\x019=0*([0-9]{1,9})\x01(35=.*\x01)(10=[0-9]{3}\x01)", re.DOTALL)
 _FIELD = re.compile(rb"([^=\x01]*)=?([^\x01]*)\x01")
 _TAG_OF = itemgetter(0)
-_SECRET = re.compile(rb"(\x01(?:%b)=)[^\x01]+" % b"|".join(CREDENTIAL_TAGS - {Tag.USERNAME}))
+_SECRET_TAGS = b"|".join(CREDENTIAL_TAGS - {Tag.USERNAME})
+_SECRET = re.compile(rb"(\x01(?:%b)=)[^\x01]+" % _SECRET_TAGS)
+_UNDELIMITED_SECRET = re.compile(rb"((?:%b)=).+" % _SECRET_TAGS, re.DOTALL)
 _MAX_FRAME_BYTES = 128 * 1024
 """Input without a CheckSum is forwarded once it is this long."""
 NO_SYMBOL = b"[N/A]"
@@ -168,7 +174,8 @@ def take_frames(buffer: bytearray, data: bytes) -> list[bytes]:
                 continue
             ends += [it.start() for it in _HEAD.finditer(buffer, start + 1, searched) if _find_end(it) == searched][:1]
         ends.append(searched)
-    if len(buffer) - (ends[-1] if ends else 0) > _MAX_FRAME_BYTES:
+    rest = buffer[ends[-1] if ends else 0 :]
+    if len(rest) > _MAX_FRAME_BYTES or (rest and has_trailer(bytes(rest))):  # such a trailer is malformed
         ends.append(len(buffer))
     frames = [bytes(buffer[start:end]) for start, end in zip([0, *ends], ends, strict=False)]
     del buffer[: sum(map(len, frames))]
@@ -363,7 +370,8 @@ def append_echo(fields: bytes, echo: bytes) -> bytes:
 
 def mask_credentials(data: bytes) -> bytes:
     """Return a frame for the message log: with its user name, but without its secrets."""
-    return _SECRET.sub(lambda secret: secret[1] + b"***", data)
+    pattern = _SECRET if b"\x01" in data else _UNDELIMITED_SECRET
+    return pattern.sub(lambda secret: secret[1] + b"***", data)
 
 
 def decode_text(value: bytes) -> str:

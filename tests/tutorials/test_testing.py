@@ -57,6 +57,8 @@ async def test_quickfix_client_is_answered_by_hand_by_rules_and_in_pytest(tmp_pa
                 await page.goto(terminal.move_ports("http://127.0.0.1:9080/#/sandbox"))
                 await expect_rows(page, ".open-orders tbody tr", ORDER_ROW)
                 await page.get_by_label("Fill price").fill("10.40")
+                await expect(page.locator(".panel").first).to_contain_text("FIX messages, newest first")
+                await page.locator(".open-orders").evaluate("panel => panel.scrollIntoView()")
                 await take_picture(page, "sandbox-order.png")
                 await page.locator(".open-orders").get_by_role("button", name="Fill").click()
                 output, _ = await client.communicate()

@@ -55,7 +55,7 @@ from ordinal.sandbox.rules.steps import (
     explain_fix_only,
     list_changes,
 )
-from ordinal.sandbox.wire import Frame, from_wire_text, index_fields
+from ordinal.sandbox.wire import DUPLICATE_TEXT, Frame, from_wire_text, index_fields
 
 MAX_WAITING_RULES = 10_000
 """Maximum requests whose rules wait for a later step. A further order is rejected."""
@@ -69,7 +69,7 @@ _REQUESTS_PER_TURN = 100
 _WITH_EXEC_ID = (OrderReport, OrderRejected, ScriptedMessage)
 _PARTITION = DEFAULT_SYMBOL_PARTITION
 _INJECTED_REJECT = Step(do="reject", reason=11)
-_DUPLICATE_REJECT = Step(do="reject", reason=6, text="DUPLICATE_CL_ORD_ID: the ClOrdID has been used; send a new one")
+_DUPLICATE_REJECT = Step(do="reject", reason=6, text=DUPLICATE_TEXT.decode())
 _OTHER_REASON = 99
 """ExecRestatementReason(378) of the cancels that the matcher makes for many orders at once."""
 _CANCEL_ON_DISCONNECT = Step(

@@ -1,9 +1,10 @@
 """Tells the user of a FIX engine what to change if its defaults do not suit the sandbox. Sans-I/O."""
 
 from ordinal.gateway.fix.codec.fields import timestamp_text
+from ordinal.gateway.fix.codec.garbled import TLS_HANDSHAKE
 from ordinal.gateway.fix.dictionary.tags import LOGON, LOGOUT, REJECT, Tag
 from ordinal.gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
-from ordinal.sandbox.wire import Frame
+from ordinal.sandbox.wire import DUPLICATE_TEXT, Frame
 from ordinal.times import UtcNs
 
 _SUPPORTED = b"use FIX.4.2, FIX.4.4, or FIXT.1.1 with FIX 5.0, 5.0 SP1 or 5.0 SP2"
@@ -16,7 +17,6 @@ _REPLY_TAGS = {
 }
 """The CompIDs and SubIDs, each with the tag that it has in a reply."""
 _REQUIRED_TAG_MISSING = b"1"
-_TLS_HANDSHAKE = b"\x16\x03"
 
 
 def refuse_version(logon: Frame, now_ns: UtcNs) -> Frame | None:
@@ -41,7 +41,7 @@ def refuse_version(logon: Frame, now_ns: UtcNs) -> Frame | None:
 def find_remedy(data: bytes, frame: Frame | None) -> str:
     """Return the option that a client's input shows it to need, or an empty string. `frame` is None if garbled."""
     if frame is None:
-        return "the client uses TLS; start the sandbox with --tls" if data.startswith(_TLS_HANDSHAKE) else ""
+        return "the client uses TLS; start the sandbox with --tls" if data.startswith(TLS_HANDSHAKE) else ""
     tag = frame.find(Tag.REF_TAG_ID) if frame.msg_type == REJECT else b""
     if tag == Tag.LAST_UPDATE_TIME and frame.find(Tag.SESSION_REJECT_REASON) == _REQUIRED_TAG_MISSING:
         return "the client requires tag 779, as QuickFIX does; start the sandbox without --dialect"
@@ -51,3 +51,12 @@ def find_remedy(data: bytes, frame: Frame | None) -> str:
     if tag in (Tag.EXEC_RESTATEMENT_REASON, Tag.TRADE_REQUEST_RESULT):
         return f"the client rejects tag {tag.decode()}, as QuickFIX/n does; start the sandbox with --dialect quickfixn"
     return ""
+
+
+def suggest_reset(frame: Frame, reset_command: str) -> Frame:
+    """Add the remedy to the reject of a used ClOrdID. Sample clients number their orders from 1 in every run."""
+    text = frame.find(Tag.TEXT)
+    if not text.startswith(DUPLICATE_TEXT):
+        return frame
+    text += f"; send a new one, or forget all orders with `{reset_command}`".encode()
+    return Frame(frame.begin_string, [(tag, text if tag == Tag.TEXT else value) for tag, value in frame.fields])

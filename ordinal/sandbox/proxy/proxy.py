@@ -30,6 +30,7 @@ from ordinal.exchange.records.trading.trade_tape import ScriptedMessage
 from ordinal.exchange.telemetry.log import logger
 from ordinal.gateway.clock import instant
 from ordinal.gateway.fix.codec.fields import timestamp_text
+from ordinal.gateway.fix.codec.garbled import explain_garbled
 from ordinal.gateway.fix.codec.messages import encode_reply_routing
 from ordinal.gateway.fix.dictionary.tags import (
     ADMIN_MSG_TYPES,
@@ -59,7 +60,7 @@ from ordinal.sandbox.groups import Field
 from ordinal.sandbox.orders.driver import RuleDriver
 from ordinal.sandbox.patches import apply_patch
 from ordinal.sandbox.proxy.client_session import SUB_ID_TAGS, ClientSession, is_reset_logon
-from ordinal.sandbox.proxy.engines import find_remedy, refuse_version
+from ordinal.sandbox.proxy.engines import find_remedy, refuse_version, suggest_reset
 from ordinal.sandbox.proxy.faults import Fault, FaultScript
 from ordinal.sandbox.proxy.first_use import MAX_SESSIONS, FirstUse, Identity
 from ordinal.sandbox.proxy.market_data import omit_unserved
@@ -145,8 +146,16 @@ class Proxy:
     driver: RuleDriver
     tokens: Tokens
 
-    def __init__(self, gateway: Gateway, first_use: FirstUse, ids: RunIds, forecasts: dict[Identity, Forecast]) -> None:
+    def __init__(
+        self,
+        gateway: Gateway,
+        first_use: FirstUse,
+        ids: RunIds,
+        forecasts: dict[Identity, Forecast],
+        reset_command: str,
+    ) -> None:
         self.ids = ids
+        self.reset_command = reset_command
         self.next_logons = NextLogons(forecasts)
         self.log = WireLog()
         self.first_use = first_use
@@ -570,6 +579,8 @@ class Relay:
             self._logged_ahead -= 1
         else:
             self._proxy.log.add(self.session, ChunkKind.IN, data, is_garbled=frame is None)
+        if frame is None and self.session != UNIDENTIFIED:  # otherwise the disconnect gives the reason
+            self._proxy.add_event(self.session, f"garbled message ignored: {explain_garbled(data)}")
         if (remedy := find_remedy(data, frame)) and remedy not in self._remedies:
             self._remedies.add(remedy)
             self._warn("wrong option", remedy)
@@ -718,6 +729,7 @@ class Relay:
     def _adapt_outbound(self, frame: Frame) -> Frame:
         source = frame.find(Tag.ON_BEHALF_OF_COMP_ID) if self._purpose == "drop_copy" else b""
         frame = self._proxy.driver.orders.adapt_report(source.decode() or self.session, frame)
+        frame = suggest_reset(frame, self._proxy.reset_command)
         instruments = self._proxy.first_use.instruments
         if frame.msg_type in (SNAPSHOT_FULL_REFRESH, INCREMENTAL_REFRESH, SECURITY_STATUS):
             frame = add_qualifiers(frame, lambda symbol: self._watched.get(symbol, ()))

@@ -13,6 +13,7 @@ from ordinal.gateway.fix.dictionary.tags import Version
 from ordinal.history.messages import split_message
 from tests.kit.dictionaries import SPECS, validate_frame
 from tests.kit.fix_client import FixClient, framed, utc_now
+from tests.kit.program import ordinal
 from tests.kit.quickfixn import load_quickfixn
 from tests.kit.waiting import DEADLINE_S, until
 from tests.ordinal.sandbox.sandboxes import RunningSandbox, Trader, rows, rule, run_sandbox
@@ -147,3 +148,37 @@ async def test_tls_uses_a_generated_authority_that_outlasts_a_restart(tmp_path: 
                 await reader.readuntil(b"the sandbox is stopping")
                 writer.close()
         assert process.wait() == 0
+
+
+async def test_second_run_of_a_sample_client_gets_the_command_that_resets(sandbox: RunningSandbox) -> None:
+    client = await sandbox.start(rule('"accept"'))
+    await client.order()
+    await client.read(1)
+    command = f"sandbox reset --url {sandbox.venue.url}"
+    for _ in range(2):
+        await client.order()
+        await client.send("F", "11=X|41=X|60=20260101-00:00:00")
+        await client.fix.send(client.fix.frame("q", "11=X|530=7|60=20260101-00:00:00|"))
+    for text in await client.read(6, 58):
+        assert text.startswith("DUPLICATE_CL_ORD_ID: ClOrdID(11) was used before")
+        assert text.endswith(f"; send a new one, or forget all orders with `ordinal {command}`")
+    assert ordinal(*command.split()).returncode == 0
+    client = await sandbox.start(rule('"accept"'))
+    await client.order()
+    assert await client.read(1, 150) == ["0"]
+
+
+async def test_log_explains_garbled_messages(sandbox: RunningSandbox) -> None:
+    bar = "the delimiter is '|', but must be SOH, the byte 0x01"
+    stranger = await FixClient.connect(sandbox.venue.order_entry_port)
+    await stranger.send(build_logon("FIX.4.4", "554=hunter2|").replace(b"\x01", b"|"))
+    assert await stranger.until_closed() == []
+    client = await sandbox.log_on()
+    await client.send(b"8=FIX.4.4\x019=5\x0135=0\x0110=000\x018=FIX.4.4|9=5|35=0|10=163|")
+    await until(lambda: len(list_events(sandbox)) == 3)
+    assert list_events(sandbox) == [
+        f"disconnected: NO_LOGON: the first message is not a valid Logon ({bar})",
+        "garbled message ignored: CheckSum(10) is 000, but must be 163",
+        f"garbled message ignored: {bar}",
+    ]
+    assert "hunter2" not in str(sandbox.call("GET", "/messages"))

@@ -1,4 +1,4 @@
-// Sandbox: the clients' open orders and fills with steps to run by hand, the FIX messages, a form to send one, and the rules.
+// Sandbox: the FIX messages, the open orders and fills with steps to run by hand, a form to send a message, and the rules.
 
 import { attempt, get, poll, send } from "../api.js";
 import { el, patch } from "../dom.js";
@@ -132,9 +132,9 @@ export function showSandbox(root, _query, signal) {
   const corrections = el("div.terms", field("Corrected quantity", newQuantity), field("Corrected price", newPrice));
   const reset = el("div.reset", el("label", keepSessions, "Keep clients connected"), resetButton);
   root.append(
+    panel("fix-messages", "FIX messages, newest first", messages, filter),
     panel("open-orders", "Open orders", [terms, stepResult, orders], reset),
     panel("sandbox-fills", "Fills", [corrections, fillResult, fills]),
-    panel("fix-messages", "FIX messages, newest first", messages, filter),
     panel("send-message", "Send a message", form(sendMessage, field("Session", session), message, sendButton, sendResult)),
     panel("rules", "Rules", form(saveRules, rules, el("button.primary", "Apply rules"), rulesResult)),
   );
