@@ -4,6 +4,7 @@ import asyncio
 import csv
 import re
 import shutil
+import socket
 import tomllib
 import urllib.request
 from collections.abc import Iterator
@@ -13,11 +14,11 @@ from contextlib import contextmanager
 import pytest
 
 from ordinal import Client
-from tests.kit.fix_client import FixClient, values
+from tests.kit.fix_client import FixClient, framed, utc_now, values
 from tests.kit.guide import Guide, Terminal
 from tests.kit.ports import HOST, HTTP_OFFSET, ORDER_ENTRY_OFFSET, PORT_OFFSETS, free_port_base
 from tests.kit.running_venue import call, http, wait_until_healthy
-from tests.kit.waiting import DEADLINE_S, wait_for, wait_until
+from tests.kit.waiting import DEADLINE_S, wait_until
 
 
 @contextmanager
@@ -35,7 +36,7 @@ def _enter_order(terminal: Terminal, port_base: int, order: str, session: str, p
     return terminal.run(f"echo '{order}' | ordinal client {address} --session {session} --password={password}")
 
 
-def _wait_for_offer(terminal: Terminal) -> None:
+def wait_for_offer(terminal: Terminal) -> None:
     """Wait until the bots sell GAMA. A reader is slower than they are."""
     with Client(terminal.move_ports("http://127.0.0.1:9080")) as public:
         wait_until(lambda: public.get_book("GAMA").asks)
@@ -43,9 +44,9 @@ def _wait_for_offer(terminal: Terminal) -> None:
 
 def trade_and_read_drop_copy(guide: Guide, terminal: Terminal) -> None:
     """Each command runs twice: it must work again, without a stored sequence number."""
-    [buy], [read, _] = guide.take("Trade over FIX"), guide.take("Read a drop copy")
+    [buy], [read, *_] = guide.take("Trade over FIX"), guide.take("Read a drop copy")
     for _ in range(2):
-        _wait_for_offer(terminal)
+        wait_for_offer(terminal)
         fills = terminal.run(buy)
         assert re.fullmatch(r"(fill: buy \d+ GAMA at 18\d\.\d\d, ExecID sym-2-\d+-\d+\n)+", fills)
         with terminal.keep_running(read, ready=fills) as output:
@@ -54,20 +55,42 @@ def trade_and_read_drop_copy(guide: Guide, terminal: Terminal) -> None:
     assert refused == "the Logon of CRUX-1 was refused: LOGON_REJECTED: credentials do not match\n"
 
 
+def log_on_with_own_client(guide: Guide, terminal: Terminal) -> None:
+    """The page's Logon works twice. On the drop-copy port, the demo's terminal says why it does not."""
+    [logon] = guide.take("Trade over FIX", "text")
+    body = re.sub(r"(?<=\|52=)[^|]+", utc_now(), logon[logon.index("35=A") : logon.rindex("10=")])
+
+    def log_on(port: str) -> bytes:
+        with socket.create_connection((HOST, int(terminal.move_ports(port))), DEADLINE_S) as connection:
+            connection.sendall(framed(body))
+            reply = connection.recv(4096)
+            connection.shutdown(socket.SHUT_WR)
+            while connection.recv(4096):
+                pass
+            return reply
+
+    assert [b"\x0135=A\x01" in log_on("9001") for _ in range(2)] == [True, True]
+    assert log_on("9002") == b""
+    remedy = terminal.move_ports("(use the order_entry port, 9001)")
+    wait_until(lambda: remedy in (terminal.directory / "stderr.log").read_text())
+
+
 def book_drop_copy(guide: Guide, terminal: Terminal) -> None:
-    """ALFA has no bots, so the trade is the only one in it."""
-
-    def read_positions() -> list[str]:
-        output = terminal.run("ordinal dropcopy positions config/dropcopy.toml || true")
-        return [" ".join(line.split()) for line in output.splitlines() if " ALFA " in line]
-
+    """ACME first trades through the member API, as the console does. ALFA has no bots, so it has no other trade."""
+    [_, run, list_fills], [shown] = guide.take("Read a drop copy"), guide.take("Read a drop copy", "text")
+    _enter_order(terminal, terminal.port_base, "sell ALFA 40 @ 10.50", "BOLT-1", "demo")
+    with Client(terminal.move_ports("http://127.0.0.1:9080"), "acme") as acme:
+        acme.list_orders()
+        assert acme.buy("ALFA", 40, "10.50").status == "filled"
     config = terminal.directory / "config" / "dropcopy.toml"
     terminal.save("config/dropcopy.toml", config.read_text().replace(":9180", f":{free_port_base(PORT_OFFSETS) + 80}"))
-    with terminal.keep_running(guide.take("Read a drop copy")[1], ready=""):
-        _enter_order(terminal, terminal.port_base, "sell ALFA 40 @ 10.50", "ACME-1", "demo")
-        _enter_order(terminal, terminal.port_base, "buy ALFA 40 @ 10.50", "BOLT-1", "demo")
-        wait_for(read_positions, ["ACME ALFA -40 10.5 0 0"])
-        terminal.run("until ordinal dropcopy status config/dropcopy.toml; do sleep 1; done")
+    for _ in range(2):
+        with terminal.keep_running(run, ready=""):
+            terminal.run("until ordinal dropcopy status config/dropcopy.toml; do sleep 1; done")
+    columns, *fills = map(str.split, terminal.run(list_fills).splitlines())
+    assert columns == shown.splitlines()[0].split()
+    assert [fill[2:] for fill in fills if "ALFA" in fill] == [["ACME", "ALFA", "buy", "40", "10.5", "0"]]
+    assert "WARNING" not in (terminal.directory / "stderr.log").read_text()
 
 
 def scrape_demo(guide: Guide, terminal: Terminal) -> None:
@@ -118,7 +141,7 @@ def run_class(guide: Guide, terminal: Terminal) -> None:
 
 
 def write_bot(guide: Guide, terminal: Terminal) -> None:
-    _wait_for_offer(terminal)
+    wait_for_offer(terminal)
     [bot] = guide.take("Write a bot", "python")
     assert terminal.run(f"python - <<'END'\n{bot}END").startswith("filled 18")
 
@@ -137,6 +160,7 @@ def audit_demo(guide: Guide, terminal: Terminal) -> None:
 
 PATHS = (
     trade_and_read_drop_copy,
+    log_on_with_own_client,
     book_drop_copy,
     scrape_demo,
     try_fix_client,

@@ -11,7 +11,7 @@ import pytest
 from tests.kit.guide import Guide, Terminal
 from tests.kit.running_venue import http, wait_until_healthy
 from tests.tidy.sources import ROOT
-from tests.tutorials.readme_paths import PATHS
+from tests.tutorials.readme_paths import PATHS, wait_for_offer
 
 
 @pytest.fixture(scope="module")
@@ -34,3 +34,13 @@ def test_demo_is_healthy_and_serves_its_console(terminal: Terminal) -> None:
 @pytest.mark.parametrize("follow_path", PATHS)
 def test_path_works(follow_path: Callable[[Guide, Terminal], None], terminal: Terminal) -> None:
     follow_path(Guide("README.md"), terminal)
+
+
+def test_stock_quickfix_trades_and_reads_a_drop_copy_with_only_a_settings_file(terminal: Terminal) -> None:
+    pytest.importorskip("quickfix")
+    terminal.save("demo.cfg", *Guide("docs/testing/engines.md").take("Try the demo with QuickFIX", "ini"))
+    shutil.copy(ROOT / "tests" / "tutorials" / "plain_quickfix.py", terminal.directory)
+    wait_for_offer(terminal)
+    fill, copy = sorted(terminal.run("python plain_quickfix.py demo.cfg").splitlines())
+    assert fill.startswith("BOLT-1 1 GAMA sym-2-")
+    assert copy == fill.replace("BOLT-1", "BOLT-DC")
