@@ -23,6 +23,7 @@ from ordinal.admin.context import (
     wait_for_tokens,
 )
 from ordinal.admin.halts import lock_halts
+from ordinal.admin.narrowing import find_narrowed
 from ordinal.admin.operator_peer import OperatorPeer
 from ordinal.admin.overdrafts import (
     find_checks_in_use,
@@ -50,6 +51,7 @@ from ordinal.api.admin_messages import (
     Command,
     Keys,
     MemberTokens,
+    RemoveSession,
     Result,
     SetLeaderboard,
     SetPassword,
@@ -210,8 +212,10 @@ def _check_avoided_delays(context: Context, instruments: Iterable[Instrument]) -
             context.require_role("administrator", f"{key}.{reworded[0]}: changing it while a result is announced")
 
 
-async def _change(context: Context, peer: OperatorPeer, wanted: Wanted, why: str, outcome: str) -> Result:
-    plan = await _plan(context, peer, wanted, why)
+async def _change(
+    context: Context, peer: OperatorPeer, wanted: Wanted, why: str, outcome: str, may_narrow: bool = False
+) -> Result:
+    plan = await _plan_confirmed(context, _plan(context, peer, wanted, why), may_narrow=may_narrow)
     return await carry_out(context, peer, plan, outcome)
 
 
@@ -222,12 +226,23 @@ async def carry_out(context: Context, peer: OperatorPeer, plan: Plan, outcome: s
     return Result(message, [*map(str, plan.changes)])
 
 
-async def _plan_confirmed(planning: Awaitable[Plan], unconfirmed: Sequence[Problem]) -> Plan:
-    """Return a plan, unless it has effects that its request must confirm. An error names those too."""
+async def _plan_confirmed(
+    context: Context, planning: Awaitable[Plan], unconfirmed: Sequence[Problem] = (), may_narrow: bool = False
+) -> Plan:
+    """Return a plan, unless it has effects that its request must confirm. An error names those too.
+
+    With `may_narrow`, the plan's notes say what drop copies lose, because `confirm` may be meant for another key.
+    """
     try:
         plan = await planning
     except InvalidKeysError as error:
         raise InvalidKeysError([*error.problems, *unconfirmed]) from error
+    narrowed = list(find_narrowed(context.writer.log.state, plan.records))
+    if may_narrow:
+        plan.notes += (f"{it.key}: {it.message}" for it in narrowed)
+    else:
+        remedy = "keep them in its scope, or repeat the command with `confirm` (--confirm)"
+        unconfirmed = [*unconfirmed, *(it._replace(message=f"{it.message}; {remedy}") for it in narrowed)]
     if unconfirmed:
         raise ApiError("confirmation_required", str(InvalidKeysError(unconfirmed)))
     return plan
@@ -282,7 +297,7 @@ def _merge_entity(context: Context, old: _Table, body: _Body, replaced: str) -> 
     if absent := [name for name in names if name not in body.table]:
         raise InvalidKeysError(not_allowed("replace", name, "keys of the body, separated by commas") for name in absent)
     kept = {name: value for name, value in msgspec.to_builtins(old).items() if name not in names}
-    # A patch names every key that it changes, so there is nothing to confirm. Its nulls must not become defaults.
+    # A patch names every key that it changes, so it omits no risk control. Its nulls must not become defaults.
     removed = {name: None for name, key in list_keys(model).items() if key.default is None}
     patched = body._replace(table=removed | merge_patch(model, kept, body.table))
     return _read_entity(context, model, patched, UpdateReader(context.writer.log.state, context.venue.facts))[0]
@@ -353,7 +368,7 @@ async def put_instrument(context: Context, parameters: _PutInstrument, body: Key
         instrument, unconfirmed = _read_entity(context, Instrument, request, reader)
         wanted = Wanted(Entities(instruments=(instrument,)))
         unconfirmed += [] if request.confirm else await _check_rewordings(context, peer, (instrument,))
-        plan = await _plan_confirmed(_plan(context, peer, wanted, request.why), unconfirmed)
+        plan = await _plan_confirmed(context, _plan(context, peer, wanted, request.why), unconfirmed)
         plan.notes += reader.notes
         return await carry_out(context, peer, plan, outcome)
 
@@ -368,7 +383,9 @@ async def patch_instrument(context: Context, parameters: _PatchInstrument, body:
         new = _merge_entity(context, find_instrument(context.writer.log.state, symbol), request, parameters.replace)
         unconfirmed = [] if request.confirm else await _check_rewordings(context, peer, (new,))
         planning = _plan(context, peer, Wanted(Entities(instruments=(new,))), request.why)
-        return await carry_out(context, peer, await _plan_confirmed(planning, unconfirmed), f"{symbol} changed")
+        return await carry_out(
+            context, peer, await _plan_confirmed(context, planning, unconfirmed), f"{symbol} changed"
+        )
 
 
 async def put_participant(context: Context, parameters: _PutNamed, body: Keys) -> Result:
@@ -392,7 +409,7 @@ async def put_participant(context: Context, parameters: _PutNamed, body: Keys) -
         if not request.confirm and not request.allow_overdraft:
             unconfirmed += await find_lines_in_use(context, peer, reader.dropped_lines)
         planning = _plan(context, peer, wanted, request.why)
-        return await carry_out(context, peer, await _plan_confirmed(planning, unconfirmed), outcome)
+        return await carry_out(context, peer, await _plan_confirmed(context, planning, unconfirmed), outcome)
 
 
 async def _check_names(context: Context, given: Entities, only_new: bool, confirm: bool) -> list[Problem]:
@@ -455,13 +472,16 @@ async def put_session(context: Context, parameters: _PutSession, body: Keys) -> 
         session, unconfirmed = _read_entity(context, Session, request, reader)
         wanted = Wanted(Entities(sessions=(session,)), {} if await _is_current(context, comp_id, password) else hashes)
         unconfirmed += await _check_names(context, wanted.entities, parameters.only_new, request.confirm)
-        plan = await _plan_confirmed(_plan(context, peer, wanted, request.why), unconfirmed)
+        plan = await _plan_confirmed(context, _plan(context, peer, wanted, request.why), unconfirmed, request.confirm)
         plan.notes += reader.notes
         return await carry_out(context, peer, plan, outcome)
 
 
 async def patch_session(context: Context, parameters: _PatchSession, body: Keys) -> Result:
-    """Change some keys of a FIX session, or its `password`, with a JSON merge patch."""
+    """Change some keys of a FIX session, or its `password`, with a JSON merge patch.
+
+    A change that takes reports away from a drop copy needs `confirm`.
+    """
     comp_id = parameters.comp_id
     hashes = {comp_id: await _hash_password(context, body["password"])} if "password" in body else {}
     password = body.pop("password", None)
@@ -469,7 +489,7 @@ async def patch_session(context: Context, parameters: _PatchSession, body: Keys)
     async with claim_venue(context) as peer:
         new = _merge_entity(context, find_session(context.writer.log.state, comp_id), request, parameters.replace)
         wanted = Wanted(Entities(sessions=(new,)), {} if await _is_current(context, comp_id, password) else hashes)
-        return await _change(context, peer, wanted, request.why, f"{comp_id} changed")
+        return await _change(context, peer, wanted, request.why, f"{comp_id} changed", request.confirm)
 
 
 async def _is_current(context: Context, comp_id: str, password: str | None) -> bool:
@@ -510,12 +530,13 @@ async def delist_instrument(context: Context, parameters: BySymbol, body: Comman
         return await _change(context, peer, Wanted(delisted=(symbol,)), body.why, f"{symbol} delisted")
 
 
-async def remove_session(context: Context, parameters: ByCompId, body: Command) -> Result:
-    """Remove a FIX session, and log its client out. Its orders stay in the book."""
+async def remove_session(context: Context, parameters: ByCompId, body: RemoveSession) -> Result:
+    """Remove a FIX session, and log its client out. Its orders stay in the book. A drop copy needs `confirm`."""
     comp_id = parameters.comp_id
     async with claim_venue(context) as peer:
         find_session(context.writer.log.state, comp_id)
-        return await _change(context, peer, Wanted(removed_sessions=(comp_id,)), body.why, f"{comp_id} removed")
+        wanted = Wanted(removed_sessions=(comp_id,))
+        return await _change(context, peer, wanted, body.why, f"{comp_id} removed", body.confirm)
 
 
 async def disable_session(context: Context, parameters: ByCompId, body: Command) -> Result:
@@ -571,7 +592,7 @@ async def put_token(context: Context, parameters: _PutNamed, body: Keys) -> Toke
             onboarding.check_token(state, token, context.who)
         secret = None if exists else generate_token()
         wanted = Wanted(Entities(tokens=(token,)), token_hashes={name: hash_token(secret)} if secret else {})
-        plan = await _plan_confirmed(context.writer.plan(wanted, context.who, request.why), unconfirmed)
+        plan = await _plan_confirmed(context, context.writer.plan(wanted, context.who, request.why), unconfirmed)
         await context.writer.commit(peer, plan.records)
         warning = await wait_for_tokens(peer, context.writer.log.end)
     warning = warning or await _publish_token_sessions(context, plan)
@@ -642,7 +663,8 @@ async def apply_entities(context: Context, parameters: Request, body: Apply) -> 
 
     A delisted instrument stays delisted. `prune` removes the sessions and delists the halted instruments that are not
     given. `dry_run` only validates and describes the changes. Loosening a risk control by omission needs `confirm`.
-    So does a new description or name of a contract in use. With `only_new`, a name that is taken is a conflict.
+    So do a new description or name of a contract in use, and a change that takes reports away from a drop copy.
+    With `only_new`, a name that is taken is a conflict.
     """
     passwords = {str(table.get("comp_id")): table.pop("password") for table in body.session if "password" in table}
     hashes = body.password_hashes | (await _find_hashes(context, passwords) if passwords else {})
@@ -690,7 +712,7 @@ async def _plan_apply(context: Context, peer: OperatorPeer, body: Apply, wanted:
         unconfirmed += find_replaced_passwords(context.writer.log.state, wanted)
     if not body.confirm and not body.allow_overdraft:
         unconfirmed += await find_lines_in_use(context, peer, reader.dropped_lines)
-    plan = await _plan_confirmed(_plan(context, peer, wanted, body.why), unconfirmed)
+    plan = await _plan_confirmed(context, _plan(context, peer, wanted, body.why), unconfirmed, body.confirm)
     if body.only_new and (alterations := list(find_alterations(plan))):
         raise InvalidKeysError(alterations)
     return plan
@@ -786,7 +808,7 @@ def _route_patch(path: str, handler: Callable[..., Any], role: TokenRole, model:
             fields.append((name, (entries if key.default is msgspec.NODEFAULT else entries | None) | UnsetType, UNSET))
     fields += [("why", str, ""), *((name, str | UnsetType, UNSET) for name in more)]
     fields += [("allow_overdraft", bool, False)] if model is Participant else []
-    fields += [("confirm", bool, False)] if model is Instrument else []
+    fields += [("confirm", bool, False)] if model in (Instrument, Session) else []
     return Route("PATCH", path, handler, role, table=msgspec.defstruct(f"Patch{model.__name__}", fields, kw_only=True))
 
 

@@ -63,6 +63,12 @@ class Halt(Command, frozen=True, kw_only=True):
     by: str | None = None
 
 
+class RemoveSession(Command, frozen=True, kw_only=True):
+    """The removal of a FIX session. That of a drop copy needs `confirm`."""
+
+    confirm: bool = False
+
+
 class SetPhase(Command, frozen=True, kw_only=True):
     """The phase for `symbols`, or for all that are not halted. An auction ends after `duration_s`, unless that is 0."""
 

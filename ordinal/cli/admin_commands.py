@@ -74,6 +74,7 @@ ScopeName = Annotated[str, typer.Argument(metavar="NAME", help="The session or p
 _Assignments = Annotated[
     list[str] | None, typer.Option("--set", metavar="KEY=VALUE", help="A config key. Text needs no quotes. Repeatable.")
 ]
+_MayNarrow = Annotated[bool, typer.Option("--confirm", help="Proceed although a drop copy then gets fewer reports.")]
 _Removals = Annotated[
     list[str] | None, typer.Option("--unset", metavar="KEY", help="A key to reset to its default. Repeatable.")
 ]
@@ -315,11 +316,16 @@ async def add_session(
 
 @api_command(_session, "change", "ACME-1 --set cancel_on_disconnect=true")
 async def change_session(
-    admin: AdminClient, comp_id: CompId, options: _Assignments = None, unset: _Removals = None, why: Why = ""
+    admin: AdminClient,
+    comp_id: CompId,
+    options: _Assignments = None,
+    unset: _Removals = None,
+    confirm: _MayNarrow = False,
+    why: Why = "",
 ) -> Result:
     """Change some of a FIX session's keys, and keep the others. Most apply from its next Logon."""
     patch, replaced = _build_patch(Session, options or (), unset or ())
-    return await admin.change_session(comp_id, patch, why, replaced)
+    return await admin.change_session(comp_id, patch, why, replaced, confirm)
 
 
 def _build_patch(
@@ -372,12 +378,12 @@ def _quote_text(model: type[Table], assignment: str) -> str:
 
 
 @api_command(_session, "remove", 'DUNE-1 --why "password lost"')
-async def remove_session(admin: AdminClient, comp_id: CompId, why: Why = "") -> Result:
+async def remove_session(admin: AdminClient, comp_id: CompId, confirm: _MayNarrow = False, why: Why = "") -> Result:
     """Remove a FIX session. A connected client is logged out.
 
     Its orders stay in the book. The session can be added again with a new password.
     """
-    return await admin.control_session(comp_id, "remove", why)
+    return await admin.control_session(comp_id, "remove", why, confirm)
 
 
 @api_command(_session, "disable", 'ACME-1 --why "fees unpaid"')

@@ -60,7 +60,10 @@ Url = Annotated[
 ]
 Confirm = Annotated[
     bool,
-    typer.Option("--confirm", help="Proceed although this omits a risk control, reuses a name or rewords a contract."),
+    typer.Option(
+        "--confirm",
+        help="Proceed although this omits a risk control, narrows a drop copy, reuses a name or rewords a contract.",
+    ),
 ]
 AllowOverdraft = Annotated[
     bool, typer.Option("--allow-overdraft", help="Proceed even if this may overdraw a credit-checked member.")

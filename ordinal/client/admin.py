@@ -49,6 +49,7 @@ from ordinal.api.admin_messages import (
     Quarantine,
     Ranking,
     RecordPage,
+    RemoveSession,
     Result,
     Sessions,
     SessionSettings,
@@ -173,8 +174,11 @@ class AdminClient:
         """Change some keys of a participant."""
         return await self._patch("/participants/{name}", patch, why, replace, name=name)
 
-    async def change_session(self, comp_id: str, patch: Keys, why: str = "", replace: Iterable[str] = ()) -> Result:
-        """Change some keys of a FIX session."""
+    async def change_session(
+        self, comp_id: str, patch: Keys, why: str = "", replace: Iterable[str] = (), confirm: bool = False
+    ) -> Result:
+        """Change some keys of a FIX session. A change that takes reports away from a drop copy needs `confirm`."""
+        patch = patch | ({"confirm": True} if confirm else {})
         return await self._patch("/sessions/{comp_id}", patch, why, replace, comp_id=comp_id)
 
     async def add_member_tokens(self, participants: Iterable[str] = (), why: str = "") -> MemberTokens:
@@ -221,10 +225,18 @@ class AdminClient:
         return await self._post("/instruments/{symbol}/withdraw-result", Command(why=why), symbol=symbol)
 
     async def control_session(
-        self, comp_id: str, action: Literal["remove", "disable", "enable", "reset"], why: str = ""
+        self,
+        comp_id: str,
+        action: Literal["remove", "disable", "enable", "reset"],
+        why: str = "",
+        confirm: bool = False,
     ) -> Result:
-        """Remove, disable or enable a FIX session, or reset its sequence numbers."""
-        return await self._post(f"/sessions/{{comp_id}}/{action}", Command(why=why), comp_id=comp_id)
+        """Remove, disable or enable a FIX session, or reset its sequence numbers.
+
+        Only the removal of a drop copy needs `confirm`.
+        """
+        body = RemoveSession(why=why, confirm=confirm) if action == "remove" else Command(why=why)
+        return await self._post(f"/sessions/{{comp_id}}/{action}", body, comp_id=comp_id)
 
     async def change_password(self, comp_id: str, password: str, why: str = "") -> Result:
         """Change a FIX session's password, from its next Logon."""

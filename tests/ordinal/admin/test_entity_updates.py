@@ -452,3 +452,27 @@ def test_dump_keeps_the_requirement(own: Api) -> None:
     assert "\nrequire_credit_check = true\n" in dump
     own.venue.config.write_text(dump)
     assert apply(own.venue) == (0, "nothing to change: the venue already matches\n")
+
+
+async def test_every_route_that_narrows_a_drop_copy_needs_confirm(demo: Api) -> None:
+    copy, scope = {"participant": "ACME", "purpose": "drop_copy"}, {"scope_participants": ["CRUX"]}
+    dropped = "session[RISK]: this change ends its drop copies of participant ACME"
+    for request, body in (
+        ("PUT sessions/RISK", copy | scope),
+        ("PATCH sessions/RISK", scope),
+        ("POST apply", {"session": [{"comp_id": "RISK"} | copy | scope]}),
+        ("POST apply", {"session": [{"comp_id": "RISK"} | scope], "merge": True}),
+        ("POST sessions/RISK/remove", {}),
+    ):
+        await demo.expect("PUT sessions/RISK", copy | {"password": "secret", "confirm": True})
+        assert await demo.fail(request, body) == (
+            f"409 confirmation_required {dropped}; "
+            "keep them in its scope, or repeat the command with `confirm` (--confirm)"
+        )
+        assert dropped in (await demo.expect(request, body | {"confirm": True}))["message"]
+    await demo.expect("PUT sessions/RISK", copy | {"password": "secret"})
+    assert dropped in await demo.fail("POST apply", {"prune": True, "dry_run": True})
+    await demo.expect("PATCH sessions/RISK", {"scope_participants": ["ACME", "CRUX"]})
+    for command in (("change", "RISK", "--unset", "scope_participants"), ("remove", "RISK")):
+        run = partial(admin, demo.venue, "session", *command)
+        assert [run()[0], run("--confirm")[0]] == [2, 0]
