@@ -82,6 +82,43 @@ def test_a_panel_with_a_colour_is_red_without_data() -> None:
     assert [it["title"] for it in stats if unknown not in it["fieldConfig"]["defaults"].get("mappings", ())] == []
 
 
+def find_first_row_query(title: str) -> str:
+    (panel,) = (it for it in DASHBOARDS["ordinal"]["panels"] if (it["title"], it["gridPos"]["y"]) == (title, 0))
+    return panel["targets"][0]["expr"].replace("$instance", "m")
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("installed")
+def test_first_row_shows_firing_alerts_and_unread_drop_copies(tmp_path: Path) -> None:
+    alerts, unread = map(find_first_row_query, ("Firing alerts", "Unread drop copies"))
+    alert = 'ALERTS{{alertname="Ordinal{}", alertstate="{}", severity="{}"}}'.format
+    session = 'ordinal_session_drop_copy_unread_seconds{{instance="m", session="{}"}}'.format
+    oldest = 'ordinal_drop_copy_unread_seconds{instance="m"}'
+    cases = [
+        (alerts, {alert("DropCopyUnread", "pending", "critical"): 1}, {'{alertname="none"}': 0}),
+        (
+            alerts,
+            {alert("IngesterDown", "firing", "critical"): 1, alert("Degraded", "firing", "warning"): 1},
+            {'{alertname="OrdinalIngesterDown"}': 3, '{alertname="OrdinalDegraded"}': 2},
+        ),
+        (unread, {session("ACME-DC"): 95, session("BOLT-DC"): 2, oldest: 95}, {'{session="ACME-DC"}': 95}),
+        (unread, {oldest: 95}, {'{session="oldest"}': 95}),  # Prometheus has no token
+        (unread, {'ordinal_health{instance="m", status="ok"}': 1}, {'{session="none"}': 0}),  # no drop copy exists
+        (unread, {'ordinal_health{instance="m", status="ok"}': 0}, {}),
+    ]
+    tests = [
+        {
+            "interval": "1m",
+            "input_series": [{"series": name, "values": str(value)} for name, value in series.items()],
+            "promql_expr_test": [{"expr": query, "exp_samples": [{"labels": it, "value": shown[it]} for it in shown]}],
+        }
+        for query, series, shown in cases
+    ]
+    (file := tmp_path / "tests.yml").write_text(json.dumps({"tests": tests}))
+    result = subprocess.run(["promtool", "test", "rules", file], capture_output=True, text=True, check=False)
+    assert result.returncode == 0, result.stdout + result.stderr
+
+
 class FillPath(NamedTuple):
     """What a fill passes on its way to ACME's books. The recorder and the consumer are separate processes."""
 
