@@ -114,6 +114,7 @@ class DropCopyRenderer:
         self._is_feed_heartbeat_due = not delivery.is_current()
         if not self._is_feed_heartbeat_due:
             self._owned.fix.send_transient(*self._build_feed_heartbeat(now), now)
+            self._owned.rejects.note_feed_heartbeat()
 
     def _build_feed_heartbeat(self, now: Instant) -> Message:
         """Build a feed heartbeat with each stream's totals and its symbol partition's last clock tick."""

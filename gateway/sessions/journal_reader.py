@@ -1,7 +1,7 @@
 """Reads a session's latest state, or the use of a sequence number, without scanning its whole journal."""
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from dataclasses import dataclass
 from functools import partial
 from typing import NamedTuple
@@ -104,7 +104,7 @@ async def read_numbers(client: StreamClient, session: Session, end: int) -> tupl
 
 async def read_runs_from(
     client: StreamClient, session: str, end: int, sequence_index: int, number: int
-) -> AsyncIterator[SentRun]:
+) -> AsyncGenerator[SentRun, None]:
     """Yield the runs of one sequence index, starting with the run that contains MsgSeqNum `number`."""
     position = await _find_state_before(client, session, end, sequence_index, number)
     state: SessionState | None = None

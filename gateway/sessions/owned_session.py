@@ -6,6 +6,7 @@ The sans-I/O session makes all protocol decisions.
 import asyncio
 from collections import Counter
 from collections.abc import Callable
+from functools import partial
 
 from ordinal.exchange.pacer import Pacer
 from ordinal.exchange.telemetry.log import logger
@@ -13,14 +14,7 @@ from ordinal.exchange.telemetry.status import ClientEvent
 from ordinal.gateway.clock import instant
 from ordinal.gateway.fix.codec.fields import printable_value
 from ordinal.gateway.fix.codec.messages import ApplicationMessage, Message
-from ordinal.gateway.fix.dictionary.tags import (
-    EXECUTION_REPORT,
-    ORDER_CANCEL_REJECT,
-    ORDER_MASS_CANCEL_REPORT,
-    REJECT,
-    TRADE_CAPTURE_REPORT,
-    Tag,
-)
+from ordinal.gateway.fix.dictionary.tags import REJECT, Tag
 from ordinal.gateway.fix.reject_reasons import Reason, SessionRejectReason
 from ordinal.gateway.fix.session.events import (
     Event,
@@ -39,6 +33,7 @@ from ordinal.gateway.sessions.handler import ConnectionEnd, SessionHandler
 from ordinal.gateway.sessions.journal import Receipts, Resets
 from ordinal.gateway.sessions.message_store import MessageStore
 from ordinal.gateway.sessions.order_latency import LatencyTracker
+from ordinal.gateway.sessions.rejected_reports import RejectClassifier
 from ordinal.gateway.sessions.replayer import Replayer, batch_size
 from ordinal.gateway.transport.allowance import BULK_COST, REJECT_COST
 from ordinal.gateway.transport.fix_connection import FixConnection, PauseReason
@@ -46,7 +41,6 @@ from ordinal.times import Instant
 
 _JOURNAL_WINDOW_BYTES = 512 * 1024
 """Output that a replay may queue ahead of the journal. Without a window, every batch would wait for a round trip."""
-_REPORT_TYPES = frozenset({EXECUTION_REPORT, ORDER_CANCEL_REJECT, ORDER_MASS_CANCEL_REPORT, TRADE_CAPTURE_REPORT})
 log = logger()
 
 
@@ -83,6 +77,7 @@ class OwnedSession:
         """Set this to journal each acknowledgement of reports at once, and not with the next state record."""
         self.event_counters: tuple[Counter[ClientEvent], ...] = ()
         """Each of these counts the client's events."""
+        self.rejects = RejectClassifier(fix, store, pacer)
         self.find_received: Callable[[], int] | None = None
         """Returns the MsgSeqNum up to which a client that has left counts as having all messages. A sandbox sets it."""
         self.on_published = store.on_published
@@ -380,9 +375,8 @@ class OwnedSession:
         fields = reject.fields
         self.connection.charge(REJECT_COST)
         self._count(ClientEvent.REJECT if fields[Tag.MSG_TYPE] == REJECT else ClientEvent.BUSINESS_REJECT)
-        # RefMsgType(372) is optional in a Reject(3). Without it, the message may have been a report.
-        if self.handler.sends_order_reports and fields.get(Tag.REF_MSG_TYPE, EXECUTION_REPORT) in _REPORT_TYPES:
-            self._count(ClientEvent.REPORT_REJECTED)
+        if self.handler.sends_order_reports:
+            self.rejects.classify(fields, partial(self._count, ClientEvent.REPORT_REJECTED))
         rejected, text = (fields.get(tag, b"").decode("ascii", "replace") for tag in (Tag.REF_SEQ_NUM, Tag.TEXT))
         log.warning(
             "reject received", session=self.name, msg_seq_num=reject.msg_seq_num, ref_seq_num=rejected, text=text

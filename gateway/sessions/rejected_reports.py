@@ -1,0 +1,107 @@
+"""Decides whether a client's Reject(3) or BusinessMessageReject(j) has kept a report from its application.
+
+RefMsgType(372) decides that for all messages except News(B). Some News affects a member's books, such as a settlement
+or the end of a subscription, and other News does not. The journal tells them apart by RefSeqNum(45), also if the reject
+arrives after a reconnect or a failover: a News counts if a resend would repeat it, unless it is an operator's item.
+
+If in doubt, a reject counts, because a false alert does less harm than a missing one.
+"""
+
+import asyncio
+from collections import deque
+from collections.abc import Callable
+from contextlib import aclosing, suppress
+from typing import NamedTuple
+
+from ordinal.api.tasks import log_failure, spawn
+from ordinal.exchange.pacer import Pacer
+from ordinal.exchange.records.platform.session_journal import AdministrativeRun, ReportRun
+from ordinal.exchange.records.trading.news import MAILBOX_SUFFIX
+from ordinal.exchange.streams.api import LogError
+from ordinal.gateway.fix.codec.fields import Fields, parse_seq_num
+from ordinal.gateway.fix.dictionary.tags import (
+    EXECUTION_REPORT,
+    NEWS,
+    ORDER_CANCEL_REJECT,
+    ORDER_MASS_CANCEL_REPORT,
+    TRADE_CAPTURE_REPORT,
+    Tag,
+)
+from ordinal.gateway.fix.session.session import Session
+from ordinal.gateway.sessions.journal_reader import read_runs_from
+from ordinal.gateway.sessions.message_store import MessageStore
+
+_REPORT_TYPES = frozenset({EXECUTION_REPORT, ORDER_CANCEL_REJECT, ORDER_MASS_CANCEL_REPORT, TRADE_CAPTURE_REPORT})
+_REMEMBERED_HEARTBEATS = 64
+_MAX_LOOKUPS = 1_000
+_LOOKUP_TIMEOUT_S = 60
+"""The time for all waiting lookups together. It also bounds how long they outlive their connection."""
+
+
+class _MessageId(NamedTuple):
+    sequence_index: int
+    msg_seq_num: int
+
+
+class RejectClassifier:
+    """Classifies the rejects that arrive on one connection."""
+
+    def __init__(self, fix: Session, store: MessageStore, pacer: Pacer) -> None:
+        self._fix = fix
+        self._store = store
+        self._pacer = pacer
+        self._heartbeats: deque[_MessageId] = deque(maxlen=_REMEMBERED_HEARTBEATS)
+        self._lookups: deque[_MessageId] = deque()
+        self._task: asyncio.Task[None] | None = None
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether a rejected News has yet to be classified."""
+        return self._task is not None
+
+    def note_feed_heartbeat(self) -> None:
+        """Note that the last message sent is a feed heartbeat. A client that rejects each one then causes no reads."""
+        self._heartbeats.append(_MessageId(self._fix.sequence_index, self._fix.next_out - 1))
+
+    def classify(self, reject: Fields, count_report: Callable[[], None]) -> None:
+        """Call `count_report` if the rejected message was a report. For a News, that happens later."""
+        message = _MessageId(self._fix.sequence_index, parse_seq_num(reject, Tag.REF_SEQ_NUM))
+        msg_type = reject.get(Tag.REF_MSG_TYPE)  # optional in a Reject(3)
+        if msg_type in _REPORT_TYPES:
+            count_report()
+        elif msg_type not in (NEWS, None) or message in self._heartbeats:
+            return
+        elif msg_type is None or message.msg_seq_num <= 0 or len(self._lookups) == _MAX_LOOKUPS:
+            count_report()
+        else:
+            self._lookups.append(message)
+            if not self.is_busy:  # not a task of the connection, which may close directly after the reject
+                self._task = spawn(self._run(count_report), log_failure)
+
+    async def _run(self, count_report: Callable[[], None]) -> None:
+        try:
+            with suppress(TimeoutError, LogError):
+                async with asyncio.timeout(_LOOKUP_TIMEOUT_S):
+                    await self._pacer.meter(self._look_up(count_report))
+        finally:
+            for _ in self._lookups:
+                count_report()
+            self._lookups.clear()
+            self._task = None
+
+    async def _look_up(self, count_report: Callable[[], None]) -> None:
+        while self._lookups:
+            await self._pacer.pause()
+            if await self._affects_books(self._lookups[0]):
+                count_report()
+            self._lookups.popleft()
+
+    async def _affects_books(self, news: _MessageId) -> bool:
+        store = self._store
+        async with aclosing(read_runs_from(store.client, store.writer.name, store.journal.position, *news)) as runs:
+            sent = await anext(runs, None)
+        if sent is None or sent.first > news.msg_seq_num:
+            return True
+        if isinstance(sent.run, ReportRun):
+            return not sent.run.stream.endswith(MAILBOX_SUFFIX)
+        return not isinstance(sent.run, AdministrativeRun)
