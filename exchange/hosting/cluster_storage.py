@@ -124,5 +124,5 @@ def _record_loss(
         if has_consumers(name):
             added[name].append(Skip(name, epochs.LOSS_STREAM, next_id))
             lost = epochs.RecordsLost(loss.who, loss.why, fold.end, fold.sequencing_time, next_id)
-            append(name, epochs.LOSS_STREAM, lost)
+            append(name, epochs.LOSS_STREAM, *epochs.list_loss_records(name, lost))
     return added

@@ -320,6 +320,7 @@ ERROR_CODES = (
     "upgrade_incomplete",
     "safe_mode",
     "history_removed",
+    "position_lost",
     "too_large",
     "overloaded",
     "history_damaged",

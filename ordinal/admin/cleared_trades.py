@@ -1,7 +1,8 @@
 """The operator's list of trades with both participants. Docstrings appear in the OpenAPI document.
 
 It reads the stream that the clearing partitioner writes for the ledger. That has only settled trades, and the same
-positions after any crash, so a position serves as the cursor.
+positions after any crash, so a position serves as the cursor. After a data loss the positions are used again, so the
+cursor is then the position plus the loss's `next_id`, which is above every earlier cursor (decision 85).
 """
 
 from decimal import Decimal
@@ -24,8 +25,10 @@ from ordinal.exchange.records.ledger.trades import (
     decode_market_record,
 )
 from ordinal.exchange.records.partitions import CLEARING
+from ordinal.exchange.records.platform.epochs import LOSS_STREAM, select_cursor_losses
 from ordinal.exchange.records.trading.entities import DEFAULT_SYMBOL_PARTITION
 from ordinal.exchange.records.trading.ids import format_trade_id
+from ordinal.exchange.records.trading.news import select_news_partition
 from ordinal.exchange.streams.api import HistoryRemovedError
 from ordinal.exchange.telemetry.reasons import reason_of
 
@@ -49,9 +52,15 @@ async def list_cleared_trades(context: Context, parameters: _TradesQuery) -> Cle
         raise ApiError("not_found", f"partition: no {partition!a}; allowed: {', '.join(venue.symbol_partitions)}")
     if not venue.has_ledger:
         raise ApiError("not_found", "the venue has no ledger, which this list needs; use `ordinal export`")
+    offset = await _read_cursor_offset(context)
+    if 0 < parameters.cursor < offset:
+        problem = f"cursor: {parameters.cursor} is from before a data loss, so trades that you have read may be lost"
+        remedy = "read the list again from cursor 0, and compare it by trade_id"
+        raise ApiError("position_lost", f"{problem}; {remedy}. To skip its first N records, use cursor {offset} + N")
+    first = max(0, parameters.cursor - offset)
     try:
         async with context.share_reader(CLEARING) as peer:
-            batch = await peer.read_batch(CLEARING, TRADES_PREFIX + partition, parameters.cursor, _PAGE_RECORDS)
+            batch = await peer.read_batch(CLEARING, TRADES_PREFIX + partition, first, _PAGE_RECORDS)
     except HistoryRemovedError as error:
         raise ApiError(
             "history_removed", f"cursor: {reason_of(error)}; use `ordinal export` for earlier trades"
@@ -62,9 +71,17 @@ async def list_cleared_trades(context: Context, parameters: _TradesQuery) -> Cle
         settled={
             it.asset: _to_decimal(it.price, it.price_decimals) for it in records if isinstance(it, SettleContract)
         },
-        next=parameters.cursor + len(records),
+        next=offset + first + len(records),
         is_last=batch.is_last and len(records) == len(batch.payloads),
     )
+
+
+async def _read_cursor_offset(context: Context) -> int:
+    """Return the `next_id` of the latest data loss, or 0."""
+    partition = select_news_partition(context.venue.user_partitions)
+    async with context.share_reader(partition) as peer:
+        losses = select_cursor_losses(await peer.read(partition, LOSS_STREAM))
+    return losses[-1].next_id if losses else 0
 
 
 def _present_trade(partition: str, trade: TradeExecuted) -> ClearedTrade:

@@ -4,7 +4,7 @@ from datetime import date, datetime
 from decimal import Decimal
 from typing import Annotated, Literal
 
-from msgspec import Meta
+from msgspec import UNSET, Meta, UnsetType
 
 from ordinal.api.public_messages import Side
 from ordinal.api.schemas import Request, Response, matching
@@ -127,6 +127,19 @@ class Joined(Response, frozen=True):
     token: str
 
 
+class News(Response, frozen=True):
+    """A news item from the operator, in plain text. A `private` one was sent only to some participants.
+
+    `id` is the same for all recipients. It is random, so it gives no order.
+    """
+
+    id: str
+    time: datetime
+    headline: str
+    text: str
+    private: bool
+
+
 class MemberIdentity(Response, frozen=True):
     """The holder of a member token. `token` is the token's name."""
 
@@ -136,10 +149,14 @@ class MemberIdentity(Response, frozen=True):
 
 
 class MemberState(MemberIdentity, frozen=True, omit_defaults=True):
-    """The holder of a member token, the cursor after its participant's latest event, and any display name."""
+    """The holder of a member token, the cursor after its participant's latest event, and any display name.
+
+    `data_loss` is present once the venue has lost data. It is the news item about the latest loss.
+    """
 
     cursor: str
     display_name: str | None = None
+    data_loss: News | None = None
 
 
 class DemoToken(Response, frozen=True):
@@ -252,24 +269,15 @@ class Fills(Response, frozen=True):
     settlements: list[Settlement] = []
 
 
-class News(Response, frozen=True):
-    """A news item from the operator, in plain text. A `private` one was sent only to some participants.
-
-    `id` is the same for all recipients. It is random, so it gives no order.
-    """
-
-    id: str
-    time: datetime
-    headline: str
-    text: str
-    private: bool
-
-
 class NewsList(Response, frozen=True):
-    """News items, newest first. For a member token, the event stream has every later item from `cursor`."""
+    """News items, newest first. For a member token, the event stream has every later item from `cursor`.
+
+    `data_loss` is present once the venue has lost data. It is the news item about the latest loss.
+    """
 
     news: list[News]
     cursor: str | None
+    data_loss: News | UnsetType = UNSET
 
 
 class StatementEntry(Response, frozen=True):
@@ -357,10 +365,14 @@ class CancelOrders(Request, frozen=True, tag="cancel_all"):
 
 
 class Authenticated(MemberIdentity, frozen=True, tag="authenticated"):
-    """The reply to `authenticate`. The events after `cursor` follow."""
+    """The reply to `authenticate`. The events after `cursor` follow.
+
+    `data_loss` is present once the venue has lost data. It is the news item about the latest loss.
+    """
 
     cursor: str
     cancel_on_disconnect: bool = False
+    data_loss: News | UnsetType = UNSET
 
 
 class OrderEvent(Response, frozen=True, tag="event"):

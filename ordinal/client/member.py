@@ -471,6 +471,7 @@ class AsyncClient:
 
         This reconnects for as long as it takes. It raises ApiError if the token or the cursor is not valid, and with
         the code `withheld`, whose `outcome` is the cursor to continue from, if the operator has withheld a report.
+        The code `position_lost` means the venue has lost data since the cursor: check your fills, and get a new one.
         """
         return self._follow(OrderEvent, cursor) if timeout_s is None else self._timed_events.follow(cursor, timeout_s)
 

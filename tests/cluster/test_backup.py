@@ -7,6 +7,7 @@ import secrets
 import signal
 from contextlib import AbstractAsyncContextManager
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -17,7 +18,7 @@ from tests.kit.nats_cluster import TLS, write_certificates
 from tests.kit.operations import administer, edit_config
 from tests.kit.program import ordinal
 from tests.kit.releases import RELEASE_1_0_0, RELEASE_1_1_0, extract_release
-from tests.kit.running_venue import RunningVenue, running_venue
+from tests.kit.running_venue import RunningVenue, call, running_venue
 from tests.kit.waiting import wait_for, wait_until
 
 pytestmark = pytest.mark.long
@@ -81,6 +82,19 @@ def connect_consumer(venue: RunningVenue) -> AbstractAsyncContextManager[AdminCl
     return connect_admin([f"http://{venue.host}:{venue.http_port + node}" for node in range(3)], "demo")
 
 
+def read_api(venue: RunningVenue, path: str, token: str = "acme") -> Any:
+    """Return a reply of the first node, once it is ready."""
+    url = f"http://{venue.host}:{venue.http_port}/api/v1/{path}"
+    return wait_until(lambda: call(url, token), lambda reply: reply[0] != 503)[1]
+
+
+def check_http_clients(venue: RunningVenue, member_cursor: str, trades_cursor: int) -> None:
+    assert read_api(venue, f"fills?cursor={member_cursor}")["code"] == "position_lost"
+    assert read_api(venue, f"admin/trades?cursor={trades_cursor}", "demo")["code"] == "position_lost"
+    assert read_api(venue, f"fills?cursor={read_api(venue, 'member')['cursor']}")["fills"]
+    assert [read_api(venue, "news", it)["data_loss"]["headline"] for it in ("acme", "demo")] == ["DATA_LOST"] * 2
+
+
 async def trade_after_restore(venue: RunningVenue, before: FixClient) -> None:
     acme = await FixClient.connect(venue.order_entry_port, before.comp_id, before.number)
     await acme.log_on()
@@ -104,6 +118,7 @@ def test_cluster_is_restored_from_a_backup_taken_while_it_trades(tmp_path: Path)
     config, data, backup = write_cluster(tmp_path, DISTANT_DAY_END, append=TLS), tmp_path / "data", tmp_path / "backup"
     with running_venue(data, config) as venue:
         acme = asyncio.run(back_up_while_trading(venue, backup))
+        cursors = read_api(venue, "member")["cursor"], read_api(venue, "admin/trades", "demo")["next"]
         # A consumer loses nothing in a quiet partition until that has had a clock tick since the backup.
         saved = asyncio.run(read_ends(venue))
         ends = wait_until(lambda: asyncio.run(read_ends(venue)), lambda now: all(now[it] > saved[it] for it in saved))
@@ -122,6 +137,7 @@ def test_cluster_is_restored_from_a_backup_taken_while_it_trades(tmp_path: Path)
         venue.wait_until_healthy()
         assert asyncio.run(read_errors(venue, ends)) == dict.fromkeys(ends, "position_lost")
         assert asyncio.run(read_errors(venue, dict.fromkeys(ends, 1))) == {}
+        check_http_clients(venue, *cursors)
         code, refusal = run(venue, "restore", str(backup))
         assert (code, "jetstream.generation: 7 already has logs" in refusal) == (2, True), refusal
         code, output = run(venue, "audit", "--verify", str(tmp_path / "digests"))

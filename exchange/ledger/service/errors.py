@@ -13,6 +13,12 @@ class InvalidRequestError(LedgerError):
     code = "invalid_request"
 
 
+class PositionLostError(LedgerError):
+    """A page would start at a transaction that the venue has lost."""
+
+    code = "position_lost"
+
+
 class TooLargeError(LedgerError):
     """A batch or an operation exceeds a limit."""
 

@@ -13,6 +13,7 @@ from ordinal.exchange.ledger.service.errors import (
     LedgerError,
     NotFoundError,
     OverloadedError,
+    PositionLostError,
     UnavailableError,
 )
 from ordinal.exchange.ledger.service.limits import LedgerServiceLimits
@@ -22,7 +23,7 @@ from ordinal.exchange.records.amounts import round_up, to_exact
 from ordinal.exchange.records.ledger.names import TRADES_PREFIX, TRANSACTIONS
 from ordinal.exchange.records.ledger.transactions import FunctionChanged, Hold, Transaction, decode_transaction
 from ordinal.exchange.records.partitions import CLEARING
-from ordinal.exchange.records.positions import StreamPosition
+from ordinal.exchange.records.positions import StreamPosition, skip_lost
 from ordinal.exchange.streams.api import History, HistoryRemovedError, LogError, ReadGapError, StreamClient
 from ordinal.times import SECOND_NS, MonotonicNs, MonotonicSeconds, UtcNs
 
@@ -310,6 +311,9 @@ class LedgerQueries:
     ) -> QueryPage[Transaction, int]:
         """Follow a list of back pointers that ends with 0. `previous` returns None for a transaction outside it."""
         self._check_limit(limit)
+        if start is not None and skip_lost(self._state.lost_ids, start) > start:
+            problem = f"cursor: transaction {start} was lost in a restore or an accepted loss"
+            raise PositionLostError(f"{problem}; discard the pages that you have read, and start without a cursor")
         invalid_start = f"start: transaction {start} is not in this list; use the `next` of the previous page"
         if start is not None and (start > head or self._state.find_position(start) is None):
             raise InvalidRequestError(invalid_start)

@@ -3,12 +3,14 @@
 A sequencer writes the first two at start-up, to the command partition's `epochs` stream.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
+from itertools import pairwise
 
 import msgspec
 
 from ordinal.exchange.records.codec import Payload
 from ordinal.exchange.records.kinds import Kind
+from ordinal.exchange.records.partitions import PartitionKind
 from ordinal.times import UtcNs
 
 STREAM = "epochs"
@@ -62,6 +64,22 @@ class RecordsLost(Payload, frozen=True, tag=Kind.RECORDS_LOST.value):
 EpochRecord = EpochBegan | LossAccepted
 decode_epoch_record: Callable[[bytes], EpochRecord] = msgspec.msgpack.Decoder(EpochRecord).decode
 decode_records_lost: Callable[[bytes], RecordsLost] = msgspec.msgpack.Decoder(RecordsLost).decode
+_decode_loss_record = msgspec.msgpack.Decoder(RecordsLost | LossAccepted).decode
+
+
+def list_loss_records(partition: str, lost: RecordsLost) -> list[Payload]:
+    """Return what a loss appends to a partition's LOSS_STREAM. See `select_cursor_losses` for the second record."""
+    return [lost, LossAccepted(lost.who, lost.why)] if PartitionKind.USER.select([partition]) else [lost]
+
+
+def select_cursor_losses(payloads: Iterable[bytes]) -> list[RecordsLost]:
+    """Return the losses in a user partition's LOSS_STREAM that invalidate earlier cursors, oldest first.
+
+    They are those that a LossAccepted follows. Release 1.2 wrote none, and its cursors name no loss. If its losses
+    counted, an upgrade would reject every valid cursor of a venue that was once restored (decision 85).
+    """
+    pairs = pairwise(map(_decode_loss_record, payloads))
+    return [lost for lost, following in pairs if isinstance(lost, RecordsLost) and isinstance(following, LossAccepted)]
 
 
 class DamageAccepted(Payload, frozen=True, tag=Kind.DAMAGE_ACCEPTED.value):

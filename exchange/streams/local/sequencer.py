@@ -186,8 +186,9 @@ class Sequencer:
             (skipped for skipped in table.lost_ranges if End(skipped[1]) == table.end),
             (table.end, self._unused_id),
         )
-        record = epochs.RecordsLost(loss.who, loss.why, first, table.sequencing_time, next_id)
-        self.append_record(appender, loss.at, encode(record), epochs.LOSS_STREAM)
+        lost = epochs.RecordsLost(loss.who, loss.why, first, table.sequencing_time, next_id)
+        for record in epochs.list_loss_records(appender.name, lost):
+            self.append_record(appender, loss.at, encode(record), epochs.LOSS_STREAM)
 
     def append_record(
         self, appender: Appender, event_time: LogTimeNs, payload: bytes, stream_name: str = epochs.STREAM

@@ -27,7 +27,7 @@ from ordinal.gateway.http.schemas import decode_body
 from ordinal.gateway.http.tokens import check_role, name_holder
 from ordinal.web.member_api.members import TokenAccess, present_member
 from ordinal.web.member_api.order_desk import OrderDesk
-from ordinal.web.member_api.presenter import present_event, present_news
+from ordinal.web.member_api.presenter import present_event, present_loss, present_news
 from ordinal.web.member_api.reports import BATCH_RECORDS, Positions, ReportStream, format_cursor
 
 MEMBER_MESSAGE_BYTES = 4_096
@@ -180,14 +180,27 @@ class MemberConnection:
                 await desk.run(access.session.wait_until_ready)
                 self._start(self._send_pings())
                 self._start(self._watch_for_silence())
-            member, cursor = msgspec.structs.asdict(present_member(access.token)), format_cursor(self._positions)
-            await self._send(
-                messages.Authenticated(**member, cursor=cursor, cancel_on_disconnect=hello.cancel_on_disconnect)
-            )
+            await self._acknowledge(hello)
             self._start(self._send_events())
             self._start(self._send_heartbeats())
             await self._read_requests()
             self._end(None)
+
+    async def _acknowledge(self, hello: Authenticate) -> None:
+        """Answer the first message. A client that reads from the start also gets the news item of each data loss."""
+        member, cursor = msgspec.structs.asdict(present_member(self._access.token)), format_cursor(self._positions)
+        reader = self._access.reports.reader
+        await self._send(
+            messages.Authenticated(
+                **member,
+                cursor=cursor,
+                cancel_on_disconnect=hello.cancel_on_disconnect,
+                data_loss=reader.latest_loss or msgspec.UNSET,
+            )
+        )
+        if hello.cursor == messages.START:
+            for loss in reader.losses:
+                await self._send(messages.NewsEvent(**msgspec.structs.asdict(present_loss(loss)), cursor=cursor))
 
     async def _read_requests(self) -> None:
         async for message in self._socket:

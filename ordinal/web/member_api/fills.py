@@ -48,7 +48,8 @@ async def read_fills(
             fills.append(present_fill(latest, record))
         elif type(record) is PositionSettled and symbol in (None, record.symbol):
             settlements.append(present_settlement(record))
-    return Fills(fills, format_cursor(positions) if any(positions.values()) else None, is_removed, settlements)
+    cursor = format_cursor(positions | reports.loss_mark) if any(positions.values()) else None
+    return Fills(fills, cursor, is_removed, settlements)
 
 
 async def _read_before(

@@ -1,23 +1,25 @@
 """Serves GET /api/v1/news from the ends of the news streams. Docstrings appear in OpenAPI."""
 
 import asyncio
+import heapq
 from collections import deque
 from collections.abc import Callable
 from typing import Annotated, NamedTuple
 
-from msgspec import Meta
+from msgspec import UNSET, Meta
 
 from ordinal.api.errors import ApiError
 from ordinal.api.member_messages import NewsList
 from ordinal.api.schemas import Request
 from ordinal.config.venue import Venue
 from ordinal.exchange.records.partitions import ALL_PARTICIPANTS
+from ordinal.exchange.records.platform.epochs import LOSS_STREAM, RecordsLost
 from ordinal.exchange.records.trading.news import NewsDelivered, decode_delivered, news_stream, select_news_partition
 from ordinal.exchange.streams.api import StreamClient
 from ordinal.gateway.http.routes import ANYONE, Route
 from ordinal.gateway.sessions.journal_reader import read_retained
 from ordinal.web.member_api.order_desk import MEMBER_REQUEST_TIMEOUT_S
-from ordinal.web.member_api.presenter import present_news
+from ordinal.web.member_api.presenter import present_loss, present_news
 from ordinal.web.member_api.reports import MemberReports, UserPartitionReader, format_cursor
 
 NEWS_PER_LIST = 1_000
@@ -34,6 +36,11 @@ class PublicNews:
         self._items: deque[NewsDelivered] = deque(maxlen=NEWS_PER_LIST)
         self._end = 0
         self._reading = asyncio.Lock()
+
+    @property
+    def losses(self) -> list[RecordsLost]:
+        """The venue's data losses as of the last `read`, oldest first."""
+        return [] if self._reader is None else self._reader.losses
 
     async def read(self) -> deque[NewsDelivered]:
         """Return the items, oldest first. Raises ApiError."""
@@ -58,11 +65,13 @@ class PublicNews:
     async def _open(self, stream: str) -> UserPartitionReader:
         if self._reader is not None and self._reader.client.failed.done():
             await self.close()
+            self._items.clear()
+            self._end = 0
         if self._reader is None:
             partition = select_news_partition(self._venue.user_partitions)
-            self._reader = UserPartitionReader(partition, self._connect()[partition], (stream,))
+            self._reader = UserPartitionReader(partition, self._connect()[partition], (stream, LOSS_STREAM))
             self._reader.client.start()
-        await self._reader.subscribed.wait()
+        await self._reader.load()
         return self._reader
 
     async def close(self) -> None:
@@ -96,7 +105,9 @@ async def list_news(context: NewsContext, parameters: _NewsQuery) -> NewsList:
                 item = decode_delivered(payload)
                 items[item.symbol_position] = item
     latest = sorted(items, reverse=True)[: parameters.limit]
-    return NewsList([present_news(items[position]) for position in latest], cursor)
+    losses = [present_loss(it) for it in reversed(context.public.losses if reports is None else reports.reader.losses)]
+    news = heapq.merge((present_news(items[it]) for it in latest), losses, key=lambda item: item.time, reverse=True)
+    return NewsList(list(news)[: parameters.limit], cursor, losses[0] if losses else UNSET)
 
 
 NEWS_ROUTE = Route("GET", "/api/v1/news", list_news, ANYONE)

@@ -7,8 +7,9 @@ from functools import lru_cache
 from typing import Any, Literal, cast
 
 from ordinal.api.member_messages import EventKind, Fill, News, Order, OrderEvent, OrderStatus, Settlement
-from ordinal.exchange.record_text import to_datetime
+from ordinal.exchange.record_text import time_text, to_datetime
 from ordinal.exchange.records.codec import decimal_text
+from ordinal.exchange.records.platform.epochs import RecordsLost
 from ordinal.exchange.records.trading import trade_tape as tape
 from ordinal.exchange.records.trading import user_feed
 from ordinal.exchange.records.trading.ids import format_exec_id, format_order_id, format_trade_id
@@ -23,6 +24,7 @@ from ordinal.exchange.records.trading.order_entry import (
 )
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.gateway.messages.value_texts import UNIT_TEXTS, average_price
+from ordinal.times import MICROSECOND_NS
 from ordinal.web.member_api.reject_texts import describe_reject, explain_scripted_reject
 
 OrderState = tape.OrderReport | tape.OrderRejected
@@ -207,6 +209,23 @@ def explain_reject(record: tape.OrderRejected | tape.RequestRejected | tape.Mass
 def present_news(record: NewsDelivered) -> News:
     """Describe a news item."""
     return News(record.id, _present_time(record.time), record.headline, record.text, record.is_private)
+
+
+def present_loss(loss: RecordsLost) -> News:
+    """Describe a data loss as a news item, without the operator's reason. `next_id` is its time in microseconds."""
+    return News(
+        f"{loss.next_id:016x}", _present_time(loss.next_id * MICROSECOND_NS), "DATA_LOST", describe_loss(loss), False
+    )
+
+
+def describe_loss(loss: RecordsLost) -> str:
+    """Say what a member may have lost, and what it must do."""
+    period = f" after {time_text(loss.intact_until)}" if loss.intact_until else ""
+    return (
+        f"The venue has lost its latest records, and has canceled all orders. Your fills and transfers{period} may be "
+        "missing. Compare your fills and balances with your own records, and agree on any difference with the "
+        "operator. A program must discard its cursor, and start again from GET /api/v1/orders and GET /api/v1/fills."
+    )
 
 
 def present_settlement(record: tape.PositionSettled) -> Settlement:

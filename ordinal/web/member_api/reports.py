@@ -12,7 +12,8 @@ from itertools import islice
 from typing import NamedTuple, TypeVar, cast
 
 from ordinal.api.errors import ApiError
-from ordinal.api.member_messages import START
+from ordinal.api.member_messages import START, News
+from ordinal.exchange.records.platform.epochs import LOSS_STREAM, RecordsLost, select_cursor_losses
 from ordinal.exchange.records.positions import End, Position, StreamEnd
 from ordinal.exchange.records.trading import trade_tape as tape
 from ordinal.exchange.records.trading.ids import split_order_id
@@ -34,9 +35,9 @@ from ordinal.exchange.streams.api import (
     StreamClient,
     retry_until_connected,
 )
-from ordinal.gateway.sessions.journal_reader import find_first_retained, read_records
+from ordinal.gateway.sessions.journal_reader import find_first_retained, read_records, read_retained
 from ordinal.times import UtcNs
-from ordinal.web.member_api.presenter import OrderState
+from ordinal.web.member_api.presenter import OrderState, describe_loss, present_loss
 
 MEMBER_HISTORY = 1_000
 """The outcomes of requests, and the ended orders, that are kept per participant and symbol partition."""
@@ -45,8 +46,12 @@ BATCH_RECORDS = 256
 _LOADED_RECORDS = 5 * MEMBER_HISTORY
 
 NEWS = "news"
+LOSS = "loss"
 Positions = dict[str, int]
-"""A position in each of a participant's user streams, by symbol partition, and under NEWS one in its news stream."""
+"""A position in each of a participant's user streams, by symbol partition, and under NEWS one in its news stream.
+
+Stream positions are used again after a data loss. From then on, LOSS therefore has the `next_id` of the latest loss.
+"""
 Outcome = OrderState | tape.ReplaceRejected
 """The record that has used up a ClOrdID."""
 _Key = TypeVar("_Key")
@@ -248,15 +253,24 @@ class MemberReports:
     @property
     def ends(self) -> Positions:
         """The positions after the latest records."""
-        return {name: stream.end for name, stream in self.event_streams.items()}
+        return {name: stream.end for name, stream in self.event_streams.items()} | self.loss_mark
+
+    @property
+    def loss_mark(self) -> Positions:
+        """What every cursor has besides its positions. It is empty unless the venue has lost data."""
+        return {LOSS: self.reader.losses[-1].next_id} if self.reader.losses else {}
 
     def parse_cursor(self, cursor: str) -> Positions:
         """Return the positions of a valid Cursor. A partition that was added since starts at 0. Raises ApiError."""
         pairs = [] if cursor == START else [pair.split(":") for pair in cursor.split(",")]
         positions = dict.fromkeys(self.event_streams, 0) | {partition: int(position) for partition, position in pairs}
-        if len(positions) > len(self.event_streams):
+        known_loss = positions.pop(LOSS, 0)
+        missed = [loss for loss in self.reader.losses if loss.next_id > known_loss]
+        if missed and cursor != START:
+            raise ApiError("position_lost", f"cursor: {cursor} is from before a data loss. {describe_loss(missed[0])}")
+        if len(positions) > len(self.event_streams) or known_loss > self.loss_mark.get(LOSS, 0):
             raise ApiError("invalid_request", "cursor: is not one of this venue; use one that it has sent")
-        return positions
+        return positions | self.loss_mark
 
     def find_order(self, order_id: str) -> FoundOrder | None:
         """Return an open or recently ended order."""
@@ -295,7 +309,7 @@ class MemberReports:
         if self._is_loaded:
             return
         async with self._loading:
-            await self.reader.subscribed.wait()
+            await self.reader.load()
             self.news.skip_to(self.reader.ends.get(self.news.name, 0))
             for stream in self.streams.values():
                 if not stream.end:
@@ -356,8 +370,24 @@ class UserPartitionReader:
         """By user stream."""
         self.members: dict[str, MemberReports] = {}
         self.subscribed = asyncio.Event()
+        self.losses: list[RecordsLost] = []
+        """The venue's data losses, oldest first, once `load` has returned."""
+        self._is_loaded = False
         # Without `wants`, the local engine would also deliver the records that bind new streams, but not their end.
         client.subscribe(partition, self, SEQUENCED, None, streams, None if streams is None else streams.__contains__)
+
+    @property
+    def latest_loss(self) -> News | None:
+        """The news item about the venue's latest data loss."""
+        return present_loss(self.losses[-1]) if self.losses else None
+
+    async def load(self) -> None:
+        """Wait for the subscription, and read the losses unless that has been done."""
+        await self.subscribed.wait()
+        if not self._is_loaded:
+            records = read_retained(self.client, self.partition, LOSS_STREAM, 0, self.ends.get(LOSS_STREAM, 0))
+            self.losses = select_cursor_losses([payload async for _, payload in records if payload is not None])
+            self._is_loaded = True
 
     def on_subscribed(self, ends: dict[str, StreamEnd]) -> None:
         """Start at the current ends on the first subscription. Later ones keep the existing positions."""
@@ -374,6 +404,8 @@ class UserPartitionReader:
         end = self.ends.get(run.stream, 0)
         if run.first > end:
             raise ReadGapError(f"{self.partition} {run.stream}: {run.first} follows {end}")
+        if run.stream == LOSS_STREAM:  # the monitor has outlived the log, and must load everything again
+            raise ReadGapError(f"{self.partition} has lost records")
         self.ends[run.stream] = max(end, run.first + len(run.payloads))
         member = self.members.get(run.stream.partition("/")[2].partition("/")[0])
         if member is not None and run.stream in member.by_name:

@@ -97,7 +97,8 @@ async def get_member(context: Context, parameters: Request) -> MemberState:
     """Return the token's participant, whether the token may trade, and the current cursor of the event stream."""
     member = present_member(context.token)
     display_name = context.valuer.find_display_name(member.participant)
-    return MemberState(**asdict(member), cursor=format_cursor(context.desk.reports.ends), display_name=display_name)
+    cursor, loss = format_cursor(context.desk.reports.ends), context.desk.reports.reader.latest_loss
+    return MemberState(**asdict(member), cursor=cursor, display_name=display_name, data_loss=loss)
 
 
 async def enter_order(context: Context, parameters: Request, body: NewOrder) -> Order:

@@ -31,6 +31,8 @@ export class Member extends EventTarget {
   #orderEvents = [];
   /** The ExecID of the latest fill, or null without one. It is undefined before the first snapshot. */
   #latestFill;
+  /** The ID of the news item about the venue's latest data loss. */
+  #latestLoss;
   #signal;
   #redraw = null;
   #booking = null;
@@ -90,7 +92,9 @@ export class Member extends EventTarget {
   }
 
   async #synchronize(signal) {
-    const { participant, may_trade, display_name } = await get("member", {}, signal);
+    const { participant, may_trade, display_name, data_loss } = await get("member", {}, signal);
+    // If the latest fill was lost, all older ones would otherwise be announced as new.
+    if (data_loss?.id !== this.#latestLoss) [this.#latestLoss, this.#latestFill] = [data_loss?.id, undefined];
     [this.participant, this.mayTrade, this.displayName] = [participant, may_trade, display_name];
     const { orders, cursor } = await get("orders", {}, signal);
     const { fills, settlements } = await get("fills", { cursor, limit: KEPT_FILLS }, signal);

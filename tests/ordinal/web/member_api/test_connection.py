@@ -22,7 +22,7 @@ LIMITS = ListenerLimits(connections=100, timeout_ms=60_000, header_bytes=1_024)
 
 
 def create_access(participant: str) -> Mock:
-    token, reports = Token(name=participant, role="trader", participant=participant), Mock()
+    token, reports = Token(name=participant, role="trader", participant=participant), Mock(losses=[], latest_loss=None)
     access = Mock(token=token, reports=MemberReports(participant, [participant], reports), sockets=set())
     access.open_desk().run = AsyncMock(side_effect=lambda _: access.reports.ends)
     return access

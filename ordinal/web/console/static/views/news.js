@@ -1,6 +1,6 @@
 // News: the operator's items for all and for the signed-in member. A new one is announced in every view.
 
-import { attempt, get, memberToken, poll } from "../api.js";
+import { attempt, get, memberToken, poll, storageKey } from "../api.js";
 import { moment } from "../contract.js";
 import { el, patch } from "../dom.js";
 import { announce } from "../notices.js";
@@ -37,15 +37,29 @@ export function showNews(root, _query, signal) {
   follow(load, (error) => patch(list, errorNotice(error)), signal);
 }
 
+/** Show the item about a data loss above every view, until the member dismisses it in this browser. */
+function showDataLoss(item) {
+  const banner = document.getElementById("data-loss");
+  const key = storageKey("dismissed-data-loss");
+  banner.hidden = !item || localStorage.getItem(key) === item.id;
+  if (banner.hidden) return;
+  patch(banner.querySelector("span"), el("strong", "Data loss, ", moment(item.time), ". "), item.text);
+  banner.querySelector("button").onclick = () => {
+    localStorage.setItem(key, item.id);
+    banner.hidden = true;
+  };
+}
+
 /** Announce new items, and show `link` once there is any. */
 export function watchNews(link, signal) {
   let seen = { token: undefined, ids: new Set() };
 
   async function check() {
     const token = memberToken.get();
-    const { news } = await get("news", { limit: ANNOUNCED_ITEMS }, signal);
+    const { news, data_loss } = await get("news", { limit: ANNOUNCED_ITEMS }, signal);
     if (token !== memberToken.get()) return;
     link.hidden = !news.length;
+    showDataLoss(token ? data_loss : undefined);
     const isFirst = seen.token !== token;
     if (isFirst) seen = { token, ids: new Set() };
     for (const { id, headline, private: isPrivate } of news.toReversed()) {
