@@ -83,6 +83,8 @@ async def check_console(url: str) -> None:
         await page.locator("dialog").get_by_role("button", name="Demo: ACME").click()
         banner = page.locator("#data-loss")
         await expect(banner).to_contain_text("The venue has lost its latest records")
+        await expect(page.get_by_text("No open orders")).to_be_visible()
+        await expect(page.get_by_text("Reconnecting", exact=True)).to_have_count(0)
         await banner.get_by_role("button", name="Dismiss").click()
         await page.reload()
         await expect(page.get_by_role("link", name="News")).to_be_visible()
