@@ -9,7 +9,6 @@ A checkpoint only shortens the next start, so its failure degrades health and ne
 """
 
 import asyncio
-import time
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from hashlib import sha256
 from itertools import islice
@@ -229,7 +228,7 @@ class Checkpointer:
         except Exception as error:
             self._note_failure(cut, error)
             return
-        self._started_at = time.monotonic()
+        self._started_at = asyncio.get_running_loop().time()
         self._task = spawn(self._complete(cut, decoder.version, encoding, reusable), log_failure)
         self._task.add_done_callback(lambda _: encoding.cancel())  # the task may be cancelled before it starts
 
@@ -364,7 +363,7 @@ class Checkpointer:
     def status(self, longest_pause_ns: int) -> CheckpointStatus:
         """Return the checkpoint status, with the longest pause that the driver has measured."""
         failure = self._last_failure if self._failures_in_a_row >= _REPORTED_FAILURES else ""
-        if self._task is not None and time.monotonic() - self._started_at > _OVERDUE_S:
+        if self._task is not None and self._task.get_loop().time() - self._started_at > _OVERDUE_S:
             failure = f"the latest has not been stored after {_OVERDUE_S} s"
         return CheckpointStatus(
             self.latest.cut.end, dict(self._digests), longest_pause_ns, self._child_failures, failure
