@@ -20,6 +20,10 @@ from ordinal.times import LogTimeNs
 
 EPOCH = Epoch(1)
 """The only epoch. Readers see only committed messages, so a leader election never removes a record."""
+_MAX_PLACEMENTS, _KEPT_PLACEMENTS = 1024, 256
+"""Beyond the first number, an index entry makes a fold drop all but its last placements, which that entry may lack."""
+_TRIMMED = b"trimmed:"
+"""The prefix of an index entry that lacks old placements. Without it, release 1.2 would miss their records."""
 
 
 class StreamFold(msgspec.Struct, array_like=True, gc=False):
@@ -68,12 +72,29 @@ class Placement(msgspec.Struct, array_like=True, frozen=True, gc=False):
     position: Position
     sequencing_time: LogTimeNs
 
+    @property
+    def end(self) -> End:
+        """The partition's end after the message."""
+        return End(self.position + self.count)
+
+
+class Excerpt(msgspec.Struct, array_like=True, frozen=True):
+    """The message at `sequence` has copies of the start-up streams' records, from the previous excerpt up to `end`.
+
+    `stream_ends` has only the streams that have records in it.
+    """
+
+    sequence: int
+    end: End
+    stream_ends: dict[str, int]
+
 
 class PartitionFold(msgspec.Struct, array_like=True):
     """The state of a partition after the message at `sequence`.
 
     `clock` derives venue time from the leaders' timestamps, and `sequencing_time` is that of the last record.
-    `placements` locates the records of permanent streams, so that they can be read without the rest of the log.
+    `placements` locates the records of permanent streams from the position `placed_from` on. Earlier index entries and
+    the floor have the others. `excerpts` is not derived from the attempts: an indexer sets it for its index entries.
     `first_fenced` has the sequence number of each fenced writer's first rejected append, by stream and fencing token.
     `lost_ranges` are the positions that restores have skipped.
     """
@@ -87,6 +108,8 @@ class PartitionFold(msgspec.Struct, array_like=True):
     placements: list[Placement] = []
     first_fenced: dict[str, dict[int, int]] = {}
     lost_ranges: list[tuple[End, Position]] = []
+    placed_from: Position = Position(0)
+    excerpts: list[Excerpt] = []
 
     def apply(self, entry: NatsLogEntry) -> Sequence[ReadRun]:
         """Apply the next entry of the log, and return the records that it appends."""
@@ -95,6 +118,8 @@ class PartitionFold(msgspec.Struct, array_like=True):
         self.clock.advance(entry.time)
         attempt = entry.attempt
         if attempt is None:
+            if entry.is_index:
+                self.trim_placements()
             return ()
         stream = self.streams.get(attempt.stream)
         if stream is None:
@@ -115,6 +140,16 @@ class PartitionFold(msgspec.Struct, array_like=True):
         if is_permanent_stream(attempt.stream):
             self.placements.append(Placement(entry.sequence, count, position, self.sequencing_time))
         return place_records(attempt, count, position, self.sequencing_time)
+
+    def trim_placements(self) -> None:
+        """Drop old placements if there are many, so that index entries do not grow with the number of commands."""
+        if len(self.placements) > _MAX_PLACEMENTS:
+            self.placements = self.placements[-_KEPT_PLACEMENTS:]
+            self.placed_from = self.placements[0].position
+
+    def places(self, position: int) -> bool:
+        """Return whether `placements` is complete from a position that is below the end."""
+        return self.placed_from <= position < self.end
 
     def is_fenced(self, entry: NatsLogEntry) -> bool:
         """Return whether an entry is known to be an append that came after its writer was fenced."""
@@ -143,14 +178,20 @@ def place_records(attempt: Append, count: int, position: Position, sequencing_ti
     return runs
 
 
+def copy_fold(fold: PartitionFold) -> PartitionFold:
+    """Return an independent copy. `copy.deepcopy` would hold the event loop for long if there are many streams."""
+    return msgspec.msgpack.decode(msgspec.msgpack.encode(fold), type=PartitionFold)
+
+
 def encode_index_entry(fold: PartitionFold) -> bytes:
     """Encode a fold's state as an index entry, from which a reader can resume."""
-    return zstandard.ZstdCompressor(write_checksum=True).compress(msgspec.msgpack.encode(fold))
+    prefix = _TRIMMED if fold.placed_from else b""
+    return prefix + zstandard.ZstdCompressor(write_checksum=True).compress(msgspec.msgpack.encode(fold))
 
 
 def decode_index_entry(data: bytes) -> PartitionFold | None:
     """Decode an index entry, or return None if it is malformed."""
     try:
-        return msgspec.msgpack.decode(zstandard.decompress(data), type=PartitionFold)
+        return msgspec.msgpack.decode(zstandard.decompress(data.removeprefix(_TRIMMED)), type=PartitionFold)
     except (zstandard.ZstdError, msgspec.DecodeError):
         return None

@@ -8,7 +8,7 @@ import threading
 import weakref
 from abc import ABC, abstractmethod
 from collections import deque
-from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator
 from concurrent.futures import Future
 from contextlib import suppress
 from functools import partial
@@ -19,12 +19,12 @@ from ordinal.exchange.records.positions import End, Position, Record, StreamPosi
 from ordinal.exchange.streams.address import JetStreamAddress
 from ordinal.exchange.streams.api import LogError, LogNotFoundError, ReadRun, StoredPartition
 from ordinal.exchange.streams.jetstream.connection import Connection
-from ordinal.exchange.streams.jetstream.fold import EPOCH, PartitionFold, Placement
+from ordinal.exchange.streams.jetstream.excerpts import StartupReader, find_excerpt_start, is_startup_stream
+from ordinal.exchange.streams.jetstream.fold import EPOCH, PartitionFold
 from ordinal.exchange.streams.jetstream.log_admin import deleted_log_error, list_created_partitions
 from ordinal.exchange.streams.jetstream.log_info import LogInfo
 from ordinal.exchange.streams.jetstream.log_reader import BATCH_MESSAGES, Floor, LogMissingError, NatsLogReader
 from ordinal.exchange.streams.jetstream.messages import NatsLogEntry
-from ordinal.exchange.streams.jetstream.subjects import is_permanent_stream
 from ordinal.exchange.telemetry.reasons import reason_of
 
 _CURSORS, _NEAR_RECORDS = 4, 2048
@@ -74,7 +74,7 @@ class FoldedHistory(ABC):
         end = self.partitions[partition].stream_ends.get(stream, 0) if partition in self.partitions else 0
         if first >= end:
             return iter(())
-        read = self._read_permanent if is_permanent_stream(stream) else self._read_stream
+        read = self._read_startup_stream if is_startup_stream(partition, stream) else self._read_stream
         records = _split_runs(read(partition, stream, first, end))
         return (record for record in records if first <= record.stream_position < end)
 
@@ -98,15 +98,6 @@ class FoldedHistory(ABC):
                     cursors.append(fold)
                     return
 
-    def _read_permanent(self, partition: str, stream: str, first: int, end: int) -> Iterator[ReadRun]:
-        placements, position = self._folds[partition].placements, Position(0)
-        while first < end:
-            for run in self._fetch_permanent(partition, placements, position):
-                position = Position(run.position + len(run.payloads))
-                if run.stream == stream:
-                    first = max(first, run.first + len(run.payloads))
-                    yield run
-
     def _read_stream(self, partition: str, stream: str, first: int, end: int) -> Iterator[ReadRun]:
         """Yield a stream's runs. After a batch without any, skip to the last index entry before the next one."""
         fold = PartitionFold(partition)
@@ -126,8 +117,8 @@ class FoldedHistory(ABC):
         """Return the current floor."""
 
     @abstractmethod
-    def _fetch_permanent(self, partition: str, placements: Sequence[Placement], first: Position) -> list[ReadRun]:
-        """Do what `NatsLogReader.read_permanent` does."""
+    def _read_startup_stream(self, partition: str, stream: str, first: int, end: int) -> Iterator[ReadRun]:
+        """Yield at least the runs from `first` to `end` of a start-up stream, including those below the floor."""
 
     @abstractmethod
     def _find_fold(self, partition: str, accepts: Callable[[PartitionFold], bool]) -> PartitionFold:
@@ -172,8 +163,13 @@ class JetStreamHistory(FoldedHistory):
     def _fetch_floor(self, partition: str) -> Floor:
         return self._thread.submit(partition, NatsLogReader.fetch_floor).result()
 
-    def _fetch_permanent(self, partition: str, placements: Sequence[Placement], first: Position) -> list[ReadRun]:
-        return self._thread.submit(partition, lambda log: log.read_permanent(placements, first)).result()
+    def _read_startup_stream(self, partition: str, stream: str, first: int, end: int) -> Iterator[ReadRun]:
+        fold = self._folds[partition]
+        reader = StartupReader(fold, (stream,), find_excerpt_start(fold, stream, first))
+        while first < end and not reader.is_done:
+            for run in self._thread.submit(partition, reader.read_runs).result():
+                first = max(first, run.first + len(run.payloads))
+                yield run
 
     def _find_fold(self, partition: str, accepts: Callable[[PartitionFold], bool]) -> PartitionFold:
         return self._thread.submit(partition, lambda log: log.find_fold(accepts)).result()

@@ -7,10 +7,11 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from ordinal.exchange.streams.address import JETSTREAM, JetStreamAddress
-from ordinal.exchange.streams.api import COMMITTED_1, SEQUENCED, ReadRun, level_name
+from ordinal.exchange.streams.api import COMMITTED_1, SEQUENCED, LogError, ReadRun, level_name, retry_until_connected
 from ordinal.exchange.streams.jetstream.connection import Connection
+from ordinal.exchange.streams.jetstream.excerpts import has_expired_excerpts, needs_excerpts, update_excerpts
 from ordinal.exchange.streams.jetstream.fold import EPOCH, encode_index_entry
-from ordinal.exchange.streams.jetstream.log_admin import ENVELOPE_BYTES, SuspectedLogError, check_server, prepare_logs
+from ordinal.exchange.streams.jetstream.log_admin import SuspectedLogError, check_server, fit_in_message, prepare_logs
 from ordinal.exchange.streams.jetstream.log_reader import STORED_OVERHEAD_BYTES
 from ordinal.exchange.streams.jetstream.messages import Append, Difference, NatsLogEntry
 from ordinal.exchange.streams.jetstream.retainer import NatsRetainer
@@ -62,6 +63,7 @@ class _IndexedPartition:
         """The amount of log since the last index entry, and that entry's size."""
         self._active_at = time.monotonic()
         self._clock_agreed = True
+        self._is_entry_due = asyncio.Event()
 
     def on_entry(self, entry: NatsLogEntry, runs: Sequence[ReadRun]) -> None:
         self._active_at = time.monotonic()
@@ -87,7 +89,7 @@ class _IndexedPartition:
         is_due = is_due and self._bytes >= self._index_bytes * _LOG_BYTES_PER_INDEX_BYTE
         # The rest of a backlog may contain another indexer's entry.
         if is_due and info is not None and fold.sequence >= info.state.last_seq:
-            self._append_index_entry()
+            self._is_entry_due.set()
 
     def check_clock(self, now: MonotonicSeconds) -> None:
         """Log a change in the clock's state, and have the leader stamp an idle log."""
@@ -95,7 +97,7 @@ class _IndexedPartition:
         # Only a new timestamp can show that a wrong clock has been corrected.
         is_plausible = clock.agrees and clock.reading <= time.time_ns() + TOLERANCE_NS
         if now - self._active_at > (_IDLE_S if is_plausible else _CHECK_S / 2) and self._connection.connected:
-            self._append_index_entry()
+            self._is_entry_due.set()
         if clock.agrees != self._clock_agreed:
             self._clock_agreed = clock.agrees
             if clock.agrees:
@@ -103,15 +105,38 @@ class _IndexedPartition:
             else:
                 log.error("clock disagrees", partition=self.tailer.fold.partition, reason=clock.explain())
 
-    def _append_index_entry(self) -> None:
-        fold = self.tailer.fold
+    def check_excerpts(self) -> None:
+        """Have the excerpts written again if retention is about to remove them."""
+        if has_expired_excerpts(self.tailer.fold, self.tailer.log.floor.fold):
+            self._is_entry_due.set()
+
+    async def index_forever(self) -> None:
+        """Append an index entry whenever one is due. The tailer must be open."""
+        reader = self.tailer.log
+        if needs_excerpts(await retry_until_connected(reader.find_fold), reader.floor.fold):
+            self._is_entry_due.set()  # the log has been restored, or an earlier release has indexed it
+        while True:
+            await self._is_entry_due.wait()
+            try:
+                await self._append_index_entry()
+            except ConnectionError as error:
+                log.warning("index entry not stored", partition=reader.partition, reason=reason_of(error))
+                await asyncio.sleep(_CHECK_S)
+            else:
+                self._is_entry_due.clear()
+
+    async def _append_index_entry(self) -> None:
+        connection, fold = self._connection, self.tailer.fold
+        try:
+            await update_excerpts(connection, self.tailer.log, fold)
+            fold.trim_placements()
+        except LogError as error:  # the scrubber reports a lost message, which must not stop the indexing
+            log.warning("excerpts not stored", partition=fold.partition, reason=reason_of(error))
+            fold.excerpts = [] if has_expired_excerpts(fold, self.tailer.log.floor.fold) else fold.excerpts
         entry = encode_index_entry(fold)
         self._messages, self._bytes, self._index_bytes = 0, 0, len(entry)
-        if len(entry) + ENVELOPE_BYTES <= self._connection.max_payload:
-            self._connection.publish(self._connection.subjects.index(fold.partition), entry)
-        else:
-            remedy = "raise the NATS servers' max_payload; until then, processes start ever more slowly"
-            log.error("index entry too large", partition=fold.partition, bytes=len(entry), remedy=remedy)
+        message = await fit_in_message(connection, fold.partition, entry)
+        connection.publish(connection.subjects.index(fold.partition), message)
 
     def check_end(self, now: MonotonicSeconds) -> None:
         """Raise LogError if the log has lost its last messages, as when an old backup has been restored."""
@@ -183,12 +208,15 @@ class Indexer:
         self._scrubber = NatsScrubber(self._connection, self._tailers, self._limits.scrub_bytes_per_s)
         for work in (self._retainer.run(), self._scrubber.read_forever(), self._scrubber.review_forever()):
             self._connection.spawn(work)
+        for partition in self._partitions.values():
+            self._connection.spawn(partition.index_forever())
         while True:
             await asyncio.sleep(_CHECK_S)
             await self._prepare(tuple(self._partitions))
             for partition in self._partitions.values():
                 partition.check_end(time.monotonic())
                 partition.check_clock(time.monotonic())
+                partition.check_excerpts()
 
     async def _open(self, partitions: Sequence[str]) -> None:
         """Create the logs of new partitions, and wait until each has been read to its end. Raises LogError."""

@@ -14,15 +14,14 @@ from ordinal.exchange.records.partitions import COMMAND
 from ordinal.exchange.streams.address import JetStreamAddress
 from ordinal.exchange.streams.api import LogError
 from ordinal.exchange.streams.jetstream.connection import Connection, NoRespondersError
-from ordinal.exchange.streams.jetstream.log_info import LogInfo, NatsApiError, decode_api_error
+from ordinal.exchange.streams.jetstream.log_info import Acknowledgement, LogInfo, NatsApiError, decode_api_error
 from ordinal.exchange.streams.jetstream.log_reader import LogMissingError, NatsLogReader, log_metadata
+from ordinal.exchange.streams.jetstream.parts import ENVELOPE_BYTES, Head, encode_head, split_into_parts
 from ordinal.exchange.streams.jetstream.publication import MESSAGE_BYTES
 from ordinal.exchange.streams.jetstream.subjects import Subjects
 from ordinal.exchange.telemetry.reasons import reason_of
 
-ENVELOPE_BYTES = 4096
-"""The room that a message needs beside its content, for stream names and headers."""
-_TIMEOUT_S = 1.0
+_TIMEOUT_S, _STORE_TIMEOUT_S = 1.0, 10.0
 _NOT_ENABLED = (10039, 10076)
 _NO_PEERS, _NAME_IN_USE, _NOT_CLUSTERED = 10005, 10058, 10074
 _CREATED = "ordinal.partitions"
@@ -100,6 +99,22 @@ async def call_api(connection: Connection, action: str, request: object, timeout
     """Send a request to the JetStream API, and return its error, if any. Raises ConnectionError."""
     payload = b"" if request is None else msgspec.json.encode(request)
     return decode_api_error(await connection.request(f"$JS.API.{action}", payload, timeout_s))
+
+
+async def store_in_index(connection: Connection, partition: str, data: bytes) -> int:
+    """Store a message on a log's index subject, and return its sequence number. Raises ConnectionError."""
+    reply = await connection.request(connection.subjects.index(partition), data, _STORE_TIMEOUT_S)
+    stored = msgspec.json.decode(reply, type=Acknowledgement)
+    if stored.error is not None:
+        raise ConnectionError(f"cannot write to the index of {partition}: {stored.error.description}")
+    return stored.seq
+
+
+async def fit_in_message(connection: Connection, partition: str, content: bytes) -> bytes:
+    """Return `content` if it fits in a message. Otherwise store its parts, and return their head."""
+    parts = split_into_parts(content, connection.max_payload)
+    sequences = [await store_in_index(connection, partition, part) for part in parts]
+    return encode_head(Head(sequences, len(content))) if parts else content
 
 
 async def check_server(connection: Connection, record_bytes: int) -> None:

@@ -29,6 +29,12 @@ def decode_api_error(response: bytes) -> NatsApiError | None:
     return msgspec.json.decode(response, type=_Response).error
 
 
+class Acknowledgement(_Response):
+    """The response to a published message. `seq` is its sequence number, unless there is an `error`."""
+
+    seq: int = 0
+
+
 class _State(msgspec.Struct):
     first_seq: int = 0
     last_seq: int = 0

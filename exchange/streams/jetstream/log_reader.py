@@ -1,11 +1,13 @@
 """Reads a partition's log with direct gets, which any server that stores it can answer (decision 70).
 
 A log's floor is the record of what retention removes, published before it removes anything.
+
+A server knows only the first and the last of its files that have a subject. For the next message on a subject, it reads
+every file up to that message. For a batch on a subject, it also counts the later matches, which reads up to half of the
+log. It stores nothing meanwhile. So a request names a subject only if its answer, or the log's end, is within `reach`.
 """
 
 import asyncio
-import copy
-from bisect import bisect_right
 from collections import Counter
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -17,33 +19,34 @@ import msgspec
 import zstandard
 from nats.aio.msg import Msg
 
-from ordinal.exchange.records.positions import Position
 from ordinal.exchange.streams.address import JetStreamAddress
-from ordinal.exchange.streams.api import HistoryRemovedError, LogError, ReadRun
+from ordinal.exchange.streams.api import HistoryRemovedError, LogError
 from ordinal.exchange.streams.jetstream.connection import Connection, status_of
-from ordinal.exchange.streams.jetstream.fold import (
-    PartitionFold,
-    Placement,
-    StreamFold,
-    decode_index_entry,
-    place_records,
-)
+from ordinal.exchange.streams.jetstream.fold import PartitionFold, StreamFold, copy_fold, decode_index_entry
 from ordinal.exchange.streams.jetstream.log_info import INFO_API, LEASE_S, LogInfo
 from ordinal.exchange.streams.jetstream.messages import (
     FORMAT,
     ORIGINAL_TIME,
     RESTORED_FORMAT,
-    Append,
     NatsLogEntry,
     decode_attempt,
 )
+from ordinal.exchange.streams.jetstream.parts import decode_head, is_index_entry, join_parts
 from ordinal.exchange.streams.jetstream.subjects import is_permanent_stream
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.times import SECOND_NS, LogTimeNs, UtcNs
 
-BATCH_MESSAGES, _BATCH_BYTES = 1024, 1024 * 1024
+BATCH_MESSAGES, BATCH_BYTES = 1024, 1024 * 1024
 """A batch ends with the message that reaches either limit."""
+MESSAGES_PER_REQUEST = 4
+"""A request for one message costs a process about as much as this many messages of a batch."""
+_REACH_BYTES, _REACH_MESSAGES = 32 * 1024 * 1024, 65_536
+"""How much of a log one request may make a server search."""
+_STEP_FACTOR = 8
+"""A search of the index goes back from the end in steps that grow by this factor, and then bisects."""
+_ANY_SUBJECT = ">"
+"""The one filter for which a server counts the matches without reading them."""
 STORED_OVERHEAD_BYTES = 80
 """The server stores each message with its subject and a header."""
 _SAMPLE_TIMEOUT_S, _SAMPLES_PER_ROUND, _SAMPLE_ROUNDS = 1.0, 4, 10
@@ -82,7 +85,10 @@ class StreamCursor(NamedTuple):
 
 
 class Floor(msgspec.Struct, array_like=True, frozen=True):
-    """The log is complete from message `fold.sequence` on. The streams in `tails` are complete after their cursors."""
+    """The log is complete from message `fold.sequence` on. The streams in `tails` are complete after their cursors.
+
+    `fold` has all placements, because the index entries below it are removed.
+    """
 
     fold: PartitionFold
     tails: dict[str, StreamCursor] = {}
@@ -126,11 +132,13 @@ class NatsLogReader:
         """Returns the subject of a stream."""
         self.floor_sequence = 0
         """The sequence number of the message that `fetch_floor` returned last, or 0."""
-        self._floor = Floor(PartitionFold(partition))
+        self.floor = Floor(PartitionFold(partition))
+        """What `fetch_floor` returned last."""
+        self.reach = _REACH_MESSAGES
+        """The number of messages that a request may make a server search, given their mean size at the last info."""
         self._connection = connection
         self._index_subject = connection.subjects.index(partition)
         self._floor_subject = connection.subjects.floor(partition)
-        self._all_subjects = connection.subjects.log(partition)
         self._get_subject = f"$JS.API.DIRECT.GET.{self.name}"
         self._reported_servers: set[str] = set()
 
@@ -160,6 +168,8 @@ class NatsLogReader:
                     f"JetStream stream {self.name} is not a log of this venue and release: metadata {key} is "
                     f"{found!r}, not {expected!r}; use another venue.name or another cluster"
                 )
+        if info.state.bytes:
+            self.reach = min(_REACH_MESSAGES, 1 + _REACH_BYTES * info.state.messages // info.state.bytes)
         return info
 
     def check_current(self, info: LogInfo) -> None:
@@ -180,7 +190,11 @@ class NatsLogReader:
         is_malformed = attempt is None and not is_index and subject != self._floor_subject
         original = headers.get(ORIGINAL_TIME, "") if self._connection.address.generation else ""
         time = LogTimeNs(int(original)) if original.isdecimal() else parse_time(headers["Nats-Time-Stamp"])
-        return NatsLogEntry(int(headers["Nats-Sequence"]), time, len(message.data), attempt, is_index, is_malformed)
+        size = len(message.data)
+        if is_index:
+            is_index, head = is_index_entry(message.data), decode_head(message.data)
+            size = size if head is None else head.size
+        return NatsLogEntry(int(headers["Nats-Sequence"]), time, size, attempt, is_index, is_malformed)
 
     async def _get(self, **request: int | str) -> list[Msg]:
         """Return the messages that a direct get selects, without the status message that ends a batch."""
@@ -204,13 +218,13 @@ class NatsLogReader:
             raise ConnectionError(f"{self.partition} cannot be read: a batch is incomplete")
 
     async def sample(
-        self, first: int, subject: str | None, count: int, max_bytes: int = _BATCH_BYTES
+        self, first: int, subject: str | None, count: int, max_bytes: int = BATCH_BYTES
     ) -> tuple[str, list[NatsLogEntry]]:
         """Ask a random server for a batch, as `fetch` does. Return its name and its entries, if it sent any.
 
         A server skips a damaged message, and does not reply at all if the file of the first one is unreadable.
         """
-        request = {"seq": first, "next_by_subj": subject or self._all_subjects, "batch": count, "max_bytes": max_bytes}
+        request = {"seq": first, "next_by_subj": subject or _ANY_SUBJECT, "batch": count, "max_bytes": max_bytes}
         payload = msgspec.json.encode(request)
         server, replies = await self._connection.request_traced(
             self._get_subject, payload, _SAMPLE_TIMEOUT_S, _ends_batch
@@ -277,9 +291,9 @@ class NatsLogReader:
 
         The caller must know that such an entry exists. Raises NothingFoundError if the servers lack it.
         """
-        subject = subject or self._all_subjects
+        batch = {"batch": count, "max_bytes": BATCH_BYTES} if count > 1 else {}
         for _ in range(_LAG_RETRIES):
-            if found := await self._get(seq=first, next_by_subj=subject, batch=count, max_bytes=_BATCH_BYTES):
+            if found := await self._get(seq=first, next_by_subj=subject or _ANY_SUBJECT, **batch):
                 return [self.parse(message) for message in found]
             await asyncio.sleep(_LAG_RETRY_S)
         await self.check_complete(await self.fetch_info())
@@ -293,10 +307,10 @@ class NatsLogReader:
         entries = await self.fetch(sequence + 1, count=min(BATCH_MESSAGES, last - sequence))
         for index, entry in enumerate(entries):
             if entry.sequence != sequence + 1 + index or entry.is_malformed:
-                return entries[:index] or [await self._fetch_skipped(sequence + 1, max(sequence + 2, entry.sequence))]
+                return entries[:index] or [await self.fetch_skipped(sequence + 1, max(sequence + 2, entry.sequence))]
         return entries
 
-    async def _fetch_skipped(self, first: int, end: int, *, is_permanent: bool = False) -> NatsLogEntry:
+    async def fetch_skipped(self, first: int, end: int, *, is_permanent: bool = False) -> NatsLogEntry:
         """Return the message `first` from an intact server, after one server has skipped from there to `end`."""
         copies = await self.fetch_copies(first)
         if intact := next((entry for entry in copies.values() if entry is not None), None):
@@ -318,18 +332,38 @@ class NatsLogReader:
         found = await self._get(seq=1, next_by_subj=subject)
         return _sequence_of(found[0]) if found else None
 
+    async def find_last(self, subject: str) -> int | None:
+        """Return the sequence number of the newest message on a subject, if there is one."""
+        found = await self._get(last_by_subj=subject)
+        return _sequence_of(found[0]) if found else None
+
+    async def fetch_content(self, sequence: int) -> bytes:
+        """Return the bytes of one message, or b"" if the server that answers lacks it."""
+        found = await self._get(seq=sequence)
+        return found[0].data if found else b""
+
+    async def _join(self, message: Msg) -> bytes:
+        """Return the content of an index entry or a floor. It is malformed if no server has returned some part."""
+        head = decode_head(message.data)
+        return message.data if head is None else join_parts([await self._fetch_part(it) for it in head.sequences])
+
+    async def _fetch_part(self, sequence: int) -> bytes:
+        for _ in range(_LAG_RETRIES):
+            if part := await self.fetch_content(sequence):
+                return part
+            await asyncio.sleep(_LAG_RETRY_S)
+        return b""
+
     async def fetch_floor(self) -> Floor:
         """Return the current floor, which the caller must not change. It is the initial state if nothing is removed."""
-        subject = self._floor_subject
-        if self.floor_sequence and not await self._get(seq=self.floor_sequence + 1, next_by_subj=subject):
-            return self._floor
-        for message in await self._get(last_by_subj=subject):
+        for message in await self._get(last_by_subj=self._floor_subject):
             if (sequence := _sequence_of(message)) > self.floor_sequence:
-                floor = decode_floor(message.data)
+                floor = decode_floor(await self._join(message))
                 if floor is None:
                     raise LogError(f"JetStream stream {self.name}: message {sequence} is not a valid floor")
-                self._floor, self.floor_sequence = floor, sequence
-        return self._floor
+                if sequence > self.floor_sequence:  # another task may have fetched a later one meanwhile
+                    self.floor, self.floor_sequence = floor, sequence
+        return self.floor
 
     async def _fetch_floor_above(self, sequence: int) -> Floor:
         """Return the floor. Ask again while it is not above `sequence`, because the server that answers may lag."""
@@ -337,7 +371,7 @@ class NatsLogReader:
             if (await self.fetch_floor()).fold.sequence > sequence:
                 break
             await asyncio.sleep(_LAG_RETRY_S)
-        return self._floor
+        return self.floor
 
     def missing_error(self, first: int, end: int) -> LogError:
         """Build the error for messages from `first` to `end` that retention has not removed."""
@@ -358,7 +392,7 @@ class NatsLogReader:
         complete_from = max(1, fold.sequence)
         oldest = fold.placements[0].sequence if fold.placements else complete_from
         if state.first_seq > oldest:
-            await self._fetch_skipped(oldest, state.first_seq, is_permanent=bool(fold.placements))
+            await self.fetch_skipped(oldest, state.first_seq, is_permanent=bool(fold.placements))
         if self._connection.address.replicas == 1 and state.last_seq - state.messages >= complete_from:
             raise LogError(
                 f"JetStream stream {self.name} is truncated: {state.last_seq - state.messages} of its "
@@ -376,54 +410,51 @@ class NatsLogReader:
                 "restore it from a backup"
             )
 
-    async def find_fold(self, accepts: Callable[[PartitionFold], bool] = lambda _: True) -> PartitionFold:
+    async def find_fold(
+        self, accepts: Callable[[PartitionFold], bool] = lambda _: True, after: int = 0, before: int | None = None
+    ) -> PartitionFold:
         """Return the state in the last index entry that `accepts`, or that of the floor if there is none.
 
-        This is a binary search, so `accepts` must be true up to some point in the log and false after it. Raises
-        HistoryRemovedError if that point is below the floor.
+        `accepts` must be true up to some point in the log and false after it. Raises HistoryRemovedError if that point
+        is below the floor. Only entries between the sequence numbers `after` and `before` count. The cost of the search
+        grows with the logarithm of the point's distance from the upper end.
         """
         floor = await self.fetch_floor()
         if floor.fold.sequence and not accepts(floor.fold):
             raise floor.removed_error()
-        best, low, high = floor.fold, floor.fold.sequence + 1, 0
-        found = await self._get(last_by_subj=self._index_subject)
-        middle = _sequence_of(found[0]) if found else 0
-        while middle:
-            fold = decode_index_entry(found[0].data) if found else None
-            if fold is not None and fold.partition == self.partition and accepts(fold):
+        best, low, step = floor.fold, max(after, floor.fold.sequence) + 1, min(BATCH_MESSAGES, self.reach)
+        found = await self._get(last_by_subj=self._index_subject) if before is None else []
+        middle = high = _sequence_of(found[0]) if found else before or 0
+        while low <= high:
+            is_inside = bool(found) and _sequence_of(found[0]) <= high
+            fold = await self._decode_entry(found[0]) if is_inside else None
+            if fold is not None and accepts(fold):
                 # Concurrent indexers can append their entries out of order.
-                best, low = fold if fold.sequence > best.sequence else best, _sequence_of(found[0]) + 1
+                best, low = fold if fold.sequence >= best.sequence else best, _sequence_of(found[0]) + 1
             else:
                 high = middle - 1
-            if low > high:
-                break
-            middle = (low + high) // 2
-            found = await self._get(seq=middle, next_by_subj=self._index_subject)
-        return copy.deepcopy(best) if best is floor.fold else best
+            # If the upper half has no entry, the lower half has few, and one request may end the search.
+            is_close = not is_inside and best is not floor.fold
+            middle = low if is_close else max((low + high) // 2, high - step)
+            step *= _STEP_FACTOR
+            found = await self._get_entry(middle) if low <= high else []
+        return copy_fold(best) if best is floor.fold else best
 
-    async def read_permanent(self, placements: Sequence[Placement], first: Position) -> list[ReadRun]:
-        """Return a batch of the permanent records from position `first` on, which `placements` locate.
+    async def find_next_fold(self, sequence: int) -> PartitionFold | None:
+        """Return the state in the first index entry from a sequence number on, unless it is missing or malformed."""
+        found = await self._get_entry(sequence)
+        return await self._decode_entry(found[0]) if found else None
 
-        The batch is empty if there are no more. Its first run may start before `first`.
-        """
-        start = bisect_right(placements, int(first), key=lambda placement: placement.position + placement.count)
-        if start == len(placements):
-            return []
-        subject = self._connection.subjects.log(self.partition, "permanent.>")
-        entries = await self.fetch(placements[start].sequence, subject)
-        attempts = {entry.sequence: entry.attempt for entry in entries}
-        runs: list[ReadRun] = []
-        for placement in placements[start : start + len(entries)]:
-            sequence = placement.sequence
-            if sequence > entries[-1].sequence:
-                break
-            attempt = attempts.get(sequence)
-            if attempt is None:
-                attempt = (await self._fetch_skipped(sequence, sequence + 1, is_permanent=True)).attempt
-            if not isinstance(attempt, Append):
-                raise self.missing_error(sequence, sequence + 1)
-            runs += place_records(attempt, placement.count, placement.position, placement.sequencing_time)
-        return runs
+    async def _get_entry(self, first: int) -> list[Msg]:
+        while True:
+            found = await self._get(seq=first, next_by_subj=self._index_subject)
+            if not found or is_index_entry(found[0].data):
+                return found
+            first = _sequence_of(found[0]) + 1
+
+    async def _decode_entry(self, message: Msg) -> PartitionFold | None:
+        fold = decode_index_entry(await self._join(message))
+        return fold if fold is not None and fold.partition == self.partition else None
 
 
 def _ends_batch(reply: Msg) -> bool:

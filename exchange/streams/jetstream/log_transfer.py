@@ -8,7 +8,7 @@ import asyncio
 import copy
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from functools import partial
-from itertools import chain, takewhile
+from itertools import chain
 from typing import BinaryIO, TypeVar
 
 from ordinal.api.tasks import start_awaited
@@ -16,7 +16,6 @@ from ordinal.exchange.records.partitions import COMMAND
 from ordinal.exchange.streams.api import LogError, LogNotFoundError
 from ordinal.exchange.streams.jetstream.connection import Connection
 from ordinal.exchange.streams.jetstream.cut import READINGS, Writers, find_crossing, select_ends
-from ordinal.exchange.streams.jetstream.fold import StreamFold
 from ordinal.exchange.streams.jetstream.log_admin import (
     SuspectedLogError,
     add_created_partitions,
@@ -28,6 +27,7 @@ from ordinal.exchange.streams.jetstream.log_admin import (
 from ordinal.exchange.streams.jetstream.log_info import LogInfo, decode_api_error
 from ordinal.exchange.streams.jetstream.log_reader import RESTORING, Floor, LogMissingError, NatsLogReader, log_metadata
 from ordinal.exchange.streams.jetstream.messages import ORIGINAL_TIME, Attempt, NatsLogEntry, encode_attempt
+from ordinal.exchange.streams.jetstream.parts import ENVELOPE_BYTES, PART
 from ordinal.exchange.streams.jetstream.saved_log import MessageKind, SavedLog, SavedLogWriter, SavedMessage
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.times import LogTimeNs
@@ -129,33 +129,34 @@ class LogSaver(_Transfer):
         return entries
 
     async def _save_log(self, log: NatsLogReader, floor: Floor, last: int, file: BinaryIO) -> None:
-        spared = [entry for stream in floor.fold.streams for entry in await self._fetch_spared(log, floor, stream)]
-        writer = SavedLogWriter(file, floor, sorted(spared, key=lambda entry: entry.sequence))
+        writer = SavedLogWriter(file, floor, await self._fetch_spared(log, floor))
         sequence = floor.fold.sequence
         while sequence < last:
             for entry in await self._retry(partial(log.fetch_next, sequence, last)):
                 writer.add(entry)
                 sequence = entry.sequence
 
-    async def _fetch_spared(self, log: NatsLogReader, floor: Floor, stream: str) -> list[NatsLogEntry]:
-        """Return the attempts on a stream that retention keeps below the floor.
+    async def _fetch_spared(self, log: NatsLogReader, floor: Floor) -> list[NatsLogEntry]:
+        """Return the attempts that retention keeps below the floor, in order.
 
-        A read of one subject cannot see that a message is missing, so the attempts must lead to the floor's state.
+        A lost message cannot be told from a removed one there, so the attempts must lead to the floor's state.
         """
-        cursor, spared = floor.cursor_of(stream), []
-        sequence, state = cursor.sequence, copy.copy(cursor.state)
-        while state != floor.fold.streams.get(stream, StreamFold()):
-            fetched = await self._retry(partial(log.fetch_merged, sequence + 1, log.subject_of(stream)))
-            entries = list(takewhile(lambda entry: entry.sequence <= floor.fold.sequence, fetched))
-            if not entries:
-                raise LogError(
-                    f"{log.partition} {stream}: records were removed during the backup or are lost; try again"
-                )
-            for entry in entries:
-                if entry.attempt is not None:
-                    state.apply(entry.attempt)
+        cursors = {stream: floor.cursor_of(stream) for stream in floor.fold.streams}
+        behind = {name: copy.copy(it.state) for name, it in cursors.items() if it.state != floor.fold.streams[name]}
+        sequence, spared = min((cursors[stream].sequence for stream in behind), default=0), []
+        while behind and sequence < floor.fold.sequence:
+            for entry in await self._retry(partial(log.fetch_merged, sequence + 1)):
+                sequence, attempt = entry.sequence, entry.attempt
+                if attempt is None or (stream := attempt.stream) not in behind:
+                    continue
+                if cursors[stream].sequence < sequence <= floor.fold.sequence:
+                    behind[stream].apply(attempt)
                     spared.append(entry)
-            sequence = entries[-1].sequence
+            behind = {name: state for name, state in behind.items() if state != floor.fold.streams[name]}
+        if behind:
+            raise LogError(
+                f"{log.partition} {min(behind)}: records were removed during the backup or are lost; try again"
+            )
         return spared
 
 
@@ -215,8 +216,11 @@ class LogRestorer(_Transfer):
             headers = {"Nats-Expected-Last-Sequence": str(message.sequence - 1)}
             if message.time:
                 headers[ORIGINAL_TIME] = str(message.time)
-            window.append((self._find_subject(log, message), message.data, headers))
-            size += len(message.data)
+            data = message.data
+            if message.kind == MessageKind.INDEX and len(data) + ENVELOPE_BYTES // 2 > self._connection.max_payload:
+                data = PART  # release 1.2 saved entries of any size, and readers can do without one
+            window.append((self._find_subject(log, message), data, headers))
+            size += len(data)
             if len(window) >= _WINDOW_MESSAGES or size >= _WINDOW_BYTES:
                 break
         if not window:

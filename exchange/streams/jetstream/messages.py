@@ -89,7 +89,8 @@ def decode_attempt(data: bytes) -> Attempt | None:
 class NatsLogEntry(msgspec.Struct, frozen=True, gc=False):
     """A stored message of `size` bytes, with the sequence number and the time that the leader assigned to it.
 
-    `attempt` is None for an index entry or a floor, and if the message `is_malformed`, which includes a wrong subject.
+    `attempt` is None for a message of an indexer, and if the message `is_malformed`, which includes a wrong subject.
+    `is_index` marks an index entry. If that is split, its head has the `size` of all its parts.
     """
 
     sequence: int

@@ -6,26 +6,35 @@ floor, so that every server has the floor by then.
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
-from itertools import takewhile
+
+from msgspec.structs import replace
 
 from ordinal.exchange.records.partitions import COMMAND, SESSION, STATE
+from ordinal.exchange.records.platform import venue_time
 from ordinal.exchange.records.platform.checkpoints import CHECKPOINTS_KEPT
-from ordinal.exchange.records.positions import StreamPosition
+from ordinal.exchange.records.positions import Position, StreamPosition
+from ordinal.exchange.records.trading import plans
+from ordinal.exchange.records.trading.reference_data import RulesSet
+from ordinal.exchange.records.trading.rules import Rules
 from ordinal.exchange.streams.api import HistoryRemovedError, LogError
 from ordinal.exchange.streams.jetstream.connection import Connection
-from ordinal.exchange.streams.jetstream.fold import PartitionFold
-from ordinal.exchange.streams.jetstream.log_admin import ENVELOPE_BYTES, call_api
+from ordinal.exchange.streams.jetstream.excerpts import StartupReader
+from ordinal.exchange.streams.jetstream.fold import PartitionFold, Placement
+from ordinal.exchange.streams.jetstream.log_admin import call_api, fit_in_message
 from ordinal.exchange.streams.jetstream.log_info import decode_api_error
 from ordinal.exchange.streams.jetstream.log_reader import (
+    STORED_OVERHEAD_BYTES,
     Floor,
     NatsLogReader,
     StreamCursor,
     encode_floor,
 )
+from ordinal.exchange.streams.jetstream.parts import ENVELOPE_BYTES
 from ordinal.exchange.streams.jetstream.stream_reader import StreamReader
+from ordinal.exchange.streams.jetstream.subjects import is_permanent_stream
 from ordinal.exchange.streams.jetstream.tailer import LogTailer
 from ordinal.exchange.streams.retention import (
     REMOVE,
@@ -43,6 +52,8 @@ _MIN_POLL_S, _MAX_POLL_S = 2, 60
 """The bounds of the interval between passes, which is otherwise `history_s`."""
 _PURGE_MESSAGES = 10_000
 """The range of sequence numbers in one purge request. A server stores no new message while it purges."""
+_PLACEMENT_BYTES, _SMALL_FLOOR_BYTES = 20, 64 * 1024
+"""A floor lists every placement. Once those make it large, it rises only if that frees more space than they take."""
 _TIMEOUT_S = 10.0
 _WRONG_LAST_SEQUENCE = (10071, 10164)
 log = logger()
@@ -71,7 +82,7 @@ class NatsRetainer:
         self._tailers = tailers
         self._seen: dict[str, Floor] = {}
         """The floors as of the previous pass."""
-        self._purged: dict[str, int] = {}
+        self._purged: dict[str, Floor] = {}
 
     async def run(self) -> None:
         """Apply the policy until cancelled. A failure is logged, and the next pass retries."""
@@ -92,9 +103,10 @@ class NatsRetainer:
         `now_ns` is venue time, so that a wrong system clock removes nothing early.
         """
         for name, floor in self._seen.items():
-            if floor.fold.sequence > self._purged.get(name, 0):
-                await self._purge(self._tailers[name].log, floor)
-                self._purged[name] = floor.fold.sequence
+            purged = self._purged.get(name) or Floor(PartitionFold(name))
+            if floor.fold.sequence > purged.fold.sequence:
+                await self._purge(self._tailers[name].log, purged, floor)
+                self._purged[name] = floor
                 log.info("history removed", partition=name, end=floor.fold.end)
         tailers = dict(self._tailers)
         if not all(tailer.is_open for tailer in tailers.values()):
@@ -129,16 +141,21 @@ class NatsRetainer:
     async def _raise_floor(self, tailer: LogTailer, needed: _Needed, cutoff: UtcNs) -> None:
         reader = tailer.log
         current, current_at = await reader.fetch_floor(), reader.floor_sequence
+        steps = await _list_clock_steps(tailer)
         try:
-            fold = await reader.find_fold(lambda fold: _correct_time(fold, tailer) < cutoff and needed.is_after(fold))
+            fold = await reader.find_fold(lambda fold: _correct_time(fold, steps) < cutoff and needed.is_after(fold))
         except HistoryRemovedError:
             return
-        if fold.sequence <= current.fold.sequence:
+        freed_bytes = (fold.sequence - current.fold.sequence) * STORED_OVERHEAD_BYTES
+        if freed_bytes <= max(0, len(current.fold.placements) * _PLACEMENT_BYTES - _SMALL_FLOOR_BYTES):
             return
         tails = await _find_tails(tailer, current, fold) if reader.partition == SESSION else {}
-        data = encode_floor(Floor(fold, tails))
-        if len(data) + ENVELOPE_BYTES > self._connection.max_payload:
-            raise LogError(f"the floor of {reader.partition} has {len(data)} bytes; raise the servers' max_payload")
+        data = encode_floor(Floor(await _complete_placements(reader, current, fold), tails))
+        if len(data) + ENVELOPE_BYTES > self._connection.max_payload and await self._may_run_release_1_2():
+            reason = f"a floor of {len(data)} bytes needs the rules of release 1.3; complete the upgrade"
+            log.warning("history not removed", partition=reader.partition, reason=reason)
+            return
+        data = await fit_in_message(self._connection, reader.partition, data)
         # The server rejects the floor if another indexer has published one meanwhile, so a floor never falls.
         expected = {"Nats-Expected-Last-Subject-Sequence": str(current_at)}
         subject = self._connection.subjects.floor(reader.partition)
@@ -146,13 +163,22 @@ class NatsRetainer:
         if error is not None and error.err_code not in _WRONG_LAST_SEQUENCE:
             raise LogError(f"cannot store the floor of {reader.partition}: {error.description}")
 
-    async def _purge(self, reader: NatsLogReader, floor: Floor) -> None:
+    async def _may_run_release_1_2(self) -> bool:
+        """Return whether the venue's rules allow processes of release 1.2, which a split floor would stop."""
+        command = self._tailers[COMMAND]
+        found = await StartupReader(command.fold, (plans.STREAM,)).read_all(command.log)
+        payloads = (payload for placed in found for run in placed.list_runs() for payload in run.payloads)
+        rules = [it.rules for it in map(plans.decode_plan_record, payloads) if isinstance(it, RulesSet)]
+        return bool(rules) and rules[-1] <= Rules.RELEASE_1_2
+
+    async def _purge(self, reader: NatsLogReader, purged: Floor, floor: Floor) -> None:
         """Remove the messages below a floor. The one at the floor stays, because `NatsLogReader.verify` reads it."""
         subjects, partition, base = self._connection.subjects, reader.partition, floor.fold.sequence
         ends = dict.fromkeys((subjects.index(partition), subjects.floor(partition)), base)
         if partition == SESSION:
             for name in floor.fold.streams:
-                ends[reader.subject_of(name)] = min(base, floor.cursor_of(name).sequence + 1)
+                if floor.cursor_of(name).state != purged.cursor_of(name).state:  # most sessions have been quiet
+                    ends[reader.subject_of(name)] = min(base, floor.cursor_of(name).sequence + 1)
         else:
             ends[subjects.log(partition, "data.>")] = base
         for subject, end in ends.items():
@@ -164,27 +190,41 @@ class NatsRetainer:
                     raise LogError(f"cannot purge JetStream stream {reader.name}: {error.description}")
 
 
-def _correct_time(fold: PartitionFold, tailer: LogTailer) -> UtcNs:
-    """Return the venue time of an earlier state, but at most that of any later permanent record.
+async def _complete_placements(reader: NatsLogReader, current: Floor, fold: PartitionFold) -> PartitionFold:
+    """Return a state above the `current` floor as the next floor needs it: with all placements, and no excerpts."""
+    if fold.placed_from <= current.fold.end:
+        added = [it for it in fold.placements if it.position >= current.fold.end]
+    else:
+        permanent = StartupReader(fold, [*filter(is_permanent_stream, fold.streams)], Position(current.fold.end))
+        added = [it.placement for it in await permanent.read_all(reader)]
+    return replace(fold, placements=current.fold.placements + added, placed_from=Position(0), excerpts=[])
 
-    Time is set back only at such a record, so the result never decreases along the log.
+
+async def _list_clock_steps(tailer: LogTailer) -> list[Placement]:
+    """Return the placements of the records with which an operator has accepted the system clock."""
+    return [it.placement for it in await StartupReader(tailer.fold, (venue_time.STREAM,)).read_all(tailer.log)]
+
+
+def _correct_time(fold: PartitionFold, steps: Sequence[Placement]) -> UtcNs:
+    """Return the venue time of an earlier state, but at most that of any later step of the clock.
+
+    Time is set back only at such a step, so the result never decreases along the log.
     """
-    later = takewhile(lambda placement: placement.sequence > fold.sequence, reversed(tailer.fold.placements))
-    return min([fold.clock.time, *(placement.sequencing_time for placement in later)])
+    return min([fold.clock.time, *(step.sequencing_time for step in steps if step.sequence > fold.sequence)])
 
 
 async def _lower_cutoff(tailer: LogTailer, needed: _Needed, cutoff: UtcNs) -> UtcNs:
     """Return the time at which a partition's first needed record was stored, if that is before `cutoff`."""
     if needed.is_after(tailer.fold):
         return cutoff
-    last = tailer.fold.sequence
+    last, steps = tailer.fold.sequence, await _list_clock_steps(tailer)
     with suppress(HistoryRemovedError):
         fold = await tailer.log.find_fold(needed.is_after)
-        while _correct_time(fold, tailer) < cutoff:
+        while _correct_time(fold, steps) < cutoff:
             for entry in await tailer.log.fetch_next(fold.sequence, last):
                 fold.apply(entry)
                 if not needed.is_after(fold):
-                    return min(cutoff, _correct_time(fold, tailer))
+                    return min(cutoff, _correct_time(fold, steps))
         return cutoff
     return 0  # a replica needs records that are gone, so keep the rest
 

@@ -3,24 +3,23 @@
 The file has the messages that a restore stores, each with its original time. Their sequence numbers count from 1
 without a gap, because a server assigns no others. Retention leaves gaps, so `SavedLogWriter` renumbers the messages
 that it has spared, and writes a floor and index entries that refer to the new numbers. No position or time changes.
+The file has no excerpts. The indexers write new ones after a restore.
 """
 
-import copy
 import struct
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterator, Sequence
 from enum import IntEnum
-from itertools import islice
+from itertools import chain, islice
 from pathlib import Path
 from typing import BinaryIO, NamedTuple
 
 from msgspec.structs import replace
 
-from ordinal.exchange.records.positions import Position
 from ordinal.exchange.streams.api import LogError, ReadRun
 from ordinal.exchange.streams.jetstream.fold import (
     PartitionFold,
-    Placement,
+    copy_fold,
     decode_index_entry,
     encode_index_entry,
     place_records,
@@ -28,6 +27,16 @@ from ordinal.exchange.streams.jetstream.fold import (
 from ordinal.exchange.streams.jetstream.history import FoldedHistory
 from ordinal.exchange.streams.jetstream.log_reader import Floor, StreamCursor, decode_floor, encode_floor
 from ordinal.exchange.streams.jetstream.messages import Append, NatsLogEntry, decode_attempt, encode_attempt
+from ordinal.exchange.streams.jetstream.parts import (
+    DEFAULT_MAX_PAYLOAD,
+    PART,
+    Head,
+    decode_head,
+    encode_head,
+    is_index_entry,
+    join_parts,
+    split_into_parts,
+)
 from ordinal.times import LogTimeNs
 
 SUFFIX = ".messages"
@@ -57,7 +66,12 @@ class SavedMessage(NamedTuple):
     def parse(self) -> NatsLogEntry:
         """Return the entry that a reader of the restored log gets."""
         attempt = decode_attempt(self.data) if self.kind == MessageKind.ATTEMPT else None
-        return NatsLogEntry(self.sequence, self.time, len(self.data), attempt, self.kind == MessageKind.INDEX)
+        return NatsLogEntry(self.sequence, self.time, len(self.data), attempt, self.is_index)
+
+    @property
+    def is_index(self) -> bool:
+        """Whether the message is an index entry or its head."""
+        return self.kind == MessageKind.INDEX and is_index_entry(self.data)
 
 
 class SavedLogWriter:
@@ -72,24 +86,40 @@ class SavedLogWriter:
                 assert entry.attempt is not None
                 self._write(entry.time, MessageKind.ATTEMPT, encode_attempt(entry.attempt))
             renumbered = _renumber(floor, [entry.sequence for entry in spared])
-            self._write(floor.fold.clock.reading, MessageKind.FLOOR, encode_floor(renumbered))
-            self._fold = renumbered.fold
+            self._fold, time = renumbered.fold, floor.fold.clock.reading
+            first, *parts = _split(encode_floor(renumbered), self._fold.sequence)
+            self._write(time, MessageKind.FLOOR, first)
+            self._add_to_index(time, parts)
 
     def add(self, entry: NatsLogEntry) -> None:
-        """Write the next entry after the floor. Any but an attempt becomes an index entry, since its time counts."""
-        if entry.attempt is None:
-            self._write(entry.time, MessageKind.INDEX, encode_index_entry(self._fold))
-        else:
+        """Write the next entry after the floor."""
+        if entry.attempt is not None:
             self._write(entry.time, MessageKind.ATTEMPT, encode_attempt(entry.attempt))
-        self._fold.apply(replace(entry, sequence=self._fold.sequence + 1))
+            self._fold.apply(replace(entry, sequence=self._fold.sequence + 1))
+        elif entry.is_index:
+            self._add_to_index(entry.time, _split(encode_index_entry(self._fold), self._fold.sequence + 1))
+        else:
+            self._add_to_index(entry.time, [PART])  # only its time counts
+
+    def _add_to_index(self, time: LogTimeNs, messages: Sequence[bytes]) -> None:
+        for data in messages:
+            self._write(time, MessageKind.INDEX, data)
+            self._fold.apply(SavedMessage(self._fold.sequence + 1, time, MessageKind.INDEX, data).parse())
 
     def _write(self, time: LogTimeNs, kind: MessageKind, data: bytes) -> None:
         self._file.write(_HEADER.pack(time, kind, len(data)) + data)
 
 
+def _split(content: bytes, sequence: int) -> list[bytes]:
+    """Return the messages, from `sequence` on, of an index entry or a floor: itself, or a head and then its parts."""
+    parts = split_into_parts(content, DEFAULT_MAX_PAYLOAD)
+    head = Head(list(range(sequence + 1, sequence + 1 + len(parts))), len(content))
+    return [encode_head(head), *parts] if parts else [content]
+
+
 def _renumber(floor: Floor, spared: Sequence[int]) -> Floor:
     """Return the floor of a log that consists of the messages numbered `spared`, followed by that floor."""
-    fold = copy.deepcopy(floor.fold)
+    fold = copy_fold(floor.fold)
     fold.sequence = len(spared) + 1
     fold.placements = [replace(it, sequence=bisect_right(spared, it.sequence)) for it in fold.placements]
     for by_token in fold.first_fenced.values():
@@ -107,6 +137,7 @@ class SavedLog:
         self.length = 0
         self._offsets = [len(_MAGIC)]
         self._index_sequences: list[int] = []
+        floor_sequence = 0
         with path.open("rb") as file:
             if file.read(len(_MAGIC)) != _MAGIC:
                 raise LogError(f"{path}: not a log that this release can read")
@@ -114,13 +145,15 @@ class SavedLog:
                 self.length = message.sequence
                 if self.length % _BATCH_MESSAGES == 0:
                     self._offsets.append(file.tell())
-                if message.kind == MessageKind.INDEX:
+                if message.is_index:
                     self._index_sequences.append(message.sequence)
                 elif message.kind == MessageKind.FLOOR:
-                    floor = decode_floor(message.data)
-                    if floor is None or (floor.fold.partition, floor.fold.sequence) != (path.stem, message.sequence):
-                        raise self._damage_error(message.sequence)
-                    self.floor = floor
+                    floor_sequence = message.sequence
+        if floor_sequence:
+            floor = decode_floor(self._read_joined(floor_sequence))
+            if floor is None or (floor.fold.partition, floor.fold.sequence) != (path.stem, floor_sequence):
+                raise self._damage_error(floor_sequence)
+            self.floor = floor
 
     def _read_file(self, file: BinaryIO, sequence: int) -> Iterator[SavedMessage]:
         while header := file.read(_HEADER.size):
@@ -148,12 +181,24 @@ class SavedLog:
             yield messages
             sequence = messages[-1].sequence
 
-    def read_placed(self, placement: Placement) -> list[ReadRun]:
-        """Return the records of a placement."""
-        attempt = self.read(placement.sequence - 1, 1)[0].parse().attempt
-        if not isinstance(attempt, Append):
-            raise self._damage_error(placement.sequence)
-        return place_records(attempt, placement.count, placement.position, placement.sequencing_time)
+    def _read_joined(self, sequence: int) -> bytes:
+        """Return the content of an index entry or a floor."""
+        data = self.read(sequence - 1, 1)[0].data
+        if (head := decode_head(data)) is None:
+            return data
+        parts = self.read(sequence, len(head.sequences))
+        if [part.sequence for part in parts] != head.sequences:
+            raise self._damage_error(sequence)
+        return join_parts([part.data for part in parts])
+
+    def read_below_floor(self) -> Iterator[ReadRun]:
+        """Yield the records of the permanent streams that precede the floor."""
+        messages = chain.from_iterable(self.read_batches(0))
+        for placement in self.floor.fold.placements:
+            attempt = next((it.parse().attempt for it in messages if it.sequence == placement.sequence), None)
+            if not isinstance(attempt, Append):
+                raise self._damage_error(placement.sequence)
+            yield from place_records(attempt, placement.count, placement.position, placement.sequencing_time)
 
     def find_fold(self, accepts: Callable[[PartitionFold], bool] = lambda _: True) -> PartitionFold:
         """Do what `NatsLogReader.find_fold` does."""
@@ -161,28 +206,36 @@ class SavedLog:
             raise self.floor.removed_error()
         accepted = bisect_left(self._index_sequences, True, key=lambda it: not accepts(self._read_index_entry(it)))
         if not accepted:
-            return copy.deepcopy(self.floor.fold)
+            return copy_fold(self.floor.fold)
         return self._read_index_entry(self._index_sequences[accepted - 1])
 
     def _read_index_entry(self, sequence: int) -> PartitionFold:
-        if (fold := decode_index_entry(self.read(sequence - 1, 1)[0].data)) is None:
+        if (fold := decode_index_entry(self._read_joined(sequence))) is None:
             raise self._damage_error(sequence)
         return fold
 
     def fold_to_end(self, *, trusts_index: bool) -> PartitionFold:
         """Return the state after the last message. Unless it `trusts_index`, check every message after the floor."""
-        fold = self.find_fold() if trusts_index else copy.deepcopy(self.floor.fold)
+        fold = self.find_fold() if trusts_index else copy_fold(self.floor.fold)
         for messages in self.read_batches(fold.sequence):
             for message in messages:
                 entry = message.parse()
-                if entry.attempt is None:
-                    is_intact = entry.is_index and decode_index_entry(message.data) == fold
+                if entry.is_index:
+                    is_intact = _is_same_state(self._read_index_entry(message.sequence), fold)
+                elif entry.attempt is None:
+                    is_intact = message.kind == MessageKind.INDEX
                 else:
                     is_intact = entry.attempt.partition == fold.partition
                 if not is_intact:
                     raise self._damage_error(message.sequence)
                 fold.apply(entry)
         return fold
+
+
+def _is_same_state(saved: PartitionFold, fold: PartitionFold) -> bool:
+    """Return whether an index entry has the state `fold`. One of release 1.2 also has the trimmed placements."""
+    placements = [it for it in saved.placements if it.position >= fold.placed_from]
+    return replace(saved, placements=placements, placed_from=max(saved.placed_from, fold.placed_from)) == fold
 
 
 def open_saved_logs(directory: Path) -> dict[str, SavedLog]:
@@ -204,9 +257,13 @@ class SavedHistory(FoldedHistory):
     def _fetch_floor(self, partition: str) -> Floor:
         return self._logs[partition].floor
 
-    def _fetch_permanent(self, partition: str, placements: Sequence[Placement], first: Position) -> list[ReadRun]:
-        start = bisect_right(placements, int(first), key=lambda placement: placement.position + placement.count)
-        return self._logs[partition].read_placed(placements[start])
+    def _read_startup_stream(self, partition: str, stream: str, first: int, end: int) -> Iterator[ReadRun]:
+        log = self._logs[partition]
+        end_at_floor = log.floor.fold.end_of(stream)
+        if first < end_at_floor:
+            yield from (run for run in log.read_below_floor() if run.stream == stream)
+        if end > end_at_floor:
+            yield from self._read_stream(partition, stream, max(first, end_at_floor), end)
 
     def _find_fold(self, partition: str, accepts: Callable[[PartitionFold], bool]) -> PartitionFold:
         return self._logs[partition].find_fold(accepts)

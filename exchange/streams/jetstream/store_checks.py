@@ -75,7 +75,7 @@ class _ScrubbedLog:
         if self._checked >= self._last and now < self._next_pass_at:
             return 0
         reader = self._tailer.log
-        floor = (await reader.fetch_floor()).fold
+        floor = reader.floor.fold  # `_examine` fetches a newer one before it reports a message as missing
         if self._checked >= self._last:
             last = self._tailer.fold.sequence
             # The first pass starts anywhere. Otherwise frequent restarts would leave the end of a long log unread.

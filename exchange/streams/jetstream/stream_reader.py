@@ -1,15 +1,23 @@
-"""Reads one stream of a partition by stream position, without the messages of the other streams."""
+"""Reads one stream of a partition by stream position, without the messages of the other streams.
+
+Near the end of the log, a server selects the stream's messages in batches. Further back, such a request would make it
+scan the log. There, the index tells which parts of the log have records of the stream, and only those are read.
+"""
 
 import copy
 from collections import OrderedDict, deque
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from ordinal.exchange.records.positions import StreamPosition
 from ordinal.exchange.streams.api import HistoryRemovedError
+from ordinal.exchange.streams.jetstream.excerpts import read_excerpted
 from ordinal.exchange.streams.jetstream.fold import PartitionFold, StreamFold
 from ordinal.exchange.streams.jetstream.log_reader import (
+    BATCH_BYTES,
     BATCH_MESSAGES,
+    MESSAGES_PER_REQUEST,
     NatsLogReader,
     NothingFoundError,
     StreamCursor,
@@ -18,10 +26,25 @@ from ordinal.exchange.streams.jetstream.log_reader import (
 from ordinal.exchange.streams.jetstream.messages import Append, NatsLogEntry
 
 _CACHED_STREAMS, _CURSORS_PER_STREAM = 1024, 8
-_NEAR_RECORDS = 2048
-"""A cached cursor is used if it is at most this far before the wanted record. Otherwise the index is searched."""
+_NEAR_RECORDS, _NEAR_OLD_RECORDS = 2048, 16
+"""A cached cursor is used if it is at most this far before the wanted record. Otherwise the index is searched.
+
+The second limit applies far from the end of the log, where each record may cost a search of its own.
+"""
 _MIN_MESSAGES = 32
 """The least batch size, because the wanted record may be many messages after the cursor."""
+
+
+class _Span(NamedTuple):
+    """A stream's messages after `start`, of which those up to the stream position `wanted_end` are wanted.
+
+    `ahead` is a later point with more records, or None if the end of the log is within reach.
+    """
+
+    stream: str
+    start: StreamCursor
+    ahead: StreamCursor | None
+    wanted_end: int
 
 
 class StreamReader:
@@ -35,14 +58,15 @@ class StreamReader:
         self, fold: PartitionFold, stream: str, first: StreamPosition, max_records: int | None
     ) -> list[bytes]:
         """Return a batch of payloads from `first`, which `fold` must have. Raises ConnectionError or LogError."""
-        near = [cursor for cursor in self._cursors.get(stream, ()) if 0 <= first - cursor.state.end <= _NEAR_RECORDS]
-        cursor = max(near, key=lambda cursor: cursor.sequence) if near else await self.find_cursor(stream, first)
+        if payloads := await read_excerpted(self._log, fold, stream, first):
+            return payloads[:max_records]
+        cursor = self._find_cached(fold, stream, first) or await self.find_cursor(stream, first)
         sequence, state = cursor.sequence, copy.copy(cursor.state)
-        payloads: list[bytes] = []
         is_merging = False
         while not payloads:
-            count = min(BATCH_MESSAGES, max(_MIN_MESSAGES, first - state.end + (max_records or BATCH_MESSAGES)))
-            entries = await self._fetch_after(stream, sequence, count, is_merging=is_merging)
+            (sequence, state), ahead = await self._approach(fold, stream, StreamCursor(sequence, state), first)
+            span = _Span(stream, StreamCursor(sequence, state), ahead, first + (max_records or BATCH_MESSAGES))
+            entries = await self._fetch_retained(span, is_merging=is_merging)
             if entries is not None:  # a damaged server may have skipped the claim that fences a writer
                 entries = [replace(entry, attempt=None) if fold.is_fenced(entry) else entry for entry in entries]
             if entries is not None and not is_merging and (not entries or _has_gap(state, entries)):
@@ -66,17 +90,42 @@ class StreamReader:
         self._remember(stream, sequence, state)
         return payloads
 
-    async def _fetch_after(
-        self, stream: str, sequence: int, count: int, *, is_merging: bool
-    ) -> list[NatsLogEntry] | None:
+    def _is_near_end(self, fold: PartitionFold, cursor: StreamCursor) -> bool:
+        return fold.sequence - cursor.sequence <= self._log.reach
+
+    def _find_cached(self, fold: PartitionFold, stream: str, first: StreamPosition) -> StreamCursor | None:
+        earlier = [cursor for cursor in self._cursors.get(stream, ()) if cursor.state.end <= first]
+        if not earlier:
+            return None
+        cursor = max(earlier, key=lambda cursor: cursor.sequence)
+        limit = _NEAR_RECORDS if self._is_near_end(fold, cursor) else _NEAR_OLD_RECORDS
+        return cursor if first - cursor.state.end <= limit else None
+
+    async def _approach(
+        self, fold: PartitionFold, stream: str, cursor: StreamCursor, first: StreamPosition
+    ) -> tuple[StreamCursor, StreamCursor | None]:
+        """Skip from `cursor` to a span that has the record `first`, and return that span's `start` and `ahead`."""
+        while not self._is_near_end(fold, cursor):
+            later = await self._log.find_next_fold(cursor.sequence + self._log.reach // 2)
+            ahead = cursor_in(later if later is not None and later.sequence > cursor.sequence else fold, stream)
+            if ahead.state.end > first:
+                return cursor, ahead
+            found = await self.find_cursor(stream, first, ahead.sequence)
+            found = max(found, ahead, key=lambda it: it.sequence)
+            cursor = StreamCursor(found.sequence, copy.copy(found.state))
+        return cursor, None
+
+    async def _fetch_retained(self, span: _Span, *, is_merging: bool) -> list[NatsLogEntry] | None:
         """Return a stream's next entries, or None if retention may have removed some of them.
 
         A filtered read cannot reveal missing messages, so the floor is checked after it. Finding no entry is an error
         only if `is_merging`.
         """
-        fetch = self._log.fetch_merged if is_merging else self._log.fetch
+        stream, sequence = span.stream, span.start.sequence
         try:
-            entries = await fetch(sequence + 1, self._log.subject_of(stream), count)
+            entries = await self._fetch(span, is_merging=is_merging)
+        except HistoryRemovedError:
+            return None
         except ConnectionError as error:
             if await self._is_below_floor(stream, sequence):
                 return None
@@ -85,16 +134,49 @@ class StreamReader:
             raise
         return None if await self._is_below_floor(stream, sequence) else entries
 
+    async def _fetch(self, span: _Span, *, is_merging: bool) -> list[NatsLogEntry]:
+        """Return the first entries of a span. Any of other streams have no attempt."""
+        log, (sequence, state), ahead = self._log, span.start, span.ahead
+        count = min(BATCH_MESSAGES, max(_MIN_MESSAGES, span.wanted_end - state.end))
+        if ahead is None:
+            fetch = log.fetch_merged if is_merging else log.fetch
+            return await fetch(sequence + 1, log.subject_of(span.stream), count)
+        is_dense = ahead.sequence - sequence <= (ahead.state.end - state.end) * MESSAGES_PER_REQUEST
+        if (is_dense or is_merging) and sequence >= log.floor.fold.sequence:
+            entries = await log.fetch_next(sequence, min(ahead.sequence, sequence + count * MESSAGES_PER_REQUEST))
+        elif is_merging:
+            entries = await log.fetch_merged(sequence + 1)
+        else:
+            return await self._fetch_singly(span, ahead)
+        return [it if it.attempt and it.attempt.stream == span.stream else replace(it, attempt=None) for it in entries]
+
+    async def _fetch_singly(self, span: _Span, ahead: StreamCursor) -> list[NatsLogEntry]:
+        """Ask for one message after the other, and stop before a server would have to search beyond `ahead`."""
+        sequence, state = span.start.sequence, copy.copy(span.start.state)
+        entries, size, end = [], 0, min(span.wanted_end, ahead.state.end)
+        while state.end < end and sequence < ahead.sequence and size < BATCH_BYTES:
+            (entry,) = await self._log.fetch(sequence + 1, self._log.subject_of(span.stream), 1)
+            entries.append(entry)
+            sequence, size = entry.sequence, size + entry.size
+            if entry.attempt is not None:
+                state.apply(entry.attempt)
+        return entries
+
     async def _is_below_floor(self, stream: str, sequence: int) -> bool:
         if sequence >= (await self._log.fetch_floor()).cursor_of(stream).sequence:
             return False
         self._cursors.pop(stream, None)
         return True
 
-    async def find_cursor(self, stream: str, first: StreamPosition) -> StreamCursor:
-        """Search the index for a point shortly before a stream position. Raises HistoryRemovedError."""
+    async def find_cursor(self, stream: str, first: StreamPosition, after: int = 0) -> StreamCursor:
+        """Search the index for a point shortly before a stream position. Raises HistoryRemovedError.
+
+        The search ignores the index entries up to the sequence number `after`.
+        """
+        # Most reads are for a stream's last records, however long ago it has fallen silent.
+        last = await self._log.find_last(self._log.subject_of(stream))
         try:
-            return cursor_in(await self._log.find_fold(lambda fold: fold.end_of(stream) <= first), stream)
+            return cursor_in(await self._log.find_fold(lambda fold: fold.end_of(stream) <= first, after, last), stream)
         except HistoryRemovedError:
             cursor = (await self._log.fetch_floor()).cursor_of(stream)
         if cursor.state.end > first:

@@ -15,11 +15,11 @@ from nats.aio.msg import Msg
 from ordinal.exchange.records.positions import End, Position
 from ordinal.exchange.streams.api import ReadRun, StreamClientError, SubscriptionHandler, retry_until_connected
 from ordinal.exchange.streams.jetstream.connection import Connection
+from ordinal.exchange.streams.jetstream.excerpts import StartupReader, is_startup_stream
 from ordinal.exchange.streams.jetstream.fold import PartitionFold
 from ordinal.exchange.streams.jetstream.log_info import LogInfo
 from ordinal.exchange.streams.jetstream.log_reader import NatsLogReader
 from ordinal.exchange.streams.jetstream.messages import NatsLogEntry
-from ordinal.exchange.streams.jetstream.subjects import is_permanent_stream
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import reason_of
 
@@ -271,8 +271,8 @@ class JetStreamSubscription:
         self.is_confirmed = True
         names = fold.streams.keys() if self._streams is None else fold.streams.keys() & set(self._streams)
         self._handler.on_subscribed({name: fold.end_of(name) for name in names})
-        if self._streams is not None and all(map(is_permanent_stream, self._streams)):
-            await self._read_permanent_backlog()
+        if self._streams is not None and all(is_startup_stream(fold.partition, it) for it in self._streams):
+            await self._read_startup_backlog(self._streams)
         else:
             await self._read_backlog()
         self._has_backlog = False
@@ -293,11 +293,13 @@ class JetStreamSubscription:
             if fold.end > self.end:
                 self._deliver(runs, fold.end)
 
-    async def _read_permanent_backlog(self) -> None:
-        while self._streams and self.end < (end := self._pending_from[1]):
-            read = partial(self._tailer.log.read_permanent, self._tailer.fold.placements, Position(self.end))
-            runs = [run for run in await retry_until_connected(read) if run.position < end]
-            self._deliver(runs, End(runs[-1].position + len(runs[-1].payloads)) if runs else end)
+    async def _read_startup_backlog(self, streams: tuple[str, ...]) -> None:
+        while streams and self.end < self._pending_from[1]:
+            self._discard_pending()  # the reader goes up to the current end
+            reader = StartupReader(self._tailer.fold, streams, Position(self.end))
+            while not reader.is_done:
+                runs = await retry_until_connected(partial(reader.read_runs, self._tailer.log))
+                self._deliver(runs, End(reader.position))
 
     def on_appended(self, runs: Sequence[ReadRun], size: int) -> None:
         """Queue the records of a message of `size` bytes that the tailer has applied."""

@@ -154,21 +154,6 @@ async def test_index_entry_follows_a_thousand_messages_and_is_not_repeated(admin
     assert ((await writer.log.find_fold()).end, (await writer.log.fetch_info()).state.last_seq) == (1000, 1003)
 
 
-async def test_oversized_index_entry_is_logged_and_skipped(
-    admin: Connection, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    events: asyncio.Queue[str] = asyncio.Queue()
-    log = SimpleNamespace(error=lambda event, **_: events.put_nowait(event), info=lambda *_, **__: None)
-    monkeypatch.setattr("ordinal.exchange.streams.jetstream.indexer.log", log)
-    monkeypatch.setattr("ordinal.exchange.streams.jetstream.indexer._INTERVAL_MESSAGES", 1)
-    config, writer = configure(tmp_path, admin.address), LogWriter(admin, "sym-1")
-    await prepare_logs(admin, PARTITIONS)
-    await writer.send(*(append(0, 1, secrets.token_hex(400_000), stream=name) for name in "abc"))
-    async with running(config) as code:
-        assert await asyncio.wait_for(events.get(), 30) == "index entry too large"
-    assert (code.result(), (await writer.log.fetch_info()).state.last_seq) == (0, 3)
-
-
 UNSAFE = "JetStream stream {log} has an unsafe configuration: "
 
 

@@ -5,12 +5,17 @@ import random
 import time
 from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager
+from dataclasses import replace
 from functools import partial
+from pathlib import Path
 
+from ordinal.exchange.hosting.cluster_storage import restore_logs, save_logs
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.platform.checkpoints import Checkpoint
+from ordinal.exchange.records.platform.epochs import LossAccepted
 from ordinal.exchange.records.positions import Record, StreamPosition
 from ordinal.exchange.streams.access import Access
+from ordinal.exchange.streams.address import JetStreamAddress
 from ordinal.exchange.streams.api import retry_until_connected
 from ordinal.exchange.streams.jetstream.client import JetStreamClient
 from ordinal.exchange.streams.jetstream.connection import Connection
@@ -143,3 +148,19 @@ async def reading_client(connection: Connection, partition: str) -> AsyncIterato
         await client.close()
         if client.failed.done():
             client.failed.exception()
+
+
+async def save(address: JetStreamAddress, backup: Path) -> None:
+    backup.mkdir(exist_ok=True)
+    await save_logs(replace(address, partitions=PARTITIONS), ADMIN, backup, lambda *_: False, lambda *_: None)
+
+
+async def restore(address: JetStreamAddress, backup: Path, backup_id: str = "monday") -> None:
+    await restore_logs(address, ADMIN, backup, backup_id, LossAccepted("ada", "fire"), LogTimeNs(time.time_ns()), 1024)
+
+
+def next_generation(address: JetStreamAddress) -> JetStreamAddress:
+    """Return the address of an empty venue. The test's server has one account, so the name must differ too."""
+    return replace(address, venue=f"{address.venue}x", partitions=PARTITIONS, generation=address.generation + 1)
+
+

@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from ordinal.exchange.hosting.cluster_storage import restore_logs, save_logs, verify_saved_logs
+from ordinal.exchange.hosting.cluster_storage import verify_saved_logs
 from ordinal.exchange.hosting.engine import open_saved_history
 from ordinal.exchange.hosting.local_storage import NotApplicableError
-from ordinal.exchange.records.platform.epochs import LossAccepted, decode_records_lost
+from ordinal.exchange.records.platform.epochs import decode_records_lost
 from ordinal.exchange.records.positions import Position, StreamPosition
 from ordinal.exchange.streams.address import JetStreamAddress
 from ordinal.exchange.streams.api import HistoryRemovedError, LogError
@@ -19,28 +19,21 @@ from ordinal.exchange.streams.jetstream import log_transfer
 from ordinal.exchange.streams.jetstream.connection import Connection
 from ordinal.exchange.streams.jetstream.history import JetStreamHistory
 from ordinal.exchange.streams.jetstream.log_admin import prepare_logs
-from ordinal.times import LogTimeNs
-from tests.exchange.streams.jetstream.logs import HOUR_NS, PARTITIONS, Venue, reading_client
+from tests.exchange.streams.jetstream.logs import (
+    HOUR_NS,
+    PARTITIONS,
+    Venue,
+    next_generation,
+    reading_client,
+    restore,
+    save,
+)
 from tests.kit.nats_cluster import ADMIN
 from tests.kit.waiting import until
 
 pytestmark = pytest.mark.long
 
 STREAMS = ("tape", "orders/A/1", "emergency/monitor")
-
-
-async def save(address: JetStreamAddress, backup: Path) -> None:
-    backup.mkdir(exist_ok=True)
-    await save_logs(replace(address, partitions=PARTITIONS), ADMIN, backup, lambda *_: False, lambda *_: None)
-
-
-async def restore(address: JetStreamAddress, backup: Path, backup_id: str = "monday") -> None:
-    await restore_logs(address, ADMIN, backup, backup_id, LossAccepted("ada", "fire"), LogTimeNs(time.time_ns()), 1024)
-
-
-def next_generation(address: JetStreamAddress) -> JetStreamAddress:
-    """Return the address of an empty venue. The test's server has one account, so the name must differ too."""
-    return replace(address, venue=f"{address.venue}x", partitions=PARTITIONS, generation=address.generation + 1)
 
 
 async def connect(address: JetStreamAddress) -> Connection:

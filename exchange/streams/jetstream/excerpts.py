@@ -1,0 +1,234 @@
+"""Reads the start-up streams without the rest of their log, and maintains their excerpts (decision 70).
+
+Processes read the permanent streams and the plan log from position 0 at every start. Their messages are spread over the
+whole log, and a server loads a file of 8 MiB to return one. The indexers therefore copy them into a few large messages,
+the excerpts, which each index entry lists. An excerpt is only a cache: without it, a reader fetches the originals.
+"""
+
+import asyncio
+from bisect import bisect_left, bisect_right
+from collections.abc import Collection, Mapping, Sequence
+from functools import partial
+from itertools import takewhile
+
+import msgspec
+import zstandard
+from msgspec.structs import replace
+
+from ordinal.exchange.records.partitions import COMMAND
+from ordinal.exchange.records.positions import End, Position
+from ordinal.exchange.records.trading import plans
+from ordinal.exchange.streams.api import ReadRun, retry_until_connected
+from ordinal.exchange.streams.jetstream.connection import Connection
+from ordinal.exchange.streams.jetstream.fold import Excerpt, PartitionFold, Placement, place_records
+from ordinal.exchange.streams.jetstream.log_admin import store_in_index
+from ordinal.exchange.streams.jetstream.log_reader import BATCH_MESSAGES, MESSAGES_PER_REQUEST, NatsLogReader
+from ordinal.exchange.streams.jetstream.messages import Append, NatsLogEntry
+from ordinal.exchange.streams.jetstream.parts import EXCERPT
+from ordinal.exchange.streams.jetstream.publication import MESSAGE_BYTES
+from ordinal.exchange.streams.jetstream.subjects import is_permanent_stream
+
+_CONCURRENT_REQUESTS = 32
+
+
+class PlacedAppend(msgspec.Struct, array_like=True, frozen=True, gc=False):
+    """A message that has appended records, and where the fold has put them."""
+
+    placement: Placement
+    attempt: Append
+
+    def list_runs(self) -> list[ReadRun]:
+        """Return the appended records."""
+        placement = self.placement
+        return place_records(self.attempt, placement.count, placement.position, placement.sequencing_time)
+
+
+def is_startup_stream(partition: str, stream: str) -> bool:
+    """Return whether a stream has excerpts."""
+    return is_permanent_stream(stream) or (partition, stream) == (COMMAND, plans.STREAM)
+
+
+class StartupReader:
+    """Reads some start-up streams from the position `first`, up to the end that `fold` has now.
+
+    A read raises LogError or ConnectionError. It can be repeated after the latter.
+    """
+
+    def __init__(self, fold: PartitionFold, streams: Collection[str], first: Position = Position(0)) -> None:
+        self.position: int = first
+        """The partition position up to which the streams have been read."""
+        self._ends = {stream: fold.end_of(stream) for stream in streams if fold.end_of(stream)}
+        self._view = replace(fold, streams={}, placements=list(fold.placements))
+        self._is_excerpted = _have_all(fold.excerpts, self._ends)
+        self._missing: Excerpt | None = None
+        self._placing = self._view
+        """The state whose placements were used last."""
+        self._cursor: PartitionFold | None = None
+        """The state at which the last search has stopped."""
+
+    @property
+    def is_done(self) -> bool:
+        """Whether every record has been read."""
+        return self.position >= self._view.end
+
+    async def read(self, log: NatsLogReader) -> list[PlacedAppend]:
+        """Return the next batch, which may be empty. Its first message may start before `position`."""
+        found, end = await self._fetch(log)
+        first, self.position = self.position, min(max(self.position, end), self._view.end)
+        return [it for it in found if it.attempt.stream in self._ends and first < it.placement.end <= self.position]
+
+    async def read_runs(self, log: NatsLogReader) -> list[ReadRun]:
+        """Return the records of the next batch."""
+        return [run for placed in await self.read(log) for run in placed.list_runs()]
+
+    async def read_all(self, log: NatsLogReader) -> list[PlacedAppend]:
+        """Return all remaining batches."""
+        found: list[PlacedAppend] = []
+        while not self.is_done:
+            found += await self.read(log)
+        return found
+
+    async def _fetch(self, log: NatsLogReader) -> tuple[list[PlacedAppend], End]:
+        """Return messages from the cheapest source that has the next ones, and the position that they lead to."""
+        excerpt = next((it for it in self._view.excerpts if it.end > self.position), None)
+        if excerpt is None:
+            if self._is_excerpted:
+                return [], self._view.end
+        elif self._ends.keys().isdisjoint(excerpt.stream_ends):
+            return [], excerpt.end
+        elif excerpt is not self._missing:
+            if found := await _fetch_excerpt(log, excerpt):
+                return found, excerpt.end
+            self._missing = excerpt
+        if all(map(is_permanent_stream, self._ends)):
+            if self._view.places(self.position):
+                self._placing = self._view
+            elif not self._placing.places(self.position):
+                self._placing = await log.find_fold(lambda fold: fold.placed_from <= self.position)
+            if self._placing.places(self.position):
+                found = await _fetch_placed(log, self._placing.placements, self.position)
+                return found, found[-1].placement.end if found else self._placing.end
+        return await self._search(log)
+
+    async def _search(self, log: NatsLogReader) -> tuple[list[PlacedAppend], End]:
+        """Fold one batch, from the last index entry before the next record."""
+        if self._cursor is None:
+            self._cursor = await log.find_fold(lambda it: it.end <= self.position)
+        fold = self._cursor
+        ends = {stream: fold.end_of(stream) for stream in self._ends}
+        if all(ends[stream] >= end for stream, end in self._ends.items()):
+            return [], self._view.end
+
+        def is_before_next(it: PartitionFold) -> bool:
+            return it.end <= self.position or all(it.end_of(stream) <= end for stream, end in ends.items())
+
+        later, found = await log.find_fold(is_before_next, fold.sequence), []
+        fold = self._cursor = max(fold, later, key=lambda it: it.sequence)
+        for entry in await log.fetch_next(fold.sequence, self._view.sequence):
+            if (runs := fold.apply(entry)) and runs[0].stream in ends:
+                assert isinstance(entry.attempt, Append)
+                position = runs[0].position
+                placement = Placement(entry.sequence, fold.end - position, position, fold.sequencing_time)
+                found.append(PlacedAppend(placement, entry.attempt))
+        return found, fold.end
+
+
+def find_excerpt_start(fold: PartitionFold, stream: str, first: int) -> Position:
+    """Return the position at which the excerpt with a stream's record `first` starts, or else the end of the last."""
+    earlier = takewhile(lambda excerpt: excerpt.stream_ends.get(stream, 0) <= first, fold.excerpts)
+    return Position(max((excerpt.end for excerpt in earlier), default=0))
+
+
+async def read_excerpted(log: NatsLogReader, fold: PartitionFold, stream: str, first: int) -> list[bytes]:
+    """Return a batch of a stream's payloads from `first`, or none if no excerpt has that record."""
+    excerpt = next((it for it in fold.excerpts if it.stream_ends.get(stream, 0) > first), None)
+    found = [] if excerpt is None else await _fetch_excerpt(log, excerpt)
+    runs = (run for placed in found if placed.attempt.stream == stream for run in placed.list_runs())
+    return [payload for run in runs for payload in run.payloads[max(0, first - run.first) :]]
+
+
+async def _fetch_excerpt(log: NatsLogReader, excerpt: Excerpt) -> list[PlacedAppend]:
+    """Return an excerpt's messages, or none if retention has removed it or the server that answers lacks it."""
+    data = await log.fetch_content(excerpt.sequence)
+    try:
+        return msgspec.msgpack.decode(zstandard.decompress(data.removeprefix(EXCERPT)), type=list[PlacedAppend])
+    except (zstandard.ZstdError, msgspec.DecodeError):
+        return []
+
+
+async def _fetch_placed(log: NatsLogReader, placements: Sequence[Placement], first: int) -> list[PlacedAppend]:
+    """Return a batch of the messages that `placements` locate from position `first` on, or none if there are none."""
+    start = bisect_right(placements, first, key=lambda placement: int(placement.end))
+    if start == len(placements):
+        return []
+    sequence = placements[start].sequence
+    wanted = placements[start : bisect_left(placements, sequence + BATCH_MESSAGES, key=lambda it: it.sequence)]
+    span = wanted[-1].sequence + 1 - sequence
+    if span <= len(wanted) * MESSAGES_PER_REQUEST:
+        entries = await log.fetch(sequence, count=span)
+        wanted = [it for it in wanted if it.sequence <= entries[-1].sequence]
+    else:
+        wanted = wanted[:_CONCURRENT_REQUESTS]
+        entries = [entry for (entry,) in await asyncio.gather(*(log.fetch(it.sequence, count=1) for it in wanted))]
+    by_sequence = {entry.sequence: entry for entry in entries}
+    return [await _place(log, placement, by_sequence.get(placement.sequence)) for placement in wanted]
+
+
+async def _place(log: NatsLogReader, placement: Placement, entry: NatsLogEntry | None) -> PlacedAppend:
+    sequence = placement.sequence
+    if entry is None or entry.attempt is None:
+        entry = await log.fetch_skipped(sequence, sequence + 1, is_permanent=True)
+    if not isinstance(entry.attempt, Append):
+        raise log.missing_error(sequence, sequence + 1)
+    return PlacedAppend(placement, entry.attempt)
+
+
+def _have_all(excerpts: Sequence[Excerpt], ends: Mapping[str, int]) -> bool:
+    copied = {stream: end for excerpt in excerpts for stream, end in excerpt.stream_ends.items()}
+    return all(copied.get(stream, 0) >= end for stream, end in ends.items())
+
+
+def _list_startup_ends(fold: PartitionFold) -> dict[str, int]:
+    return {name: state.end for name, state in fold.streams.items() if is_startup_stream(fold.partition, name)}
+
+
+def has_expired_excerpts(fold: PartitionFold, floor: PartitionFold) -> bool:
+    """Return whether retention removes any of the excerpts that `fold` lists."""
+    return any(excerpt.sequence < floor.sequence for excerpt in fold.excerpts)
+
+
+def needs_excerpts(fold: PartitionFold, floor: PartitionFold) -> bool:
+    """Return whether any record of a start-up stream is in no excerpt that retention keeps."""
+    return has_expired_excerpts(fold, floor) or not _have_all(fold.excerpts, _list_startup_ends(fold))
+
+
+async def update_excerpts(connection: Connection, log: NatsLogReader, fold: PartitionFold) -> None:
+    """Store the excerpts that `fold` needs, and list them in it. Raises LogError or ConnectionError."""
+    floor = log.floor.fold
+    if not needs_excerpts(fold, floor):
+        return
+    listed = (await log.find_fold()).excerpts  # another indexer may have done the work
+    if listed and listed[-1].end <= fold.end:
+        fold.excerpts = listed
+        if not needs_excerpts(fold, floor):
+            return
+    # The last excerpt is written again with the new records, so that all others are full.
+    excerpts = [] if has_expired_excerpts(fold, floor) else fold.excerpts[:-1]
+    reader = StartupReader(fold, _list_startup_ends(fold), Position(excerpts[-1].end if excerpts else 0))
+    content: list[PlacedAppend] = []
+    content_bytes = 0
+    while not reader.is_done:
+        for placed in await retry_until_connected(partial(reader.read, log)):
+            size = len(msgspec.msgpack.encode(placed))
+            if content and content_bytes + size > MESSAGE_BYTES:
+                excerpts.append(await _store_excerpt(connection, log, content))
+                content, content_bytes = [], 0
+            content.append(placed)
+            content_bytes += size
+    fold.excerpts = [*excerpts, await _store_excerpt(connection, log, content)]
+
+
+async def _store_excerpt(connection: Connection, log: NatsLogReader, content: Sequence[PlacedAppend]) -> Excerpt:
+    data = EXCERPT + zstandard.ZstdCompressor(write_checksum=True).compress(msgspec.msgpack.encode(content))
+    ends = {it.attempt.stream: it.attempt.first + it.attempt.count for it in content}
+    return Excerpt(await store_in_index(connection, log.partition, data), content[-1].placement.end, ends)
