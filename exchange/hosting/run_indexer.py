@@ -1,9 +1,13 @@
 """The indexer service of a JetStream venue's node."""
 
+from collections.abc import Iterable
 from pathlib import Path
 
 from ordinal.exchange.hosting.process_config import NATS_CONFIG, ProcessConfig, build_retention, name_indexer
 from ordinal.exchange.hosting.service import EXIT_NO_RESTART, Service, exit_code_for
+from ordinal.exchange.records.trading.plans import decode_plan_record
+from ordinal.exchange.records.trading.reference_data import RulesSet
+from ordinal.exchange.records.trading.rules import Rules
 from ordinal.exchange.streams.api import HistoryRemovedError, LogError, StreamClientError
 from ordinal.exchange.streams.jetstream.indexer import Indexer
 from ordinal.exchange.streams.limits import StreamLimits
@@ -13,10 +17,17 @@ from ordinal.exchange.telemetry.reasons import reason_of
 log = logger()
 
 
+def allows_release_1_2(plan_log: Iterable[bytes]) -> bool:
+    """Return whether the plan log selects rules under which processes of release 1.2 can still run."""
+    selected = [record.rules for record in map(decode_plan_record, plan_log) if isinstance(record, RulesSet)]
+    return bool(selected) and selected[-1] < Rules.RELEASE_1_3
+
+
 async def run_indexer(config: ProcessConfig, service: Service) -> int:
     """Create, check and index the logs until shutdown. Return the exit code."""
     assert config.jetstream is not None
-    indexer = Indexer(config.jetstream, config.name, config.limits.select(StreamLimits), build_retention(config))
+    limits = config.limits.select(StreamLimits)
+    indexer = Indexer(config.jetstream, config.name, limits, build_retention(config), allows_release_1_2)
     indexer.start([home.name for home in config.partitions])
     if config.node is not None and config.nats_store is not None:
         indexer.watch_store(config.node, Path(config.nats_store), Path(config.data_dir) / NATS_CONFIG, name_indexer)

@@ -17,7 +17,6 @@ from msgspec.structs import replace
 
 from ordinal.exchange.records.partitions import COMMAND
 from ordinal.exchange.records.positions import End, Position
-from ordinal.exchange.records.trading import plans
 from ordinal.exchange.streams.api import ReadRun, retry_until_connected
 from ordinal.exchange.streams.jetstream.connection import Connection
 from ordinal.exchange.streams.jetstream.fold import Excerpt, PartitionFold, Placement, place_records
@@ -28,6 +27,8 @@ from ordinal.exchange.streams.jetstream.parts import EXCERPT
 from ordinal.exchange.streams.jetstream.publication import MESSAGE_BYTES
 from ordinal.exchange.streams.jetstream.subjects import is_permanent_stream
 
+PLAN_LOG = "venue"
+"""The start-up stream of the command partition. It has no placements, because retention spares that whole log."""
 _CONCURRENT_REQUESTS = 32
 
 
@@ -45,7 +46,7 @@ class PlacedAppend(msgspec.Struct, array_like=True, frozen=True, gc=False):
 
 def is_startup_stream(partition: str, stream: str) -> bool:
     """Return whether a stream has excerpts."""
-    return is_permanent_stream(stream) or (partition, stream) == (COMMAND, plans.STREAM)
+    return is_permanent_stream(stream) or (partition, stream) == (COMMAND, PLAN_LOG)
 
 
 class StartupReader:

@@ -14,7 +14,7 @@ from ordinal.exchange.streams.jetstream.fold import EPOCH, encode_index_entry
 from ordinal.exchange.streams.jetstream.log_admin import SuspectedLogError, check_server, fit_in_message, prepare_logs
 from ordinal.exchange.streams.jetstream.log_reader import STORED_OVERHEAD_BYTES
 from ordinal.exchange.streams.jetstream.messages import Append, Difference, NatsLogEntry
-from ordinal.exchange.streams.jetstream.retainer import NatsRetainer
+from ordinal.exchange.streams.jetstream.retainer import NatsRetainer, PlanLogTest
 from ordinal.exchange.streams.jetstream.stall_guard import StallGuard
 from ordinal.exchange.streams.jetstream.store_checks import NatsScrubber, StoreWatcher
 from ordinal.exchange.streams.jetstream.tailer import RETRY_S, LogTailer
@@ -168,14 +168,21 @@ class _IndexedPartition:
 class Indexer:
     """Maintains the logs of a venue. `failed` completes with a LogError if a log or a server is unusable."""
 
-    def __init__(self, address: JetStreamAddress, process: str, limits: StreamLimits, retention: Retention) -> None:
+    def __init__(
+        self,
+        address: JetStreamAddress,
+        process: str,
+        limits: StreamLimits,
+        retention: Retention,
+        allows_release_1_2: PlanLogTest = lambda _: False,
+    ) -> None:
         self.is_ready = False
         """Whether the logs exist, and have been checked and read."""
         self._limits = limits
         self._connection = Connection(address, process)
         self._partitions: dict[str, _IndexedPartition] = {}
         self._tailers: dict[str, LogTailer] = {}
-        self._retainer = NatsRetainer(self._connection, self._tailers, retention)
+        self._retainer = NatsRetainer(self._connection, self._tailers, retention, allows_release_1_2)
         self._scrubber: NatsScrubber | None = None
         self._watcher: StoreWatcher | None = None
         self._guard: StallGuard | None = None

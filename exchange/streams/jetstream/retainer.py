@@ -6,7 +6,7 @@ floor, so that every server has the floor by then.
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 
@@ -16,12 +16,9 @@ from ordinal.exchange.records.partitions import COMMAND, SESSION, STATE
 from ordinal.exchange.records.platform import venue_time
 from ordinal.exchange.records.platform.checkpoints import CHECKPOINTS_KEPT
 from ordinal.exchange.records.positions import Position, StreamPosition
-from ordinal.exchange.records.trading import plans
-from ordinal.exchange.records.trading.reference_data import RulesSet
-from ordinal.exchange.records.trading.rules import Rules
 from ordinal.exchange.streams.api import HistoryRemovedError, LogError
 from ordinal.exchange.streams.jetstream.connection import Connection
-from ordinal.exchange.streams.jetstream.excerpts import StartupReader
+from ordinal.exchange.streams.jetstream.excerpts import PLAN_LOG, StartupReader
 from ordinal.exchange.streams.jetstream.fold import PartitionFold, Placement
 from ordinal.exchange.streams.jetstream.log_admin import call_api, fit_in_message
 from ordinal.exchange.streams.jetstream.log_info import decode_api_error
@@ -58,6 +55,9 @@ _TIMEOUT_S = 10.0
 _WRONG_LAST_SEQUENCE = (10071, 10164)
 log = logger()
 
+PlanLogTest = Callable[[Iterable[bytes]], bool]
+"""Answers a question about the venue from the payloads of its plan log, which the engine cannot decode."""
+
 
 @dataclass(slots=True)
 class _Needed:
@@ -76,7 +76,14 @@ class _Needed:
 class NatsRetainer:
     """The retention task of one indexer. Those of several indexers can run concurrently."""
 
-    def __init__(self, connection: Connection, tailers: Mapping[str, LogTailer], retention: Retention) -> None:
+    def __init__(
+        self,
+        connection: Connection,
+        tailers: Mapping[str, LogTailer],
+        retention: Retention,
+        allows_release_1_2: PlanLogTest,
+    ) -> None:
+        self._allows_release_1_2 = allows_release_1_2
         self.retention = retention
         self._connection = connection
         self._tailers = tailers
@@ -166,10 +173,9 @@ class NatsRetainer:
     async def _may_run_release_1_2(self) -> bool:
         """Return whether the venue's rules allow processes of release 1.2, which a split floor would stop."""
         command = self._tailers[COMMAND]
-        found = await StartupReader(command.fold, (plans.STREAM,)).read_all(command.log)
+        found = await StartupReader(command.fold, (PLAN_LOG,)).read_all(command.log)
         payloads = (payload for placed in found for run in placed.list_runs() for payload in run.payloads)
-        rules = [it.rules for it in map(plans.decode_plan_record, payloads) if isinstance(it, RulesSet)]
-        return bool(rules) and rules[-1] <= Rules.RELEASE_1_2
+        return self._allows_release_1_2(payloads)
 
     async def _purge(self, reader: NatsLogReader, purged: Floor, floor: Floor) -> None:
         """Remove the messages below a floor. The one at the floor stays, because `NatsLogReader.verify` reads it."""

@@ -10,6 +10,7 @@ from functools import partial
 from pathlib import Path
 
 from ordinal.exchange.hosting.cluster_storage import restore_logs, save_logs
+from ordinal.exchange.hosting.run_indexer import allows_release_1_2
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.platform.checkpoints import Checkpoint
 from ordinal.exchange.records.platform.epochs import LossAccepted
@@ -109,7 +110,7 @@ class Venue:
         """Apply a `history_s` of one hour, as of `after_ns` from now."""
         for tailer in self.tailers.values():
             await tailer.sync()
-        retainer = NatsRetainer(self.admin, self.tailers, Retention(REMOVE, 3600, checkpoints))
+        retainer = NatsRetainer(self.admin, self.tailers, Retention(REMOVE, 3600, checkpoints), allows_release_1_2)
         for _ in range(passes):
             await retainer.apply(time.time_ns() + after_ns)
 
@@ -162,5 +163,3 @@ async def restore(address: JetStreamAddress, backup: Path, backup_id: str = "mon
 def next_generation(address: JetStreamAddress) -> JetStreamAddress:
     """Return the address of an empty venue. The test's server has one account, so the name must differ too."""
     return replace(address, venue=f"{address.venue}x", partitions=PARTITIONS, generation=address.generation + 1)
-
-

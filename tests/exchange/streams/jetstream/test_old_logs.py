@@ -17,7 +17,9 @@ from ordinal.exchange.hosting.cluster_storage import verify_saved_logs
 from ordinal.exchange.hosting.engine import open_saved_history
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.positions import Position, Record, StreamEnd, StreamPosition
+from ordinal.exchange.records.trading import plans
 from ordinal.exchange.records.trading.reference_data import RulesSet
+from ordinal.exchange.records.trading.rules import Rules
 from ordinal.exchange.streams.api import SETTLED, ReadRun, StreamClient
 from ordinal.exchange.streams.jetstream import fold, log_reader
 from ordinal.exchange.streams.jetstream.connection import Connection
@@ -173,7 +175,7 @@ async def check_backup(venue: Venue, writer: LogWriter, stream: str, backup: Pat
 
 
 @pytest.mark.usefixtures("_small_scale")
-@pytest.mark.parametrize(("partition", "stream"), [("sym-1", "operator"), ("command", "venue")])
+@pytest.mark.parametrize(("partition", "stream"), [("sym-1", "operator"), ("command", plans.STREAM)])
 async def test_start_fetches_a_few_messages_although_every_day_has_a_command(
     venue: Venue, monkeypatch: pytest.MonkeyPatch, partition: str, stream: str
 ) -> None:
@@ -189,7 +191,7 @@ async def test_start_fetches_a_few_messages_although_every_day_has_a_command(
 
 
 @pytest.mark.usefixtures("_small_scale")
-@pytest.mark.parametrize(("partition", "stream"), [("sym-1", "operator"), ("command", "venue")])
+@pytest.mark.parametrize(("partition", "stream"), [("sym-1", "operator"), ("command", plans.STREAM)])
 async def test_start_on_a_log_of_release_1_2_skips_the_days_without_a_command(
     venue: Venue, monkeypatch: pytest.MonkeyPatch, partition: str, stream: str
 ) -> None:
@@ -264,10 +266,10 @@ async def test_entry_and_floor_beyond_max_payload_are_split(venue: Venue, tmp_pa
     await writer.append("refdata", [b"kept"])
     await writer.send(*(Share("user-1", choose.randbytes(1200).hex()) for _ in range(1000)))
     assert len(fold.encode_index_entry(await let_index(venue, writer))) > venue.admin.max_payload
-    await venue.writers["command"].append("venue", [encode(RulesSet(3))])
+    await venue.writers["command"].append("venue", [encode(RulesSet(Rules.RELEASE_1_2))])
     await venue.retain()
     assert await venue.floors() == {}, "a process of release 1.2 could not read the floor"
-    await venue.writers["command"].append("venue", [encode(RulesSet(4))])
+    await venue.writers["command"].append("venue", [encode(RulesSet(Rules.RELEASE_1_3))])
     await venue.retain()
     assert await venue.floors() == {"user-1": 1}
     assert await venue.count_messages("user-1") < 12
