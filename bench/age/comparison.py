@@ -12,6 +12,7 @@ from pathlib import Path
 import psutil
 import uvloop
 
+from bench.age.cluster import is_cluster
 from bench.age.generator import DIMENSIONS, PATIENCE_S, QUIET_SESSION, Age, generate, open_venue, wait_until_healthy
 from bench.age.usage import Cost, fetch_hosts, list_processes, read_stopped_usage, read_usage
 from bench.options import Options
@@ -73,6 +74,8 @@ async def restart_each_process(trial: Trial) -> None:
     """Kill one process at a time. Raises VenueError if an order is rejected although its path is up."""
     venue = trial.venue
     order_path = {venue.find("gateway"), *venue.find_all("sequencer", "committer")}
+    if is_cluster(trial.config.with_name("data")):
+        order_path.clear()  # it is on the other node
     for name, pid in venue.pids().items():
         async with AsyncExitStack() as stack:
             client = None if name in order_path else stack.enter_context(closing(await venue.logged_on("ACME-1")))

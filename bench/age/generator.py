@@ -18,6 +18,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from unittest.mock import patch
 
+from bench.age import cluster
 from bench.age.days import DAY_S, append_days, apply_retention
 from bench.options import STANDARD, Options
 from ordinal.client.admin import connect_admin
@@ -62,6 +63,8 @@ class Age:
     history: str = KEEP
     has_second_disk: bool = False
     layout: str = STANDARD
+    is_cluster: bool = False
+    """If set, only `days` applies."""
 
     @property
     def young(self) -> "Age":
@@ -92,11 +95,14 @@ DIMENSIONS = {
     "second-disk": replace(_YEAR, has_second_disk=True, layout=SEPARATE),
     "members": Age(members=10_000),
     "contracts": Age(settled_contracts=2_000),
+    "cluster": Age(days=45, is_cluster=True),
 }
 
 
 async def generate(directory: Path, age: Age) -> Path:
     """Create a stopped venue in `directory`, and return its config. Its data directory is `directory/data`."""
+    if age.is_cluster:
+        return await _generate_cluster(directory, age.days)
     contracts = [f"C{number}" for number in range(age.settled_contracts)]
     await _run_first_day(_write_config(directory, age, contracts), contracts, age.days * DAY_S)
     config, data = _write_config(directory, age, contracts=()), directory / "data"
@@ -110,11 +116,24 @@ async def generate(directory: Path, age: Age) -> Path:
     return config
 
 
+async def _generate_cluster(directory: Path, days: int) -> Path:
+    """Use the real clock, which the NATS server reads. The quiet member gets news, so that its stream spans the log."""
+    config = cluster.write_config(directory)
+    async with open_venue(config) as venue:
+        await _trade(venue, QUIET_SESSION, "CRUX-1", ["ALFA", "GAMA"])
+    await cluster.append_cluster_days(directory / "data", days)
+    async with open_venue(config) as venue, connect_admin(f"http://{venue.host}:{venue.http_port}", "demo") as admin:
+        await admin.publish_news("Welcome")
+    return config
+
+
 @asynccontextmanager
 async def open_venue(config: Path, program: Sequence[str] = ()) -> AsyncIterator[RunningVenue]:
     """Run a generated venue, once it is open and healthy."""
     with RunningVenue(config.with_name("data"), config, program=program) as venue:
         await wait_until_healthy(venue)
+        if cluster.is_cluster(venue.data):
+            venue.data /= cluster.RESTARTED_NODE
         yield venue
 
 

@@ -6,6 +6,7 @@ from typing import NamedTuple
 
 import psutil
 
+from bench.age.cluster import is_cluster
 from bench.machine import read_cpu_us, read_resident_mib
 from ordinal.exchange.streams.local.storage.log_reader import load_log, log_directory
 from ordinal.exchange.telemetry.status import HostStatus, SequencerStatus
@@ -47,7 +48,7 @@ class Usage(NamedTuple):
 
 def read_stopped_usage(data: Path) -> Usage:
     """Return the totals of a venue that is about to start."""
-    return Usage(0, 0, 0, {}, load_log(log_directory(data)).end)
+    return Usage(0, 0, 0, {}, 0 if is_cluster(data) else load_log(log_directory(data)).end)
 
 
 async def read_usage(venue: RunningVenue) -> Usage:

@@ -23,7 +23,6 @@ from ordinal.exchange.streams.jetstream.fold import PartitionFold, Placement
 from ordinal.exchange.streams.jetstream.log_admin import call_api, fit_in_message
 from ordinal.exchange.streams.jetstream.log_info import decode_api_error
 from ordinal.exchange.streams.jetstream.log_reader import (
-    STORED_OVERHEAD_BYTES,
     Floor,
     NatsLogReader,
     StreamCursor,
@@ -48,9 +47,12 @@ from ordinal.times import SECOND_NS, UtcNs
 _MIN_POLL_S, _MAX_POLL_S = 2, 60
 """The bounds of the interval between passes, which is otherwise `history_s`."""
 _PURGE_MESSAGES = 10_000
-"""The range of sequence numbers in one purge request. A server stores no new message while it purges."""
-_PLACEMENT_BYTES, _SMALL_FLOOR_BYTES = 20, 64 * 1024
-"""A floor lists every placement. Once those make it large, it rises only if that frees more space than they take."""
+"""The least range of sequence numbers in one purge request. A server stores no new message while it purges."""
+_STEPS = 16
+"""A long log's floor rises only by at least one part in this many.
+
+However little a request purges, the server reads every file that has the subject, including those that it keeps.
+"""
 _TIMEOUT_S = 10.0
 _WRONG_LAST_SEQUENCE = (10071, 10164)
 log = logger()
@@ -112,7 +114,7 @@ class NatsRetainer:
         for name, floor in self._seen.items():
             purged = self._purged.get(name) or Floor(PartitionFold(name))
             if floor.fold.sequence > purged.fold.sequence:
-                await self._purge(self._tailers[name].log, purged, floor)
+                await self._purge(self._tailers[name], purged, floor)
                 self._purged[name] = floor
                 log.info("history removed", partition=name, end=floor.fold.end)
         tailers = dict(self._tailers)
@@ -153,8 +155,7 @@ class NatsRetainer:
             fold = await reader.find_fold(lambda fold: _correct_time(fold, steps) < cutoff and needed.is_after(fold))
         except HistoryRemovedError:
             return
-        freed_bytes = (fold.sequence - current.fold.sequence) * STORED_OVERHEAD_BYTES
-        if freed_bytes <= max(0, len(current.fold.placements) * _PLACEMENT_BYTES - _SMALL_FLOOR_BYTES):
+        if fold.sequence - current.fold.sequence <= _measure_step(tailer, fold):
             return
         tails = await _find_tails(tailer, current, fold) if reader.partition == SESSION else {}
         data = encode_floor(Floor(await _complete_placements(reader, current, fold), tails))
@@ -177,8 +178,9 @@ class NatsRetainer:
         payloads = (payload for placed in found for run in placed.list_runs() for payload in run.payloads)
         return self._allows_release_1_2(payloads)
 
-    async def _purge(self, reader: NatsLogReader, purged: Floor, floor: Floor) -> None:
+    async def _purge(self, tailer: LogTailer, purged: Floor, floor: Floor) -> None:
         """Remove the messages below a floor. The one at the floor stays, because `NatsLogReader.verify` reads it."""
+        reader, size = tailer.log, _PURGE_MESSAGES + 2 * _measure_step(tailer, floor.fold)
         subjects, partition, base = self._connection.subjects, reader.partition, floor.fold.sequence
         ends = dict.fromkeys((subjects.index(partition), subjects.floor(partition)), base)
         if partition == SESSION:
@@ -190,10 +192,15 @@ class NatsRetainer:
         for subject, end in ends.items():
             start = await reader.find_first(subject)
             while start is not None and start < end:
-                start = min(end, start + _PURGE_MESSAGES)
+                start = min(end, start + size)
                 request = {"filter": subject, "seq": start}
                 if error := await call_api(self._connection, f"STREAM.PURGE.{reader.name}", request, _TIMEOUT_S):
                     raise LogError(f"cannot purge JetStream stream {reader.name}: {error.description}")
+
+
+def _measure_step(tailer: LogTailer, floor: PartitionFold) -> int:
+    """Return the number of messages that are not worth a purge, if the log is kept from `floor` on."""
+    return max(0, tailer.fold.sequence - floor.sequence - tailer.log.reach) // _STEPS
 
 
 async def _complete_placements(reader: NatsLogReader, current: Floor, fold: PartitionFold) -> PartitionFold:

@@ -27,8 +27,9 @@ from ordinal.exchange.streams.jetstream.fold import PartitionFold
 from ordinal.exchange.streams.jetstream.history import JetStreamHistory
 from ordinal.exchange.streams.jetstream.indexer import Indexer
 from ordinal.exchange.streams.jetstream.messages import Append, Share
+from ordinal.exchange.streams.jetstream.retainer import NatsRetainer
 from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.exchange.streams.retention import Retention
+from ordinal.exchange.streams.retention import REMOVE, Retention
 from ordinal.times import LogTimeNs
 from tests.exchange.streams.jetstream.logs import (
     PARTITIONS,
@@ -247,6 +248,22 @@ async def test_commands_outlive_their_placements_and_excerpts(venue: Venue, tmp_
     assert min(it.sequence for it in entry.excerpts) > writer.log.floor.fold.sequence
     await writer.write_randomly((*streams, "tape"), 6)
     await check_backup(venue, writer, "refdata", tmp_path)
+
+
+@pytest.mark.usefixtures("_small_scale")
+async def test_long_log_is_not_purged_for_a_few_messages(venue: Venue) -> None:
+    writer, times = venue.writers["sym-1"], []
+    for count in (10, 90, 900):
+        await write_messages(writer, "clock", count)
+        await writer.index()
+        times.append(writer.fold.clock.time + 1)
+    for tailer in venue.tailers.values():
+        await tailer.sync()
+    retainer = NatsRetainer(venue.admin, venue.tailers, Retention(REMOVE, 0), lambda _: False)
+    await retainer.apply(times[0])
+    assert await venue.floors() == {}
+    await retainer.apply(times[1])
+    assert await venue.floors() == {"sym-1": 100}
 
 
 @pytest.mark.parametrize("thousands", [2, pytest.param(120, marks=pytest.mark.soak)])
