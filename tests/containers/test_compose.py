@@ -116,11 +116,12 @@ def test_the_venue_continues_from_the_volume_of_separate_processes(tmp_path: Pat
     base, data = free_port_base(PORT_OFFSETS), str(tmp_path / "data" / "venue")
     running = {}
     with (tmp_path / "log").open("wb") as log:
-        for name in (*load_venue(CLEARING_DEMO).processes, OPERATOR):
+        for name in load_venue(CLEARING_DEMO).processes:
             arguments = [ORDINAL, "process", name, "--port-base", str(base)]
             running[name] = subprocess.Popen(arguments, cwd=config, stdout=log, stderr=log)
     try:
-        assert running.pop(OPERATOR).wait(DEADLINE_S) == 0
+        wait_for(partial(health_command.run_command, ["health", data, "sequencer"]), 0)
+        assert ordinal("process", OPERATOR, "--port-base", str(base), cwd=config).returncode == 0
         wait_until_healthy(base + 80)
         for name in running:
             wait_for(partial(health_command.run_command, ["health", data, name]), 0)
