@@ -62,6 +62,8 @@ from ordinal.gateway.transport.hop import serve_hop
 from ordinal.times import SECOND_NS, Instant, UtcNs
 
 _FIRST_HEARTBEAT_POLL_S = 0.01
+LISTED_SESSIONS = 500
+"""The newest sessions of each port, which the status lists even while they are idle."""
 log = logger()
 
 
@@ -402,6 +404,25 @@ class Gateway:
             await client.close()
         await self._message_log.close()
 
+    def _select_listed_sessions(self) -> list[SessionContext]:
+        """Return the sessions for the status. A row for each of 10,000 members would delay orders at every poll."""
+        listed: list[SessionContext] = []
+        for port in self.ports.values():
+            sessions = list(port.registry.sessions.values())
+            listed += [
+                session
+                for session in sessions[:-LISTED_SESSIONS]
+                if session.owned or session.disabled or (not session.is_of_token and self._has_state(session))
+            ]
+            listed += sessions[-LISTED_SESSIONS:]
+        return listed
+
+    def _has_state(self, session: SessionContext) -> bool:
+        """Return whether a session without an owner may have sequence numbers or unread reports."""
+        if session.last_numbers is not None or session.entry.purpose == "drop_copy":
+            return True
+        return self._journalled is None or session.name in self._journalled
+
     def status(self) -> GatewayStatus:
         """Return the response for the status socket."""
         ports = self.ports.values()
@@ -410,6 +431,7 @@ class Gateway:
             rejections.update(port.registry.rejections() + port.rejected_logons.counts)
         rejected = sorted((logon for port in ports for logon in port.rejected_logons.recent), key=attrgetter("time"))
         lags = {session: handler.reports.count_backlog() for session, handler in self._drop_copy.handlers.items()}
+        listed = self._select_listed_sessions()
         return GatewayStatus(
             ready=self._listening and all(client.connected for client in self._distinct_clients),
             reason=self._opening_step,
@@ -418,9 +440,10 @@ class Gateway:
                 _session_status(
                     self._config.name, session, lags.get(session), self.unread.status(session), self._journalled
                 )
-                for port in ports
-                for session in port.registry.sessions.values()
+                for session in listed
             ],
+            unlisted_sessions=sum(len(port.registry.sessions) for port in ports) - len(listed),
+            is_adding_sessions=bool(self._opening),
             rejected_logons=rejected,
             garbled_messages=[garbled for port in ports for garbled in port.garbled.recent],
             refdata={name: reader.end for name, reader in self._references.items()},

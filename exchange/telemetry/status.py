@@ -108,7 +108,7 @@ class CommitterLinkStatus(Struct):
 
 
 RecordCounts = dict[str, dict[str, dict[str, int]]]
-"""Records by partition, stream and replica tag. The tag of an unreplicated writer is empty."""
+"""Records by partition, stream or group of streams, and replica tag. The tag of an unreplicated writer is empty."""
 
 
 class SequencerStatus(ProcessStatus, tag="sequencer"):
@@ -234,7 +234,7 @@ class TradingStatus(Struct):
     """The end of the trade tape that the replica has computed."""
     resting_orders: int
     phases: dict[str, str]
-    """The name of the trading phase, by symbol."""
+    """The name of the trading phase, by symbol. Settled contracts are left out."""
     orders: dict[str, int]
     """Accepted new orders."""
     trades: dict[str, int]
@@ -453,6 +453,14 @@ class GatewayStatus(ProcessStatus, tag="gateway"):
     """What the gateway waits for before it opens its ports."""
     client_events: dict[str, dict[str, int]] = {}
     """By session purpose: the count of each ClientEvent."""
+    unlisted_sessions: int = 0
+    """The number of idle sessions that `sessions` leaves out, as it does only in a large venue."""
+    is_adding_sessions: bool = False
+    """Whether some session of the applied reference data cannot log on yet."""
+
+    def has_sessions(self, names: set[str]) -> bool:
+        """Return whether these sessions can log on, given that the gateway has applied their reference data."""
+        return not self.is_adding_sessions if self.unlisted_sessions else names <= {row.name for row in self.sessions}
 
 
 # --- the ledger service
@@ -506,6 +514,9 @@ class LedgerStatus(HttpServerStatus, tag="ledger"):
     log_reads: int
     overdrawn: int = 0
     """Credit-checked participants that are blocked because they are beyond a line."""
+    assets: int = 0
+    functions: int = 0
+    """The function names, including removed ones."""
 
 
 # --- the supervisor and the monitor

@@ -4,7 +4,7 @@ import asyncio
 from collections import Counter
 from dataclasses import dataclass, field
 
-from ordinal.exchange.records.trading.entities import Session
+from ordinal.exchange.records.trading.entities import Session, find_token_name
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.exchange.telemetry.status import ClientEvent
 from ordinal.gateway.fix.reject_reasons import Reason
@@ -38,6 +38,7 @@ class SessionContext:
     `announced_reset`: the last reset announced to the client in advance.
     `authentication_failed`: set by a Logon with invalid credentials and cleared by a successful Logon.
     `logon_lock`: serializes Logons, because a rejected one also owns the session while its Logout is journalled.
+    `is_of_token`: whether a monitor uses it for a member token.
     """
 
     entry: Session
@@ -60,6 +61,10 @@ class SessionContext:
     announced_reset: UtcSeconds = 0
     authentication_failed: bool = False
     logon_lock: asyncio.Lock = field(default_factory=asyncio.Lock)
+    is_of_token: bool = field(init=False)
+
+    def __post_init__(self) -> None:
+        self.is_of_token = find_token_name(self.name) is not None
 
     @property
     def name(self) -> str:

@@ -162,8 +162,7 @@ async def publish_plan(context: Context, peer: OperatorPeer, records: Sequence[R
             location or "its earlier position",
             lambda status: (
                 all(status.refdata.get(partition, 0) >= end for partition, end in ends.items())
-                and {entry.comp_id for entry in sessions if entry.purpose in status.purposes}
-                <= {session.name for session in status.sessions}
+                and status.has_sessions({entry.comp_id for entry in sessions if entry.purpose in status.purposes})
             ),
         )
     return location

@@ -222,7 +222,8 @@ class PipelineObserver:
         """Return the document for one round of polls."""
         config = self._config
         self._events.observe(config, polled, health, now)
-        stages = _StageBuilder(config, self._readers, polled, health, self._samples).build()
+        builder = _StageBuilder(config, self._readers, polled, health, self._samples)
+        stages, self._samples = builder.build(), builder.samples
         problems = {check.name: check.reason for check in health.checks if check.reason}
         processes, events = list(self._events.processes.values()), list(self._events.events)
         indexer, nodes = select_indexer(config, polled), list_nodes(config, polled)
@@ -241,7 +242,10 @@ class PipelineObserver:
 
 
 class _StageBuilder:
-    """Builds the stages of one round. `samples` has recent (wall time, count) pairs by component, and is updated."""
+    """Builds the stages of one round. `samples` has recent (wall time, count) pairs by component.
+
+    The attribute `samples` continues only the series of this round, so that a session that has left is forgotten.
+    """
 
     def __init__(
         self,
@@ -257,7 +261,8 @@ class _StageBuilder:
         self._readers = readers
         self._polled = polled
         self._checks = {check.name: check for check in health.checks}
-        self._samples = samples
+        self._earlier_samples = samples
+        self.samples: dict[Hashable, deque[tuple[UtcNs, int]]] = {}
         self._sequencers = select_statuses(polled, SequencerStatus)
         self._indexer = select_indexer(config, polled)
 
@@ -311,10 +316,9 @@ class _StageBuilder:
             return self._describe(name, process, None, None)
         rate = 0.0
         for row in status.sessions:
-            number = None
+            key = name, row.name, inbound
             if row.connected:
-                number = row.next_in if inbound else row.next_out
-            rate += self._measure_rate((name, row.name, inbound), status, number) or 0
+                rate += self._measure_rate(key, status, row.next_in if inbound else row.next_out) or 0
         in_flight = sum(row.in_flight for row in status.sessions) if inbound else None
         return self._describe(name, process, round(rate, 1), in_flight)
 
@@ -360,8 +364,7 @@ class _StageBuilder:
 
     def _measure_rate(self, key: Hashable, status: ProcessStatus | None, count: int | None) -> float | None:
         """Return the growth of `count` per second. A count that decreases, as after a restart, begins a new series."""
-        if (samples := self._samples.get(key)) is None:
-            samples = self._samples[key] = deque(maxlen=_RATE_SAMPLES)
+        samples = self.samples[key] = self._earlier_samples.get(key) or deque(maxlen=_RATE_SAMPLES)
         if count is None or (samples and count < samples[-1][1]):
             samples.clear()
         if status is None or count is None:

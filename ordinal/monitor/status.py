@@ -1,6 +1,7 @@
 """`ordinal status`: poll each process once and combine the results."""
 
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
 from typing import Literal
 
 from msgspec import Struct
@@ -43,12 +44,14 @@ from ordinal.exchange.telemetry.status import (
     ReplicationStatus,
     SafeModeStatus,
     SequencerStatus,
+    SessionStatus,
     count_rejected_reports,
     describe_disk_stall,
     select_latest_sessions,
     select_unread,
 )
-from ordinal.history.venue_log import connect_status, read_log
+from ordinal.history.venue_log import connect_status, read_entities, read_log
+from ordinal.monitor.idle_sessions import list_all_sessions
 from ordinal.monitor.market_state import MarketState, list_active_switches, select_markets
 from ordinal.monitor.pending_rows import PendingRow, list_pending_commands
 from ordinal.monitor.safe_mode import describe_safe_mode
@@ -222,9 +225,10 @@ def _combine(
     roles = [role for host in hosts for role in host.decoders]
     markets = select_markets(hosts)
     halted = [instrument for market in markets.values() for instrument in market.halted]
-    latest = select_latest_sessions(row for gateway in gateways for row in gateway.sessions)
-    unread = select_unread(row for gateway in gateways for row in gateway.sessions)
-    rejected_reports = count_rejected_reports(row for gateway in gateways for row in gateway.sessions)
+    sessions = _list_sessions(config, gateways)
+    latest = select_latest_sessions(sessions)
+    unread = select_unread(sessions)
+    rejected_reports = count_rejected_reports(sessions)
     monitors = list_statuses(polled, MonitorStatus)
     newest_monitor = max(monitors, key=lambda monitor: monitor.plan_log, default=None)
     return VenueStatus(
@@ -250,8 +254,7 @@ def _combine(
                 unread_ms=unread[row.name].age_ms if row.name in unread else None,
                 rejected_reports=rejected_reports[row.name],
             )
-            for gateway in gateways
-            for row in gateway.sessions
+            for row in sessions
         ],
         halted=sorted(halted, key=lambda instrument: (instrument.partition, instrument.symbol)),
         phases=_list_phases(markets),
@@ -270,6 +273,15 @@ def _combine(
             for name, ledger in select_statuses(polled, LedgerStatus).items()
         ],
     )
+
+
+def _list_sessions(config: ProcessConfig, gateways: Sequence[GatewayStatus]) -> list[SessionStatus]:
+    """Return the sessions of every gateway. In a large venue the idle ones come from the log, if it can be read."""
+    if any(gateway.unlisted_sessions and gateway.ready for gateway in gateways):
+        with suppress(CommandError):  # the rest of the status says what is wrong with the log
+            sessions = read_entities(config).sessions
+            return [row for gateway in gateways for row in list_all_sessions(gateway, sessions)]
+    return [row for gateway in gateways for row in gateway.sessions]
 
 
 def _explain_silence(polled: Mapping[str, PollResult]) -> str:

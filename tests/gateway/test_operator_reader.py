@@ -7,6 +7,7 @@ import argon2
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.trading.operator_commands import SessionReset
 from ordinal.exchange.records.trading.reference_data import SessionDisabled, SessionRemoved
+from ordinal.monitor.idle_sessions import list_all_sessions
 from tests.kit.fix_client import values
 from tests.kit.in_process_venue import PASSWORD_HASH, SYMBOL_PARTITIONS, Venue, venue
 from tests.kit.records import UNITS, instrument_set, participant_set, session_set
@@ -301,3 +302,22 @@ async def test_disabled_session_is_logged_out_and_rejected_across_a_restart() ->
         assert values(await acme.until_closed(), 58) == [disabled]
         await running.publish(SessionDisabled("ACME-1", False))
         await running.logged_on()
+
+
+async def test_status_of_a_large_gateway_leaves_out_idle_sessions(running: Venue) -> None:
+    await running.gateway.read_stored_numbers()
+    await (await running.logged_on("ACME-1")).log_off()
+    await running.logged_on("BOLT-1")
+    tokens = [session_set(f"t{number}@monitor", participant="ACME") for number in range(600)]
+    records = [session_set("ACME-NEW"), *tokens]
+    await running.command("sym-1", "refdata", [*map(encode, records)])
+    sessions = running.fix_port().registry.sessions
+    await until(lambda: "t599@monitor" in sessions)
+    await running.command("sym-1", "refdata", [encode(SessionDisabled("t1@monitor", True))])
+    await until(lambda: sessions["t1@monitor"].disabled)
+    status = running.gateway.status()
+    listed = [row.name for row in status.sessions if row.purpose == "order_entry"]
+    assert listed[:-500] == ["ACME-1", "BOLT-1", "t1@monitor"]
+    assert status.has_sessions({"t0@monitor"})
+    numbers = {row.name: row.next_in for row in list_all_sessions(status, (record.session for record in records))}
+    assert [numbers[name] for name in ("ACME-1", "ACME-NEW", "t0@monitor")] == [3, 1, None]

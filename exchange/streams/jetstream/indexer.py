@@ -2,7 +2,6 @@
 
 import asyncio
 import time
-from collections import defaultdict
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
@@ -19,6 +18,7 @@ from ordinal.exchange.streams.jetstream.stall_guard import StallGuard
 from ordinal.exchange.streams.jetstream.store_checks import NatsScrubber, StoreWatcher
 from ordinal.exchange.streams.jetstream.tailer import RETRY_S, LogTailer
 from ordinal.exchange.streams.limits import StreamLimits
+from ordinal.exchange.streams.record_counts import StreamCounts
 from ordinal.exchange.streams.retention import Retention
 from ordinal.exchange.streams.venue_time import TOLERANCE_NS
 from ordinal.exchange.telemetry.log import logger
@@ -53,8 +53,7 @@ class _IndexedPartition:
 
     def __init__(self, connection: Connection, name: str) -> None:
         self.tailer = LogTailer(connection, name, self, _POLL_S)
-        self.appended: defaultdict[str, dict[str, int]] = defaultdict(lambda: defaultdict(int))
-        self.absorbed: defaultdict[str, dict[str, int]] = defaultdict(lambda: defaultdict(int))
+        self.appended, self.absorbed = StreamCounts(name), StreamCounts(name)
         self.differences: dict[str, int] = {}
         """The first position at which replicas differed, by stream."""
         self._connection = connection
@@ -79,9 +78,9 @@ class _IndexedPartition:
             state = self.tailer.fold.streams[attempt.stream]
             appended = sum(len(run.payloads) for run in runs)
             if appended:
-                self.appended[attempt.stream][attempt.tag or ""] += appended
+                self.appended.add(attempt.stream, attempt.tag or "", appended)
             if appended < attempt.count and attempt.fencing_token == state.fencing_token and attempt.first <= state.end:
-                self.absorbed[attempt.stream][attempt.tag or ""] += attempt.count - appended
+                self.absorbed.add(attempt.stream, attempt.tag or "", attempt.count - appended)
 
     def on_batch_end(self) -> None:
         fold, info = self.tailer.fold, self.tailer.info
@@ -267,8 +266,8 @@ class Indexer:
             ready=self.is_ready,
             sequencers={JETSTREAM: LinkStatus(not reason, reason)},
             partitions=[partition.status() for partition in opened.values()],
-            appended={name: dict(partition.appended) for name, partition in opened.items()},
-            absorbed={name: dict(partition.absorbed) for name, partition in opened.items()},
+            appended={name: partition.appended.status() for name, partition in opened.items()},
+            absorbed={name: partition.absorbed.status() for name, partition in opened.items()},
             replica_differences=[
                 ReplicaDifference(name, stream, position)
                 for name, partition in opened.items()

@@ -30,6 +30,7 @@ from ordinal.exchange.streams.local.protocol.block import (
 )
 from ordinal.exchange.streams.local.storage.log_table import LoggedPartition
 from ordinal.exchange.streams.positional_rule import absorbed_count
+from ordinal.exchange.streams.record_counts import StreamCounts
 from ordinal.times import LogTimeNs
 
 _CHECKSUMS_KEPT = 256
@@ -66,6 +67,8 @@ class Stream:
 
     `fencing_token` is the owner's, or 0 if the stream was never owned. The owner's claim is confirmed once everything
     below `owned_from` is settled. An owner that has `yielded` may keep writing until the stream is claimed again.
+
+    `appended` and `absorbed` count records by replica tag, together with those of the stream's group (StreamCounts).
 
     `checksums` holds the running CRC of the payloads at the end of each of the latest runs that replicas appended.
     `unverified` holds, by replica tag, absorbed records that end between two such positions. `differing_at` is the
@@ -206,8 +209,9 @@ class Appender:
         self.latest_blocks: dict[End, SealedBlock] = {}
         """The blocks since the last progress update, by their end. Readers in this process need not parse them."""
         self._streams_limit = streams_limit
+        self.appended, self.absorbed = StreamCounts(self.name), StreamCounts(self.name)
         self.streams = [
-            Stream(stream.name, stream.number, stream.end, stream.end, stream.fencing_token)
+            self._create_stream(stream.name, stream.number, stream.end, stream.fencing_token)
             for stream in sorted(table.streams.values(), key=lambda stream: stream.number)
         ]
         self._by_name = {stream.name: stream for stream in self.streams}
@@ -243,10 +247,14 @@ class Appender:
             return None
         bindings = self.streams[BINDING_NUMBER]
         self._append(bindings, now, [encode(StreamBound(number, name))])
-        stream = Stream(name, number, StreamEnd(0), StreamEnd(0))
+        stream = self._create_stream(name, number, StreamEnd(0), 0)
         self.streams.append(stream)
         self._by_name[name] = stream
         return stream
+
+    def _create_stream(self, name: str, number: int, end: StreamEnd, fencing_token: int) -> Stream:
+        appended, absorbed = self.appended.select(name), self.absorbed.select(name)
+        return Stream(name, number, end, end, fencing_token, appended=appended, absorbed=absorbed)
 
     def record_owner(self, stream: Stream, fencing_token: int, owner: str, now: LogTimeNs) -> None:
         """Append a record of a stream's new owner."""

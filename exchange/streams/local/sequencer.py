@@ -497,8 +497,8 @@ class Sequencer:
         return SequencerStatus(
             ready=True,
             partitions=[_partition_status(appender, clock) for appender, clock in self._clocks.items()],
-            appended={name: _by_tag(appender, "appended") for name, appender in self.appenders.items()},
-            absorbed={name: _by_tag(appender, "absorbed") for name, appender in self.appenders.items()},
+            appended={name: appender.appended.status() for name, appender in self.appenders.items()},
+            absorbed={name: appender.absorbed.status() for name, appender in self.appenders.items()},
             replica_differences=[
                 ReplicaDifference(partition=appender.name, stream=stream.name, stream_position=stream.differing_at)
                 for appender in self.appenders.values()
@@ -538,11 +538,3 @@ def _partition_status(appender: Appender, clock: VenueClock) -> PartitionStatus:
         venue_time=clock.time,
         system_time=clock.reading,
     )
-
-
-def _by_tag(appender: Appender, counter: str) -> dict[str, dict[str, int]]:
-    return {
-        stream.name: {tag or "": count for tag, count in counts.items()}
-        for stream in appender.streams
-        if (counts := getattr(stream, counter))
-    }

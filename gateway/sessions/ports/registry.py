@@ -129,6 +129,8 @@ class SessionRegistry:
         session.last_numbers = owned.fix.next_in, owned.fix.next_out
         session.last_journal_end = owned.store.writer.next
         self._rejections.update(owned.fix.rejections)
+        self._rejections.update(session.rejections)  # so that no status adds up those of every idle session
+        session.rejections.clear()
         releasing = self._acquirer.release(owned, self._resets_of(session.entry))
         session.releasing = spawn(releasing, log_failure)
 
@@ -187,7 +189,8 @@ class SessionRegistry:
         """Return the counts of rejected messages, by code."""
         counted = self._rejections.copy()
         for session in self.sessions.values():
-            counted.update(session.rejections)
+            if session.rejections:
+                counted.update(session.rejections)
             if session.owned is not None:
                 counted.update(session.owned.fix.rejections)
         return counted

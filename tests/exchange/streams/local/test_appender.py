@@ -235,3 +235,20 @@ def test_an_untagged_writer_between_equal_replicas_is_no_difference() -> None:
     appender.publish(tape, "b", run(1, b"v", b"w", b"x"))
     appender.publish(tape, "c", run(0, b"u", b"v", b"w", b"x"))
     assert tape.differing_at is None
+
+
+@pytest.mark.parametrize(
+    ("partition", "streams", "counts"),
+    [
+        ("user-1", ("sym-1/ACME", "sym-1/BOLT/news", "sym-2/ACME"), {"sym-1/*": {"a": 2}, "sym-2/*": {"a": 1}}),
+        ("sym-1", ("orders/ACME/A1", "orders/BOLT/B1", "tape"), {"orders/*": {"a": 2}, "tape": {"a": 1}}),
+        ("session", ("ACME-1", "bot@monitor", "passwords/ACME-1"), {"*": {"a": 3}}),
+    ],
+)
+def test_streams_of_members_are_counted_together(partition: str, streams: tuple[str, ...], counts: dict) -> None:
+    table = LoggedPartition(partition, 3, End(0))
+    table.epoch_starts(Epoch(1))
+    appender = Appender(table, 1_000, streams_limit=3)
+    for name in streams:
+        appender.publish(appender.bind(name, LogTimeNs(1)), "a", run(0, b"x"))
+    assert appender.appended.status() == counts

@@ -1,0 +1,35 @@
+"""Counts of published records, for the status of a sequencer or an indexer.
+
+A status is built several times a second, on an event loop that may carry orders. It must therefore not list the
+streams that exist once for each member or session. Those share the counts of their group, such as `orders/*`.
+"""
+
+from ordinal.exchange.records.partitions import SESSION, PartitionKind
+
+
+class StreamCounts:
+    """A count of one partition's records, by stream or group of streams, and by replica tag."""
+
+    def __init__(self, partition: str) -> None:
+        self._partition = partition
+        self._groups: dict[str, dict[str, int]] = {}
+
+    def select(self, stream: str) -> dict[str, int]:
+        """Return the counts by tag to which the caller adds the records of a stream."""
+        return self._groups.setdefault(self._name_group(stream), {})
+
+    def add(self, stream: str, tag: str, records: int) -> None:
+        """Count records of a stream."""
+        counts = self.select(stream)
+        counts[tag] = counts.get(tag, 0) + records
+
+    def status(self) -> dict[str, dict[str, int]]:
+        """Return a copy of the counts, without the groups that have none."""
+        return {group: dict(counts) for group, counts in self._groups.items() if counts}
+
+    def _name_group(self, stream: str) -> str:
+        if self._partition == SESSION:
+            return "*"
+        prefix = stream.partition("/")[0]
+        is_of_a_member = prefix == "orders" or PartitionKind.of(prefix) is PartitionKind.SYMBOL
+        return f"{prefix}/*" if is_of_a_member else stream
