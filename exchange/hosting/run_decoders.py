@@ -165,10 +165,11 @@ def _build_status(driver: Driver) -> DecoderStatus:
     status = driver.status()
     if _is_matcher(driver) and (tape_end := driver.live_end(trade_tape.STREAM)) is not None:
         matcher = cast("Matcher", driver.decoder)
+        unsettled = (it for it in matcher.instruments.values() if it.terms.settlement_price is None)
         status.trading = TradingStatus(
             tape_end=tape_end,
             resting_orders=matcher.count_resting_orders(),
-            phases={symbol: instrument.phase.name for symbol, instrument in matcher.instruments.items()},
+            phases={instrument.symbol: instrument.phase.name for instrument in unsettled},
             orders=dict(matcher.activity.orders),
             trades=dict(matcher.activity.trades),
             volume=matcher.activity.sum_volumes(),

@@ -113,9 +113,9 @@ class VenueState:
         """The rules that the decoders follow (decision 157)."""
         return Rules(self.limits[RULES].value) if RULES in self.limits else Rules.RELEASE_1_0
 
-    def is_withdrawn(self, token_hash: str) -> bool:
-        """Return whether a token's secret was revoked or replaced."""
-        return token_hash in self.token_hashes and token_hash not in self.index_tokens()
+    def list_settled(self) -> list[str]:
+        """Return the symbols of the settled contracts, in the order of their settlement."""
+        return [symbol for symbol, record in self.delisted.items() if record.settlement_price is not None]
 
     def index_tokens(self) -> dict[str, Token]:
         """Return the tokens that are not revoked, by the hash of their secrets."""

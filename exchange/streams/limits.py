@@ -2,6 +2,9 @@
 
 from dataclasses import dataclass
 
+MEMBER_STREAMS = 95_000
+"""The part of `streams_per_partition` that participants and sessions may need. The rest is for the venue's own."""
+
 
 @dataclass(frozen=True, slots=True)
 class StreamLimits:

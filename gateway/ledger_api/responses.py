@@ -1,9 +1,11 @@
 """The JSON responses of the ledger API. Amounts are decimal text. Docstrings appear in the OpenAPI document."""
 
+from collections.abc import Container
 from datetime import datetime
 from typing import Annotated, Generic, TypeVar
 
 import msgspec
+from msgspec.structs import replace
 
 _Item = TypeVar("_Item")
 Fields = dict[str, Annotated[object, msgspec.Meta(extra_json_schema={"description": "Any JSON value."})]]
@@ -87,6 +89,11 @@ class Balances(Response, frozen=True):
     balances: dict[str, Balance]
     frozen: bool = False
     overdrawn: dict[str, str] = {}
+
+    def omit_empty(self, assets: Container[str]) -> "Balances":
+        """Return a copy without those of `assets` whose total is 0. A position that awaits its payment stays."""
+        kept = {asset: it for asset, it in self.balances.items() if asset not in assets or it.total.strip("0.")}
+        return replace(self, balances=kept)
 
 
 class TradeNumber(Response, frozen=True):

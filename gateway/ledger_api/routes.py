@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from contextlib import contextmanager
 from datetime import date
-from typing import Annotated, NamedTuple, TypeVar
+from typing import Annotated, Literal, NamedTuple, TypeVar
 
 import msgspec
 
@@ -64,6 +64,10 @@ class _Submit(Request, frozen=True):
 
 class _Account(Request, frozen=True):
     account: Name
+
+
+class _Balances(_Account, frozen=True):
+    settled: Annotated[Literal["all", "none"], msgspec.Meta(description="The settled contracts to include.")] = "all"
 
 
 class _Id(Request, frozen=True):
@@ -153,20 +157,21 @@ async def _check_only_freezes_a_member(context: Context, batch: Batch) -> None:
             raise ApiError("conflict", f"account {operation.account!a} is frozen already; nothing needs to be done")
 
 
-async def get_balances(context: Context, parameters: _Account) -> responses.Balances:
+async def get_balances(context: Context, parameters: _Balances) -> responses.Balances:
     """Return an account's balances."""
     check_account(context.token, parameters.account)
     account, queries, presenter = parameters.account, context.queries, context.presenter
     balances = presenter.present_balances(queries.balances(account))
     overdrawn = presenter.present_amounts(queries.overdrafts(account))
-    return responses.Balances(account, balances, account in queries.frozen, overdrawn)
+    found = responses.Balances(account, balances, account in queries.frozen, overdrawn)
+    return found if parameters.settled == "all" else found.omit_empty(set(filter(queries.is_settled, balances)))
 
 
 async def get_booked(context: Context, parameters: _Account) -> responses.Booked:
     """Return an account's balances with the latest trades that they include. An unknown account has no balances."""
     account, queries = parameters.account, context.queries
     is_open = queries.has_account(account)
-    balances = await get_balances(context, parameters) if is_open else responses.Balances(account, {})
+    balances = await get_balances(context, _Balances(account)) if is_open else responses.Balances(account, {})
     last_trades = {partition: responses.TradeNumber(*trade) for partition, trade in queries.last_trades().items()}
     holdings = {asset: context.presenter.present_holding(asset, it) for asset, it in queries.holdings(account).items()}
     amendments, last_id = queries.amendments(account), queries.last_transaction(account) if is_open else 0

@@ -77,6 +77,10 @@ class MarketPresenter(NamedTuple):
         """Return whether an instrument has trades in a partition that it has left."""
         return any(state is not self.instruments[symbol] for state in self.list_traded(symbol))
 
+    def has_ended(self, symbol: str) -> bool:
+        """Return whether the feed has an instrument as delisted. The plan log knows that while it still trades."""
+        return self.instruments[symbol].phase is TradingPhase.DELISTED
+
     def list_stale_symbols(self) -> list[str]:
         """Return the symbols whose books may be out of date."""
         return [symbol for symbol, each in self.instruments.items() if each.partition in self.stale_partitions]

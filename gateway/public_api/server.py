@@ -31,6 +31,7 @@ from ordinal.gateway.http.limits import HttpLimits
 from ordinal.gateway.http.routes import ANYONE, Route
 from ordinal.gateway.http.schemas import decode_parameters
 from ordinal.gateway.http.search import Search
+from ordinal.gateway.http.settled import Settled, select_omitted
 from ordinal.gateway.http.tokens import Tokens, authenticate, read_handshake_secret
 from ordinal.gateway.public_api.connection import WebSocketConnection
 from ordinal.gateway.public_api.places import WebSocketPlaces
@@ -50,6 +51,7 @@ HTTP_RESPONSE_BYTES = 32 * 1024 * 1024
 
 class _InstrumentsQuery(Search, frozen=True, kw_only=True):
     sort: Annotated[Literal["symbol", "trades"] | None, Meta(description="`trades` puts the busiest first.")] = None
+    settled: Settled = "all"
 
 
 class _BookQuery(Request, frozen=True):
@@ -89,12 +91,13 @@ class _CandlesQuery(_RangeQuery, frozen=True):
 def list_instruments(market: MarketPresenter, parameters: _InstrumentsQuery) -> messages.Instruments:
     """List the instruments, with their status, best prices and statistics. `search` matches a symbol or a name."""
     symbols = market.instruments if parameters.sort is None else sorted(market.instruments)
-    states = [market.instruments[symbol] for symbol in symbols]
+    omitted = select_omitted(market.venue, parameters.settled)
+    states = [market.instruments[symbol] for symbol in symbols if not (symbol in omitted and market.has_ended(symbol))]
     if parameters.sort == "trades":
         states.sort(key=lambda state: -state.summary.statistics.trades if state.summary.statistics else 0)
     page, total = parameters.select((state.definition for state in states), lambda it: (it.symbol, it.name or ""))
     instruments = [market.get_presenter(it.symbol).present_instrument() for it in page]
-    return messages.Instruments(instruments, total)
+    return messages.Instruments(instruments, total, len(symbols) - len(states))
 
 
 def get_book(market: MarketPresenter, parameters: _BookQuery) -> messages.Book:

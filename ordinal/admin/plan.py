@@ -7,6 +7,7 @@ import json
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field, fields
 from decimal import Decimal
+from functools import cached_property
 from typing import NamedTuple, TypeVar
 
 import msgspec
@@ -15,6 +16,7 @@ from msgspec import structs
 from ordinal.admin.display_names import check_display_names
 from ordinal.admin.wording import describe_effect, list_reworded
 from ordinal.config.entity_checks import Entities, References, VenueFacts, check_entities, check_one_of, resolve_scales
+from ordinal.config.stream_capacity import check_streams
 from ordinal.config.time_zones import offsets_agree, resolve_future_offsets
 from ordinal.exchange.ledger.limits import LedgerLimits
 from ordinal.exchange.matching.limits import MatcherLimits
@@ -159,6 +161,7 @@ def plan_changes(
     problems = check_entities(state, wanted.entities, facts)
     planner = _Planner(state, wanted, facts, problems)
     plan = planner.build(now)
+    problems += check_streams(state, plan.records, len(facts.symbol_partitions))
     plan.records = [structs.replace(record, who=who, why=why) for record in plan.records]
     if not problems and (excess := max(map(len, map(encode, plan.records)), default=0) - MAX_PAYLOAD_BYTES) > 0:
         problems.append(Problem("why", f"makes a record {excess} bytes too long; shorten the text"))
@@ -219,10 +222,17 @@ class _Planner:
             self._withdraw(symbol)
         if wanted.removed_sessions:
             self._remove_sessions()
-        for name in wanted.revoked_tokens:
+        if wanted.revoked_tokens:
+            self._revoke_tokens()
+
+    def _revoke_tokens(self) -> None:
+        sessions: dict[str | None, list[str]] = {}
+        for comp_id in self._state.sessions:
+            sessions.setdefault(find_token_name(comp_id), []).append(comp_id)
+        for name in self._wanted.revoked_tokens:
             self._problems += check_one_of("token", name, self._state.tokens)
             self._add(TokenRevoked(name), [Change(f"token[{name}]", "revoked")])
-            self._plan.records += (SessionRemoved(it) for it in self._state.sessions if find_token_name(it) == name)
+            self._plan.records += map(SessionRemoved, sessions.get(name, ()))
 
     def _add(self, record: RefdataRecord, changes: list[Change]) -> None:
         """Add a record, unless it changes nothing."""
@@ -442,6 +452,11 @@ class _Planner:
                 message = f"is in the scope_sessions of {session.comp_id}; take it out of those first, or disable it"
                 self._problems.append(Problem(f"session[{name}]", message, is_conflict=True))
 
+    @cached_property
+    def _withdrawn_hashes(self) -> set[str]:
+        """The hashes of the tokens' secrets that were revoked or replaced."""
+        return self._state.token_hashes.difference(self._state.index_tokens())
+
     def _set_token(self, new: Token) -> None:
         key, record = f"token[{new.name}]", self._state.tokens.get(new.name)
         token_hash = self._wanted.token_hashes.get(new.name)
@@ -450,7 +465,7 @@ class _Planner:
             remedy = ", so revoke the token and create another"
             self._keep(f"{key}.participant", record.token.participant, new.participant, remedy)
             self._keep(f"{key}.role", record.token.role, new.role, remedy)
-        if token_hash is not None and not self._state.is_withdrawn(token_hash):
+        if token_hash is not None and token_hash not in self._withdrawn_hashes:
             if record is not None and record.token_hash != token_hash:
                 changes.append(Change(f"{key}.secret", "changed"))
         elif record is not None:

@@ -130,7 +130,7 @@ def _select_for_start(venue: Venue, state: VenueState, is_new: bool) -> Wanted:
     if venue.has_ledger and not state.assets:  # a new ledger would otherwise infer its scales, which are permanent
         held = replace(held, assets=venue.assets, instruments=Entities.of(state).instruments)
     # A token follows the credentials file until a command changes it, so that deleting it there withdraws it.
-    from_file = [name for name, record in state.tokens.items() if Author.decode(record.who).origin is Origin.CONFIG]
+    from_file = {name for name, record in state.tokens.items() if Author.decode(record.who).origin is Origin.CONFIG}
     token_hashes = {token.name: sha256 for sha256, token in venue.tokens.items()}
     stated = _complete_tokens(venue, state).values()
     tokens = tuple(it for it in stated if it.name in from_file or it.name not in state.tokens)
@@ -143,7 +143,7 @@ def _select_for_start(venue: Venue, state: VenueState, is_new: bool) -> Wanted:
         venue.password_hashes,
         {name: sha256 for name, sha256 in token_hashes.items() if name in from_file or name not in state.tokens},
         select_decoder_limits(venue),
-        revoked_tokens=tuple(name for name in from_file if name not in token_hashes),
+        revoked_tokens=tuple(name for name in state.tokens if name in from_file and name not in token_hashes),
         rules=LATEST_RULES if is_new else state.rules,  # an existing venue adopts them once every process can
     )
 

@@ -500,7 +500,8 @@ class Valuation(Struct, frozen=True, omit_defaults=True):
     """A member's positions, cash included, at the current marks. `pnl` is `equity` minus `net_deposits`.
 
     `overdrawn` has the amounts by which it is beyond its credit lines, if that blocks it. `closed_positions` are the
-    assets that it has traded and no longer has, with their PnL.
+    assets that it has traded and no longer has, with their PnL. `omitted` counts those of them that the parameter
+    `settled` has left out. The totals still include these.
     """
 
     participant: str
@@ -511,6 +512,7 @@ class Valuation(Struct, frozen=True, omit_defaults=True):
     positions: list[Position]
     overdrawn: dict[str, str] = {}
     closed_positions: list[Position] = []
+    omitted: int = 0
 
 
 class Standing(Struct, frozen=True, omit_defaults=True):

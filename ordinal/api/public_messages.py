@@ -106,11 +106,15 @@ class Instrument(Response, frozen=True):
     status_reason: StatusReason = None
 
 
-class Instruments(Response, frozen=True):
-    """The instruments that have market data. `total` counts the matches on all pages."""
+class Instruments(Response, frozen=True, omit_defaults=True):
+    """The instruments that have market data. `total` counts the matches on all pages.
+
+    `omitted` counts the contracts that the parameter `settled` has left out, if there are any.
+    """
 
     instruments: list[Instrument]
     total: int
+    omitted: int = 0
 
 
 class Book(Response, frozen=True):

@@ -227,9 +227,24 @@ def _check_rebates(state: VenueState, given: Entities) -> Iterator[Problem]:
     others = {name: record.participant for name, record in state.participants.items()} if given.instruments else {}
     for participant in given.participants:
         others.pop(participant.name, None)
-        yield from islice(_check_own_rates(state, participant, listed.values()), 1)
-    for participant in others.values():
-        yield from islice(_check_own_rates(state, participant, given.instruments), 1)
+    yield from _check_participant_rates(state, given.participants, listed.values())
+    yield from _check_participant_rates(state, others.values(), given.instruments)
+
+
+def _check_participant_rates(
+    state: VenueState, participants: Iterable[Participant], instruments: Collection[Instrument]
+) -> Iterator[Problem]:
+    """Yield the first problem of each participant. Every start checks all of them, so equal rates are checked once."""
+    accepted: set[bytes] = set()
+    for participant in participants:
+        old = state.participants.get(participant.name)
+        rates = encode((participant.maker_fees, participant.taker_fees, old and old.participant.maker_fees))
+        if rates in accepted:
+            continue
+        if problem := next(_check_own_rates(state, participant, instruments), None):
+            yield problem
+        else:
+            accepted.add(rates)
 
 
 def _check_own_rates(

@@ -20,6 +20,7 @@ from ordinal.exchange.hosting.local_storage import locate_sequencer
 from ordinal.exchange.hosting.process_config import AUDITOR, INDEXER, ProcessConfig, Role, SupervisionLimits
 from ordinal.exchange.hosting.releases import explain_old_processes
 from ordinal.exchange.hosting.status_client import name_supervisor
+from ordinal.exchange.ledger.limits import LedgerLimits
 from ordinal.exchange.records.ledger.names import TRANSACTOR
 from ordinal.exchange.records.partitions import CLEARING, COMMAND, PartitionKind, Ticks, select_by_ticks
 from ordinal.exchange.streams.venue_time import TOLERANCE_NS, VenueClock
@@ -46,6 +47,7 @@ from ordinal.exchange.telemetry.status import (
     find_part,
     select_parts,
 )
+from ordinal.monitor.capacity import check_capacity
 from ordinal.polling import (
     NO_INDEXER,
     PollResult,
@@ -132,6 +134,9 @@ class HealthEvaluator:
 
     def __init__(self, config: ProcessConfig) -> None:
         self._stale_after_s = config.limits.select(SupervisionLimits).stale_after_ms / 1000
+        self._ledger_limits = config.limits.select(LedgerLimits)
+        self.member_streams: Mapping[str, int] = {}
+        """The streams that participants and sessions can need, by partition. The monitor sets it."""
         self._trackers: dict[str, _PositionTracker] = {}
         self._states = ReplicaStates()
         self._behind_since: dict[str, dict[str, float]] = {}
@@ -183,6 +188,7 @@ class HealthEvaluator:
         checks += tuple(filter(None, (*damaged.values(), clock, _check_budgets(polled), *_check_certificates(polled))))
         checks += (*_check_scrubs(polled), *_check_installations(polled))
         checks += (*_check_retention(polled), *_check_checkpoints(polled))
+        checks += tuple(check_capacity(list_statuses(polled, LedgerStatus), self._ledger_limits, self.member_streams))
         states = tuple(self._states.differences.values())
         differing = bool(states) or _has_mismatch(polled)
         statuses = select_statuses(polled, GatewayStatus)

@@ -6,7 +6,7 @@ series stays, because the fault has not ended, and its alert must not clear.
 """
 
 from collections import Counter
-from collections.abc import Collection, Container, Iterable, Iterator, Mapping
+from collections.abc import Collection, Container, Iterable, Iterator, Mapping, Set
 from itertools import accumulate
 
 from msgspec.structs import asdict
@@ -97,6 +97,38 @@ def _list_audited(hosts: Iterable[DecoderHostStatus]) -> set[str]:
     return {role.partition for host in hosts for role in host.decoders if role.kind == AUDITOR and not role.stopped}
 
 
+class _SymbolLabels:
+    """Names every instrument of a small venue, and in a large one those that are the first to get an order.
+
+    A settled contract frees its place. No counter may fall, so a symbol that has been counted among the others stays
+    there, even if it is settled or a place becomes free.
+    """
+
+    def __init__(self) -> None:
+        self.named: set[str] = set()
+        self.settled: Set[str] = frozenset()
+        self._others: set[str] = set()
+
+    def observe(self, totals: Collection[PartitionTotals], settled: Set[str]) -> None:
+        """Give a label to the instruments that need one after a round of polls."""
+        self.settled = settled
+        self.named = self.named - settled
+        waiting = set[str]().union(*(total.symbols for total in totals)).difference(settled, self.named, self._others)
+        if len(self.named) + len(waiting) <= NAMED_INSTRUMENTS:
+            self.named |= waiting
+            return
+        active = (symbol for total in totals for (_, symbol), value in total.counts.items() if value)
+        for symbol in dict.fromkeys(filter(waiting.__contains__, active)):
+            group = self.named if len(self.named) < NAMED_INSTRUMENTS else self._others
+            group.add(symbol)
+
+    def find(self, symbol: str) -> str | None:
+        """Return the label under which an instrument is counted, or None if it is left out."""
+        if symbol in self.named:
+            return symbol
+        return OTHER_SYMBOLS if symbol in self._others or symbol not in self.settled else None
+
+
 class VenueCollector(Collector):
     """Exports the latest poll results. A scrape does not contact any process. `config` is the monitor's."""
 
@@ -104,10 +136,12 @@ class VenueCollector(Collector):
         self.config = config
         self.is_in_safe_mode: bool | None = None
         """None until the monitor has read the plan log."""
+        self.settled: Set[str] = frozenset()
+        """The settled contracts, which have no series."""
         self._polled: Mapping[str, PollResult] = {}
         self._health: Health | None = None
         self._trading: dict[str, PartitionTotals] = {}
-        self._named_symbols: set[str] = set()
+        self._labels = _SymbolLabels()
         self._faults = _ReportedFaults()
 
     def observe(self, polled: Mapping[str, PollResult], health: Health) -> None:
@@ -116,20 +150,7 @@ class VenueCollector(Collector):
         hosts = list_statuses(polled, DecoderHostStatus)
         update_totals(self._trading, hosts)
         self._faults.observe(hosts)
-        self._name_symbols()
-
-    def _name_symbols(self) -> None:
-        """Name every instrument of a small venue, and in a large one those that are the first to get an order.
-
-        A name is never taken back or given to a symbol that has been counted among the others, so no counter falls.
-        """
-        counts = [(symbol, value) for total in self._trading.values() for (_, symbol), value in total.counts.items()]
-        all_fit = len({symbol for symbol, _ in counts}) <= NAMED_INSTRUMENTS
-        for symbol, value in counts:
-            if len(self._named_symbols) == NAMED_INSTRUMENTS:
-                return
-            if value or all_fit:
-                self._named_symbols.add(symbol)
+        self._labels.observe(self._trading.values(), self.settled)
 
     def collect(self) -> Iterator[Metric]:
         """Yield the metric families of the latest round."""
@@ -148,8 +169,8 @@ class VenueCollector(Collector):
         hosts = list_statuses(self._polled, DecoderHostStatus)
         yield from _decoder_metrics(hosts, self._health)
         yield _audit_metric(hosts, self._faults.audit_mismatches)
-        yield from _trading_metrics(self._trading, self._named_symbols)
-        yield from _market_metrics(self._trading, self._faults, self._named_symbols)
+        yield from _trading_metrics(self._trading, self._labels)
+        yield from _market_metrics(self._trading, self._faults, self._labels)
         yield _gauge("safe_mode", "1 while the venue is in safe mode.", (), [((), self.is_in_safe_mode)])
         gateways = select_statuses(self._polled, GatewayStatus)
         yield from _gateway_metrics(gateways)
@@ -405,20 +426,20 @@ def _audit_metric(hosts: Iterable[DecoderHostStatus], mismatches: set[str]) -> M
     )  # fmt: skip
 
 
-def _trading_metrics(totals: Mapping[str, PartitionTotals], named: Container[str]) -> Iterator[Metric]:
+def _trading_metrics(totals: Mapping[str, PartitionTotals], symbols: _SymbolLabels) -> Iterator[Metric]:
     labels = ("partition", "symbol")
     texts = {"orders": "Accepted new orders.", "trades": "Trades.", "volume": "Traded quantity, as in OrderQty(38)."}
     sums: dict[str, dict[tuple[str, str], float]] = {name: {} for name in texts}
     for partition, total in totals.items():
         for (name, symbol), value in total.counts.items():
-            key = (partition, symbol if symbol in named else OTHER_SYMBOLS)
-            sums[name][key] = sums[name].get(key, 0) + float(value)
+            if (label := symbols.find(symbol)) is not None:
+                sums[name][partition, label] = sums[name].get((partition, label), 0) + float(value)
     for name, text in texts.items():
         yield _counter(name, text, labels, sums[name].items())
 
 
 def _market_metrics(
-    totals: Mapping[str, PartitionTotals], faults: _ReportedFaults, named: Container[str]
+    totals: Mapping[str, PartitionTotals], faults: _ReportedFaults, symbols: _SymbolLabels
 ) -> Iterator[Metric]:
     markets = {partition: total.latest for partition, total in totals.items() if total.latest is not None}
     yield _gauge(
@@ -429,7 +450,7 @@ def _market_metrics(
     phases |= {partition: market.phases for partition, market in markets.items()}
     yield _gauge(
         "instrument_status", "1 for an instrument's current status.", ("partition", "symbol", "status"),
-        _list_statuses(phases, named),
+        _list_statuses(phases, symbols),
     )  # fmt: skip
     yield _gauge(
         "kill_switches", "Active kill switches.", ("partition", "scope"),
@@ -442,13 +463,15 @@ def _market_metrics(
     )  # fmt: skip
 
 
-def _list_statuses(markets: Mapping[str, Mapping[str, str]], named: Container[str]) -> Samples:
+def _list_statuses(markets: Mapping[str, Mapping[str, str]], symbols: _SymbolLabels) -> Samples:
     """Yield every status of the named instruments. Of the others, some halted ones are named too, for the alert."""
     spare_names = NAMED_INSTRUMENTS
     for partition, market in markets.items():
         phases: dict[str, set[str]] = {}
         for symbol, current in market.items():
-            if symbol in named:
+            if symbol in symbols.settled:  # a partition that it had left does not know that
+                continue
+            if symbol in symbols.named:
                 phases[symbol] = {current}
             elif current == TradingPhase.HALTED.name and spare_names:
                 spare_names -= 1

@@ -10,6 +10,7 @@ from datetime import UTC, datetime
 
 from prometheus_client import CollectorRegistry, generate_latest
 
+from ordinal.config.stream_capacity import count_streams
 from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.hosting.safe_mode_request import has_request
 from ordinal.exchange.hosting.status_client import StatusClient
@@ -167,6 +168,9 @@ class Monitor:
         self._has_member_tokens = any(token.participant is not None for token in self.tokens.values())
         served = {record.participant.user_partition for record in state.participants.values()}
         self._without_participants = set(self._user_partitions) - served
+        self._collector.settled = frozenset(state.list_settled())
+        symbol_partitions = PartitionKind.SYMBOL.select(home.name for home in self.config.partitions)
+        self._evaluator.member_streams = count_streams(state, len(symbol_partitions))
         self.plan_committed.set()
         for callback in self.on_tokens:
             callback()

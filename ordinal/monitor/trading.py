@@ -33,6 +33,8 @@ class PartitionTotals:
     def __init__(self) -> None:
         self.counts: Counts = {}
         self.latest: TradingStatus | None = None
+        self.symbols: set[str] = set()
+        """Every instrument that a replica has listed."""
         self._tape_end = -1
         """The end of the trade tape up to which `counts` is complete."""
         self._offsets: dict[str | None, tuple[tuple[int, int], Counts]] = {}
@@ -58,7 +60,9 @@ class PartitionTotals:
             else:
                 self._offsets.clear()  # no replica can tell what happened in between, so that is not counted
             self._align(replicas)
-        for symbol in newest.trading.phases:  # rate() would miss the first event of a series that did not start at 0
+        # rate() would miss the first event of a series that did not start at 0.
+        for symbol in [it for it in newest.trading.phases if it not in self.symbols]:
+            self.symbols.add(symbol)
             for counter in ("orders", "trades", "volume"):
                 self.counts.setdefault((counter, symbol), 0)
 

@@ -22,6 +22,7 @@ from ordinal.exchange.records.trading.entities import DEFAULT_QUOTE_ASSET, DEFAU
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.rules import Rules
 from ordinal.exchange.reference.venue_state import VenueState
+from ordinal.gateway.http.settled import Settled, select_omitted
 from ordinal.gateway.ledger_api.responses import Balance, Balances, Booked, Holding
 from ordinal.gateway.messages.value_texts import AVG_PX_DECIMALS
 from ordinal.gateway.public_api.source import MarketDataSource
@@ -334,11 +335,17 @@ class Valuer:
             raise ApiError("not_found", f"no participant {participant!a}; `admin participant list` shows them")
         return self.value(await self.read_balances(participant))
 
-    def value(self, booked: Booked) -> Valuation:
-        """Return the valuation of a participant's balances."""
+    def select_omitted(self, settled: Settled) -> Collection[str]:
+        """Return the contracts that a list with this value of the parameter `settled` leaves out."""
+        return select_omitted(self._monitor.entities, settled)
+
+    def value(self, booked: Booked, settled: Settled = "all") -> Valuation:
+        """Return the valuation of a participant's balances, with the selected settled contracts."""
         found = booked.balances
         valuation = value_balances(found.account, found.balances, booked.holdings, self._get_prices())
-        return replace(valuation, overdrawn=found.overdrawn)
+        omitted, closed = self.select_omitted(settled), valuation.closed_positions
+        shown = [position for position in closed if position.asset not in omitted]
+        return replace(valuation, overdrawn=found.overdrawn, closed_positions=shown, omitted=len(closed) - len(shown))
 
     async def read_balances(self, participant: str, is_current: Callable[[Booked], bool] | None = None) -> Booked:
         """Return a participant's balances, once they satisfy any `is_current`. This needs no market data."""

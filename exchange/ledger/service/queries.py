@@ -211,6 +211,11 @@ class LedgerQueries:
         """Return whether an account is that of a participant."""
         return account in self._state.credit_lines
 
+    def is_settled(self, asset: str) -> bool:
+        """Return whether an asset is a contract that has been settled."""
+        contract = self._state.contracts.get(asset)
+        return contract is not None and contract.settlement is not None
+
     def balances(self, account: str) -> dict[str, Balance]:
         """Return an account's balance in each asset in which it has had an entry or has a credit line, by asset."""
         state, stored, balances = self._state, self._require_account(account), {}

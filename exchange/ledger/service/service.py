@@ -178,6 +178,8 @@ class LedgerService:
             failed_submissions=dict(self._failures),
             log_reads=self._reader.reads,
             overdrawn=len(state.overdrawn),
+            assets=len(state.assets),
+            functions=len(state.functions),
         )
 
     # --- submitting

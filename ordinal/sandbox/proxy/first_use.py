@@ -108,7 +108,7 @@ class FirstUse:
         """
         async with self._take_turn():
             state, token_hash = await self._operator.read_state(), hash_token(secret)
-            if token_hash in state.index_tokens() or state.is_withdrawn(token_hash):
+            if token_hash in state.token_hashes:
                 return
             if secret == COUNTERPARTY:
                 raise ApiError("forbidden", f"token {secret}: that is the sandbox's counterparty; use any other token")

@@ -94,7 +94,7 @@ class KillSwitches(Struct, frozen=True):
     kill_switches: list[KillSwitchStatus]
 
 
-class AccountRow(Struct, frozen=True):
+class AccountRow(Struct, frozen=True, omit_defaults=True):
     """A page of an account's balances, by asset. `total` counts the matching assets on all pages."""
 
     account: str
@@ -103,6 +103,8 @@ class AccountRow(Struct, frozen=True):
     total: int
     overdrawn: dict[str, str]
     """The amounts by which a credit-checked participant is beyond its lines."""
+    omitted: int = 0
+    """The number of settled contracts that the parameter `settled` has left out."""
 
 
 class MessageRow(Struct, frozen=True):

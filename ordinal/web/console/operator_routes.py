@@ -1,5 +1,6 @@
 """The JSON endpoints of the console. Docstrings appear in the OpenAPI document."""
 
+from collections.abc import Container
 from decimal import Decimal
 from typing import NamedTuple
 
@@ -20,7 +21,9 @@ from ordinal.exchange.telemetry.status import (
 )
 from ordinal.gateway.http.routes import ANYONE, Route
 from ordinal.gateway.http.search import Search, SearchText
+from ordinal.gateway.http.settled import Settled, select_omitted
 from ordinal.gateway.ledger_api.responses import OverdrawnAccount, Page
+from ordinal.monitor.idle_sessions import list_all_sessions
 from ordinal.monitor.market_state import list_active_switches, select_markets
 from ordinal.monitor.monitor import Monitor
 from ordinal.monitor.pipeline import Pipeline
@@ -50,10 +53,12 @@ class _BalancesQuery(Request, frozen=True):
     cursor: str = ""
     search: SearchText = ""
     asset: SearchText = ""
+    settled: Settled = "all"
 
 
 class _AccountQuery(Search, frozen=True, kw_only=True):
     account: str
+    settled: Settled = "all"
 
 
 class _OverdrawnQuery(Request, frozen=True):
@@ -81,7 +86,8 @@ async def get_pipeline(context: ConsoleContext, parameters: Request) -> Pipeline
 async def list_sessions(context: ConsoleContext, parameters: Search) -> SessionList:
     """List the FIX sessions, rejected Logons and garbled messages. `search` matches a CompID or a participant."""
     gateways = select_statuses(context.monitor.polled, GatewayStatus).values()
-    best = select_latest_sessions(row for gateway in gateways for row in gateway.sessions)
+    sessions = [record.session for record in context.monitor.entities.sessions.values()]
+    best = select_latest_sessions(row for gateway in gateways for row in list_all_sessions(gateway, sessions))
     unread = select_unread(row for gateway in gateways for row in gateway.sessions)
     rejected_reports = count_rejected_reports(row for gateway in gateways for row in gateway.sessions)
     page, total = parameters.select((best[name] for name in sorted(best)), lambda it: (it.name, it.participant))
@@ -182,17 +188,19 @@ async def list_kill_switches(context: ConsoleContext, parameters: Request) -> Ki
 async def list_balances(context: ConsoleContext, parameters: _BalancesQuery) -> Page[AccountRow]:
     """List the ledger's accounts with their first 12 assets. Each is read separately, so a page is not a snapshot."""
     assets = Search(search=parameters.asset, limit=_ASSETS_PER_ACCOUNT)
+    omitted = select_omitted(context.monitor.entities, parameters.settled)
 
     async def read_page(ledger: LedgerClient) -> Page[AccountRow]:
         page = await ledger.list_accounts(parameters.cursor, _ACCOUNTS_PER_PAGE, parameters.search)
-        return Page([await _read_account(ledger, account, assets) for account in page.items], page.next)
+        return Page([await _read_account(ledger, account, assets, omitted) for account in page.items], page.next)
 
     return await context.ledger.read(read_page)
 
 
 async def list_account_balances(context: ConsoleContext, parameters: _AccountQuery) -> AccountRow:
     """List the balances of one account. `search` matches an asset."""
-    return await context.ledger.read(lambda ledger: _read_account(ledger, parameters.account, parameters))
+    omitted = select_omitted(context.monitor.entities, parameters.settled)
+    return await context.ledger.read(lambda ledger: _read_account(ledger, parameters.account, parameters, omitted))
 
 
 async def list_overdrawn(context: ConsoleContext, parameters: _OverdrawnQuery) -> Page[OverdrawnAccount]:
@@ -200,10 +208,11 @@ async def list_overdrawn(context: ConsoleContext, parameters: _OverdrawnQuery) -
     return await context.ledger.read(lambda ledger: ledger.list_overdrawn(parameters.cursor))
 
 
-async def _read_account(ledger: LedgerClient, account: str, assets: Search) -> AccountRow:
+async def _read_account(ledger: LedgerClient, account: str, assets: Search, omitted: Container[str]) -> AccountRow:
     found = await ledger.get_balances(account)
-    page, total = assets.select(found.balances.items(), lambda it: (it[0],))
-    return AccountRow(account, dict(page), found.frozen, total, found.overdrawn)
+    shown = found.omit_empty(omitted).balances
+    page, total = assets.select(shown.items(), lambda it: (it[0],))
+    return AccountRow(account, dict(page), found.frozen, total, found.overdrawn, len(found.balances) - len(shown))
 
 
 PIPELINE_ROUTE = Route("GET", "/api/v1/pipeline", get_pipeline, ANYONE)

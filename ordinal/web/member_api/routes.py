@@ -30,6 +30,7 @@ from ordinal.api.schemas import Request
 from ordinal.exchange.fair_queue import PacedQueue
 from ordinal.exchange.records.trading.entities import Token
 from ordinal.gateway.http.routes import ANYONE, Route, encode_slice
+from ordinal.gateway.http.settled import Settled
 from ordinal.gateway.http.tokens import DEMO, DEMO_MEMBERS, Tokens, hash_token, name_holder
 from ordinal.gateway.ledger_api.responses import Balances, Booked
 from ordinal.web.member_api.booking import is_booked
@@ -85,6 +86,10 @@ class _OrdersQuery(Request, frozen=True):
 class _CancelQuery(Request, frozen=True):
     symbol: SymbolText | None = None
     side: Side | None = None
+
+
+class _BalancesQuery(Request, frozen=True):
+    settled: Settled = "all"
 
 
 class _FillsQuery(Request, frozen=True):
@@ -164,17 +169,17 @@ async def list_fills(context: Context, parameters: _FillsQuery) -> Fills:
     return await read_fills(reports, ends, parameters.symbol, parameters.limit, context.charge, take_turn)
 
 
-async def get_own_balances(context: Context, parameters: Request) -> Balances:
+async def get_own_balances(context: Context, parameters: _BalancesQuery) -> Balances:
     """Return the participant's balances. They include every fill that was reported before this request."""
-    return (await context.read_balances()).balances
+    return (await context.read_balances()).balances.omit_empty(context.valuer.select_omitted(parameters.settled))
 
 
-async def get_own_positions(context: Context, parameters: Request) -> Valuation:
+async def get_own_positions(context: Context, parameters: _BalancesQuery) -> Valuation:
     """Return the participant's positions at the current marks, with its equity and PnL.
 
     They include every fill that was reported before this request.
     """
-    return context.valuer.value(await context.read_balances())
+    return context.valuer.value(await context.read_balances(), parameters.settled)
 
 
 async def get_own_statement(context: Context, parameters: StatementQuery) -> Statement:

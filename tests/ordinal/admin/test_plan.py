@@ -3,11 +3,13 @@
 import tomllib
 from dataclasses import replace
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 from msgspec import structs
 
 from ordinal.admin.plan import Plan, Wanted, find_missing_ledger_records, find_missing_records, plan_changes
+from ordinal.config import entity_checks
 from ordinal.config.entity_checks import Entities
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.ledger.operations import DefineAsset
@@ -383,3 +385,46 @@ def test_announced_result_fixes_the_closing_time_and_precedes_a_move(log: Log) -
     log.apply(Wanted(settled={"RAIN": "0"}))
     assert log.state.announced == {}
     assert log.problems(announcement)[0].startswith("instrument[RAIN]: was settled at 0, which is final")
+
+
+def test_full_user_partition_refuses_only_new_participants(log: Log) -> None:
+    log.facts = replace(log.facts, symbol_partitions=tuple(f"sym-{number}" for number in range(1, 100)))
+    log.change(participants=tuple(participant_set(f"M{number}").participant for number in range(948)))
+    assert log.problems(participants=(participant_set("MORE").participant,)) == [
+        "participant: partition user-1 would need 95100 streams; allowed: 95000 (member_streams); "
+        "give new participants another user_partition"
+    ]
+    log.state.apply(participant_set("MORE"))  # as an earlier release allowed
+    others = participant_set("MORE", max_open_orders=5).participant, participant_set("DUNE", "user-2").participant
+    assert len(log.change(participants=others)) == 2
+
+
+def test_full_session_partition_refuses_only_new_names(log: Log) -> None:
+    old, new = (Token(name=name, role="trader", participant="ACME") for name in ("old", "new"))
+    log.change({"old": "a" * 64}, tokens=(old,))
+    log.state.session_owners |= {f"revoked-{number}@monitor": "ACME" for number in range(95_000)}
+    (problem,) = log.problems(Wanted(Entities(tokens=(new,)), token_hashes={"new": "b" * 64}))
+    assert problem.endswith("(member_streams); reuse the names of removed sessions and revoked tokens")
+    reused = structs.replace(new, name="revoked-1")
+    assert log.change({"revoked-1": "b" * 64}, tokens=(reused,)) == ["token[revoked-1] added"]
+    log.facts = replace(log.facts, monitors=("monitor", "second"))
+    log.change(tokens=(old,))
+    assert "old@second" in log.state.sessions
+
+
+def test_tokens_of_a_credentials_file_are_indexed_once(log: Log) -> None:
+    hashes = {f"t{number}": f"{number:064x}" for number in range(50)}
+    tokens = tuple(Token(name=name, role="viewer") for name in hashes)
+    log.change(hashes, tokens=tokens)
+    with patch.object(log.state, "index_tokens", wraps=log.state.index_tokens) as index:
+        assert log.change(hashes, tokens=tokens) == []
+    assert index.call_count == 1
+
+
+def test_equal_rates_of_many_participants_are_checked_once(log: Log) -> None:
+    def count_parsed_rates(names: str) -> int:
+        with patch.object(entity_checks, "parse_rate", wraps=entity_checks.parse_rate) as parse:
+            log.change(participants=tuple(participant_set(it, taker_fees={"*": "0.1"}).participant for it in names))
+        return parse.call_count
+
+    assert count_parsed_rates("A") == count_parsed_rates("BCDEFG") == 8

@@ -473,3 +473,11 @@ def test_disk_is_named_only_if_a_sequencer_that_waits_for_it_makes_no_progress()
     health = evaluate_with(stall)
     reason = "the disk of /nowhere has stalled (docs/venue/storage.md, Recover from a stalled disk)"
     assert (health.status, health.checks[0].name, health.checks[0].reason) == ("failed", "sequencer disk", reason)
+
+
+def test_health_warns_before_members_have_used_up_the_streams() -> None:
+    evaluator = HealthEvaluator(monitor_config())
+    evaluator.member_streams = {"user-1": 85_500, "user-2": 85_499}
+    assert [check.reason for check in evaluator.evaluate(round_at(1.0), 1.0).checks if check.name == "capacity"] == [
+        "member_streams of partition user-1: 85500 of 95000 are in use; give new participants another user_partition"
+    ]

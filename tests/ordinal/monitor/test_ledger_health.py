@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import plan_processes
+from ordinal.exchange.records.ledger.names import SYSTEM_ACCOUNTS
 from ordinal.exchange.telemetry.status import (
     DecoderHostStatus,
     Health,
@@ -84,3 +85,16 @@ def test_alert_counters_are_not_exported_while_catching_up(ready: bool, alerts: 
         7,
     ]
     assert samples.get(("ordinal_ledger_alerts_total", "ledger", "overdraft")) == alerts
+
+
+@pytest.mark.parametrize(
+    ("table", "used", "limit"), [("accounts", 900_000, 1_000_000), ("assets", 9_000, 10_000), ("functions", 231, 256)]
+)
+def test_health_warns_before_a_table_is_full(table: str, used: int, limit: int) -> None:
+    count = used + len(SYSTEM_ACCOUNTS) if table == "accounts" else used
+    assert evaluate(LEDGER, {table: count - 1}, ()).status == "ok"
+    health = evaluate(LEDGER, {table: count}, ())
+    assert health.status == "degraded"
+    assert {check.name: check.reason for check in health.checks if check.reason} == {
+        "capacity": f"limits.ledger_{table}: {used} of {limit} are in use; raise it, and restart the venue"
+    }

@@ -22,10 +22,13 @@ from ordinal.polling import PollResult
 from tests.ordinal.monitor.demo_status import ACME_SESSION, monitor_config, round_at
 
 
-def scrape(*rounds: dict[str, PollResult]) -> dict[str, float]:
-    """Return the value of each sample after these rounds."""
+def scrape(*rounds: dict[str, PollResult] | set[str]) -> dict[str, float]:
+    """Return the value of each sample after these rounds. A set has the contracts that are settled from then on."""
     collector, evaluator = VenueCollector(monitor_config()), HealthEvaluator(monitor_config())
     for results in rounds:
+        if isinstance(results, set):
+            collector.settled = results
+            continue
         collector.observe(results, evaluator.evaluate(results, 1.0))
     registry = CollectorRegistry(auto_describe=False)
     registry.register(collector)
@@ -151,6 +154,21 @@ def test_large_venue_names_what_is_active_and_keeps_its_totals() -> None:
     assert halted == ['ordinal_instrument_status{partition="sym-1",status="halted",symbol="S4000"}']
     assert samples['ordinal_session_connected{gateway="gateway-1",session="M4999"}'] == 1
     assert samples['ordinal_sessions_logged_on{gateway="gateway-1"}'] == 1
+
+
+def test_settled_contract_has_no_series() -> None:
+    samples = scrape(large_round(2, {}), large_round(2, {"S0": 1}), {"S0"}, large_round(2, {"S0": 1}))
+    assert {name.split('symbol="')[1] for name in samples if "symbol=" in name} == {'S1"}'}
+
+
+def test_settled_contracts_free_their_names_and_no_counter_falls() -> None:
+    orders = {f"S{n}": 1 for n in range(260)}
+    settled = {f"S{n}" for n in range(255)}
+    samples = scrape(large_round(260, {}), large_round(260, orders), settled, large_round(261, orders | {"S260": 3}))
+    assert {name: value for name, value in samples.items() if name.startswith("ordinal_orders_total")} == {
+        'ordinal_orders_total{partition="sym-1",symbol="(other)"}': 10,
+        'ordinal_orders_total{partition="sym-1",symbol="S260"}': 3,
+    }
 
 
 def scrape_drop_copy(*views: dict[str, object]) -> dict[str, float]:

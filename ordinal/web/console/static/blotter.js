@@ -20,6 +20,7 @@ import {
   profit,
   scroller,
   searchBox,
+  settledOffer,
   sideText,
   status,
   table,
@@ -115,6 +116,7 @@ export function showBlotter(member, report, signal) {
       render();
     },
     signIn: openSignIn,
+    showSettled: () => member.showSettled(),
     amend: (id) => member.orders.has(id) && openAmendment(member.orders.get(id), report),
     cancel: (id) =>
       cancel(sendUntilAnswered, `orders/${id}`, (order) => [el("b", "Canceled: "), describeOrder(order)]),
@@ -161,7 +163,9 @@ function listRows({ orders, fills, settlements, valuation, mayTrade }, filter) {
   }[tab]();
   const rows = all.filter((row) => (row.symbol ?? row.asset).toLowerCase().includes(filter));
   const older =
-    tab in OLDER && fills.length >= KEPT_FILLS && notice(OLDER[tab], "The member API lists older ones.");
+    tab === "positions"
+      ? settledOffer(valuation.omitted)
+      : tab in OLDER && fills.length >= KEPT_FILLS && notice(OLDER[tab], "The member API lists older ones.");
   if (!rows.length) return [notice(all.length ? "No matches" : `No ${tab === "orders" ? "open orders" : tab}`), older];
   const rest =
     rows.length > SHOWN_ROWS && notice(`${grouped(rows.length - SHOWN_ROWS)} more`, "Filter by symbol to see them.");

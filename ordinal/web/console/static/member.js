@@ -36,6 +36,7 @@ export class Member extends EventTarget {
   #signal;
   #redraw = null;
   #booking = null;
+  #settled = "recent";
 
   /** Without `isValued`, it does not request the positions and PnL. */
   constructor(signal, { isValued = true } = {}) {
@@ -49,6 +50,12 @@ export class Member extends EventTarget {
     memberToken.set(secret);
     dispatchEvent(new Event("userchange"));
     this.#follow();
+  }
+
+  /** Include every settled contract in the positions, and not only the latest. */
+  showSettled() {
+    this.#settled = "all";
+    attempt(() => this.#value(this.#signal), () => {}, this.#signal);
   }
 
   /** Return an order as its latest event showed it, if that was recent. */
@@ -146,7 +153,7 @@ export class Member extends EventTarget {
     if (!this.isValued) return;
     if (this.valuation?.status === 404) return; // the venue has no ledger, or no market data
     try {
-      this.valuation = await get("positions", {}, signal);
+      this.valuation = await get("positions", { settled: this.#settled }, signal);
     } catch (error) {
       if (!(error instanceof ApiError)) throw error;
       this.valuation = error;

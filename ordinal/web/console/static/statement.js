@@ -69,7 +69,9 @@ function describePages(pages) {
     ["Entries", (asset) => profit(subtract(closing[asset] ?? "0", opening[asset] ?? "0")), "number"],
     ["Closing", (asset) => amount(closing[asset] ?? "0"), "number"],
   ];
-  const assets = [...new Set(pages.flatMap((page) => [...Object.keys(page.closing), ...Object.keys(page.opening)]))];
+  // A contract that was settled before these entries would add only a row of zeros.
+  const held = Object.keys(closing).filter((asset) => Number(closing[asset]));
+  const assets = [...new Set([...held, ...entries.map((entry) => entry.asset)])];
   return [
     assets.length > 0 && table(totals, assets.sort(), "cards"),
     entries.length ? table(ENTRY_COLUMNS, entries, "cards") : notice("No entries"),

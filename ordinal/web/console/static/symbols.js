@@ -24,7 +24,7 @@ export function symbolInput(value, onDefault, signal) {
     const listed = await suggest("");
     if (input.value) return;
     // A venue without market data has no busiest instrument.
-    const busiest = await get("instruments", { sort: "trades", limit: 1 }, signal).catch(() => null);
+    const busiest = await get("instruments", { sort: "trades", settled: "recent", limit: 1 }, signal).catch(() => null);
     const first = busiest?.instruments[0] ?? listed[0];
     if (input.value || !first || signal.aborted) return;
     input.value = first.symbol;

@@ -174,3 +174,8 @@ export function form(submit, ...children) {
   });
   return node;
 }
+
+/** The offer to list the `omitted` settled contracts too, if there are any. Its action is `showSettled`. */
+export function settledOffer(omitted) {
+  return omitted > 0 && el("div.settled-offer", actionButton("showSettled", `Show ${grouped(omitted)} more settled`));
+}

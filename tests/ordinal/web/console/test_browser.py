@@ -16,7 +16,7 @@ import pytest_asyncio
 from playwright.async_api import Browser, Error, Locator, Page, Route, WebSocketRoute, async_playwright, expect
 
 from ordinal import AsyncClient
-from ordinal.client import Instrument, Participant, Token, connect_admin
+from ordinal.client import Apply, Instrument, Participant, Token, connect_admin
 from ordinal.gateway.http.tokens import hash_token
 from ordinal.supervisor.data_directory import replace_sign_in_code
 from ordinal.testing import TemporaryVenue
@@ -24,7 +24,8 @@ from ordinal.web.client_wheel import build_wheel
 from tests.kit.browser import FLAGS, expect_rows, find_chromium, watch_page
 from tests.kit.configs import write_demo
 from tests.kit.operations import DEMO_TOKEN, add_credentials, admin
-from tests.kit.running_venue import running_venue
+from tests.kit.running_venue import call, running_venue
+from tests.kit.waiting import wait_for
 from tests.ordinal.sandbox.sandboxes import RunningSandbox, Trader
 from tests.ordinal.web.console.traded_venue import HOSTILE, TradedVenue, traded_venue
 
@@ -966,6 +967,49 @@ async def test_venue_without_market_data_or_ledger(page: Page, tmp_path: Path, f
         )
         await page.close()
     failed_requests.clear()
+
+
+async def test_older_settled_contracts_are_listed_only_on_request(page: Page, tmp_path: Path) -> None:
+    def list_contracts(address: str) -> list[str]:
+        return sorted(set(re.findall(r"RAIN\d+", str(call(address, "acme")[1]))))
+
+    config = write_demo(tmp_path, clearing=True, market_data=True, layout="single")
+    symbols = [f"RAIN{number:02}" for number in range(13)]
+    terms = {"tick": "1", "lot": "1", "largest_order": 9, "cash_settled": True}
+    with running_venue(tmp_path / "data", config) as venue:
+        url = f"http://{venue.host}:{venue.http_port}"
+        async with (
+            connect_admin(url, "demo") as staff,
+            AsyncClient(url, "acme") as acme,
+            AsyncClient(url, "bolt") as bolt,
+        ):
+            await staff.apply(Apply(instrument=[{"symbol": symbol, **terms} for symbol in symbols]))
+            for symbol in symbols:
+                await bolt.sell(symbol, 1, 1)
+                await acme.buy(symbol, 1, 1)
+            for symbol in reversed(symbols[1:]):
+                await staff.settle(symbol, "2", "the result", confirm=True)
+
+        for path in ("instruments", "balances", "positions"):
+            for query, shown in {"?settled=none": 1, "?settled=recent": 11, "": 13}.items():
+                wait_for(partial(list_contracts, f"{url}/api/v1/{path}{query}"), symbols[:shown])
+        assert call(f"{url}/api/v1/positions?settled=none", "acme")[1]["pnl"] == "12.00"
+        assert list_contracts(f"{url}/api/v1/statement") == symbols
+        assert list_contracts(f"{venue.ledger_url}/v1/accounts/ACME/balances?settled=none") == ["RAIN00"]
+        wait_for(lambda: set(re.findall(r"RAIN\d+", venue.http("/metrics")[1])), {"RAIN00"})
+
+        await sign_in(page, TradedVenue(venue, url, "", ""), "ACME", "market")
+        await page.get_by_role("button", name="Positions").click()
+        await page.get_by_label("Search symbols").fill("RAIN12")
+        await expect(page.locator("button.instrument b")).to_have_text(["RAIN12"])
+        await page.get_by_label("Search symbols").fill("")
+        for view, panel in (("market", ".instruments"), ("market", ".blotter"), ("ledger?account=ACME", ".balances")):
+            await page.goto(f"{url}/#/{view}")
+            contracts = page.locator(f"{panel} b", has_text="RAIN")
+            await expect(contracts).to_have_text(symbols[:11])
+            await page.locator(panel).get_by_role("button", name="Show 2 more settled").click()
+            await expect(contracts).to_have_text(symbols)
+        await page.close()
 
 
 async def test_operator_allows_an_overdraft_and_sees_the_member_blocked(

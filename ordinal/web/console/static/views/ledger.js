@@ -16,6 +16,7 @@ import {
   panel,
   scroller,
   searchBox,
+  settledOffer,
   table,
   viewLink,
 } from "../widgets.js";
@@ -84,7 +85,8 @@ function showAccounts(signal) {
   async function refresh() {
     const query = wanted;
     const { search, asset, cursors } = query;
-    const { items, next } = await get("operator/balances", { search, asset, cursor: cursors.at(-1) }, signal);
+    const settled = asset ? "all" : "none";
+    const { items, next } = await get("operator/balances", { search, asset, settled, cursor: cursors.at(-1) }, signal);
     if (query !== wanted) return;
     nextCursor = next;
     patch(
@@ -128,18 +130,29 @@ function summarize({ account, balances, total }) {
 }
 
 function showAccount(account, signal) {
+  let settled = "recent";
+
   async function load(page) {
-    const { balances, total } = await get("operator/account", { account, ...page }, signal);
+    const query = { account, ...page, settled: page.search ? "all" : settled };
+    const { balances, total, omitted } = await get("operator/account", query, signal);
     const rows = Object.entries(balances);
     const amounts = Object.keys(rows[0]?.[1] ?? {}).map((name) => [
       toLabel(name),
       (row) => amount(row[1][name]),
       "number",
     ]);
-    return { total, content: table([["Asset", ([asset]) => el("b", asset), "title"], ...amounts], rows, "cards.even") };
+    const columns = [["Asset", ([asset]) => el("b", asset), "title"], ...amounts];
+    return { total, content: [table(columns, rows, "cards.even"), settledOffer(omitted)] };
+  }
+
+  function showSettled() {
+    settled = "all";
+    list.refresh();
   }
 
   const options = { name: "balances", title: `Balances of ${account}`, searchLabel: "Search assets", load };
   const extras = viewLink("ledger", {}, "All accounts");
-  return pagedList({ ...options, extras, empty: notice("No balances"), intervalMs: REFRESH_MS }, signal).node;
+  const list = pagedList({ ...options, extras, empty: notice("No balances"), intervalMs: REFRESH_MS }, signal);
+  onAction(list.body, { showSettled });
+  return list.node;
 }

@@ -17,9 +17,11 @@ import {
   facts,
   moveWithArrows,
   notice,
+  onAction,
   panel,
   scroller,
   select,
+  settledOffer,
   status,
   table,
 } from "../widgets.js";
@@ -71,12 +73,14 @@ async function findInstrument(symbol, signal) {
 
 /** Return the instrument with the most trades or, before the first trade, one with orders. */
 async function findBusiest(signal) {
-  const { instruments } = await get("instruments", { sort: "trades", limit: 50 }, signal);
+  const { instruments } = await get("instruments", { sort: "trades", settled: "recent", limit: 50 }, signal);
   return instruments.find(isActive) ?? instruments[0];
 }
 
 class MarketScreen {
   #page = [];
+  #settled = "recent";
+  #omitted = 0;
   #instrument = null;
   #feed = null;
   #subscription = new AbortController();
@@ -143,6 +147,11 @@ class MarketScreen {
       history.replaceState(null, "", `#/market?${new URLSearchParams({ symbol: chosenSymbol })}`);
       if (chosen.symbol !== this.#instrument.symbol) this.#show(chosen);
     });
+    const showSettled = () => {
+      this.#settled = "all";
+      list.refresh();
+    };
+    onAction(parts.list, { showSettled });
     parts.intervals.addEventListener("click", ({ target }) => {
       this.#interval = chosenInterval = target.value ?? this.#interval;
       this.#render();
@@ -157,8 +166,9 @@ class MarketScreen {
   }
 
   async #loadPage(page, signal) {
-    const { instruments, total } = await get("instruments", { ...page, sort: this.#parts.sort.value }, signal);
-    this.#page = instruments;
+    const query = { ...page, sort: this.#parts.sort.value, settled: page.search ? "all" : this.#settled };
+    const { instruments, total, omitted } = await get("instruments", query, signal);
+    [this.#page, this.#omitted] = [instruments, omitted];
     if (chosenSymbol === null) await this.#lookForActivity(signal);
     // The feed does not carry the settings, such as the description.
     this.#instrument = instruments.find(({ symbol }) => symbol === this.#instrument.symbol) ?? this.#instrument;
@@ -179,9 +189,10 @@ class MarketScreen {
 
   #listRows() {
     const selected = this.#page.findIndex(({ symbol }) => symbol === this.#instrument.symbol);
-    return this.#page.map((it, index) =>
+    const rows = this.#page.map((it, index) =>
       instrumentRow(index === selected ? this.#current : it, index === selected, index === Math.max(selected, 0)),
     );
+    return [...rows, settledOffer(this.#omitted)];
   }
 
   #show(instrument) {

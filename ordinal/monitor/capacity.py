@@ -1,0 +1,35 @@
+"""Warns of the limits that only fill up, while the operator still has time to plan a restart."""
+
+from collections.abc import Iterator, Mapping, Sequence
+
+from ordinal.config.stream_capacity import describe_remedy
+from ordinal.exchange.ledger.limits import LedgerLimits
+from ordinal.exchange.records.ledger.names import SYSTEM_ACCOUNTS
+from ordinal.exchange.streams.limits import MEMBER_STREAMS
+from ordinal.exchange.telemetry.status import Check, LedgerStatus
+
+WARNING_PERCENT = 90
+
+
+def check_capacity(
+    ledgers: Sequence[LedgerStatus], limits: LedgerLimits, streams: Mapping[str, int]
+) -> Iterator[Check]:
+    """Yield the check `capacity` if a limit is nearly reached. `streams` has what members can need, by partition."""
+    usage = [
+        (f"member_streams of partition {partition}", used, MEMBER_STREAMS, describe_remedy(partition))
+        for partition, used in streams.items()
+    ]
+    if ledgers:
+        ledger, remedy = max(ledgers, key=lambda it: it.position), "raise it, and restart the venue"
+        usage += [
+            ("limits.ledger_accounts", ledger.accounts - len(SYSTEM_ACCOUNTS), limits.ledger_accounts, remedy),
+            ("limits.ledger_assets", ledger.assets, limits.ledger_assets, remedy),
+            ("limits.ledger_functions", ledger.functions, limits.ledger_functions, remedy),
+        ]
+    reasons = [
+        f"{name}: {used} of {allowed} are in use; {remedy}"
+        for name, used, allowed, remedy in usage
+        if 100 * used >= WARNING_PERCENT * allowed
+    ]
+    if reasons:
+        yield Check("capacity", True, True, False, 0.0, "; ".join(reasons))
