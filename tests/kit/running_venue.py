@@ -117,9 +117,9 @@ class RunningVenue:
         """The standard output so far."""
         return self._output.read_text()
 
-    def wait_for_banner(self) -> None:
+    def wait_for_banner(self, timeout_s: float = DEADLINE_S) -> None:
         """Wait until the start-up banner is complete. Raise VenueError with the log tail on failure."""
-        end = time.monotonic() + DEADLINE_S
+        end = time.monotonic() + timeout_s
         while _LAST_LINE not in self.printed:
             if self.process.poll() is not None or time.monotonic() > end:
                 raise VenueError(f"the venue is not open:\n{self.log_tail()}")
