@@ -7,7 +7,7 @@ from pathlib import Path
 
 from ordinal.exchange.hosting.process_config import build_retention, load_process_config
 from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.partitions import COMMAND, SESSION, PartitionKind, Ticks, select_by_ticks
+from ordinal.exchange.records.partitions import COMMAND, SESSION, STATE, PartitionKind, Ticks, select_by_ticks
 from ordinal.exchange.records.positions import StreamPosition
 from ordinal.exchange.records.trading import clock, operator_commands, plans, reference_data
 from ordinal.exchange.records.trading.operator_commands import InstrumentHalted, InstrumentResumed
@@ -57,8 +57,10 @@ class _DayWriter:
         commands = self._list_commands()
         for number in range(segments):
             self._now = LogTimeNs(self._first_time + day * DAY_S * SECOND_NS + _TRADING_NS * (number + 1) // segments)
-            for partition in select_by_ticks(self._appenders, Ticks.CLOCK):
-                self._publish(partition, clock.STREAM, clock.TICK_PAYLOAD)
+            if number == 0:
+                for partition in select_by_ticks(self._appenders, Ticks.CLOCK):
+                    self._publish(partition, clock.STREAM, clock.TICK_PAYLOAD)
+            self._publish(STATE, "filler", clock.TICK_PAYLOAD)  # no process reads it, and retention may remove it
             for member in self._members[number::segments]:
                 self._log_on(member)
             for command in commands[len(commands) * number // segments : len(commands) * (number + 1) // segments]:
@@ -117,7 +119,7 @@ def append_days(data: Path, days: int, segments: int, members: Sequence[str]) ->
 
 def apply_retention(data: Path) -> None:
     """Apply the venue's `history` policy to the sealed segments. Its decoders must have checkpoints after them."""
-    retention = build_retention(load_process_config(data / "run" / "sequencer.json"))
+    retention = build_retention(load_process_config(next((data / "run").glob("*.json"))))
     reader = LogReader(load_log(log_directory(data), _UnsyncedDisk()))
     journals = journal_tails(reader)
     for segment in reader.segments[:-1]:

@@ -4,7 +4,7 @@
 2. `append_days` writes the following days directly to its log, with nearly empty segments.
 3. The venue runs again with the real clock. Its decoders process those days, and write their checkpoints.
 
-The result has the default limits, and passes the audit unless its history is removed.
+The result has the default segment sizes, and passes the audit unless its history is removed.
 """
 
 import asyncio

@@ -223,7 +223,7 @@ class LogReader:
         self, offset: int, partition: int, first: Position, needed: Iterable[int] | None
     ) -> Iterator[Step]:
         skipped: list[Damage] = []
-        position = first
+        position, paused_at = first, self.read_cost
         try:
             for header, block in self._read_forward(offset, skipped):
                 if header.partition == partition and header.record_count and header.end > first:
@@ -232,8 +232,9 @@ class LogReader:
                     skipped.clear()
                     position = Position(header.end)
                     yield header, block
-                else:
+                elif self.read_cost >= paused_at + _OPEN_COST:
                     yield None
+                    paused_at = self.read_cost
         except HistoryRemovedError:  # the indexes know whether the removed blocks were needed
             streams = frozenset(self.table.partitions[partition].streams if needed is None else needed)
             yield from self.blocks_of_streams(partition, streams, position)

@@ -192,6 +192,7 @@ class Retainer:
             if await done:
                 log.info("segment archived", segment=str(segment.archive_path), history=self.retention.history)
             self._processed += 1
+            await self._skip_archived()
 
     async def _skip_archived(self) -> None:
         """Pass the segments that were archived before this start, without loading their indexes."""

@@ -9,6 +9,7 @@ It can take weeks, so a restart continues it.
 import asyncio
 import contextlib
 from collections.abc import Callable
+from pathlib import Path
 
 import msgspec
 
@@ -27,7 +28,7 @@ log = logger()
 
 
 class _Progress(msgspec.Struct):
-    """The number of the segment that is next, or 0 between passes, and the numbers of those with known damage."""
+    """The number of the segment that the pass has reached, or 0 between passes, and those with known damage."""
 
     next_number: int = 0
     damaged: list[int] = []
@@ -39,31 +40,43 @@ class Scrubber:
     def __init__(self, reader: Callable[[], LogReader], bytes_per_s: int) -> None:
         self._reader = reader
         self._bytes_per_s = bytes_per_s
+        self._next_number = 0
+        self._suspects: list[int] = []
+        """The segments that had damage before the restart, and have not been verified since."""
         self.failure = ""
         """Why the scrub has stopped. Health reports it, because a log that nobody verifies looks undamaged."""
 
     async def run(self) -> None:
         """Scrub, and recheck known damage, until cancelled."""
         try:
-            await wait_for_first(self._scrub(), self._watch())
+            disk, path = self._reader().disk, self._reader().segments[0].path.with_name("scrub")
+            saved = load_hint(disk, path, _Progress) or _Progress()
+            self._next_number, self._suspects = saved.next_number, list(saved.damaged)
+            await wait_for_first(self._scrub(), self._watch(), self._keep_progress(path, saved))
         except Exception as error:  # trading continues without the scrub
             self.failure = kind_and_reason(error)
             log.error("log scrub stopped; restart the process to resume it", exc_info=error)
 
     async def _scrub(self) -> None:
-        disk, path = self._reader().disk, self._reader().segments[0].path.with_name("scrub")
-        saved = load_hint(disk, path, _Progress) or _Progress()
-        for number in saved.damaged:  # first, or a restart would hide the damage for a whole pass
-            await self._scrub_if_sealed(number)
-        first = saved.next_number or self._reader().last_written
+        while self._suspects:  # first, or a restart would hide their damage for a whole pass
+            await self._scrub_if_sealed(self._suspects[-1])
+            self._suspects.pop()
         while True:
-            for number in range(min(first, self._reader().last_written), 0, -1):
-                await self._scrub_if_sealed(number)
-                progress = _Progress(number - 1, [segment.number for segment in self._reader().damage])
-                with contextlib.suppress(OSError):  # health reports a full or failing disk, and the scrub can go on
-                    save_hint(disk, path, progress)
+            self._next_number = self._next_number or self._reader().last_written
+            while self._next_number:
+                await self._scrub_if_sealed(self._next_number)
+                self._next_number -= 1
             await asyncio.sleep(_INTERVAL_S)
-            first = self._reader().last_written
+
+    async def _keep_progress(self, path: Path, saved: _Progress) -> None:
+        while True:
+            await asyncio.sleep(_INTERVAL_S)
+            reader = self._reader()
+            progress = _Progress(self._next_number, sorted({*self._suspects, *(each.number for each in reader.damage)}))
+            if progress != saved:
+                with contextlib.suppress(OSError):  # health reports a full or failing disk, and the scrub can go on
+                    save_hint(reader.disk, path, progress)
+                    saved = progress
 
     async def _scrub_if_sealed(self, number: int) -> None:
         reader = self._reader()

@@ -1,0 +1,37 @@
+"""A small old venue beside a young one. Only counts are compared, because times vary."""
+
+from pathlib import Path
+
+import pytest
+
+from bench.age import comparison
+from bench.age.generator import DIMENSIONS, Age, generate
+from bench.options import Options
+from tests.kit.fake_clock import needs_libfaketime
+from tests.kit.macos import needs_linux
+from tests.kit.program import ordinal
+
+pytestmark = [needs_libfaketime, needs_linux]
+OLD = Age(days=100, segments=500, members=10, layout="single")
+SEARCH_INDEXES = 20
+"""Two binary searches among the old venue's segments. A cost for each day or each segment is far higher."""
+
+
+@pytest.mark.long
+async def test_no_event_loads_an_index_for_each_day_or_segment(tmp_path: Path) -> None:
+    async def measure(name: str, age: Age) -> dict[str, int]:
+        costs = await comparison.measure_events(await generate(tmp_path / name, age))
+        return {event: cost.indexes_loaded for event, cost in costs.items()}
+
+    young, old = await measure("young", OLD.young), await measure("old", OLD)
+    assert young["A start"] > 0
+    assert {event: count for event, count in old.items() if count > young[event] + SEARCH_INDEXES} == {}
+    audit = ordinal("audit", str(tmp_path / "old/venue.toml"), "--data", str(tmp_path / "old/data"))
+    assert audit.returncode == 0, audit.stdout + audit.stderr
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("dimension", DIMENSIONS)
+def test_each_dimension_restarts_its_replicas_without_a_reject(tmp_path: Path, dimension: str) -> None:
+    (table,) = comparison.measure(Options(scale=0.1, dimensions=(dimension,)), tmp_path)
+    assert table.rows[0][0] == "A start"
