@@ -15,6 +15,7 @@ SETTINGS = """
 [DEFAULT]
 ConnectionType=initiator
 NonStopSession=Y
+CheckLatency=N
 HeartBtInt=30
 ReconnectInterval=1
 LogonTimeout=60

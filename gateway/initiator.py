@@ -5,6 +5,7 @@ import ssl
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
+from dataclasses import replace
 
 from ordinal.gateway.fix.session.events import Event
 from ordinal.gateway.fix.session.handshake import LOGOUT_TIMEOUT_S
@@ -27,7 +28,7 @@ class Initiator:
 
     Nothing is sent and no input is processed until `handler` returns. A handler that commits the events and sequence
     numbers together can therefore resume from those `numbers` after a crash. The latest `stored_messages` are kept for
-    resends.
+    resends. No message is rejected for having waited for a slow handler.
     """
 
     def __init__(
@@ -37,7 +38,7 @@ class Initiator:
         numbers: SequenceState = SequenceState(),  # noqa: B008
         stored_messages: int = STORED_MESSAGES,
     ) -> None:
-        self._session = Session(settings, numbers)
+        self._session = Session(replace(settings, allow_late_messages=True), numbers)
         self._store = MemoryStore(self._session, stored_messages)
         self._limits = settings.limits
         self._handler = handler
@@ -139,7 +140,7 @@ class Initiator:
                 await self._handler(events, numbers)
                 self._has_unhandled_events, self._handled_numbers = False, numbers
             if _now().monotonic - began.monotonic > max_delay:
-                # The waiting input could be rejected for its SendingTime. After a reconnect, the peer resends it.
+                # The peer could reject the waiting output for its SendingTime. It is resent after a reconnect.
                 return "the handler took longer than half of sending_time_skew_s"
             try:
                 if not writer.is_closing():
@@ -153,8 +154,6 @@ class Initiator:
                 data = None
             if data is None:
                 return session.close_reason
-            if (deadline := session.next_deadline) and _now().monotonic - deadline > max_delay:
-                return "the process was suspended for longer than half of sending_time_skew_s"
             events = self._process(data)
 
     async def _read(self, reader: asyncio.StreamReader) -> bytes | None:

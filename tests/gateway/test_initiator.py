@@ -161,7 +161,17 @@ async def test_unanswered_logon_times_out() -> None:
         assert (await peer.read(), await peer.read()) == (["35=A|34=1|98=0|108=30|"], [])
 
 
-async def test_connection_is_dropped_before_waiting_input_becomes_stale() -> None:
+async def test_connection_is_dropped_before_waiting_output_becomes_stale() -> None:
     initiator = Initiator(replace(RECORDER, limits=Limits(sending_time_skew_s=1)), lambda *_: asyncio.sleep(0.6))
     async with running(initiator, "the handler took longer than half of sending_time_skew_s") as peer:
         assert await peer.read() == []
+
+
+async def test_report_that_has_waited_in_a_backlog_is_not_rejected() -> None:
+    async with running(Initiator(RECORDER, discard)) as peer:
+        await peer.read()
+        peer.send("A", 1, "98=0|108=30|")
+        sent_at = timestamp_text(time.time_ns() - 600 * 10**9).decode()
+        peer.socket.sendall(framed(f"35=8|49=XCHG|56=CL1|34=2|52={sent_at}|17=E1|"))
+        peer.send("1", 3, "112=END|")
+        assert await peer.read() == ["35=0|34=2|112=END|"]

@@ -113,6 +113,8 @@ class SessionSettings:
     """Tags that are accepted in any message, with any value."""
     allow_sequence_reset: bool = True
     """Whether the peer may send a SequenceReset in reset mode."""
+    allow_late_messages: bool = False
+    """Whether a message other than a Logon may be older than `sending_time_skew_s`, as one in a backlog can be."""
     ack_interval_s: int = 0
     """The longest wait before a TestRequest asks the peer to acknowledge a message, and before it is repeated.
 

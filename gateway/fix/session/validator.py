@@ -78,7 +78,8 @@ class MessageValidator:
         if fields.get(Tag.SENDER_COMP_ID, theirs) != theirs or fields.get(Tag.TARGET_COMP_ID, ours) != ours:
             return FieldViolation(SessionRejectReason.COMP_ID_PROBLEM, b"", "", fields)
         sending_time = parse_timestamp(fields.get(Tag.SENDING_TIME, b""))
-        if sending_time >= 0 and abs(sending_time - now.wall) > self._max_skew_ns:
+        is_late = 0 <= sending_time < now.wall - self._max_skew_ns and not self._settings.allow_late_messages
+        if is_late or sending_time > now.wall + self._max_skew_ns:
             return FieldViolation(SessionRejectReason.SENDING_TIME_ACCURACY, b"", "", fields)
         return None
 
