@@ -59,7 +59,7 @@ the venue's.
 
 If the client may have missed reports, only `RESET_NEEDS_34_1` and `MSG_SEQ_NUM_TOO_LOW` are sent. For the other codes
 the venue disconnects without a Logout, because FIX engines would count the Logout as the first missed report. For the
-same reason, no Logout is sent while either side is waiting for a resend.
+same reason, no Logout is sent while either side is [waiting for a resend](fix.md#logging-out-during-a-resend).
 """,
     REJECT: """\
 ## Session-level rejects

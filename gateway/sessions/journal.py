@@ -7,6 +7,7 @@ FIX session uses to user stream names.
 from array import array
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from copy import deepcopy
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
@@ -183,6 +184,17 @@ class JournalState:
                 self.last_application = self.next_out - 1
         return ends
 
+    def requeue_unacked(self, position: int) -> None:
+        """Have the unacknowledged messages before a journal position sent again, with PossResend(97)=Y."""
+        for stream, read in self.read.to_dict().items():
+            self.poss_resend_below_position[stream] = max(read, self.poss_resend_below_position.get(stream, 0))
+        if self.last_application > self.acked_seq_num:
+            earlier = self.requeued_range
+            first = self.acked_position if earlier is None else min(self.acked_position, earlier.first)
+            self.requeued_range = JournalRange(first, position)
+            self.read.rewind(self.acked_read)
+        self.acked_position = position  # or a second requeue would send each message twice
+
     def mark_resets_applied(self, resets: Resets) -> None:
         """Mark resets as applied, including those that predate the session."""
         for cause, number in resets.items():
@@ -292,6 +304,11 @@ class SessionJournal:
         self.partition_epoch = partition_epoch
         self.encode_application_state: Callable[[], bytes] | None = None
         """Set by an application whose state changes too often to keep `state.application_state` up to date."""
+        self.requeues_for_next_owner = False
+        """While this is set, state records have the unacknowledged messages requeued, but `state` does not.
+
+        The requeue then survives a crash, and a later record can still withdraw it (decision 28).
+        """
         self._unacked = UnackedRecords()
         if state.next_out - 1 > state.acked_seq_num:
             self._unacked.append(state.next_out - 1, position, state.read.to_dict())
@@ -316,10 +333,14 @@ class SessionJournal:
 
     def record_state(self, reason: StateChangeReason) -> bytes:
         """Return a record of the current state, and advance `position`."""
-        self.position += 1
+        state = self.state
         if self.encode_application_state is not None:
-            self.state.application_state = self.encode_application_state()
-        return encode(self.state.to_record(reason, self.partition_epoch))
+            state.application_state = self.encode_application_state()
+        if self.requeues_for_next_owner:
+            state = deepcopy(state)
+            state.requeue_unacked(self.position)
+        self.position += 1
+        return encode(state.to_record(reason, self.partition_epoch))
 
     def record_used(self, used: Sequence[SentEntry], feeds: Sequence[str]) -> list[bytes]:
         """Return the records for used outbound sequence numbers, at least one per sending time."""
@@ -393,34 +414,20 @@ class SessionJournal:
 
         `settled_inbound_seq_num` is 1 if the member's Logon requested the reset, otherwise 0.
         """
-        self._rewind_to_acked()
         state = self.state
+        state.requeue_unacked(self.position)
         state.sequence_index = sequence_index
         state.next_out = 1
         state.last_application = state.acked_seq_num = 0
         state.settled_inbound_seq_num = settled_inbound_seq_num
         state.old_logons_from = 0 if settled_inbound_seq_num else FIRST_OLD_LOGON
-        state.acked_read, state.acked_position = state.read.to_dict(), self.position
+        state.acked_read = state.read.to_dict()
         self._unacked = UnackedRecords()
         return self.record_state(StateChangeReason.RESET)
 
     def requeue_unacked(self) -> bytes:
         """Requeue unacknowledged messages under new sequence numbers, because the member may have skipped one."""
-        self._rewind_to_acked()
+        self.state.requeue_unacked(self.position)
         self._unacked = UnackedRecords()
-        self.state.acked_position = self.position  # or a second requeue would send each message twice
         self._unacked.append(self.state.next_out - 1, self.position, self.state.read.to_dict())
         return self.record_state(StateChangeReason.UPDATED)
-
-    def _rewind_to_acked(self) -> None:
-        state = self.state
-        for stream, read in state.read.to_dict().items():
-            state.poss_resend_below_position[stream] = max(read, state.poss_resend_below_position.get(stream, 0))
-        if state.last_application > state.acked_seq_num:
-            first = (
-                state.acked_position
-                if state.requeued_range is None
-                else min(state.acked_position, state.requeued_range.first)
-            )
-            state.requeued_range = JournalRange(first, self.position)
-            state.read.rewind(state.acked_read)

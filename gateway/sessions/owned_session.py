@@ -9,6 +9,7 @@ from collections.abc import Callable
 from functools import partial
 
 from ordinal.exchange.pacer import Pacer
+from ordinal.exchange.records.platform.session_journal import StateChangeReason
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.status import ClientEvent
 from ordinal.gateway.clock import instant
@@ -95,8 +96,8 @@ class OwnedSession:
         self._charged_rejects = 0
         self._last_ack = fix.sequence_index, fix.acked_seq_num
         self._journalled_acked_ends = dict(self.journal.state.acked_read)
-        self._unsettled_resets = 0
-        """The resets and announcements of resets that are journalled, but not settled. All output waits for them."""
+        self._unsettled_changes = 0
+        """The journalled resets, announcements and requeues that are not settled. All output waits for them."""
         self._pending_close_reason: str | None = None
 
     @property
@@ -120,26 +121,22 @@ class OwnedSession:
         await self.store.writer.wait_settled()
         return events
 
-    async def reject_logon(self, reason: Reason, requires_logout: bool) -> None:
-        """Send the Logout for a rejected Logon once it is settled. A reused MsgSeqNum would lock out a standard client.
+    async def reject_logon(self, reason: Reason) -> None:
+        """Send any Logout for a rejected Logon once it is settled. A reused MsgSeqNum would lock out a stock client."""
+        reports = self.handler.reports
+        has_backlog = self.journal.state.requeued_range is not None or (reports is not None and reports.has_backlog())
+        self.fix.reject_logon(reason, instant(), has_backlog)
+        if logout := self.fix.data_to_send():
+            self._journal_logout()
+            await self.store.writer.wait_settled()
+            self.connection.write(logout)
 
-        A client with unacknowledged reports may count the Logout in place of one, unless it resets its sequence
-        numbers. It gets a Logout only with `requires_logout`, and those reports are then sent again.
-        """
-        fix, store, reports = self.fix, self.store, self.handler.reports
-        has_unacked_reports = (
-            fix.has_unacked_messages
-            or self.journal.state.requeued_range is not None
-            or (reports is not None and reports.has_backlog())
-        )
-        if has_unacked_reports and not requires_logout and not fix.logon_requests_reset:
-            return
-        fix.reject_logon(reason, instant())
-        store.record_sent()
-        if has_unacked_reports and requires_logout:
-            self.requeue_unacked()
-        await store.writer.wait_settled()
-        self.connection.write(fix.data_to_send())
+    def _journal_logout(self) -> None:
+        """Journal a Logout. If the client may count it in place of a report, have the next owner repeat the reports."""
+        self.store.record_sent()
+        if self.fix.is_delivery_in_doubt:
+            self.journal.requeues_for_next_owner = True
+            self.store.write_state(StateChangeReason.UPDATED)
 
     def requeue_unacked(self) -> None:
         """Send the unacknowledged messages again after the next Logon, with new sequence numbers."""
@@ -165,6 +162,7 @@ class OwnedSession:
         if self.find_received is not None:
             self.journal.acknowledge(self.find_received())
             self.find_received = None
+        self.journal.requeues_for_next_owner = self.fix.is_delivery_in_doubt
         self.fix.disconnected()
         self.handler.on_logout(self.end or ConnectionEnd.LOST)
 
@@ -204,12 +202,15 @@ class OwnedSession:
         continue the old sequence, and resend reports that the member would take for new ones.
         """
         self.store.writer.stage([self.journal.announce_resets(resets)])
-        self._unsettled_resets += 1
-        self.connection.run(self._release_after_announcement())
+        self._hold_output_until_settled()
 
-    async def _release_after_announcement(self) -> None:
+    def _hold_output_until_settled(self) -> None:
+        self._unsettled_changes += 1
+        self.connection.run(self._release_output())
+
+    async def _release_output(self) -> None:
         await self.store.writer.drain()
-        self._unsettled_resets -= 1
+        self._unsettled_changes -= 1
         self.flush()
 
     def send_notice(self, message: Message, mark_sent: Callable[[], None], now: Instant) -> None:
@@ -394,12 +395,12 @@ class OwnedSession:
         reply.
         """
         await self.handler.wait_settled()
-        self._unsettled_resets += 1
+        self._unsettled_changes += 1
         now = instant()
         self._handle_events(self.fix.accept_logon(now), now)
         self.flush()
         await self.store.writer.drain()
-        self._unsettled_resets -= 1
+        self._unsettled_changes -= 1
         if self.active:
             self.on_data(b"", instant())  # pipelined messages, now that their sequence index is durable
             self.connection.resume_reading(PauseReason.RESET)
@@ -416,6 +417,9 @@ class OwnedSession:
         """Stop live delivery and send a Logout."""
         self.suspend()
         self.fix.logout(reason, instant())
+        if self.active and self.fix.is_delivery_in_doubt:
+            self._journal_logout()
+            self._hold_output_until_settled()
         self.flush()
 
     def probe(self) -> None:
@@ -457,7 +461,7 @@ class OwnedSession:
     def _write_journalled(self) -> None:
         """Send the output that the store releases. Complete a pending close once all of it is sent."""
         # A lost journal discards new records, so their output would appear to be journalled.
-        if self._unsettled_resets or self.store.writer.lost:
+        if self._unsettled_changes or self.store.writer.lost:
             return
         self.connection.write(self.store.pop_sendable())
         if self.latency is not None and self.latency.unwritten:

@@ -19,6 +19,7 @@ from ordinal.gateway.fix.dictionary.tags import LOGON, LOGOUT, Tag
 from ordinal.gateway.fix.reject_reasons import LOGOUT_REQUIRED, Reason, SessionRejectReason
 from ordinal.gateway.fix.session.events import LoggedOn, LoggedOut, LogonReceived, ResetReceived, SeqNumTooLow
 from ordinal.gateway.fix.session.inbound_gap import InboundMessage
+from ordinal.gateway.fix.session.outbound_gap import PeerPosition
 from ordinal.gateway.fix.session.settings import Limits, SessionSettings
 from ordinal.gateway.fix.session.state import ProtocolState, SessionPhase, SessionTrigger
 from ordinal.gateway.fix.session.validator import MessageValidator
@@ -218,19 +219,24 @@ class Handshake:
         self._pending = None
         return True
 
-    def reject(self, reason: Reason, now: Instant) -> None:
-        """Reject the pending Logon with a Logout.
+    def reject(self, reason: Reason, now: Instant, has_backlog: bool = False) -> None:
+        """Reject the pending Logon with a Logout. `has_backlog` means that the driver holds messages for the peer.
 
-        A peer with unacknowledged messages is disconnected without a Logout, which stock engines would count in place
-        of a missed message. The exceptions are LOGOUT_REQUIRED and a peer that is resetting its sequence numbers.
+        A peer that may lack messages gets the Logout only for LOGOUT_REQUIRED, or if it is resetting its sequence
+        numbers. Otherwise, a Logon with a wrong password could make the driver repeat those messages.
         """
-        if self._state.phase is not SessionPhase.LOGON_RECEIVED:
+        state = self._state
+        if state.phase is not SessionPhase.LOGON_RECEIVED:
             return
-        if self._state.has_unacked_messages and not self.requests_reset and reason.code not in LOGOUT_REQUIRED:
-            self._state.close(reason.text)
+        is_required = reason.code in LOGOUT_REQUIRED
+        if self.requests_reset and not is_required:
+            state.outbound_gap.on_reset_requested()
+            has_backlog = False
+        if is_required or (state.outbound_gap.position is PeerPosition.IN_SEQUENCE and not has_backlog):
+            self._writer.send_logout(encode_text(reason), now)
+            state.close(reason.text, SessionTrigger.LOGOUT_SENT)
         else:
-            self._writer.send(LOGOUT, encode_text(reason), now)
-            self._state.close(reason.text, SessionTrigger.LOGOUT_SENT)
+            state.close(reason.text)
 
     def _answer(self, logon: InboundMessage, now: Instant) -> None:
         """Answer a valid Logon.
@@ -299,7 +305,7 @@ class Handshake:
             state.report(reply)
             if reason.code is SessionRejectReason.MSG_SEQ_NUM_TOO_LOW:
                 state.report_gap(SeqNumTooLow(state.next_in, msg_seq_num))
-            self._writer.send(LOGOUT, encode_text(reason), now)
+            self._writer.send_logout(encode_text(reason), now)
             state.close(reason.text)
             return
         self._first_logon = fields
@@ -326,11 +332,17 @@ class Handshake:
 
     # Logout.
 
+    def begin_logout(self, reason: Reason | None, now: Instant, acknowledge: bool = False) -> bool:
+        """Send the first Logout of an established session, unless either side is recovering. Return whether it was."""
+        state = self._state
+        return (
+            state.is_established and not state.gap.highest and self._writer.send_logout(b"", now, reason, acknowledge)
+        )
+
     def logout(self, reason: Reason | None, acknowledge: bool, now: Instant) -> None:
         """Send a Logout and wait for the reply, or close at once if the peer could not process a Logout."""
         state = self._state
-        if state.can_send_logout:
-            self._writer.send(LOGOUT, b"", now, reason, acknowledge)
+        if self.begin_logout(reason, now, acknowledge):
             self._wait(SessionTrigger.LOGOUT_SENT, LOGOUT_TIMEOUT_S, now)
         elif state.is_established and reason:
             state.close_silently(reason)
@@ -341,8 +353,7 @@ class Handshake:
 
     def logout_and_close(self, reason: Reason, now: Instant) -> None:
         """Send a Logout if the peer can process one, and close without waiting for the reply."""
-        if self._state.can_send_logout:
-            self._writer.send(LOGOUT, b"", now, reason)
+        if self.begin_logout(reason, now):
             self._state.close(reason.text)
         else:
             self._state.close_silently(reason)
@@ -355,13 +366,13 @@ class Handshake:
             state.close("logon rejected", SessionTrigger.LOGOUT_RECEIVED)
         elif state.phase is SessionPhase.LOGOUT_SENT:
             state.close("Logouts exchanged", SessionTrigger.LOGOUT_RECEIVED)
-        else:
+        elif self._writer.send_logout(b"", now):
             # A peer that leaves over a sequence fault has not accepted our messages. Only Text(58) reveals that, for
             # which the standard suggests "MsgSeqNum too low, expecting X but received Y".
-            state.has_peer_left_in_order = not state.resends.active and b"MsgSeqNum" not in fields.get(Tag.TEXT, b"")
-            self._writer.send(LOGOUT, b"", now)
+            state.has_peer_left_in_order = b"MsgSeqNum" not in fields.get(Tag.TEXT, b"")
             self._wait(SessionTrigger.LOGOUT_ANSWERED, LOGOUT_TIMEOUT_S, now)
-            state.resends.clear()
+        else:
+            state.close("logout during a resend")
 
     # Both roles.
 

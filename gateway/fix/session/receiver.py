@@ -108,6 +108,7 @@ class MessageReceiver:
                 break
             # Any complete frame, in sequence or not, shows that the peer is alive (FIX 4.4 vol. 2, Heartbeat).
             state.last_received = now.monotonic
+            state.outbound_gap.has_peer_spoken |= state.is_receiving
             if isinstance(body, bytes):
                 self._on_frame(framing, body, now)
             else:
@@ -191,6 +192,7 @@ class MessageReceiver:
                 state.consume(message)
             else:
                 state.report(message)
+            state.outbound_gap.has_unserved_request = message.fields.get(Tag.MSG_TYPE) == RESEND_REQUEST
             self._reject(msg_seq_num, violation, now)
         else:
             self._sequence(msg_seq_num, message, now)
@@ -385,6 +387,5 @@ class MessageReceiver:
         rejected = self._writer.send_reject(msg_seq_num, violation, now)
         self._state.events.append(rejected)
         if violation.reject_reason in _FATAL_REJECTS and not self._state.is_closing:
-            if self._state.can_send_logout:
-                self._writer.send(LOGOUT, b"", now)  # the Reject carries the reason
+            self._handshake.begin_logout(None, now)  # the Reject carries the reason
             self._state.close(rejected.text)

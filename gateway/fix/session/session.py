@@ -31,13 +31,7 @@ from ordinal.gateway.fix.session.inbound_gap import InboundMessage
 from ordinal.gateway.fix.session.receiver import MessageReceiver
 from ordinal.gateway.fix.session.sent_messages import AdministrativeSent, ReportsSent, SentEntry, StoredMessageSent
 from ordinal.gateway.fix.session.settings import Limits, SessionSettings
-from ordinal.gateway.fix.session.state import (
-    ProtocolState,
-    SequenceState,
-    SessionPhase,
-    SessionProgress,
-    SessionTrigger,
-)
+from ordinal.gateway.fix.session.state import ProtocolState, SequenceState, SessionPhase, SessionProgress
 from ordinal.gateway.fix.session.validator import MessageValidator
 from ordinal.gateway.fix.session.writer import MessageWriter
 from ordinal.times import SECOND_NS, DeadlineNs, Instant, MonotonicNs, UtcNs
@@ -204,6 +198,14 @@ class Session:
         return self._state.has_peer_left_in_order
 
     @property
+    def is_delivery_in_doubt(self) -> bool:
+        """Whether the peer may count a Logout or a Reject of the latest connection in place of another message.
+
+        If so when the connection ends, the driver must send the unacknowledged messages again, with PossResend(97)=Y.
+        """
+        return self._state.outbound_gap.is_delivery_in_doubt
+
+    @property
     def has_inbound_gap(self) -> bool:
         """Whether messages from the peer are waiting for a sequence gap to be filled."""
         return self._state.gap.highest > 0
@@ -222,11 +224,6 @@ class Session:
     def heart_bt_int(self) -> int:
         """HeartBtInt(108) of the connection, in seconds; 0 before a logon."""
         return self._state.heart_bt_int
-
-    @property
-    def logon_requests_reset(self) -> bool:
-        """Whether the Logon that awaits an answer has ResetSeqNumFlag(141)=Y."""
-        return self._handshake.requests_reset
 
     # Connection lifecycle.
 
@@ -264,9 +261,9 @@ class Session:
         events, self._state.events = self._state.events, []
         return events
 
-    def reject_logon(self, reason: Reason, now: Instant) -> None:
+    def reject_logon(self, reason: Reason, now: Instant, has_backlog: bool = False) -> None:
         """Reject the Logon, normally with a Logout, which consumes an outbound MsgSeqNum. See Handshake.reject."""
-        self._handshake.reject(reason, now)
+        self._handshake.reject(reason, now, has_backlog)
 
     def start(
         self,
@@ -287,9 +284,7 @@ class Session:
         self._handshake.start(heart_bt_int, reset, credentials + extra_fields, now)
 
     def _attach(self, framing: Framing, now: Instant) -> None:
-        self._state.transition(SessionTrigger.CONNECTION_MADE)
-        self._state.acks.on_connected()
-        self._state.has_peer_left_in_order = False
+        self._state.on_connected()
         self._receiver.on_connected(framing)
         self._heartbeats.on_connected(now)
 

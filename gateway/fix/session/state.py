@@ -18,6 +18,7 @@ from ordinal.gateway.fix.dictionary.tags import Tag
 from ordinal.gateway.fix.reject_reasons import Reason
 from ordinal.gateway.fix.session.events import Event, MessageQueued, MessageReceived, ResendRequested
 from ordinal.gateway.fix.session.inbound_gap import InboundGap, InboundMessage
+from ordinal.gateway.fix.session.outbound_gap import OutboundGap
 from ordinal.gateway.fix.session.sent_messages import AckTracker, Resends, SentEntry, SeqNumsReset
 from ordinal.gateway.fix.session.settings import SessionSettings
 from ordinal.times import SECOND_NS, DeadlineNs, Instant, MonotonicNs
@@ -167,6 +168,7 @@ class ProtocolState:
         self.acks = AckTracker(numbers.acked_seq_num)
         self.resends = Resends()
         self.gap = self._create_gap()
+        self.outbound_gap = self._create_outbound_gap()
         self.generation = 0
         """Increases whenever the resends in progress are abandoned."""
         self.phase = SessionPhase.DISCONNECTED
@@ -186,11 +188,6 @@ class ProtocolState:
     def has_unacked_messages(self) -> bool:
         """Whether any application message sent since the last reset is unacknowledged."""
         return self.last_application > self.acks.acked_seq_num
-
-    @property
-    def can_send_logout(self) -> bool:
-        """Whether the peer could process a Logout in sequence, which it cannot during a resend in either direction."""
-        return self.is_established and not self.resends.active and not self.gap.highest
 
     @property
     def is_reset_unconfirmed(self) -> bool:
@@ -215,6 +212,13 @@ class ProtocolState:
         self.rejections[reason.code.name] += 1
         self.close(reason.text)
 
+    def on_connected(self) -> None:
+        """Start the state of a new connection."""
+        self.transition(SessionTrigger.CONNECTION_MADE)
+        self.acks.on_connected()
+        self.outbound_gap = self._create_outbound_gap()
+        self.has_peer_left_in_order = False
+
     def on_disconnected(self) -> None:
         """Clear the state of the connection."""
         self.transition(SessionTrigger.CONNECTION_LOST)
@@ -238,6 +242,7 @@ class ProtocolState:
         self.acks.clear()
         self.abandon_resends()
         self.gap = self._create_gap()
+        self.outbound_gap = self._create_outbound_gap()
         self.sent.append(SeqNumsReset(self.sequence_index, acked_seq_num))
         return acked_seq_num
 
@@ -252,6 +257,7 @@ class ProtocolState:
             self.acks.clear()
             self.acks.acknowledge(next_out - 1)
             self.abandon_resends()
+            self.outbound_gap = self._create_outbound_gap()
 
     def consume(self, message: InboundMessage) -> None:
         """Advance past the message that has the expected MsgSeqNum."""
@@ -279,6 +285,7 @@ class ProtocolState:
         """Ask the driver to resend an inclusive range."""
         self.acks.on_resend_request(begin)
         self.resends.add(begin, end, open_ended)
+        self.outbound_gap.on_resend_request(end, self.last_application)
         self.events.append(ResendRequested(begin, end))
 
     def acknowledge(self, processed: int) -> None:
@@ -295,6 +302,9 @@ class ProtocolState:
         """Schedule the next TestRequest if the settings ask for one, in case a gap fill replaces the peer's reply."""
         if self._settings.ack_interval_s and self.has_unacked_messages:
             self.schedule_ack_request(now)
+
+    def _create_outbound_gap(self) -> OutboundGap:
+        return OutboundGap(self.acks, self.resends, self.next_out, self.last_application)
 
     def _create_gap(self) -> InboundGap:
         limits = self._settings.limits

@@ -17,6 +17,7 @@ from ordinal.gateway.fix.dictionary.tags import (
 )
 from ordinal.gateway.fix.reject_reasons import Reason, SessionRejectReason
 from ordinal.gateway.fix.session.events import MessageRejected
+from ordinal.gateway.fix.session.outbound_gap import PeerPosition
 from ordinal.gateway.fix.session.sent_messages import AdministrativeSent, GapFill, SentEntry, StoredMessageSent
 from ordinal.gateway.fix.session.settings import SessionSettings
 from ordinal.gateway.fix.session.state import ProtocolState
@@ -90,12 +91,26 @@ class MessageWriter:
             body = encode_fields((Tag.LAST_MSG_SEQ_NUM_PROCESSED, state.next_in - 1)) + body
         if settings.translate is not None:
             msg_type, body = settings.translate(msg_type, body)
-        self.chunks.append(self._frames.frame(msg_type, state.next_out, now.wall, body))
+        if msg_type == REJECT and state.outbound_gap.position is PeerPosition.BEHIND:
+            state.outbound_gap.withhold(state.next_out)
+        else:
+            self.chunks.append(self._frames.frame(msg_type, state.next_out, now.wall, body))
+            state.last_sent = now.monotonic
+            if msg_type == REJECT:
+                state.outbound_gap.on_reject_written(state.next_out, state.last_application)
         state.next_out += 1
-        state.last_sent = now.monotonic
+
+    def send_logout(self, body: bytes, now: Instant, reason: Reason | None = None, acknowledge: bool = False) -> bool:
+        """Send a Logout, unless the peer would count it in place of a message. Return whether it was sent."""
+        gap = self._state.outbound_gap
+        if gap.position is PeerPosition.BEHIND:
+            return False
+        gap.is_logout_sent = True
+        self.send(LOGOUT, body, now, reason, acknowledge)
+        return True
 
     def send_reject(self, msg_seq_num: int, violation: FieldViolation, now: Instant) -> MessageRejected:
-        """Send a Reject(3) for an inbound message."""
+        """Send a Reject(3) for an inbound message. A peer that is recovering messages gets it after those."""
         code, tag, detail, fields = violation
         assert code is not None, "garbled messages are not answered"
         definitions = self._settings.dictionary.fields
@@ -126,10 +141,13 @@ class MessageWriter:
         self._write_gap_fill(self._state.resends.advance_past(msg_seq_num), now)
         self.chunks.append(self._frames.encode_resend(msg_type, msg_seq_num, now.wall, body, sending_time))
         self._state.last_sent = now.monotonic
+        if msg_type == REJECT:
+            self._state.outbound_gap.on_reject_written(msg_seq_num, self._state.last_application)
 
     def end_resend(self, now: Instant) -> None:
         """Gap-fill the remainder of the current range."""
         self._write_gap_fill(self._state.resends.finish(), now)
+        self._state.outbound_gap.on_resend_ended()
 
     def _encode_routing(self, fields: Fields) -> bytes:
         return b"" if self._settings.header_fields else encode_reply_routing(fields)  # a tag may not repeat

@@ -13,7 +13,7 @@ from ordinal.exchange.telemetry.status import RejectedLogon
 from ordinal.gateway.clock import instant
 from ordinal.gateway.fix.codec.fields import escape_value
 from ordinal.gateway.fix.dictionary.tags import BY_BEGIN_STRING, Tag
-from ordinal.gateway.fix.reject_reasons import LOGOUT_REQUIRED, Reason
+from ordinal.gateway.fix.reject_reasons import Reason
 from ordinal.gateway.fix.session.events import LogonReceived
 from ordinal.gateway.fix.session.handshake import UnidentifiedConnection
 from ordinal.gateway.limits import GatewayLimits
@@ -230,7 +230,7 @@ class LogonHandler:
         now = instant()
         owned.fix.connect(self._unidentified, logon, now)
         if reason:
-            await owned.reject_logon(reason, reason.code in LOGOUT_REQUIRED)
+            await owned.reject_logon(reason)
             self._reject(session.name, reason)
             return
         session.authentication_failed = False
@@ -305,7 +305,7 @@ class LogonHandler:
                     owned = await self._registry.acquire(session, self._connection, begin_string, is_wanted=False)
                     try:
                         owned.fix.connect(self._unidentified, logon, instant())
-                        await owned.reject_logon(reason, reason.code in LOGOUT_REQUIRED)
+                        await owned.reject_logon(reason)
                     finally:
                         self._registry.release(session)
 
