@@ -69,6 +69,7 @@ SYMBOLS = {"sym-1": "ALFA", "sym-2": "GAMA"}
 USER_PARTITIONS = {"ACME": "user-1", "BOLT": "user-2", "CRUX": "user-1"}
 COPIES = {"ACME-DC": ("ACME",), "ALL-DC": ("ACME", "BOLT")}
 """The drop copy sessions, all owned by ACME, and the participants in their scopes."""
+OTHER_GATEWAYS = ("gateway-2", "gateway-3")
 NEVER_STALE_MS = 2**52
 """This venue has no clock ticks, so its market data would always be stale."""
 
@@ -91,6 +92,7 @@ def access(market_data: bool = False) -> list[Access]:
         rows = [replace(row, reads=(*row.reads, "market-data")) if row.process == "gateway-1" else row for row in rows]
         rows += [Access("gateway-1", name, ("*",), ()) for name in VENUE_PARTITIONS if name != SESSION]
     rows.append(Access("gateway-1", SESSION, ("*",), ("*",)))
+    rows += [replace(row, process=name) for row in rows if row.process == "gateway-1" for name in OTHER_GATEWAYS]
     for name in ("matcher", "partitioner", "projector", "marketdata"):
         rows += [Access(name, partition, ("*",), ("*",)) for partition in VENUE_PARTITIONS]
     return rows
@@ -133,6 +135,7 @@ class Venue:
         """The offset of the sequencer's clock, used to reach the end of a day."""
         self._address = SequencerAddress(unix_path=str(directory / "s.sock"))
         self._clients: dict[str, StreamClient] = {}
+        self._other_gateways: dict[str, Gateway] = {}
         self._members: list[FixClient] = []
         self._starting: list[asyncio.Future[None]] = []
 
@@ -243,9 +246,9 @@ class Venue:
 
     # --- the gateway
 
-    def config(self) -> ProcessConfig:
+    def config(self, name: str = "gateway-1") -> ProcessConfig:
         return ProcessConfig(
-            name="gateway-1",
+            name=name,
             venue="ordinal",
             data_dir=str(self.directory),
             run_dir=str(self.directory),
@@ -276,6 +279,16 @@ class Venue:
         async with asyncio.timeout(60):
             await self.gateway.open()
         self.port = self.fix_port().acceptor.port
+
+    async def open_other_gateway(self, name: str) -> Gateway:
+        """Start one of OTHER_GATEWAYS beside `gateway`, or in place of its own killed predecessor."""
+        config = self.config(name)
+        assert config.gateway is not None
+        gateway = self._other_gateways[name] = Gateway(config, config.gateway)
+        gateway.start()
+        async with asyncio.timeout(60):
+            await gateway.open()
+        return gateway
 
     async def connect(self, comp_id: str = "ACME-1", number: int = 1, receive_buffer: int | None = None) -> FixClient:
         """Connect a client without logging on. `number` is its first MsgSeqNum."""
@@ -354,17 +367,18 @@ class Venue:
         """Wait until the session has no connection."""
         await until(lambda: self.session(name).connection is None)
 
-    async def stop_gateway(self) -> None:
-        await self.gateway.close()
-        for failure in self.gateway.failures:
+    async def stop_gateway(self, other: Gateway | None = None) -> None:
+        gateway = other or self.gateway
+        await gateway.close()
+        for failure in gateway.failures:
             if failure.done():
                 failure.exception()
 
-    async def kill_gateway(self) -> None:
-        """Stop the gateway without letting it release its sessions."""
-        for client in self.gateway_clients:
+    async def kill_gateway(self, other: Gateway | None = None) -> None:
+        """Stop the gateway, or another, without letting it release its sessions."""
+        for client in list((other or self.gateway)._distinct_clients):
             await client.close()
-        await self.stop_gateway()
+        await self.stop_gateway(other)
 
     async def restart_gateway(self) -> None:
         await self.stop_gateway()
@@ -379,7 +393,8 @@ class Venue:
         self.disk.release()
         for member in self._members:
             member.close()
-        await self.stop_gateway()
+        for gateway in self.gateway, *self._other_gateways.values():
+            await self.stop_gateway(gateway)
         for process in list(self._clients):
             await self.stop_client(process)
         self._server.close()
