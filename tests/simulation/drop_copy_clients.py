@@ -68,7 +68,8 @@ class DropCopyClient(FixClient):
     def _on_message(self, number: int, fields: Fields) -> None:
         if fields.get(b"148") not in (None, b"CONTRACT_SETTLED"):
             self.feed_heartbeats += 1
-            self.wrong_feed_heartbeats += filter(self._is_wrong, fields[b"58"].decode().split("; "))
+            if not self.has_miscounted:
+                self.wrong_feed_heartbeats += filter(self._is_wrong, fields[b"58"].decode().split("; "))
             return
         poss_resend = fields.get(b"97") == b"Y"
         # The session keeps a repeating group as one value. A drop copy has exactly one hop.
@@ -79,7 +80,8 @@ class DropCopyClient(FixClient):
             return
         copy = body_of(fields)
         position = self.positions[copy] = FeedPosition(fields[b"628"], int(fields[b"630"]))
-        if copy not in self._durable and copy not in self._unacked and not self._advance(position):
+        is_new = copy not in self._durable and copy not in self._unacked
+        if is_new and not self._advance(position) and not self.has_miscounted:
             self.out_of_order.append(copy)
         self._store_report(number, copy, poss_resend)
 

@@ -3,17 +3,21 @@
 Clients use the product's own session in the initiator role, with one of three stores. A "kept" store retains sequence
 numbers and reports across disconnects. A "lost" store sometimes drops unacknowledged reports on disconnect and resets
 sequence numbers. An "unconfirmed" store does the same, and its client omits TestReqID from Heartbeats.
+
+Half of the clients have the habits of QuickFIX. They count a Logout or a Reject as the next message, whatever its
+MsgSeqNum, and they may be stopped, with a Logout, while they wait for a resend. Half ask for resends in chunks.
 """
 
 import asyncio
 from collections.abc import Mapping
 from dataclasses import replace
+from random import Random
 from typing import cast
 
 from ordinal.gateway.fix.codec.fields import Fields
 from ordinal.gateway.fix.codec.messages import ApplicationMessage, Message
-from ordinal.gateway.fix.dictionary.tags import HEARTBEAT, LOGON, RESEND_REQUEST
-from ordinal.gateway.fix.session.events import Event, LoggedOn, LoggedOut, ResendRequested
+from ordinal.gateway.fix.dictionary.tags import HEARTBEAT, LOGON, LOGOUT, REJECT, RESEND_REQUEST
+from ordinal.gateway.fix.session.events import Event, LoggedOn, LoggedOut, MessageQueued, ResendRequested
 from ordinal.gateway.fix.session.memory_store import MemoryStore
 from ordinal.gateway.fix.session.session import Session
 from ordinal.gateway.fix.session.settings import Limits
@@ -27,6 +31,11 @@ _HEADER = (b"8", b"9", b"10", b"34", b"35", b"43", b"49", b"52", b"56", b"97", b
 _LENIENT = Limits(sending_time_skew_s=10**9, logon_timeout_s=2)
 """Limits that tolerate a wrong venue clock."""
 _STORES = ("kept", "kept", "lost", "unconfirmed")
+_CHUNK_MESSAGES = (0, 0, 1, 3)
+_LAST_CHUNK_RATE = 0.3
+"""How often the next request asks for all the rest. Small chunks would take minutes to cross a failover's jump."""
+_STOP_RATE = 0.2
+"""How often a read that leaves a gap open is followed by a stop."""
 ReportBody = tuple[tuple[bytes, bytes], ...]
 """A report without its header."""
 
@@ -65,6 +74,12 @@ class FixClient(asyncio.Protocol):
         self._rng = process.world.rng
         self.store = self._rng.choice(_STORES)
         self._parses_logout_text = self._rng.random() < 0.5
+        self._habits = Random(f"{process.world.seed} {name}")
+        self._is_like_quickfix = self._habits.random() < 0.5
+        self._chunk_messages = self._habits.choice(_CHUNK_MESSAGES)
+        self.has_miscounted = False
+        """Whether it has counted a message in place of another. A report may then arrive after later ones."""
+        self._is_logged_on = self._is_stopping = False
         self._durable: set[ReportBody] = set()
         self._unacked: dict[ReportBody, int] = {}
         """The MsgSeqNum of each unacknowledged report."""
@@ -74,6 +89,7 @@ class FixClient(asyncio.Protocol):
 
     def _lose_store(self) -> None:
         settings = member_settings(self.name, self._venue, self.REPORTS, _LENIENT)
+        settings = replace(settings, resend_request_messages=self._chunk_messages, report_gaps=True)
         self.fix = Session(replace(settings, translate=self._on_outbound))
         self._sent = MemoryStore(self.fix)
         self._confirmed = 0
@@ -96,6 +112,8 @@ class FixClient(asyncio.Protocol):
             body = b""
         if (msg_type == HEARTBEAT and body) or msg_type == RESEND_REQUEST:
             self._confirmed = self.fix.next_in - 1
+        if msg_type == RESEND_REQUEST and self._habits.random() < _LAST_CHUNK_RATE:
+            self.fix._state.gap._request_messages = 0  # until the connection ends
         return msg_type, body
 
     def _persist_unacked(self) -> None:
@@ -154,6 +172,7 @@ class FixClient(asyncio.Protocol):
 
     def connection_lost(self, error: Exception | None) -> None:
         self._transport = None
+        self._is_logged_on = self._is_stopping = False
         self.fix.disconnected()
         if self._must_reset:
             self._reset_silently()
@@ -165,7 +184,20 @@ class FixClient(asyncio.Protocol):
         for event in self.fix.receive(data, self.now()):
             self._on_event(event)
         self._persist_acked()
+        if self._is_like_quickfix and self.fix.established and self.fix.has_inbound_gap:
+            self._stop_at_random()
         self._write()
+
+    def _stop_at_random(self) -> None:
+        if not self.quiet and not self._is_stopping and self._habits.random() < _STOP_RATE:
+            self._is_stopping = True
+            self.fix.send_transient(LOGOUT, b"", self.now())  # `logout` would send none during a gap
+
+    def _count_out_of_sequence(self) -> None:
+        """Count a message that the session has not counted, because it came during a gap or before the Logon reply."""
+        if self._is_like_quickfix and (self.fix.has_inbound_gap or not self._is_logged_on):
+            self.has_miscounted = True
+            self.fix.renumber(self.fix.next_in + 1, self.fix.next_out, starts_sequence=False)
 
     def _persist_acked(self) -> None:
         """Make acknowledged reports durable."""
@@ -180,7 +212,7 @@ class FixClient(asyncio.Protocol):
         data = self.fix.data_to_send()
         if data:
             self._transport.write(data)
-        if self.fix.close_expected:
+        if self.fix.close_expected or (self._is_stopping and not self.fix.established):
             self.close_reasons.append(self.fix.close_reason)
             self._transport.close()
 
@@ -191,9 +223,12 @@ class FixClient(asyncio.Protocol):
             if event.reset and not self._reset:  # the venue initiated the reset
                 self._persist_unacked()
                 self._discard_volatile_state()
-            self._reset = False
+            self._reset, self._is_logged_on = False, True
         elif isinstance(event, LoggedOut):
             self._must_reset |= self._parses_logout_text and event.text.startswith(b"SESSION_RESET")
+            self._count_out_of_sequence()
+        elif isinstance(event, MessageQueued) and event.msg_type == REJECT:
+            self._count_out_of_sequence()
         elif isinstance(event, ResendRequested):
             self._sent.serve_resends(self.now())
 

@@ -117,7 +117,7 @@ class Member(FixClient):
         report = body_of(fields)
         if fields.get(b"150") in (b"0", b"5"):
             self._accepted.add(fields[b"11"])
-        elif fields.get(b"150") == b"F" and fields[b"11"] not in self._accepted:
+        elif fields.get(b"150") == b"F" and fields[b"11"] not in self._accepted and not self.has_miscounted:
             self.early_fills.append(report)
         self._store_report(number, report, fields.get(b"97") == b"Y")
         if not fields.get(b"58", b"").startswith(b"PARTIAL"):

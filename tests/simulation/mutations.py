@@ -213,6 +213,7 @@ EXPOSING_FAULTS = {
     "jump_without_poss_resend": ("lose_tail", "kill"),
     "unsettled_logon": ("lose_tail", "cut", "kill"),
     "no_journal_republish": ("lose_tail", "cut"),
+    "logout_during_resend": ("lose_reports", "cut"),
     "gap_filled_report": ("lose_reports",),
     "reports_by_partition": ("kill_during_disk_io", "lose_tail"),
     "partial_mass_cancel": ("kill_during_send",),

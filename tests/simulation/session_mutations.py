@@ -9,6 +9,7 @@ from ordinal.exchange.records.positions import StreamEnd, StreamPosition
 from ordinal.exchange.streams.local import client
 from ordinal.exchange.streams.local.appender import Appender
 from ordinal.exchange.streams.local.stream_writer import OwnedWriter
+from ordinal.gateway.fix.session.outbound_gap import OutboundGap, PeerPosition
 from ordinal.gateway.order_entry.connection_state import SessionConnectionState
 from ordinal.gateway.order_entry.order_streams import OrderStreams
 from ordinal.gateway.sessions.acquirer import SessionAcquirer
@@ -140,6 +141,11 @@ def reset_drops_unacked(_: World) -> Iterator[Replacement]:
     yield SessionJournal, "reset", reset
 
 
+def logout_during_resend(_: World) -> Iterator[Replacement]:
+    """Send a Logout to a client that is still recovering reports."""
+    yield OutboundGap, "position", PeerPosition.IN_SEQUENCE
+
+
 def sequenced_twice(_: World) -> Iterator[Replacement]:
     """Skip the check for resent orders that are already sequenced."""
 
@@ -195,7 +201,7 @@ SESSION_MUTATIONS: dict[str, Callable[[World], Iterator[Replacement]]] = {
     for mutation in (
         fencing_tokens_lost, fenced_owner_reclaims, stale_session_state, reports_by_partition, no_seq_num_jump,
         jump_without_poss_resend, no_journal_republish, unsettled_logon, reset_drops_unacked, sequenced_twice,
-        gap_filled_report, partial_mass_cancel, partial_cancel_on_disconnect,
+        gap_filled_report, partial_mass_cancel, partial_cancel_on_disconnect, logout_during_resend,
     )
 }  # fmt: skip
 """The session mutations, by name."""

@@ -108,6 +108,7 @@ class World:
     network: "Network"
 
     def __init__(self, seed: int) -> None:
+        self.seed = seed
         self.rng = Random(seed)
         self.now = 0
         self.steps = 0
