@@ -99,6 +99,10 @@ class SessionRejectReason(RejectCode):
         NO_REPLY, NO_REASON, "received a Logon while waiting for the Logout reply",
         "Answer the Logout, and log on again on a new connection.",
     )  # fmt: skip
+    LOGOUT_DURING_RESEND = (
+        NO_REPLY, NO_REASON, "the session was logged out before a resend was complete",
+        "Ask for the remaining messages after the next Logon. FIX engines do so by themselves.",
+    )  # fmt: skip
     RESEND_UNANSWERED = (
         LOGOUT, NO_REASON, "no answer to the ResendRequest from {}",
         "Resend the requested messages, or send a gap fill.",

@@ -344,10 +344,8 @@ class Handshake:
         state = self._state
         if self.begin_logout(reason, now, acknowledge):
             self._wait(SessionTrigger.LOGOUT_SENT, LOGOUT_TIMEOUT_S, now)
-        elif state.is_established and reason:
-            state.close_silently(reason)
         elif state.is_established:
-            state.close("logout during a resend")
+            state.close_silently(reason or SessionRejectReason.LOGOUT_DURING_RESEND.format())
         elif state.phase in (SessionPhase.CONNECTED, SessionPhase.LOGON_SENT, SessionPhase.LOGON_RECEIVED):
             state.close("logout before the logon was complete")
 
@@ -372,7 +370,7 @@ class Handshake:
             state.has_peer_left_in_order = b"MsgSeqNum" not in fields.get(Tag.TEXT, b"")
             self._wait(SessionTrigger.LOGOUT_ANSWERED, LOGOUT_TIMEOUT_S, now)
         else:
-            state.close("logout during a resend")
+            state.close_silently(SessionRejectReason.LOGOUT_DURING_RESEND.format())
 
     # Both roles.
 

@@ -66,6 +66,13 @@ def test_logout_is_sent_after_a_complete_resend(venue: Venue, ending: str, end: 
     assert (sent, venue.session.is_delivery_in_doubt) in ((["5 7"], False), (["3 7", "5 8"], True))
 
 
+def test_unanswered_logout_is_reported_and_counted(venue: Venue) -> None:
+    resend(venue, 3, 2, 3)
+    assert venue.feed(from_client("5", 4)) == [LoggedOut(b"")]
+    assert venue.session.rejections == {"LOGOUT_DURING_RESEND": 1}
+    assert venue.session.close_reason == "LOGOUT_DURING_RESEND: the session was logged out before a resend was complete"
+
+
 def test_logout_of_a_peer_that_asked_for_nothing_is_answered(venue: Venue) -> None:
     assert venue.feed(from_client("5", 3)) == [LoggedOut(b"")]
     assert (take(venue), venue.session.is_delivery_in_doubt) == (["5 7"], False)
