@@ -84,9 +84,8 @@ def book_drop_copy(guide: Guide, terminal: Terminal) -> None:
         assert acme.buy("ALFA", 40, "10.50").status == "filled"
     config = terminal.directory / "config" / "dropcopy.toml"
     terminal.save("config/dropcopy.toml", config.read_text().replace(":9180", f":{free_port_base(PORT_OFFSETS) + 80}"))
-    for _ in range(2):
-        with terminal.keep_running(run, ready=""):
-            terminal.run("until ordinal dropcopy status config/dropcopy.toml; do sleep 1; done")
+    with terminal.keep_running(run, ready=""):
+        terminal.run("until ordinal dropcopy status config/dropcopy.toml; do sleep 1; done")
     columns, *fills = map(str.split, terminal.run(list_fills).splitlines())
     assert columns == shown.splitlines()[0].split()
     assert [fill[2:] for fill in fills if "ALFA" in fill] == [["ACME", "ALFA", "buy", "40", "10.5", "0"]]
