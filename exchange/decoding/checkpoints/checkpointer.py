@@ -9,6 +9,7 @@ A checkpoint only shortens the next start, so its failure degrades health and ne
 """
 
 import asyncio
+from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from hashlib import sha256
 from itertools import islice
@@ -176,7 +177,12 @@ class Checkpointer:
                 self._record_digest(record.input_end, record.digest)
         found = own + await self._read_recent_of_other_replicas()
         found.sort(key=lambda record: (min(record.input_end, since), self._is_own(record), record.input_end))
-        for record in found[: -1 - CHECKPOINTS_KEPT : -1]:
+        # One replica's checkpoints share parts, so a single damaged record can make all of them unusable.
+        tried = Counter[str]()
+        for record in reversed(found):
+            if tried[record.tag] == CHECKPOINTS_KEPT:
+                continue
+            tried[record.tag] += 1
             try:
                 resume(await self._load(record, version))
                 return

@@ -23,6 +23,7 @@ from tests.exchange.decoding.echo import Echo
 from tests.exchange.decoding.echo_venue import ACCESS, EchoVenue, echo_replica, echo_venue
 from tests.exchange.ledger.risk.contract_venue import ContractVenue
 from tests.exchange.ledger.risk.credit_venue import Stage
+from tests.exchange.streams.local.storage.bit_rot import flip_bit, locate
 from tests.kit.disks import HeldDisk
 from tests.kit.symbol_partition import BUY, SELL
 from tests.kit.waiting import until
@@ -81,6 +82,19 @@ async def test_part_gets_a_new_base_once_its_changes_have_cost_as_much(tmp_path:
         assert [await write_checkpoint(venue, Table) // 1000 for _ in range(6)] == [50, 5, 10, 15, 50, 5]
     for end in range(2, 8):
         assert restore_nearest(open_local_history(tmp_path), Table, "sym-1", End(end))[1].end == end
+
+
+async def test_replica_with_a_damaged_base_resumes_from_the_other_replica(tmp_path: Path) -> None:
+    async with echo_venue(tmp_path) as venue:
+        assert [await write_checkpoint(venue, Table) // 1000 for _ in range(3)] == [50, 5, 10]
+        async with echo_replica(venue, Table, "b", encode=encode_in_process) as other:
+            await venue.publish(1)
+            await until(lambda: other.status().position == 5)
+            await other.finish()
+            await until(lambda: venue.payloads("command", "checkpoints/echo/sym-1/b"))
+        flip_bit(*locate(venue.sequencer.log.reader, *SNAPSHOTS, 0))
+        async with echo_replica(venue, Table) as driver:
+            assert driver.status().checkpoint.end == 5
 
 
 async def test_base_holds_back_retention_only_for_history_s(tmp_path: Path) -> None:
