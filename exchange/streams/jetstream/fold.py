@@ -20,8 +20,10 @@ from ordinal.times import LogTimeNs
 
 EPOCH = Epoch(1)
 """The only epoch. Readers see only committed messages, so a leader election never removes a record."""
-_MAX_PLACEMENTS, _KEPT_PLACEMENTS = 1024, 256
-"""Beyond the first number, an index entry makes a fold drop all but its last placements, which that entry may lack."""
+_MAX_PLACEMENTS = 1024
+"""A fold that has more placements drops the old ones at the next index entry."""
+_KEPT_PLACEMENTS = 256
+"""The newest placements stay, because their messages may have been stored after that entry was encoded."""
 _TRIMMED = b"trimmed:"
 """The prefix of an index entry that lacks old placements. Without it, release 1.2 would miss their records."""
 

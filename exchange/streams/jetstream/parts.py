@@ -9,8 +9,6 @@ import msgspec
 PART, HEAD, EXCERPT = b"part:", b"head:", b"excerpt:"
 ENVELOPE_BYTES = 4096
 """The room that a message needs beside its content, for stream names and headers."""
-DEFAULT_MAX_PAYLOAD = 1024 * 1024
-"""A server's limit on the size of a message, unless its config sets another."""
 
 
 class Head(msgspec.Struct, array_like=True, frozen=True):

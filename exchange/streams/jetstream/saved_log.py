@@ -28,7 +28,7 @@ from ordinal.exchange.streams.jetstream.history import FoldedHistory
 from ordinal.exchange.streams.jetstream.log_reader import Floor, StreamCursor, decode_floor, encode_floor
 from ordinal.exchange.streams.jetstream.messages import Append, NatsLogEntry, decode_attempt, encode_attempt
 from ordinal.exchange.streams.jetstream.parts import (
-    DEFAULT_MAX_PAYLOAD,
+    ENVELOPE_BYTES,
     PART,
     Head,
     decode_head,
@@ -37,6 +37,7 @@ from ordinal.exchange.streams.jetstream.parts import (
     join_parts,
     split_into_parts,
 )
+from ordinal.exchange.streams.jetstream.publication import MESSAGE_BYTES
 from ordinal.times import LogTimeNs
 
 SUFFIX = ".messages"
@@ -112,7 +113,7 @@ class SavedLogWriter:
 
 def _split(content: bytes, sequence: int) -> list[bytes]:
     """Return the messages, from `sequence` on, of an index entry or a floor: itself, or a head and then its parts."""
-    parts = split_into_parts(content, DEFAULT_MAX_PAYLOAD)
+    parts = split_into_parts(content, MESSAGE_BYTES + ENVELOPE_BYTES)  # the least that a restore requires of a server
     head = Head(list(range(sequence + 1, sequence + 1 + len(parts))), len(content))
     return [encode_head(head), *parts] if parts else [content]
 
