@@ -16,10 +16,11 @@ from ordinal.exchange.records.platform.venue_time import MAX_CLOCK_STEP_NS
 from ordinal.exchange.streams.api import HistoryRemovedError, LogError, LogNotFoundError
 from ordinal.exchange.streams.local.protocol.block import HEADER_SIZE, DamagedBlockError, parse_runs
 from ordinal.exchange.streams.local.replication.repair import AcceptedLoss, load_log_state, save_accepted_loss
+from ordinal.exchange.streams.local.storage.catalog_keeper import CATALOG_FILE, is_catalog_misleading
 from ordinal.exchange.streams.local.storage.damage import Damage, verify_segment
 from ordinal.exchange.streams.local.storage.disk import DISK
 from ordinal.exchange.streams.local.storage.log import RESTORING_MARKER
-from ordinal.exchange.streams.local.storage.log_reader import LoadedLog, load_log, load_more, log_directory
+from ordinal.exchange.streams.local.storage.log_reader import LoadedLog, LogReader, load_log, load_more, log_directory
 from ordinal.exchange.streams.local.storage.log_table import LogTable, SegmentIndex, TableError
 from ordinal.exchange.streams.local.storage.segment import (
     SEGMENT_HEADER_SIZE,
@@ -258,9 +259,9 @@ def sync_directories(root: Path) -> None:
 
 
 def find_misleading_file(data_dir: Path) -> str:
-    """Describe a second log of a partition, or an index that contradicts its segment, or return "". Raises LogError.
+    """Describe a second log of a partition, or an index or a catalog that contradicts its log, or return "".
 
-    No digest covers either, but both decide which records a reader gets.
+    No digest covers these, but they decide which records a reader gets. Raises LogError.
     """
     homes: dict[str, Path] = {}
     for directory in find_log_directories(data_dir):
@@ -278,6 +279,8 @@ def find_misleading_file(data_dir: Path) -> str:
                 return (
                     f"{segment.index_path}: does not match its segment; use a backup, or delete it from a stopped venue"
                 )
+        if is_catalog_misleading(LogReader(loaded), directory / CATALOG_FILE):
+            return f"{directory / CATALOG_FILE}: does not match the log; delete it from a stopped venue"
     return ""
 
 

@@ -9,6 +9,7 @@ from collections.abc import Iterable
 
 import msgspec
 
+from ordinal.exchange.records.partitions import SESSION
 from ordinal.exchange.streams.local.storage.log_table import SegmentIndex, StreamKey
 from ordinal.exchange.streams.local.storage.segment import Range
 from ordinal.exchange.streams.retention import matches_any
@@ -32,9 +33,10 @@ class Catalog(msgspec.Struct, forbid_unknown_fields=True):
     segments: int = 0
     entries: dict[StreamKey, _Entries] = {}
 
-    def lists(self, stream_name: str) -> bool:
+    def lists(self, partition_name: str, stream_name: str) -> bool:
         """Return whether the catalog knows where a stream has records, which may be nowhere."""
-        return matches_any(stream_name, self.patterns)
+        # A session may have any name, such as `operator`, and retention removes its journal.
+        return partition_name != SESSION and matches_any(stream_name, self.patterns)
 
     def add(self, index: SegmentIndex, streams: Iterable[StreamKey]) -> None:
         """Copy the entries of `streams` from the index of a segment that follows all those added before."""

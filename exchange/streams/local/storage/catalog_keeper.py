@@ -1,6 +1,7 @@
 """Extends the sequencer's catalog as segments are sealed, and keeps it in a hint for the next start."""
 
 import asyncio
+from pathlib import Path
 
 import msgspec
 
@@ -8,10 +9,12 @@ from ordinal.exchange.streams.api import LogError
 from ordinal.exchange.streams.local.storage.catalog import Catalog
 from ordinal.exchange.streams.local.storage.hints import load_hint, save_hint
 from ordinal.exchange.streams.local.storage.log import Log
+from ordinal.exchange.streams.local.storage.log_reader import LogReader
 from ordinal.exchange.streams.local.storage.log_table import SequencerStart
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import reason_of
 
+CATALOG_FILE = "catalog"
 _POLL_S = 10.0
 log = logger()
 
@@ -28,6 +31,32 @@ class _SavedCatalog(msgspec.Struct):
     catalog: Catalog
 
 
+def _identify(reader: LogReader, segments: int) -> _Prefix:
+    end = reader.segments[segments].base
+    return _Prefix(end, [start for start in reader.table.starts if start.offset < end])
+
+
+def _load(reader: LogReader, path: Path) -> Catalog | None:
+    """Return the catalog at `path`, unless it is missing, damaged or that of another log."""
+    saved = load_hint(reader.disk, path, _SavedCatalog)
+    if saved is None or not 0 < saved.catalog.segments <= reader.last_written:
+        return None
+    return saved.catalog if saved.prefix == _identify(reader, saved.catalog.segments) else None
+
+
+def is_catalog_misleading(reader: LogReader, path: Path) -> bool:
+    """Return whether a sequencer could use the catalog at `path`, although it contradicts the segments' indexes.
+
+    This replaces the catalog of `reader`. Raises LogError or OSError.
+    """
+    if (saved := _load(reader, path)) is None:
+        return False
+    reader.catalog = Catalog(saved.patterns)
+    for _ in reader.extend_catalog(saved.segments):
+        pass
+    return reader.catalog != saved
+
+
 class CatalogKeeper:
     """Gives a log's reader the catalog of the streams that match `patterns`.
 
@@ -36,20 +65,11 @@ class CatalogKeeper:
 
     def __init__(self, source: Log, patterns: tuple[str, ...]) -> None:
         self._reader = source.reader
-        self._path = source.directory / "catalog"
+        self._path = source.directory / CATALOG_FILE
         self._failure = ""
-        self._reader.catalog = self._load(patterns) or Catalog(patterns)
+        saved = _load(self._reader, self._path)
+        self._reader.catalog = saved if saved is not None and saved.patterns == patterns else Catalog(patterns)
         self._saved_segments = self._reader.catalog.segments
-
-    def _load(self, patterns: tuple[str, ...]) -> Catalog | None:
-        saved = load_hint(self._reader.disk, self._path, _SavedCatalog)
-        if saved is None or saved.catalog.patterns != patterns or saved.catalog.segments > self._reader.last_written:
-            return None
-        return saved.catalog if saved.prefix == self._identify(saved.catalog.segments) else None
-
-    def _identify(self, segments: int) -> _Prefix:
-        end = self._reader.segments[segments].base
-        return _Prefix(end, [start for start in self._reader.table.starts if start.offset < end])
 
     async def run(self) -> None:
         """Update the catalog from time to time, until cancelled."""
@@ -66,9 +86,9 @@ class CatalogKeeper:
         if self._saved_segments == self._reader.last_written:
             return
         try:
-            for _ in self._reader.extend_catalog():
+            for _ in self._reader.extend_catalog(self._reader.last_written):
                 await asyncio.sleep(0)
-            save_hint(self._reader.disk, self._path, _SavedCatalog(self._identify(catalog.segments), catalog))
+            save_hint(self._reader.disk, self._path, _SavedCatalog(_identify(self._reader, catalog.segments), catalog))
         except (LogError, OSError) as error:
             if reason_of(error) != self._failure:
                 log.warning("log catalog not updated; starts may be slower", reason=reason_of(error))

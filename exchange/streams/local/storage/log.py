@@ -61,7 +61,7 @@ class Log:
             log.warning("torn tail truncated", segment=str(self.torn.segment.path), log_offset=self.torn.offset)
         if not loaded.segments:
             loaded.segments.append(create_segment(disk, directory, 1, 0))
-        self.reader = LogReader(loaded)
+        self.reader = LogReader(loaded, stores_indexes=True)
         self._index = loaded.active_index
         self.end = loaded.end
         self.synced = loaded.end

@@ -158,9 +158,13 @@ def _scan(segment: Segment, loaded: LoadedLog, start: int) -> None:
 
 
 class LogReader:
-    """Reads forward from any position of a partition or stream. Caches a few indexes of sealed segments."""
+    """Reads forward from any position of a partition or stream. Caches a few indexes of sealed segments.
 
-    def __init__(self, loaded: LoadedLog) -> None:
+    The log's owner passes `stores_indexes`, so that a segment whose index is missing or damaged is scanned only once.
+    """
+
+    def __init__(self, loaded: LoadedLog, stores_indexes: bool = False) -> None:
+        self._stores_indexes = stores_indexes
         self.disk = loaded.disk
         self.table = loaded.table
         self.segments = loaded.segments
@@ -413,26 +417,27 @@ class LogReader:
         if segment_idx >= self.catalog.segments:
             return False
         partition, number = stream
-        logged = self.table.partitions[partition].streams.get(number)
-        return logged is None or self.catalog.lists(logged.name)  # a stream that is only being bound has no records
+        table = self.table.partitions[partition]
+        logged = table.streams.get(number)  # None for a stream that is only being bound, and so has no records
+        return logged is None or self.catalog.lists(table.name, logged.name)
 
-    def extend_catalog(self) -> Iterator[None]:
-        """Add the sealed segments that the catalog lacks. Yield after each one with entries, for the caller to pause.
+    def extend_catalog(self, segments: int) -> Iterator[None]:
+        """Extend the catalog to the first `segments` segments, which must not exceed `last_written`.
 
-        Raises LogError or OSError.
+        Yields after each one with entries, for the caller to pause. Raises LogError or OSError.
         """
-        catalog, last = self.catalog, self.last_written
+        catalog = self.catalog
         streams = [
             (partition.number, stream.number)
             for partition in self.table.partitions.values()
             for stream in partition.streams.values()
-            if catalog.lists(stream.name)
+            if catalog.lists(partition.name, stream.name)
         ]
-        while (segment_idx := self._find_records(streams, catalog.segments)) < last:
+        while (segment_idx := self._find_records(streams, catalog.segments)) < segments:
             catalog.add(self._index(segment_idx), streams)
             catalog.segments = segment_idx + 1
             yield
-        catalog.segments = last
+        catalog.segments = segments
 
     def position_offset(self, partition: int, first: Position) -> int:
         """Return a log offset at or before the block containing a position, or the log's end if it is not written."""
@@ -488,7 +493,11 @@ class LogReader:
     def _load(self, segment_idx: int) -> IndexFile:
         file = read_index_file(self.disk, self.segments[segment_idx])
         if file is None:
-            file = parse_index_file(self._rebuild_index(segment_idx))
+            rebuilt = self._rebuild_index(segment_idx)
+            if self._stores_indexes:
+                with suppress(OSError):  # a full disk must not fail a read
+                    write_file(self.disk, self.segments[segment_idx].index_path, rebuilt)
+            file = parse_index_file(rebuilt)
         self.indexes_loaded += 1
         self.read_cost += _OPEN_COST + len(file.index) + len(file.table)
         return file

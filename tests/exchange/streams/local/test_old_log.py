@@ -8,6 +8,7 @@ from random import Random
 
 import pytest
 
+from ordinal.exchange.hosting.local_storage import find_misleading_file
 from ordinal.exchange.records.positions import Position, StreamPosition
 from ordinal.exchange.streams.api import SETTLED, LogError
 from ordinal.exchange.streams.limits import StreamLimits
@@ -18,9 +19,10 @@ from ordinal.exchange.streams.local.storage.catalog_keeper import CatalogKeeper
 from ordinal.exchange.streams.local.storage.disk import Disk
 from ordinal.exchange.streams.local.storage.log import Log, truncate_stale_tail
 from ordinal.exchange.streams.local.storage.log_reader import LogReader, load_log, load_more, records_of
+from ordinal.exchange.streams.local.storage.log_table import SegmentIndex
 from ordinal.exchange.streams.local.storage.retainer import Retainer, retain
 from ordinal.exchange.streams.local.storage.scrubber import Scrubber
-from ordinal.exchange.streams.local.storage.segment import Segment
+from ordinal.exchange.streams.local.storage.segment import Segment, encode_index
 from ordinal.exchange.streams.retention import ARCHIVE, KEEP, REMOVE, Retention
 from tests.exchange.streams.local.storage.bit_rot import flip_bit
 from tests.kit.local_streams import Recorder, append, client, open_log, sequencer
@@ -227,6 +229,39 @@ async def test_a_catalog_that_does_not_describe_the_log_is_built_again(tmp_path:
         await CatalogKeeper(log, PERMANENT).update()
     assert (log.reader.catalog.patterns, log.reader.catalog.segments) == (PERMANENT, log.reader.last_written)
     assert [record.payload for record in log.reader.stream_records("sym-1", "refdata")] == expected
+
+
+@pytest.mark.parametrize("history", [KEEP, ARCHIVE, REMOVE])
+async def test_an_audit_finds_a_catalog_that_hides_a_command(tmp_path: Path, history: str) -> None:
+    records = [("sym-1", name, b"") for name in ("refdata", "refdata", "tape", "tape")]
+    write(tmp_path, records)
+    catalog, index = tmp_path / "log/catalog", tmp_path / "log/segment-00000004.index"
+    intact = index.read_bytes()
+    with own_log(tmp_path) as log:
+        index.write_bytes(encode_index(SegmentIndex(), log.reader.table))
+        await CatalogKeeper(log, PERMANENT).update()
+    index.write_bytes(intact)
+    assert find_misleading_file(tmp_path) == f"{catalog}: does not match the log; delete it from a stopped venue"
+    catalog.unlink()
+    with own_log(tmp_path) as log:
+        await CatalogKeeper(log, PERMANENT).update()
+    write(tmp_path, [("sym-1", "emergency/a", b""), *records])
+    apply_retention(tmp_path, history)
+    assert find_misleading_file(tmp_path) == ""
+
+
+@pytest.mark.parametrize("history", [KEEP, ARCHIVE])
+def test_only_the_owner_of_a_log_stores_an_index_that_it_had_to_rebuild(tmp_path: Path, history: str) -> None:
+    write(tmp_path, [("sym-1", "tape", b"")] * 5)
+    apply_retention(tmp_path, history)
+    index = tmp_path / "log/segment-00000004.index"
+    intact = index.read_bytes()
+    index.write_bytes(b"damaged")
+    assert len(list(open_log(tmp_path).stream_records("sym-1", "tape"))) == 5
+    assert index.read_bytes() == b"damaged"
+    with own_log(tmp_path) as log:
+        assert len(list(log.reader.stream_records("sym-1", "tape"))) == 5
+    assert index.read_bytes() == intact
 
 
 async def test_damage_to_a_command_is_not_skipped_with_a_catalog(tmp_path: Path) -> None:
