@@ -354,6 +354,11 @@ def read_resident_bytes() -> int:
     return int(psutil.Process().memory_info().rss)
 
 
+def read_host_memory_bytes() -> int:
+    """Return the size of the host's physical memory. A container may have a lower limit."""
+    return os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
+
+
 def count_usable_cpus() -> int:
     """Return the number of CPUs that this process may run on. The fallback counts all CPUs."""
     if sys.platform == "linux" and _may_use(os, "sched_getaffinity"):

@@ -9,6 +9,8 @@ from ordinal.exchange.streams.limits import MEMBER_STREAMS
 from ordinal.exchange.telemetry.status import Check, LedgerStatus
 
 WARNING_PERCENT = 90
+MEMORY_WARNING_PERCENT = 75
+"""Checkpoints and queries need the rest for their child processes."""
 
 
 def check_capacity(
@@ -33,3 +35,15 @@ def check_capacity(
     ]
     if reasons:
         yield Check("capacity", True, True, False, 0.0, "; ".join(reasons))
+
+
+def check_memory(resident_bytes: Mapping[str, int], host_bytes: int) -> Iterator[Check]:
+    """Yield the check `memory` if the processes of one host, given by name, use most of its memory."""
+    used_bytes = sum(resident_bytes.values())
+    if 100 * used_bytes >= MEMORY_WARNING_PERCENT * host_bytes:
+        largest = max(resident_bytes, key=resident_bytes.__getitem__)
+        reason = (
+            f"the venue uses {used_bytes >> 20} of this host's {host_bytes >> 20} MiB, and process {largest} the most; "
+            "add memory, or lower limits.remembered_orders (docs/venue/capacity.md)"
+        )
+        yield Check("memory", True, True, False, 0.0, reason)

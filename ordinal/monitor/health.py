@@ -21,6 +21,7 @@ from ordinal.exchange.hosting.process_config import AUDITOR, INDEXER, ProcessCon
 from ordinal.exchange.hosting.releases import explain_old_processes
 from ordinal.exchange.hosting.status_client import name_supervisor
 from ordinal.exchange.ledger.limits import LedgerLimits
+from ordinal.exchange.operating_system import read_host_memory_bytes
 from ordinal.exchange.records.ledger.names import TRANSACTOR
 from ordinal.exchange.records.partitions import CLEARING, COMMAND, PartitionKind, Ticks, select_by_ticks
 from ordinal.exchange.streams.venue_time import TOLERANCE_NS, VenueClock
@@ -47,7 +48,7 @@ from ordinal.exchange.telemetry.status import (
     find_part,
     select_parts,
 )
-from ordinal.monitor.capacity import check_capacity
+from ordinal.monitor.capacity import check_capacity, check_memory
 from ordinal.polling import (
     NO_INDEXER,
     PollResult,
@@ -135,6 +136,7 @@ class HealthEvaluator:
     def __init__(self, config: ProcessConfig) -> None:
         self._stale_after_s = config.limits.select(SupervisionLimits).stale_after_ms / 1000
         self._ledger_limits = config.limits.select(LedgerLimits)
+        self._host_memory_bytes = read_host_memory_bytes()
         self.member_streams: Mapping[str, int] = {}
         """The streams that participants and sessions can need, by partition. The monitor sets it."""
         self._trackers: dict[str, _PositionTracker] = {}
@@ -189,6 +191,7 @@ class HealthEvaluator:
         checks += (*_check_scrubs(polled), *_check_installations(polled))
         checks += (*_check_retention(polled), *_check_checkpoints(polled))
         checks += tuple(check_capacity(list_statuses(polled, LedgerStatus), self._ledger_limits, self.member_streams))
+        checks += tuple(check_memory(self._list_resident_bytes(polled), self._host_memory_bytes))
         states = tuple(self._states.differences.values())
         differing = bool(states) or _has_mismatch(polled)
         statuses = select_statuses(polled, GatewayStatus)
@@ -241,6 +244,15 @@ class HealthEvaluator:
             *_differences(status, name),
         ]
         return Check(name, True, caught_up, current, tracker.age_s(now), _join_reasons(reasons))
+
+    def _list_resident_bytes(self, polled: Mapping[str, PollResult]) -> dict[str, int]:
+        """Return the memory of each process on the monitor's own host."""
+        node = self._config.nodes.get(self._config.node or "")
+        return {
+            name: result.status.rss_bytes
+            for name, result in polled.items()
+            if result.status is not None and (node is None or name in node.processes)
+        }
 
     def _check_disks(
         self, polled: Mapping[str, PollResult], partitions: Mapping[str, Check], committers: Mapping[str, Check]

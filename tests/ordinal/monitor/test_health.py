@@ -1,9 +1,11 @@
 """Health requires connected, caught up and current, and reports each condition with its reason."""
 
+import os
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 
+import pytest
 from msgspec import structs, to_builtins
 
 from ordinal.exchange.hosting.process_config import CommitterEntry, Role
@@ -480,4 +482,19 @@ def test_health_warns_before_members_have_used_up_the_streams() -> None:
     evaluator.member_streams = {"user-1": 85_500, "user-2": 85_499}
     assert [check.reason for check in evaluator.evaluate(round_at(1.0), 1.0).checks if check.name == "capacity"] == [
         "member_streams of partition user-1: 85500 of 95000 are in use; give new participants another user_partition"
+    ]
+
+
+def test_health_warns_before_the_processes_have_used_up_the_memory(monkeypatch: pytest.MonkeyPatch) -> None:
+    def grow_matchers(mib: int, results: Round, now: float) -> None:
+        for name in ("matcher-a", "matcher-b"):
+            results[name] = PollResult(structs.replace(results[name].status, rss_bytes=mib << 20), "", now)
+
+    monkeypatch.setattr(os, "sysconf", {"SC_PHYS_PAGES": 1 << 21, "SC_PAGE_SIZE": 4096}.get)
+    assert evaluate_with(partial(grow_matchers, 3_071)).status == "ok"
+    health = evaluate_with(partial(grow_matchers, 3_072))
+    assert health.status == "degraded"
+    assert [check.reason for check in unhealthy(health)] == [
+        "the venue uses 6144 of this host's 8192 MiB, and process matcher-a the most; "
+        "add memory, or lower limits.remembered_orders (docs/venue/capacity.md)"
     ]
