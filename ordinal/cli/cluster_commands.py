@@ -15,7 +15,6 @@ from ordinal.exchange.streams.venue_time import VenueClock
 from ordinal.exchange.telemetry.log import hide_routine_events, set_up_server_logging
 from ordinal.exchange.telemetry.status import SafeModeStatus
 from ordinal.fix_tools.bots.plan import plan_bots
-from ordinal.monitor.safe_mode import describe_safe_mode
 from ordinal.remedies import set_command_target
 from ordinal.supervisor.data_directory import prepare_data_dir
 from ordinal.supervisor.local_cluster import (
@@ -55,13 +54,9 @@ def run_cluster(
                 lines[-1] += (
                     f", NATS server pid {pids[server_process_name(name)]} on {join_address(node.host, node.nats_port)}"
                 )
-        lines += [
-            f"  NATS             {program}",
-            *describe_data(venue, data_dir, is_new),
-            *describe_safe_mode(in_force),
-        ]
+        lines += [f"  NATS             {program}", *describe_data(venue, data_dir, is_new)]
         lines += [f"To watch a failover, kill -9 a node, its server or both. They restart after {RESTART_DELAY_S} s."]
-        print_banner(venue.name, lines, clock)
+        print_banner(venue.name, lines, in_force, clock)
 
     set_command_target(build_command_target(venue, data_dir))
     hide_routine_events(True)

@@ -25,7 +25,6 @@ from ordinal.exchange.streams.venue_time import VenueClock
 from ordinal.exchange.telemetry.log import hide_routine_events, set_up_server_logging
 from ordinal.exchange.telemetry.status import SafeModeStatus
 from ordinal.files import make_output_private
-from ordinal.monitor.safe_mode import describe_safe_mode
 from ordinal.remedies import set_command_target
 from ordinal.supervisor.data_directory import check_outside_backups
 from ordinal.supervisor.node import lock_data_dir, run_venue
@@ -75,7 +74,7 @@ def game(
     def announce(is_new: bool, in_force: SafeModeStatus | None, clock: VenueClock | None) -> None:
         make_output_private()
         lines = [*_list_links(venue, directory), *_describe_game(loaded, directory, data_dir, is_new)]
-        print_banner("the game", [*lines, *describe_safe_mode(in_force)], clock)
+        print_banner("the game", lines, in_force, clock)
 
     set_command_target(build_command_target(venue, data_dir))
     hide_routine_events(True)

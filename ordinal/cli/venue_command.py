@@ -92,7 +92,7 @@ def serve_venue(
     def announce(is_new: bool, in_force: SafeModeStatus | None, clock: VenueClock | None) -> None:
         lines = [*list_endpoints(venue, node, bots), *offer_sign_in(venue, node, data_dir)]
         lines += [*describe_data(venue, data_dir, is_new), *describe_pending(pending, data_dir)]
-        print_banner(name, [*lines, *describe_safe_mode(in_force)], clock)
+        print_banner(name, lines, in_force, clock)
 
     set_command_target(build_command_target(venue, data_dir))
     hide_routine_events(True)
@@ -176,9 +176,12 @@ def describe_pending(rows: list[PendingRow], data_dir: Path) -> list[str]:
     ]
 
 
-def print_banner(name: str, lines: list[str], clock: VenueClock | None = None) -> None:
+def print_banner(
+    name: str, lines: list[str], safe_mode: SafeModeStatus | None = None, clock: VenueClock | None = None
+) -> None:
     """Announce that a venue or node has started. `clock` is given if venue time disagrees with the system clock."""
-    state = "is open"
+    lines = [*lines, *describe_safe_mode(safe_mode)]
+    state = "is open" if safe_mode is None else "has started, but REJECTS NEW ORDERS until you leave safe mode"
     if clock is not None:
         lines = [*lines, f"  CLOCK            {clock.explain()}"]
         if clock.is_behind:

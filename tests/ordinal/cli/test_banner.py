@@ -1,0 +1,14 @@
+"""The banner of a start says that a venue is open only if it trades."""
+
+import pytest
+
+from ordinal.cli.venue_command import print_banner
+from ordinal.exchange.telemetry.status import SafeModeStatus
+
+
+def test_venue_in_safe_mode_is_not_called_open(capsys: pytest.CaptureFixture[str]) -> None:
+    print_banner("demo", [], SafeModeStatus("user:ada", "disk failure", [], 0, None, [], 0))
+    assert capsys.readouterr().out.splitlines()[:2] == [
+        "demo has started, but REJECTS NEW ORDERS until you leave safe mode",
+        "  SAFE MODE        entered by user:ada: disk failure",
+    ]
