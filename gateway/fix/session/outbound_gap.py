@@ -42,6 +42,7 @@ class OutboundGap:
         self._requested_until = 0
         """The highest MsgSeqNum that the peer has requested; 0 if it has requested none."""
         self._has_request_crossed_logout = False
+        """Whether a ResendRequest arrived after our Logout, which the peer will therefore read during a gap."""
         self._last_before_reject = 0
         """The last application message that precedes a written Reject."""
         self._withheld: tuple[int, int] | None = None
@@ -51,6 +52,8 @@ class OutboundGap:
     def position(self) -> PeerPosition:
         """Where the peer will be when it reads our next message."""
         acked = self._acks.acked_seq_num
+        # A request that ends before the last report may be one of several chunks. Only an acknowledgement of this
+        # connection's Logon shows that no further request will follow.
         is_between_chunks = 0 < self._requested_until < self._last_before_logon and acked < self._first_seq_num
         if self._resends.active or is_between_chunks or self.has_unserved_request:
             return PeerPosition.BEHIND
