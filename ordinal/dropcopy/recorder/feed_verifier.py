@@ -251,13 +251,17 @@ class FeedVerifier:
             if name not in reported and HoleKind.UNANNOUNCED_RESET in state.hole_kinds:
                 return self._on_data_lost(f"{name} no longer exists", row)
         is_match = all(state.streams.get(name, _Stream()).matches(totals) for name, totals in reported.items())
+        is_new_database = not (state.has_baseline or state.first_hole or state.last_loss)
         if differing := self._compare_and_adopt(reported, sent_at):
             self._replay = None
         if incomplete := [stream for stream in state.streams.values() if stream.needs_replay]:
             doubted = "the reports of earlier days" if is_match else "the reports received"
             detail = f"the feed heartbeat does not confirm {doubted} from {', '.join(differing)}"
             if self._is_fix_4_2:
-                return self._give_up(f"{detail}, and FIX 4.2 has no trade replay", row)
+                detail += ", and FIX 4.2 has no trade replay"
+                if is_match and is_new_database:
+                    detail += "; if no other client or database has ever used this session, this hole is empty"
+                return self._give_up(detail, row)
             if self._replay is None:
                 request_id = b"%d-%d" % (row.position, row.received_at // SECOND_NS)
                 self._replay = _Replay(request_id, min(stream.verified_time for stream in incomplete))

@@ -229,3 +229,12 @@ def test_earlier_days_that_cannot_be_checked_need_an_operator() -> None:
     assert [hole.kind for hole in venue.stored.holes] == ["unrecoverable"]
     (hole,) = start_after_uncopied_records("FIX.4.2").stored.holes
     assert "does not confirm the reports of earlier days from sym-1, and FIX 4.2 has no trade replay" in hole.detail
+
+
+def test_only_a_new_fix_4_2_database_says_when_its_hole_is_empty() -> None:
+    (hole,) = start_after_uncopied_records("FIX.4.2").stored.holes
+    assert hole.detail.endswith("; if no other client or database has ever used this session, this hole is empty")
+    venue = Harness("ordinal", "FIX.4.2")
+    venue.log_on()
+    Ordinal.beacon(venue, 3, first=3)
+    assert venue.stored.holes[0].detail.endswith("FIX 4.2 has no trade replay")
