@@ -12,6 +12,8 @@ from ordinal.gateway.fix.dictionary.tags import CREDENTIAL_TAGS, DATA_TAGS, Tag
 TLS_HANDSHAKE = b"\x16\x03"
 """The first bytes that a TLS client sends."""
 
+_EXAMINED_BYTES = 2_048
+"""How much of a frame an explanation reads. Frames can be nested, so one read from any peer can need many of them."""
 _START = re.compile(rb"8=FIXT?\.\d\.\d([^=\x01]{1,6}|\x01)9=")
 """Its group is the delimiter that the sender uses."""
 _HEAD = re.compile(rb"8=FIX[^\x01]{0,13}\x019=([^\x01]*)\x01?")
@@ -41,6 +43,7 @@ def explain_garbled(data: bytes, public_password: bytes | None = None) -> str:
 
     `public_password` is a password that is no secret, and so does not keep the text from giving the right CheckSum.
     """
+    data, is_cut = data[:_EXAMINED_BYTES], len(data) > _EXAMINED_BYTES
     if data.startswith(TLS_HANDSHAKE):
         return "the client begins a TLS handshake, but this port expects plain FIX"
     if not data.startswith(b"8=FIX"):
@@ -51,6 +54,8 @@ def explain_garbled(data: bytes, public_password: bytes | None = None) -> str:
         return "BeginString(8) must be followed by SOH, the byte 0x01, and BodyLength(9)"
     length = int(head[1]) if head[1].isdigit() and _NUMBER.fullmatch(head[1]) else None
     trailer = _find_trailer(data, head.end(), length)
+    if is_cut and (trailer is None or trailer.end() == len(data)):
+        return f"BodyLength(9), MsgType(35) or CheckSum(10) is wrong in input of more than {_EXAMINED_BYTES} bytes"
     if trailer is None:
         rest = "" if length is None else ", but no CheckSum(10) follows that many bytes"
         return f"BodyLength(9) is {_show(head[1])}{rest}"
@@ -77,10 +82,10 @@ def _explain_checksum(summed: bytes, value: bytes, public_password: bytes | None
     if all(secret == public_password for secret in _SECRET.findall(summed)):
         return f"CheckSum(10) is {_show(value)}, but must be {right:03}"
     # The message log has every other byte, so the right value would give away the sum of the password's bytes.
+    # So would the difference, because a wrong value is often a placeholder such as 000.
     if len(value) != 3 or not value.isdigit() or int(value) > 255:
         return "CheckSum(10) must have three digits, from 000 to 255"
-    excess = (int(value) - right) % 256
-    return f"CheckSum(10) is too high by {excess}, modulo 256; its value is hidden in a message with a password"
+    return "CheckSum(10) must be the sum of all bytes before 10=, modulo 256; it is hidden in a message with a password"
 
 
 def _show(value: bytes) -> str:

@@ -55,10 +55,29 @@ def test_valid_frame_is_not_reported_wherever_it_is_split(body: str) -> None:
 def test_checksum_of_a_secret_is_hidden(secret: str) -> None:
     frame = framed(f"35=A|{secret}|")
     assert list_faults(frame[:-4] + b"%03d\x01" % ((int(frame[-4:-1]) + 3) % 256)) == [
-        "CheckSum(10) is too high by 3, modulo 256; its value is hidden in a message with a password"
+        "CheckSum(10) must be the sum of all bytes before 10=, modulo 256; it is hidden in a message with a password"
     ]
 
 
 def test_published_password_is_no_secret() -> None:
     frame = framed("35=A|789=1|553=ACME-1|554=demo|")
     assert list_faults(frame[:-4] + b"999\x01") == [f"CheckSum(10) is 999, but must be {frame[-4:-1].decode()}"]
+
+
+def test_placeholder_checksum_reveals_nothing_of_a_password() -> None:
+    first, second = (list_faults(framed(f"35=A|554={secret}|")[:-4] + b"000\x01") for secret in ("abc", "abd"))
+    assert first == second
+
+
+def test_nested_long_frames_are_not_examined() -> None:
+    data = b"9" * 60_000 + b"\x01"
+    for _ in range(10):  # each has the right BodyLength(9), and all share one wrong CheckSum(10)
+        data = b"8=FIX.4.4\x019=%d\x0135=A\x01%b" % (len(data) + 5, data)
+    fault = "BodyLength(9), MsgType(35) or CheckSum(10) is wrong in input of more than 2048 bytes"
+    assert list_faults(data + b"10=999\x01") == [fault] * 10
+
+
+@pytest.mark.parametrize("length", range(2_022, 2_030))
+def test_trailer_at_the_examined_limit_is_not_misread(length: int) -> None:
+    (fault,) = list_faults(framed(f"35=0|58={'x' * (length - 9)}|")[:-4] + b"999\x01")
+    assert fault.startswith("CheckSum(10) is 999, ") or fault.endswith("more than 2048 bytes")
