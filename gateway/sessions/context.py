@@ -28,6 +28,7 @@ class SessionContext:
     `connection`: set from an authenticated Logon until either side closes.
     `owned`: None unless this gateway owns the session.
     `releasing`: the task that releases it. `fencing_token` is from the last time this gateway owned it.
+    `classifying`: the task that was still looking up rejected News when the last connection ended.
     `last_numbers`: (next_in, next_out) from that time, or else from the journal when this gateway started.
     `last_journal_end`: the end of the journal to which `last_numbers` belong.
     `in_flight`: published requests whose responses have not been read. Neither a new logon nor a reset clears it,
@@ -51,6 +52,7 @@ class SessionContext:
     connection: FixConnection | None = None
     owned: OwnedSession | None = None
     releasing: asyncio.Task[None] | None = None
+    classifying: asyncio.Task[None] | None = None
     fencing_token: int = 0
     last_numbers: tuple[int, int] | None = None
     last_journal_end: int = 0

@@ -52,12 +52,13 @@ class RejectClassifier:
         self._pacer = pacer
         self._heartbeats: deque[_MessageId] = deque(maxlen=_REMEMBERED_HEARTBEATS)
         self._lookups: deque[_MessageId] = deque()
-        self._task: asyncio.Task[None] | None = None
+        self.task: asyncio.Task[None] | None = None
+        """Runs while there are lookups. Canceling it counts the remaining ones as reports."""
 
     @property
     def is_busy(self) -> bool:
         """Whether a rejected News has yet to be classified."""
-        return self._task is not None
+        return self.task is not None
 
     def note_feed_heartbeat(self) -> None:
         """Note that the last message sent is a feed heartbeat. A client that rejects each one then causes no reads."""
@@ -76,7 +77,7 @@ class RejectClassifier:
         else:
             self._lookups.append(message)
             if not self.is_busy:  # not a task of the connection, which may close directly after the reject
-                self._task = spawn(self._run(count_report), log_failure)
+                self.task = spawn(self._run(count_report), log_failure)
 
     async def _run(self, count_report: Callable[[], None]) -> None:
         try:
@@ -87,7 +88,7 @@ class RejectClassifier:
             for _ in self._lookups:
                 count_report()
             self._lookups.clear()
-            self._task = None
+            self.task = None
 
     async def _look_up(self, count_report: Callable[[], None]) -> None:
         while self._lookups:

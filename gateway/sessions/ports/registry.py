@@ -117,6 +117,10 @@ class SessionRegistry:
             if session.pending is not None:
                 session.update(*session.pending)
 
+        # Lookups share their time with all resends, so a client must not multiply its share by reconnecting.
+        if session.classifying is not None:
+            session.classifying.cancel()
+            session.classifying = None
         session.connection = connection
         connection.bind(session.name, self._allowances[session.entry.participant], detach)
 
@@ -126,6 +130,7 @@ class SessionRegistry:
         if owned is None:
             return
         owned.stop()
+        session.classifying = owned.rejects.task or session.classifying
         session.last_numbers = owned.fix.next_in, owned.fix.next_out
         session.last_journal_end = owned.store.writer.next
         self._rejections.update(owned.fix.rejections)

@@ -1,7 +1,10 @@
 """A rejected News counts as a rejected report only if it affects the member's books."""
 
+import asyncio
+
 import pytest
 
+from ordinal.exchange.pacer import Pacer
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.trading.news import NewsPublished
 from ordinal.exchange.records.trading.reference_data import InstrumentDelisted
@@ -67,3 +70,18 @@ async def test_operators_news_does_not_count_whatever_its_headline(running: Venu
 
 async def test_unknown_news_counts(running: Venue) -> None:
     assert await reject(running, await running.logged_on("ACME-DC"), 99) == 1
+
+
+async def test_reconnects_do_not_pile_up_lookups(running: Venue, monkeypatch: pytest.MonkeyPatch) -> None:
+    client = await running.logged_on("ACME-DC")
+    owned = running.session("ACME-DC").owned
+    assert owned is not None
+    with monkeypatch.context() as patch:  # as if resends had used up the gateway's share for background work
+        patch.setattr(Pacer, "pause", lambda _: asyncio.Event().wait())
+        await client.send(client.frame("j", "45=1|372=B|380=3|"))
+        await client.log_off()
+        await running.released("ACME-DC")
+    assert owned.rejects.is_busy
+    await running.reconnect(client, client.last_received() + 1)
+    counted = count_rejected_reports(running.gateway.status().sessions)["ACME-DC"]
+    assert (owned.rejects.is_busy, counted) == (False, 1)
