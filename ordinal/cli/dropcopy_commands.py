@@ -42,7 +42,8 @@ if TYPE_CHECKING:
     from ordinal.dropcopy.database.store import Database
     from ordinal.dropcopy.health import IngestionHealth
 
-_URL_PASSWORD = re.compile(r"://[^/@]*:[^/]*@|[?&]password=")
+_URL_PASSWORD = re.compile(r"://[^/]*:.*@|password=", re.DOTALL)
+"""A user name may contain `@`, and a password any character."""
 _DB_VARIABLE = "ORDINAL_DROPCOPY_DB"
 _MAX_ID = 2**63 - 1
 _FILL_COLUMNS = ("time", "exec_id", "account", "symbol", "side", "quantity", "price", "fee")
@@ -414,7 +415,7 @@ def _format_db_option(db: str | None) -> str | None:
     """Return the value of --db in a recommended command, if it needs one. Logs and health must not show a password."""
     if db is None or db == os.environ.get(_DB_VARIABLE):
         return None
-    return "URL" if "password" in db or _URL_PASSWORD.search(db) else db
+    return "URL" if _URL_PASSWORD.search(db) else db
 
 
 @contextmanager

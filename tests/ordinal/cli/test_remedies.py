@@ -8,10 +8,12 @@ from pathlib import Path
 
 import pytest
 
+from ordinal.cli import dropcopy_commands
 from ordinal.cli.app import run_command
 from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import build_command_target, default_data_dir
-from ordinal.remedies import CommandTarget
+from ordinal.errors import CommandError
+from ordinal.remedies import CommandTarget, format_command, set_command_target
 from tests.kit.configs import CLUSTER, CONFIGS, SINGLE
 from tests.kit.ports import HOST, HTTP_OFFSET, PORT_OFFSETS, free_port_base
 from tests.kit.program import ORDINAL, ordinal
@@ -57,3 +59,14 @@ def test_an_ingester_names_its_config_and_its_database(tmp_path: Path, capsys: p
     target = [str(CONFIGS / "dropcopy.toml"), "--db", f"sqlite:///{tmp_path}/empty.db"]
     assert run_command(["dropcopy", "status", *target]) != 0
     assert capsys.readouterr().err.endswith(f"create them with `ordinal dropcopy run {shlex.join(target)}`\n")
+
+
+@pytest.mark.parametrize(
+    "url", ["ann:hunter2@db/x", "ann:a/hunter2@db/x", "ann@firm:hunter2@db/x", "db/x?sslpassword=hunter2"]
+)
+def test_an_ingester_never_repeats_the_password_of_its_database(url: str) -> None:
+    with pytest.raises(CommandError):
+        dropcopy_commands.status(Path("missing.toml"), db=f"postgresql://{url}")
+    command = format_command("dropcopy status")
+    set_command_target(CommandTarget())
+    assert command.endswith(" dropcopy status missing.toml --db URL")
