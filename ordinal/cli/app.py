@@ -51,7 +51,7 @@ from ordinal.cli.remote_tail import RemoteTail
 from ordinal.cli.reporting_commands import export, messages, surveillance
 from ordinal.cli.sandbox_commands import sandbox_app
 from ordinal.cli.venue_command import attribute_safe_mode, describe_data, run
-from ordinal.config.demo_credentials import check_demo_credentials, warn_of_readable_secrets
+from ordinal.config.demo_credentials import check_demo_credentials, warn_of_accepted_clock, warn_of_readable_secrets
 from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import OPERATOR, default_data_dir, plan_processes
 from ordinal.config.proxy import warn_of_untrusted_proxy
@@ -126,6 +126,7 @@ def process(
     data_dir = prepare_data_dir(venue, data, venue.processes[name].node if name in venue.processes else None)
     if name == OPERATOR:
         warn_of_readable_secrets(venue)
+        warn_of_accepted_clock(venue)
         warn_of_untrusted_proxy(venue.public_url, venue.trusted_proxies)
         set_up_logging(OPERATOR)
         is_new = uvloop.run(publish_reference_data(venue, data_dir, safe_mode=attribute_safe_mode(safe_mode)))

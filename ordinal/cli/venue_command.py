@@ -24,7 +24,7 @@ from ordinal.cli.parameters import (
     SafeMode,
     TrustedProxies,
 )
-from ordinal.config.demo_credentials import check_demo_credentials, warn_of_readable_secrets
+from ordinal.config.demo_credentials import check_demo_credentials, warn_of_accepted_clock, warn_of_readable_secrets
 from ordinal.config.loader import load_venue
 from ordinal.config.ports import FIX_PORTS
 from ordinal.config.process_plan import build_command_target, join_address
@@ -83,6 +83,7 @@ def serve_venue(
         venue = replace(venue, refuses_demo_credentials=True)
     check_node(venue, node)
     warn_of_readable_secrets(venue)
+    warn_of_accepted_clock(venue)
     warn_of_untrusted_proxy(venue.public_url, venue.trusted_proxies)
     data_dir = prepare_data_dir(venue, data, node)
     bot_plan = plan_bots(venue, data_dir, node) if bots else None

@@ -3,6 +3,7 @@
 They are no secret, so a file that has no others may be readable by all users.
 """
 
+import sys
 from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -30,11 +31,15 @@ _PUBLISHED_SALTS = frozenset(
 _VERIFIED_HASHES = 32
 """The number of other hashes that are tested against the published password. Each test is as slow as a Logon."""
 _NAMED_KEYS = 5
+_CLOCK_RISK = "one wrong reading of a clock would expire orders and close contracts"
 _MEMBER_HASHES = frozenset(map(hash_token, DEMO_MEMBERS))
 
 
 def check_demo_credentials(venue: Venue) -> None:
-    """Raise ConfigError if the venue has a published password, token or secret, and uses an address beyond loopback."""
+    """Raise ConfigError if the venue has a published password, token or secret, and uses an address beyond loopback.
+
+    A real cluster starts as a copy of the example, so it must also give up `accept_clock`.
+    """
     exposed = _find_exposed_host(venue)
     passwords = [f"passwords.{name}" for name in _find_demo_passwords(venue.password_hashes if exposed else {})]
     token_host, token_hashes = _find_exposed_tokens(venue)
@@ -52,6 +57,16 @@ def check_demo_credentials(venue: Venue) -> None:
             problem = f"the published demo {kind} is not allowed on {host}"
             errors.add(", ".join(keys[:_NAMED_KEYS]) + more, f"{problem}; {remedy}")
     errors.raise_if_any()
+    if exposed and venue.nodes and venue.accept_clock:
+        problem = f"true is not allowed for a cluster on {exposed}, because {_CLOCK_RISK}"
+        raise ConfigError(f"{venue.file}: venue.accept_clock: {problem}; remove the key")
+
+
+def warn_of_accepted_clock(venue: Venue) -> None:
+    """Warn on stderr if a venue serves other machines with its own credentials, but treats its clock as a demo does."""
+    if venue.accept_clock and venue.refuses_demo_credentials and _find_http_host(venue):
+        remedy = "set it to false, unless the venue has only play money"
+        print(f"warning: {venue.file}: venue.accept_clock: {_CLOCK_RISK}; {remedy}", file=sys.stderr)
 
 
 def check_stored_credentials(venue: Venue, state: VenueState) -> None:

@@ -6,7 +6,7 @@ from pathlib import Path
 import argon2
 import pytest
 
-from ordinal.config.demo_credentials import check_demo_credentials
+from ordinal.config.demo_credentials import check_demo_credentials, warn_of_accepted_clock
 from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import plan_processes
 from ordinal.config.venue import Venue
@@ -91,3 +91,15 @@ def test_gateways_assume_the_demo_password_only_where_it_is_allowed(
 ) -> None:
     venue = replace(load_venue(CONFIGS / f"{name}.toml"), host=host, refuses_demo_credentials=refuses)
     assert {it.gateway.demo_password for it in plan_processes(venue, tmp_path).values() if it.gateway} == {password}
+
+
+def test_copy_of_the_demo_cluster_must_not_accept_every_clock() -> None:
+    venue = replace(load_venue(CONFIGS / "cluster.toml", host="0.0.0.0"), tokens={}, password_hashes={}, secrets={})
+    assert list_refused(venue) == ["venue.accept_clock"]
+    assert list_refused(replace(venue, accept_clock=None)) == []
+
+
+@pytest.mark.parametrize(("host", "warns"), [("127.0.0.1", False), ("0.0.0.0", True)])
+def test_copy_of_the_demo_warns_of_its_clock(host: str, warns: bool, capsys: pytest.CaptureFixture[str]) -> None:
+    warn_of_accepted_clock(replace(load_venue(CONFIGS / "demo.toml", host=host), refuses_demo_credentials=True))
+    assert ("venue.accept_clock: one wrong reading" in capsys.readouterr().err) == warns
