@@ -40,8 +40,8 @@ def run(venue: RunningVenue, *arguments: str, sources: Path | None = None) -> st
 
 
 def write_to_all_members(venue: RunningVenue, sources: Path | None = None) -> None:
-    run(venue, "admin", "instrument", "settle", "RAIN", "--price", "1", "--confirm", sources=sources)
     run(venue, "admin", "news", "Hello", sources=sources)
+    run(venue, "admin", "instrument", "settle", "RAIN", "--price", "1", "--confirm", sources=sources)
 
 
 async def trade(venue: RunningVenue, cl_ord_id: str) -> None:

@@ -9,7 +9,7 @@ iteration and one PUBLISH frame per partition.
 import asyncio
 import contextlib
 import time
-from collections import defaultdict
+from collections import OrderedDict, defaultdict
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
@@ -75,6 +75,8 @@ _NO_LIMIT = 2**32
 _FIRST_RETRY_S = 0.02
 _MAX_RETRY_S = 0.1
 _REOPEN_S = 0.1
+_MAX_OPENING = 256
+"""Unanswered requests to open a stream. News opens one per member, and ticks and trades must not wait behind all."""
 _LINGER_S = 2.0
 _BATCH_BYTES = 8 * 1024
 """Input or output, about 100 records, after which output is sent without waiting for the end of the iteration.
@@ -133,6 +135,8 @@ class LocalClient(asyncio.Protocol):
         self._partitions: dict[str, replies.HostedPartition] = {}
         self._writers: dict[tuple[str, str], StreamWriter] = {}
         self._open_writers: dict[tuple[int, int], StreamWriter] = {}
+        self._opening = 0
+        self._open_queue: OrderedDict[StreamWriter, None] = OrderedDict()
         self._readers: dict[int, _Reader] = {}
         self._open_batches: dict[int, _Reader] = {}
         self._subscribing: set[int] = set()
@@ -370,6 +374,8 @@ class LocalClient(asyncio.Protocol):
         self._transport = None
         self._partitions = {}
         self._open_writers = {}
+        self._opening = 0
+        self._open_queue.clear()
         self._subscribing = set()
         self._waiting = {}
         for writer in self._writers.values():
@@ -599,11 +605,19 @@ class LocalClient(asyncio.Protocol):
             if not writer.lost:
                 self._claim(writer, writer.fencing_token, None)
             return
+        if self._opening >= _MAX_OPENING:
+            self._open_queue[writer] = None
+            return
+        self._opening += 1
         request = self._next_request_id()
         self._waiting[request] = partial(self._on_open_reply, writer)
         self._send(control_frame(FrameType.OPEN, request, writer.partition, writer.name, writer.tag))
 
     def _on_open_reply(self, writer: StreamWriter, reply: replies.Reply) -> None:
+        self._opening -= 1
+        self._open_queue.pop(writer, None)  # a new subscription may have queued it again
+        if self._open_queue:
+            self._open(self._open_queue.popitem(last=False)[0])
         if isinstance(reply, replies.Failed) and reply.code == "writer_alive":
             log.warning("stream not opened yet", partition=writer.partition, stream=writer.name, reason=reply.reason)
             self._loop.call_later(_REOPEN_S, self._open, writer)

@@ -186,3 +186,13 @@ async def test_checkpoint_that_does_not_settle_is_reported(tmp_path: Path, monke
         await until(lambda: driver.status().checkpoint.failure == "the latest has not been stored after 0 s")
         disk.release()
         await until(lambda: driver.status().checkpoint.failure == "")
+
+
+async def test_open_stream_does_not_wait_while_those_of_all_members_are_opened(tmp_path: Path) -> None:
+    async with echo_venue(tmp_path) as venue:
+        await venue.publish(1)
+        writers = [venue.operator.publication("sym-1", stream, "a") for stream in STREAMS[:1_000]]
+        await venue.publish(1)
+        await writers[-1].wait_open()
+        # Each opened stream has a record that binds its name.
+        assert [record.position for record in open_local_history(tmp_path).stream_records("sym-1", "in")] == [1, 258]
