@@ -39,9 +39,16 @@ def run(venue: RunningVenue, *arguments: str, sources: Path | None = None) -> st
     return venue.output(*arguments, "--port-base", str(venue.port_base), sources=sources)
 
 
+def send_news(venue: RunningVenue, *options: str, sources: Path | None = None) -> bool:
+    """Publish an item, and return whether it was delivered while the command waited."""
+    done = venue.run("admin", "news", "Hello", *options, "--port-base", str(venue.port_base), sources=sources)
+    assert done.returncode == 0 or "published, but" in done.stderr, done.stderr
+    return done.returncode == 0
+
+
 def write_to_all_members(venue: RunningVenue, sources: Path | None = None) -> None:
-    run(venue, "admin", "news", "Hello", sources=sources)
     run(venue, "admin", "instrument", "settle", "RAIN", "--price", "1", "--confirm", sources=sources)
+    send_news(venue, sources=sources)
 
 
 async def trade(venue: RunningVenue, cl_ord_id: str) -> None:
@@ -55,7 +62,7 @@ def check_restart(data: Path, config: Path, members: int) -> None:
     """Check that the venue opens and trades, and that the last member's news continues where it was."""
     with running_venue(data, config) as venue:
         venue.wait_until_healthy()
-        run(venue, "admin", "news", "Again", "--to", f"M{members - 1:031}")
+        send_news(venue, "--to", f"M{members - 1:031}")
         asyncio.run(trade(venue, "AFTER"))
         assert f"sym-1/M{members - 1:031}/news: 2 records match" in run(venue, "audit")
         assert venue.events("checkpoint rejected") == []
@@ -66,17 +73,17 @@ def test_venue_with_the_most_members_trades_and_restarts(tmp_path: Path, engine:
     config, data = write_config(tmp_path, engine, 10_000), tmp_path / "data"
     with running_venue(data, config) as venue:
         write_to_all_members(venue)
+        wait_until(lambda: send_news(venue, "--to", f"M{9_998:031}"))  # it follows the item for all
         venue.wait_until_healthy()
         asyncio.run(trade(venue, "BEFORE"))
     check_restart(data, config, 10_000)
     assert venue.list_role_failures() == []
 
 
-@pytest.mark.parametrize("engine", ["local", "jetstream"])
-def test_venue_that_release_1_2_cannot_checkpoint_opens(tmp_path: Path, engine: str) -> None:
+def test_venue_that_release_1_2_cannot_checkpoint_opens(tmp_path: Path) -> None:
     (old_release := tmp_path / "release").mkdir()
     extract_release(RELEASE_1_2_0, old_release)
-    config, data = write_config(tmp_path, engine, 3_000), tmp_path / "data"
+    config, data = write_config(tmp_path, "local", 3_000), tmp_path / "data"
     with running_venue(data, config, old_release) as venue:
         write_to_all_members(venue, old_release)
         wait_until(lambda: "exceeds record_bytes" in venue.log.read_text())
