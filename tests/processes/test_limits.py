@@ -50,7 +50,8 @@ async def filled_venue(
 ) -> AsyncIterator[tuple[RunningVenue, AdminClient]]:
     """Yield a venue for the test to fill, and then check it. `warnings` are the health checks that must fail."""
     limits = "".join(f"{key} = {value}\n" for key, value in LIMITS.items())
-    append = f"\n[limits]\ntick_interval_ms = 1000\n{limits}"
+    # A stop may skip a large final checkpoint, which is the one that this test is about.
+    append = f"\n[limits]\nstop_grace_ms = 50_000\ntick_interval_ms = 1000\n{limits}"
     config = write_demo(directory, append=append, clearing=True, market_data=True, funded=True, layout="standard")
     with running_venue(directory / "data", config) as venue:
         async with connect_admin(format_url(venue), "demo") as admin:
