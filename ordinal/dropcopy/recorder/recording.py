@@ -177,8 +177,8 @@ class Recording:
             state.reason = "the venue closed the connection"
         else:
             state.reason = (
-                "the venue did not answer the Logon; check the password, CompIDs and fix_version in [source],"
-                " and that no other client uses the session"
+                "the venue did not answer the Logon; check that this is its drop-copy port,"
+                " the password, CompIDs and fix_version in [source], and that no other client uses the session"
             )
         state.reason += f"; {self._rejection}" if self._rejection else ""
         state.connected = False
