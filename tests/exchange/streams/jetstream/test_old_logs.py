@@ -50,15 +50,15 @@ REACH = 40
 
 
 class Gets:
-    """Counts the messages that direct gets return, and the most that one get has made the server search."""
+    """Counts the messages that a client's direct gets return, and the most that one get has made the server search."""
 
-    def __init__(self, writer: LogWriter, monkeypatch: pytest.MonkeyPatch) -> None:
+    def __init__(self, venue: Venue, writer: LogWriter, monkeypatch: pytest.MonkeyPatch) -> None:
         self.messages = self.longest_search = 0
         request_many = Connection.request_many
 
         async def count(connection: Connection, subject: str, payload: bytes, *rest: Any, **named: Any) -> list[Msg]:
             replies = await request_many(connection, subject, payload, *rest, **named)
-            if subject == f"$JS.API.DIRECT.GET.{writer.log.name}":
+            if connection is not venue.admin and subject == f"$JS.API.DIRECT.GET.{writer.log.name}":
                 request = json.loads(payload)
                 found = [int(it.headers["Nats-Sequence"]) for it in replies if it.headers and it.data]
                 self.messages += len(found)
@@ -183,7 +183,7 @@ async def test_start_fetches_a_few_messages_although_every_day_has_a_command(
     writer = venue.writers[partition]
     await write_days(writer, stream, 30, lambda _: True)
     await let_index(venue, writer)
-    gets = Gets(writer, monkeypatch)
+    gets = Gets(venue, writer, monkeypatch)
     async with reading_client(venue.admin, partition) as client:
         assert await subscribe(client, writer, stream) == writer.of(stream)
         assert await read_stream(client, writer, stream) == [b"%d" % day for day in range(30)]
@@ -198,7 +198,7 @@ async def test_start_on_a_log_of_release_1_2_skips_the_days_without_a_command(
 ) -> None:
     writer = venue.writers[partition]
     await write_days(writer, stream, 30, lambda day: day in (0, 28))
-    gets = Gets(writer, monkeypatch)
+    gets = Gets(venue, writer, monkeypatch)
     async with reading_client(venue.admin, partition) as client:
         assert await subscribe(client, writer, stream) == writer.of(stream)
     assert gets.messages <= 80, "the log has 630"
@@ -211,7 +211,7 @@ async def test_resend_of_a_quiet_member_makes_the_server_search_only_near_its_re
 ) -> None:
     writer = venue.writers["user-1"]
     await write_days(writer, "QUIET", 30, lambda day: day in (0, 13, 29))
-    gets = Gets(writer, monkeypatch)
+    gets = Gets(venue, writer, monkeypatch)
     async with reading_client(venue.admin, "user-1") as client:
         assert await read_stream(client, writer, "QUIET") == [b"0", b"1", b"2"]
         assert gets.messages <= 50, "the log has 630"
