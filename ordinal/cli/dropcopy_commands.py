@@ -28,6 +28,7 @@ from ordinal.cli.dropcopy_output import (
 )
 from ordinal.cli.parameters import Json, progress_bars
 from ordinal.dropcopy.errors import DatabaseUnavailableError, IngestionError, InvalidInputError
+from ordinal.dropcopy.remedies import format_accept_loss
 from ordinal.errors import CheckFailedError, UnreachableError, UsageError
 from ordinal.exchange.record_text import printable
 from ordinal.files import warn_if_readable
@@ -209,8 +210,9 @@ def reconcile(
     if result.conflicts:
         raise CheckFailedError(f"{csv}: conflicts with the fill journal; no hole was resolved")
     if hole and not result.confirms_books:
+        commands = " and ".join(f"`{format_accept_loss(f'--hole {number}')}`" for number in hole)
         raise CheckFailedError(
-            f"{csv}: lacks booked fills, so no hole was resolved; add the fills or their busts, or run `accept-loss`"
+            f"{csv}: lacks booked fills, so no hole was resolved; add the fills or their busts, or run {commands}"
         )
 
 

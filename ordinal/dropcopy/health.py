@@ -17,6 +17,7 @@ from ordinal.dropcopy.database.log import DATA_LOST, read_open_holes
 from ordinal.dropcopy.database.schema import confirmations, consumer_watermarks, dropcopy_log, source
 from ordinal.dropcopy.database.store import Database
 from ordinal.dropcopy.errors import USE_NEW_DATABASE, IngestionError
+from ordinal.dropcopy.remedies import format_accept_loss, format_reconcile
 from ordinal.remedies import format_command
 from ordinal.times import SECOND_NS, UtcNs
 
@@ -219,7 +220,7 @@ def _check_consumer(consumer: ConsumerFacts, facts: Facts, config: DropCopyConfi
     elif code and code != HOLE:
         reason = f"stopped at log position {position}: {consumer.stop_detail}"
         if code not in (WATERMARK_AHEAD, CONFIG_CHANGED, REPORTING_WRITE_FAILED):
-            reason += f"; `accept-loss --position {position}` skips the message and any fill in it"
+            reason += f"; `{format_accept_loss(f'--position {position}')}` skips the message and any fill in it"
     elif consumer.name == "trades" and facts.pending_amendment:
         caught_up, code, reason = False, "UNMATCHED_AMENDMENT", facts.pending_amendment
     elif consumer.name == "trades" and facts.order_mismatches and config.profile.cum_qty != "unchecked":
@@ -258,20 +259,23 @@ def _describe_hole(facts: Facts, profile: VenueProfile, now: UtcNs) -> str:
     description = f"hole {hole.id} at log position {hole.position}: {hole.detail}"
     if hole.detail.endswith(USE_NEW_DATABASE):
         return description
+    accept = format_accept_loss(f"--hole {hole.id}")
     if hole.detail.startswith(DATA_LOST):
+        list_fills = format_command("dropcopy fills", f"--hole {hole.id}")
         return (
-            f"{description}; `fills --hole {hole.id}` lists the booked fills that the venue no longer has;"
-            f" bust those that do not stand, then run `accept-loss --hole {hole.id}`"
+            f"{description}; `{list_fills}` lists the booked fills that the venue no longer has;"
+            f" bust those that do not stand, then run `{accept}`"
         )
     is_trying = _is_recent(source.updated_at, PROCESS_TIMEOUT_S, now) and (source.recovering or not source.connected)
     if is_trying and profile.feed_heartbeats and hole.kind != "unrecoverable":
         return f"{description}; wait while the recorder tries to recover it"
-    return f"{description}; run `reconcile` or `accept-loss` with --hole {hole.id}"
+    return f"{description}; run `{format_reconcile(hole.id)}` or `{accept}`"
 
 
 def _describe_mismatches(mismatches: tuple[str, ...]) -> str:
-    others = " (`status` lists more orders)" if len(mismatches) > 1 else ""
-    return f"{mismatches[0]}{others}; book what is missing with `reconcile`, or run `accept-loss --order ID`"
+    others = f" (`{format_command('dropcopy status')}` lists more orders)" if len(mismatches) > 1 else ""
+    remedy = f"book what is missing with `{format_reconcile()}`, or run `{format_accept_loss('--order ID')}`"
+    return f"{mismatches[0]}{others}; {remedy}"
 
 
 def _describe_silence(role: str, updated_at: UtcNs | None, now: UtcNs) -> str:
@@ -285,7 +289,8 @@ def _describe_stale_source(facts: Facts, config: DropCopyConfig, now: UtcNs) -> 
     if profile.feed_heartbeats:
         return source.reason or age
     cause = "the venue has not answered profile.probe" if profile.probe else None
-    remedy = "if you have checked that no fill is missing, run `confirm`"
+    confirm = format_command("dropcopy confirm", "--by NAME --why TEXT")
+    remedy = f"if you have checked that no fill is missing, run `{confirm}`"
     if not profile.probe:
         remedy += "; profile.probe lets the recorder prove a quiet feed current"
     return "; ".join(filter(None, (age, source.reason or cause, remedy)))

@@ -25,6 +25,7 @@ from ordinal.dropcopy.booking.journal import Journal
 from ordinal.dropcopy.booking.orders import OrderTotals
 from ordinal.dropcopy.booking.rules import BookingRules
 from ordinal.dropcopy.database.schema import Fees
+from ordinal.dropcopy.remedies import format_accept_loss, format_reconcile
 from ordinal.times import SECOND_NS, UtcNs
 
 _ASK_VENUE = "ask the venue which is right"
@@ -133,7 +134,7 @@ class Bookkeeper:
             if (entry is not None) if group.is_itemized else not is_same:
                 raise BookingError(
                     f"correction {correction.exec_id} amends {correction.ref_exec_id}, but its FillsGrp(1362) also"
-                    f" changes {fill.exec_id}; `reconcile` a correction of each fill"
+                    f" changes {fill.exec_id}; book a correction of each fill with `{format_reconcile()}`"
                 )
 
     def _is_booked_in_other_form(self, report: JournalEntry) -> bool:
@@ -368,14 +369,15 @@ class Bookkeeper:
             return None
         target = targets[0]
         if len(targets) > 1:
-            problem = "exists in several trade generations; book the amendment with `reconcile` and a ref_time"
+            remedy = f"book the amendment with `{format_reconcile()}` and a ref_time"
+            problem = f"exists in several trade generations; {remedy}"
         elif target.action == "bust" or (target.side, target.symbol) != (amendment.side, amendment.symbol):
             problem = f"is a {target.action} of a {target.side} of {target.symbol}; {_ASK_VENUE}"
         else:
             return None if target.status == "pending" else target
         detail = f"{amendment.action} {amendment.exec_id} refers to ExecID {target.exec_id}, which {problem}"
         if amendment.id < target.id:
-            detail += f"; to discard the {amendment.action}, run `accept-loss --amendment {amendment.id}`"
+            detail += f"; to discard the {amendment.action}, run `{format_accept_loss(f'--amendment {amendment.id}')}`"
         raise BookingError(detail, CONFLICTING_AMENDMENT)
 
     def _derive_state(self, fill: JournalEntry) -> None:
@@ -420,7 +422,8 @@ def _find_latest(versions: list[JournalEntry], fill: JournalEntry) -> JournalEnt
     for other in others:
         if other.transact_time == latest.transact_time and list_differences(other, latest):
             detail = f"corrections {other.exec_id} and {latest.exec_id} of one fill have the same TransactTime"
-            raise BookingError(f"{detail}; {_ASK_VENUE}, and `reconcile` a later correction", CONFLICTING_AMENDMENT)
+            remedy = f"{_ASK_VENUE}, and book a later correction with `{format_reconcile()}`"
+            raise BookingError(f"{detail}; {remedy}", CONFLICTING_AMENDMENT)
     return latest
 
 

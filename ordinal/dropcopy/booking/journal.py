@@ -15,6 +15,7 @@ from ordinal.dropcopy.booking.rules import BookingRules
 from ordinal.dropcopy.database.bulk import insert_rows, is_among
 from ordinal.dropcopy.database.schema import contracts, fill_journal
 from ordinal.gateway.fix.dictionary.tags import Tag
+from ordinal.remedies import format_command
 from ordinal.times import DAY_NS, UtcNs
 
 _DISTINGUISHING_TAGS = (Tag.SYMBOL_SFX, Tag.PUT_OR_CALL, Tag.STRIKE_PRICE)
@@ -56,7 +57,8 @@ class Contracts:
                 now, before = (_describe(fields, differing) for fields in (reported, known))
                 raise BookingError(
                     f"ExecID {report.exec_id} has {now}, but earlier fills of {report.symbol} have {before}; to keep"
-                    " the contracts apart, add these tags to profile.symbol_tag and run `rebuild`",
+                    " the contracts apart, add these tags to profile.symbol_tag"
+                    f" and run `{format_command('dropcopy rebuild')}`",
                     CONFLICTING_CONTRACT,
                 )
         if (merged := (known or {}) | reported) != known:

@@ -10,6 +10,7 @@ from ordinal.dropcopy.config import DropCopyConfig
 from ordinal.dropcopy.database.log import DATA_LOST, parse_losses
 from ordinal.dropcopy.database.schema import Fees, fill_journal, format_amount, holes, net_positions, orders
 from ordinal.dropcopy.errors import InvalidInputError
+from ordinal.dropcopy.remedies import format_accept_loss, format_reconcile
 from ordinal.remedies import format_command
 from ordinal.times import SECOND_NS, UtcNs
 
@@ -145,5 +146,5 @@ def describe_pending_amendment(connection: Connection) -> str | None:
         return None
     return (
         f"{row.action} {row.exec_id} refers to ExecID {row.ref_exec_id} ({row.side} {row.symbol}), which is not"
-        f" booked; book that fill with `ordinal dropcopy reconcile`, or run `accept-loss --amendment {row.id}`"
+        f" booked; book that fill with `{format_reconcile()}`, or run `{format_accept_loss(f'--amendment {row.id}')}`"
     )

@@ -39,6 +39,7 @@ from ordinal.dropcopy.database.log import read_log, read_open_holes, read_waterm
 from ordinal.dropcopy.database.schema import clearing_records, fill_journal, holes, net_positions
 from ordinal.dropcopy.database.store import Database
 from ordinal.dropcopy.errors import IngestionError, InvalidInputError, reason_of
+from ordinal.dropcopy.remedies import format_accept_loss
 from ordinal.remedies import format_command
 from ordinal.times import DAY_NS, SECOND_NS, UtcNs
 
@@ -97,7 +98,7 @@ class HoleCoverage:
             remedy = "use a file that does"
             if self._file is None:
                 problem: str | None = "it has no records"
-                remedy = "if nothing traded, run `accept-loss`"
+                remedy = f"if nothing traded, run `{format_accept_loss(f'--hole {hole.id}')}`"
             elif problem := self._find_problem(hole, period, self._file, stated):
                 problem = f"its records are from {self._file}, and {problem}"
                 remedy += "; if this one has every fill of a period that includes the hole, pass `--covers FROM TO`"

@@ -4,6 +4,7 @@ from decimal import Decimal
 
 from ordinal.dropcopy.booking.entry import ONE, ZERO, BookingError, Identity, JournalEntry
 from ordinal.dropcopy.config import DropCopyConfig, InstrumentTerms, to_nanoseconds
+from ordinal.dropcopy.remedies import format_reconcile
 from ordinal.gateway.fix.dictionary.tags import Tag
 from ordinal.times import UtcNs
 
@@ -102,7 +103,7 @@ def _check_units(fill: JournalEntry, contract: dict[bytes, str], terms: Instrume
         raise BookingError(f"PriceType(423) is {price_type[:64]!a}; supported: 1 (percent) and 2 (per unit)")
     currency = contract.get(Tag.CURRENCY)
     if contract.get(Tag.SECURITY_TYPE) in _FX_TYPES and fill.symbol.partition(" ")[0].endswith(f"/{currency}"):
-        remedy = f"book it with `reconcile`, in the first currency of {fill.symbol}"
+        remedy = f"book it with `{format_reconcile()}`, in the first currency of {fill.symbol}"
         raise BookingError(f"ExecID {fill.exec_id} gives its quantity in {currency}; {remedy}")
     is_stated = terms is not None and "multiplier" in terms.model_fields_set
     if not is_stated and (price_type == _PERCENT or multiplier not in ("0", "1")):

@@ -25,6 +25,7 @@ from ordinal.dropcopy.database.schema import (
     format_amount,
     net_positions,
 )
+from ordinal.dropcopy.remedies import format_accept_loss
 from ordinal.remedies import format_command
 from ordinal.times import UtcNs
 
@@ -45,7 +46,6 @@ _FILL_GROUPS_KEY = "profile.fill_exec_ids"
 _FILL_GROUPS_IGNORED = "the books were made by release 1.0, which may have ignored the FillsGrp(1362) of a report"
 _PAGE_ROWS = 2000
 _RESTORE = "restore the value, or"
-_ACCEPT = "keep the booked fills with `accept-loss --config-change`; the log is pruned"
 _STORED = select(booking_settings)
 _Terms = tuple[Decimal, Decimal]
 
@@ -114,7 +114,10 @@ class BookingSettings:
         for key in changed:
             old_config = _replace_value(old_config, key, old.get(key))
         is_pruned = is_log_pruned(connection)
-        remedy = _ACCEPT if is_pruned else f"run `{format_command('dropcopy rebuild')}` to book the log again"
+        if is_pruned:
+            remedy = f"keep the booked fills with `{format_accept_loss('--config-change')}`; the log is pruned"
+        else:
+            remedy = f"run `{format_command('dropcopy rebuild')}` to book the log again"
         for key in changed:
             if key == "booking.placeholder_account":
                 accounts = net_positions.c.account.in_((old[key], self._values[key]))

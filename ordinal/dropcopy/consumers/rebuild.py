@@ -45,6 +45,7 @@ from ordinal.dropcopy.database.schema import (
 )
 from ordinal.dropcopy.database.store import Database, RoleLock, ScratchDatabase
 from ordinal.dropcopy.errors import IngestionError, InvalidInputError, reason_of
+from ordinal.dropcopy.remedies import format_accept_loss
 from ordinal.times import SECOND_NS, UtcNs
 
 RESTATE = "pass `--clearing CSV` with the reconciled records as the new config would name them"
@@ -256,7 +257,7 @@ def rebuild(
             if is_log_pruned(live):
                 raise IngestionError(
                     "the log was pruned too far: it lacks messages of booked fills; restore its rows from a backup,"
-                    " or keep the booked fills as they are with `accept-loss --config-change`"
+                    f" or keep the booked fills as they are with `{format_accept_loss('--config-change')}`"
                 )
             decisions, replay = _read_last_decision_ids(live), ScratchBooks(lock, config, live, clearing)
         _catch_up(database, replay, progress, clock)
@@ -324,7 +325,7 @@ def _describe_stop(state: Row[Any]) -> str | None:
 def _check_progress(live: Connection, state: Row[Any], decisions: tuple[object, object]) -> int:
     """Return the present watermark. Raise IngestionError unless the replay has everything that the books have."""
     if _read_last_decision_ids(live) != decisions:
-        raise IngestionError("`reconcile`, `accept-loss` or `rebuild` has run meanwhile; run `rebuild` again")
+        raise IngestionError("`reconcile`, `accept-loss` or `rebuild` has run meanwhile; repeat this command")
     present = live.execute(_TRADES).first()
     watermark: int = present.watermark if present else 0
     if present and present.stop_code == WATERMARK_AHEAD:

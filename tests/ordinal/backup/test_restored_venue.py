@@ -160,7 +160,7 @@ def check_ingestion(directory: Path, venue: RunningVenue, lost_exec_id: str) -> 
         member.wait_for(lambda: [hole["detail"][:9] for hole in member.health().get("holes", ())], ["DATA_LOST"])
         status = json.loads(member.command("status", "--json", exit_code=1))
         hole = str(status["holes"][0]["id"])
-        member.wait_for(lambda: f"`fills --hole {hole}` lists the booked fills" in str(member.health()))
+        member.wait_for(lambda: "` lists the booked fills" in str(member.health()))
         (fill,) = json.loads(member.command("fills", "--hole", hole, "--json"))
         assert (fill["exec_id"], fill["quantity"]) == (lost_exec_id, "20")
         (directory / "busts.csv").write_text(

@@ -1,6 +1,8 @@
 """Output and exit codes of `ordinal dropcopy`."""
 
 import json
+import re
+import shlex
 import socket
 import sys
 
@@ -90,14 +92,17 @@ def test_empty_file_fails_and_an_unmatched_bust_can_be_discarded(database, comma
     assert result == (0, "accepted the loss of bust X of ExecID A\n", "")
 
 
-def test_status_names_the_option_that_passes_each_stop(database, command):
+def test_status_gives_a_command_to_paste_for_each_stop(database, database_url, command, capsys):
     append(database, b"?", unreadable="bad \x1b tag")
     add_hole(database, 1)
     for option in "--hole", "--position":
         drain(database, TradeConsumer(make_config()))
         code, out, _ = command("status")
         assert (code, f"{option} 1" in out, "\x1b" in out) == (1, True, False)
-        assert command("accept-loss", option, 1, "--by", "ann", "--why", "checked")[0] == 0
+        remedy = re.findall(r"`ordinal (dropcopy accept-loss .*?)`", out)[0]
+        values = {"NAME": "ann", "TEXT": "checked", "URL": database_url}
+        assert run_command([values.get(word, word) for word in shlex.split(remedy)]) == 0
+        assert capsys.readouterr().out.startswith("accepted ")
     assert drain(database, TradeConsumer(make_config())) == (1, None)
     with database.read() as connection:
         assert (

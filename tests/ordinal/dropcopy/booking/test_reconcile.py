@@ -125,7 +125,7 @@ def test_identifier_keeps_bytes_that_are_spaces_in_latin_1(database, run):
 def test_amendment_that_can_never_match_is_discarded_and_booked_again(database, run):
     books, columns = Books(database, "shared-exec-ids"), ",action,ref_exec_id"
     books.book(fill("A"), bust("X", "A", "37=NONE"))
-    assert "accept-loss --amendment 2" in books.pending()
+    assert "accept-loss --amendment 2 --by NAME --why TEXT" in books.pending()
     with pytest.raises(IngestionError, match="1 is not an unmatched"):
         discard_amendment(database, 1, "ann", "mistyped", NOW)
     discard_amendment(database, 2, "ann", "wrong OrderID", NOW)

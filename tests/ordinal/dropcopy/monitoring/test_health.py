@@ -11,6 +11,10 @@ from tests.ordinal.dropcopy.rig import NOW, make_config
 
 OLD = NOW - 11 * SECOND_NS
 HOUR = 3600 * SECOND_NS
+RESOLVE_HOLE = (
+    "run `ordinal dropcopy reconcile CSV --hole 3 --by NAME`"
+    " or `ordinal dropcopy accept-loss --hole 3 --by NAME --why TEXT`"
+)
 SOURCE = SourceFacts(9, NOW, True, False, NOW, NOW, None)
 TRADES = ConsumerFacts("trades", 9, NOW, NOW)
 
@@ -87,7 +91,7 @@ def test_only_a_running_consumer_reads_as_not_stopped(trades, expected):
 
 def test_a_hole_fails_before_a_consumer_reaches_it():
     assert assess(holes=(OpenHole(3, 10, "gap_fill", NOW, "gap fill"),)).problems == [
-        "source: HOLE: hole 3 at log position 10: gap fill; run `reconcile` or `accept-loss` with --hole 3"
+        f"source: HOLE: hole 3 at log position 10: gap fill; {RESOLVE_HOLE}"
     ]
 
 
@@ -107,9 +111,9 @@ def test_a_hole_does_not_hide_the_state_of_its_recovery():
     [
         ("ordinal", "gap_fill", {"recovering": True}, "wait while the recorder tries to recover it"),
         ("ordinal", "gap_fill", {"connected": False}, "wait while the recorder tries to recover it"),
-        ("ordinal", "gap_fill", {}, "run `reconcile` or `accept-loss` with --hole 3"),
-        ("ordinal", "unrecoverable", {"recovering": True}, "run `reconcile` or `accept-loss` with --hole 3"),
-        ("generic", "gap_fill", {"recovering": True}, "run `reconcile` or `accept-loss` with --hole 3"),
+        ("ordinal", "gap_fill", {}, RESOLVE_HOLE),
+        ("ordinal", "unrecoverable", {"recovering": True}, RESOLVE_HOLE),
+        ("generic", "gap_fill", {"recovering": True}, RESOLVE_HOLE),
     ],
 )
 def test_a_hole_needs_an_operator_only_if_the_recorder_cannot_recover_it(profile, kind, change, remedy):

@@ -173,7 +173,8 @@ async def test_confirmation_makes_a_new_quiet_database_current(database: Databas
         async with recording(database, venue.address, limit_s=0.3):
             await until(lambda: check_source(database).code == "STALE")
             assert check_source(database).reason == (
-                "not yet known to be current; if you have checked that no fill is missing, run `confirm`;"
+                "not yet known to be current; if you have checked that no fill is missing,"
+                " run `ordinal dropcopy confirm --by NAME --why TEXT`;"
                 " profile.probe lets the recorder prove a quiet feed current"
             )
             confirm_current(database, GENERIC, "ann", "portal", now := time.time_ns())
