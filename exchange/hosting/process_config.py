@@ -225,6 +225,8 @@ class ProcessConfig:
     nodes: Mapping[str, NodeEntry] = field(default_factory=dict)
     """The nodes of a cluster, by name. Only monitors, auditors and commands have them."""
     command_target: CommandTarget = field(default_factory=CommandTarget)
+    accepts_clock: bool = False
+    """Whether the venue accepts each step of the system clock by itself (`venue.accept_clock`)."""
 
     @property
     def services(self) -> tuple[str, ...]:

@@ -27,7 +27,9 @@ async def run_indexer(config: ProcessConfig, service: Service) -> int:
     """Create, check and index the logs until shutdown. Return the exit code."""
     assert config.jetstream is not None
     limits = config.limits.select(StreamLimits)
-    indexer = Indexer(config.jetstream, config.name, limits, build_retention(config), allows_release_1_2)
+    indexer = Indexer(
+        config.jetstream, config.name, limits, build_retention(config), allows_release_1_2, config.accepts_clock
+    )
     indexer.start([home.name for home in config.partitions])
     if config.node is not None and config.nats_store is not None:
         indexer.watch_store(config.node, Path(config.nats_store), Path(config.data_dir) / NATS_CONFIG, name_indexer)

@@ -149,6 +149,7 @@ async def _start(
         ticking=select_by_ticks(partitions, Ticks.CLOCK),
         memory=memory,
     )
+    sequencer.accepts_clock = config.accepts_clock
     await asyncio.wait(
         (sequencer.begun, sequencer.stopped), timeout=limits.committer_wait_s, return_when=asyncio.FIRST_COMPLETED
     )

@@ -275,6 +275,7 @@ def _process_config(venue: Venue, process: Process, data_dir: Path, access: tupl
         projections=dict(venue.projections),
         jetstream=_jetstream_address(venue, process, data_dir, access),
         command_target=build_command_target(venue, data_dir),
+        accepts_clock=bool(venue.accept_clock),
         node=process.node,
         nats_store=str(nats_store_dir(venue, data_dir)) if process.node in venue.server_nodes else None,
         nodes=_node_entries(venue) if needs_nodes else {},

@@ -158,6 +158,7 @@ async def test_the_demo_trades_after_a_week_off_a_long_sleep_and_a_step_back(hos
         host.clock.set_shift(NEXT_WEEK)
         with running_venue(host.data, config) as venue:
             assert venue.printed.startswith("demo is open\n")
+            assert venue.events("clock disagrees") == []
             client = await venue.logged_on("ACME-1")
             assert "|150=0|" in await send_order(client, "1", "54=1|")
             for name, shift, day in (("2", YEAR, "20320304"), ("3", NEXT_WEEK, "20310312")):

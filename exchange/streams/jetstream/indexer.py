@@ -90,7 +90,7 @@ class _IndexedPartition:
         if is_due and info is not None and fold.sequence >= info.state.last_seq:
             self._is_entry_due.set()
 
-    def check_clock(self, now: MonotonicSeconds) -> None:
+    def check_clock(self, now: MonotonicSeconds, accepts_clock: bool) -> None:
         """Log a change in the clock's state, and have the leader stamp an idle log."""
         clock = self.tailer.fold.clock
         # Only a new timestamp can show that a wrong clock has been corrected.
@@ -101,6 +101,8 @@ class _IndexedPartition:
             self._clock_agreed = clock.agrees
             if clock.agrees:
                 log.info("clock agrees", partition=self.tailer.fold.partition)
+            elif accepts_clock:  # the step needs no operator
+                log.info("clock stepped", partition=self.tailer.fold.partition)
             else:
                 log.error("clock disagrees", partition=self.tailer.fold.partition, reason=clock.explain())
 
@@ -174,10 +176,12 @@ class Indexer:
         limits: StreamLimits,
         retention: Retention,
         allows_release_1_2: PlanLogTest = lambda _: False,
+        accepts_clock: bool = False,
     ) -> None:
         self.is_ready = False
         """Whether the logs exist, and have been checked and read."""
         self._limits = limits
+        self._accepts_clock = accepts_clock
         self._connection = Connection(address, process)
         self._partitions: dict[str, _IndexedPartition] = {}
         self._tailers: dict[str, LogTailer] = {}
@@ -221,7 +225,7 @@ class Indexer:
             await self._prepare(tuple(self._partitions))
             for partition in self._partitions.values():
                 partition.check_end(time.monotonic())
-                partition.check_clock(time.monotonic())
+                partition.check_clock(time.monotonic(), self._accepts_clock)
                 partition.check_excerpts()
 
     async def _open(self, partitions: Sequence[str]) -> None:

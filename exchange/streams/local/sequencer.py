@@ -76,6 +76,8 @@ class Sequencer:
 
     before_publish: Callable[[], None] | None = None
     """Called before a peer's records are appended. It may put others first, with `append_record`."""
+    accepts_clock = False
+    """Whether the venue accepts a step of the system clock by itself, so that it is not logged as an error."""
 
     def __init__(
         self,
@@ -245,6 +247,8 @@ class Sequencer:
         self._clock_agreed = self._clock.agrees
         if self._clock_agreed:
             log.info("clock agrees")
+        elif self.accepts_clock:
+            log.info("clock stepped")
         else:
             log.error("clock disagrees", reason=self._clock.explain())
 
