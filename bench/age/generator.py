@@ -26,7 +26,6 @@ from ordinal.exchange.decoding.runner import CheckpointLimits
 from ordinal.exchange.streams.local.storage.log_reader import log_directory
 from ordinal.exchange.streams.retention import ARCHIVE, KEEP, REMOVE
 from tests.kit.configs import DISTANT_DAY_END, PASSWORD_HASH, SEPARATE, write_demo
-from tests.kit.fix_client import trade_once
 from tests.kit.operations import edit_config
 from tests.kit.program import FAKETIME_VARIABLES, LIBFAKETIME, select_venue_program
 from tests.kit.running_venue import RunningVenue, VenueError
@@ -190,7 +189,10 @@ async def _run_first_day(config: Path, contracts: Sequence[str], ago_s: int) -> 
 async def _trade(venue: RunningVenue, seller: str, buyer: str, symbols: Sequence[str]) -> None:
     selling, buying = await venue.logged_on(seller), await venue.logged_on(buyer)
     for number, symbol in enumerate(symbols):
-        await trade_once(selling, buying, number, symbol)
+        await selling.order(f"S{number}", f"sell 1 {symbol} 10.00")
+        await buying.order(f"B{number}", f"buy 1 {symbol} 10.00")
+        for client in (selling, buying):  # thousands of trades take long enough for session messages to come between
+            await client.until("|39=2|")
     await selling.log_off()
     await buying.log_off()
 
