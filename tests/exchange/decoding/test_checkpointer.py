@@ -133,7 +133,7 @@ async def test_replica_replays_from_the_start_if_the_snapshot_format_differs(tmp
         async with echo_replica(venue, LaterEcho) as driver:
             assert (driver.status().checkpoint.end, driver.status().version) == (0, "later")
             await venue.publish(19)
-            await until(lambda: venue.checkpoints()[-1].version == "later")
+            await until(lambda: venue.checkpoints()[-1].version == "later" and len(outputs(venue)) == 31)
         assert outputs(venue) == [b"%d x" % seen for seen in range(1, 32)]
 
 
