@@ -12,11 +12,13 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-
-from playwright.async_api import Page
+from typing import TYPE_CHECKING
 
 from tests.kit.ports import PORT_OFFSETS, free_port_base
 from tests.tidy.sources import ROOT
+
+if TYPE_CHECKING:  # only the long tests install Playwright
+    from playwright.async_api import Page
 
 TIMEOUT_S = 600
 _BLOCK = re.compile(r"^```(\w*)\n(.*?)^```", re.DOTALL | re.MULTILINE)
@@ -109,7 +111,7 @@ class Terminal:
             yield greeting
 
 
-async def take_picture(page: Page, name: str) -> None:
+async def take_picture(page: "Page", name: str) -> None:
     """Replace docs/images/`name` with a screenshot of the page, but only in `make pictures`."""
     if os.environ.get("TAKE_PICTURES"):
         await page.screenshot(path=ROOT / "docs" / "images" / name)

@@ -4,6 +4,7 @@ import ast
 import shutil
 import subprocess
 import sys
+from collections.abc import Iterator
 from fnmatch import fnmatchcase
 from functools import cache
 from pathlib import Path
@@ -66,7 +67,7 @@ def tree(path: Path) -> ast.Module:
 def imports(path: Path) -> frozenset[str]:
     """Return the modules that a file imports. `from a import b` gives both `a` and `a.b`."""
     found: set[str] = set()
-    for node in ast.walk(tree(path)):
+    for node in _walk_statements(tree(path)):
         if isinstance(node, ast.Import):
             found.update(alias.name for alias in node.names)
         elif isinstance(node, ast.ImportFrom):
@@ -75,6 +76,14 @@ def imports(path: Path) -> frozenset[str]:
             found.add(node.module)
             found.update(f"{node.module}.{alias.name}" for alias in node.names)
     return frozenset(found)
+
+
+def _walk_statements(node: ast.AST) -> Iterator[ast.AST]:
+    """Like `ast.walk`, but skip the expressions, which are most of a tree."""
+    yield node
+    for child in ast.iter_child_nodes(node):
+        if not isinstance(child, ast.expr):
+            yield from _walk_statements(child)
 
 
 def within(module: str, *packages: str) -> bool:

@@ -184,6 +184,7 @@ def test_long_programs_match_the_oracle(
     outcomes_by_seed[seed] = run_long_program(seed, monkeypatch)
 
 
+@pytest.mark.long
 def test_long_programs_reach_every_outcome(
     outcomes_by_seed: dict[int, Counter[str]], monkeypatch: pytest.MonkeyPatch
 ) -> None:
