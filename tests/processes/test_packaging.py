@@ -23,7 +23,7 @@ DEMO_FILES = (
 NEW_MODULES = [f"{package}/added/{name}.py" for package in PACKAGES for name in ("__init__", "nested/__init__")]
 WRITE_DEMO = """
 from ordinal.cli import init_command
-init_command.run = lambda *arguments, **options: None
+init_command.serve_venue = lambda *arguments, **options: None
 init_command.demo()
 import ordinal.exchange.added.nested, ordinal.gateway.added.nested
 """
