@@ -25,7 +25,7 @@ from tests.kit.browser import FLAGS, expect_rows, find_chromium, watch_page
 from tests.kit.configs import write_demo
 from tests.kit.operations import DEMO_TOKEN, add_credentials, admin
 from tests.kit.running_venue import call, running_venue
-from tests.kit.waiting import wait_for
+from tests.kit.waiting import DEADLINE_S, wait_for
 from tests.ordinal.sandbox.sandboxes import RunningSandbox, Trader
 from tests.ordinal.web.console.traded_venue import HOSTILE, TradedVenue, traded_venue
 
@@ -365,11 +365,11 @@ async def test_member_trades_and_operator_halts_and_busts(
 async def test_typing_replaces_a_default_symbol_that_arrives_late(page: Page, traded: TradedVenue) -> None:
     await sign_in(page, traded, "operator", "operator")
     held: asyncio.Queue[Route] = asyncio.Queue()
-    await page.route(re.compile(r"sort=trades&limit=1$"), held.put_nowait)
+    await page.route(re.compile(r"sort=trades&settled=recent&limit=1$"), held.put_nowait)
     await page.get_by_role("link", name="Trades").click()
     symbol = page.get_by_label("Symbol")
     await symbol.focus()
-    await (await held.get()).continue_()
+    await (await asyncio.wait_for(held.get(), DEADLINE_S)).continue_()
     await expect(symbol).not_to_be_empty()
     await page.keyboard.type("GAMA")
     await expect(symbol).to_have_value("GAMA")
