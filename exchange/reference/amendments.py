@@ -1,0 +1,66 @@
+"""Finds a trade's busts and corrections without reading the history that follows the trade.
+
+An amendment can follow its trade at any distance. But each one is caused by a command that names the trade, and
+commands are few and have streams of their own. The tape and the user streams are ordered by cause, so the position of
+a command leads to its outcome by a binary search. A command that the matcher has rejected has no such outcome.
+"""
+
+from bisect import insort
+from collections.abc import Iterator
+from itertools import takewhile
+
+from ordinal.exchange.records.codec import try_decode
+from ordinal.exchange.records.positions import Record, StreamPosition
+from ordinal.exchange.records.trading import operator_commands, scripts, trade_tape
+from ordinal.exchange.records.trading.trade_tape import TapePayload, TradeAmended
+from ordinal.exchange.streams.api import History
+from ordinal.exchange.streams.search import find_first
+
+COMMAND_STREAMS = operator_commands.STREAM, scripts.STREAM
+"""The streams of a symbol partition that hold commands to amend a trade."""
+
+
+class AmendmentIndex:
+    """The commands of one symbol partition that bust or correct a trade. Sans-I/O."""
+
+    def __init__(self) -> None:
+        self.commands: dict[tuple[int, int], list[int]] = {}
+        """The ascending partition positions of the commands, by the cause and the number of their trade."""
+        self.end = 0
+        """The partition position below which every command has been added. The index's owner advances it."""
+
+    def add(self, stream: str, position: int, payload: bytes) -> None:
+        """Take any record of COMMAND_STREAMS, with its partition position."""
+        if stream == scripts.STREAM:
+            step = try_decode(scripts.decode_script_step, payload)
+            command: object = step.amendment if isinstance(step, scripts.AmendFill) else None
+        else:
+            command = operator_commands.decode_operator_command(payload)
+        if isinstance(command, operator_commands.AmendTrade):
+            insort(self.commands.setdefault((command.trade_cause, command.trade_number), []), position)
+
+
+def read_amendment_index(history: History, partition: str) -> AmendmentIndex:
+    """Read all of a symbol partition's commands. Raises LogError."""
+    index = AmendmentIndex()
+    for stream in COMMAND_STREAMS:
+        for record in history.stream_records(partition, stream):
+            index.add(stream, record.position, record.payload)
+    index.end = history.partitions[partition].end
+    return index
+
+
+def find_amendment(history: History, partition: str, command: int) -> tuple[Record, TradeAmended] | None:
+    """Return the tape's record of the command at a position, as stored and decoded. Raises LogError.
+
+    The result is None if the matcher has rejected the command or has yet to answer, or if the answer was removed.
+    """
+
+    def read_from(position: int) -> Iterator[tuple[Record, TapePayload]]:
+        records = history.stream_records(partition, trade_tape.STREAM, StreamPosition(position))
+        return ((record, trade_tape.decode_tape(record.payload)) for record in records)
+
+    end = history.partitions[partition].stream_ends.get(trade_tape.STREAM, 0)
+    first = find_first(end, lambda position: next(read_from(position))[1].cause >= command)
+    caused = takewhile(lambda each: each[1].cause == command, read_from(first))
+    return next(((record, event) for record, event in caused if isinstance(event, TradeAmended)), None)
