@@ -25,7 +25,7 @@ from ordinal.admin.context import (
 from ordinal.admin.emergency import run_emergency_command
 from ordinal.admin.loss import check_local_engine
 from ordinal.admin.operator_peer import OperatorPeer
-from ordinal.admin.overdrafts import check_amendment, guard_overdrafts
+from ordinal.admin.overdrafts import check_amendment
 from ordinal.admin.payments import report_held_payments, restart_delays_afterwards
 from ordinal.admin.pending import lift_command
 from ordinal.admin.quarantine import QuarantineTarget, quarantine
@@ -49,7 +49,6 @@ from ordinal.config.process_plan import OPERATOR
 from ordinal.errors import CheckFailedError, CommandError, RejectedError, UnreachableError, UsageError
 from ordinal.exchange.records.partitions import COMMAND
 from ordinal.exchange.records.platform import epochs
-from ordinal.exchange.records.positions import Position
 from ordinal.exchange.records.trading import operator_commands
 from ordinal.exchange.records.trading.operator_commands import (
     DECIMAL_PATTERN,
@@ -169,21 +168,14 @@ async def cancel_order(context: Context, parameters: _ByOrderId, body: Command) 
 
 
 async def bust_trade(context: Context, parameters: _ByTradeId, body: MoveFunds) -> Result:
-    """Bust a trade. The ledger reverses it, and no quantity returns to the book. A bust is final.
-
-    Once a contract with `min_settlement_delay_s` has had a result, only an administrator can bust its trades.
-    """
+    """Bust a trade. The ledger reverses it, and no quantity returns to the book. A bust is final."""
     partition, cause, number = parse_trade_id(context.venue, parameters.trade_id)
     command = AmendTrade(cause, number, None, "0", context.who, body.why)
     return Result(f"{parameters.trade_id} busted: {await _amend_trade(context, partition, command, body)}")
 
 
 async def correct_trade(context: Context, parameters: _ByTradeId, body: CorrectTrade) -> Result:
-    """Correct the price of a trade, or lower its quantity. A price more than 10% from the trade's needs `confirm`.
-
-    In a contract with `min_settlement_delay_s`, only an administrator can confirm such a price, or correct a trade
-    once the contract has had a result.
-    """
+    """Correct the price of a trade, or lower its quantity. A price more than 10% from the trade's needs `confirm`."""
     if body.price is None and body.quantity is None:
         raise UsageError("correct: nothing to change; give a price, a quantity or both")
     for key, value in (("price", body.price), ("quantity", body.quantity)):
@@ -199,8 +191,7 @@ async def correct_trade(context: Context, parameters: _ByTradeId, body: CorrectT
 
 async def _amend_trade(context: Context, partition: str, command: AmendTrade, body: MoveFunds) -> str:
     encode_checked(command)  # so that the preview gets a valid record
-    async with guard_overdrafts(context, body.allow_overdraft), context.connect() as peer:
-        await _check_avoided_delay(context, peer, partition, command)
+    async with context.amending.take_turn(context.who), context.connect() as peer:
         if not body.allow_overdraft:
             await check_amendment(context, peer, partition, command)
         try:
@@ -229,36 +220,6 @@ async def _check_near_trade(context: Context, query: FindTradePrice, price: str)
     if traded is not None and _is_far(price, traded):
         problem = f"{price} is more than {_FAR_PERCENT}% from the trade's price {traded}"
         raise ApiError("confirmation_required", f"price: {problem}; {remedy}")
-
-
-async def _check_avoided_delay(context: Context, peer: OperatorPeer, partition: str, command: AmendTrade) -> None:
-    """Refuse a market operator's bust or correction if it could defeat a `min_settlement_delay_s`.
-
-    A correction of the price by more than 10% moves money as a result does, but at once. Once there is a result, any
-    amendment changes who is paid, and nobody may have time to object.
-    """
-    if (token := context.authorize()) is None or token.role == "administrator":
-        return
-    state = await context.writer.log.update(peer)
-    guarded = {symbol for symbol, it in state.last_settings.items() if it.min_settlement_delay_s}
-    if not guarded:
-        return
-    query = FindTradePrice(partition, Position(command.trade_cause), command.trade_number)
-    traded, symbol, is_removed = await context.queries.run(query)
-    if is_removed:
-        context.require_role("administrator", "trade_id: the log no longer has the trade")
-    if traded is None:
-        # This cannot be left to the matcher: an accomplice could make the trade before the command arrives there.
-        remedy = "check the ID, or retry if the trade is new"
-        raise RejectedError(f"rejected: UNKNOWN_TRADE (the log has no such trade); {remedy}")
-    if symbol not in guarded:
-        return
-    rule = f"{symbol} has a min_settlement_delay_s"
-    if symbol in state.announced or symbol in state.withdrawn or symbol in state.delisted:
-        context.require_role("administrator", f"trade_id: {rule}, and has had a result or is delisted")
-    if command.price is not None and _is_far(command.price, traded):
-        problem = f"{command.price} is more than {_FAR_PERCENT}% from {traded}"
-        context.require_role("administrator", f"price: {problem}, and {rule}")
 
 
 def _is_far(price: str, traded: str) -> bool:
@@ -379,14 +340,14 @@ COMMAND_ROUTES = (
     Route("POST", f"{PREFIX}/instruments/{{symbol}}/resume", resume_instrument, "market_operator"),
     Route("POST", f"{PREFIX}/phase", set_phase, "market_operator"),
     Route("POST", f"{PREFIX}/orders/{{order_id}}/cancel", cancel_order, "market_operator", in_safe_mode=True),
-    Route("POST", f"{PREFIX}/trades/{{trade_id}}/bust", bust_trade, "market_operator"),
-    Route("POST", f"{PREFIX}/trades/{{trade_id}}/correct", correct_trade, "market_operator"),
+    Route("POST", f"{PREFIX}/trades/{{trade_id}}/bust", bust_trade, "administrator"),
+    Route("POST", f"{PREFIX}/trades/{{trade_id}}/correct", correct_trade, "administrator"),
     Route("POST", f"{PREFIX}/sessions/{{comp_id}}/kill", kill_session, "market_operator", in_safe_mode=True),
-    Route("POST", f"{PREFIX}/sessions/{{comp_id}}/unkill", unkill_session, "market_operator"),
+    Route("POST", f"{PREFIX}/sessions/{{comp_id}}/unkill", unkill_session, "administrator"),
     Route("POST", f"{PREFIX}/participants/{{name}}/kill", kill_participant, "market_operator", in_safe_mode=True),
-    Route("POST", f"{PREFIX}/participants/{{name}}/unkill", unkill_participant, "market_operator"),
+    Route("POST", f"{PREFIX}/participants/{{name}}/unkill", unkill_participant, "administrator"),
     Route("POST", f"{PREFIX}/venue/kill", kill_venue, "market_operator", in_safe_mode=True),
-    Route("POST", f"{PREFIX}/venue/unkill", unkill_venue, "market_operator"),
+    Route("POST", f"{PREFIX}/venue/unkill", unkill_venue, "administrator"),
     Route("POST", f"{PREFIX}/sessions/{{comp_id}}/reset", reset_session, "market_operator"),
     Route("POST", f"{PREFIX}/quarantine", quarantine_record, "administrator"),
     Route("POST", f"{PREFIX}/participants/{{name}}/reset-budgets", reset_participant_budgets, "administrator"),

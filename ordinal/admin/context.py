@@ -21,10 +21,9 @@ from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError, UnknownNameError, UsageError
 from ordinal.exchange.fair_queue import FairQueue
 from ordinal.exchange.records.partitions import COMMAND
-from ordinal.exchange.records.trading.entities import Instrument, Participant, Session, Token, TokenRole
+from ordinal.exchange.records.trading.entities import Instrument, Participant, Session, Token
 from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.telemetry.status import GatewayStatus, HttpServerStatus, ProcessStatus, select_parts
-from ordinal.gateway.http.tokens import check_role
 from ordinal.polling import poll_statuses
 from ordinal.remedies import format_command
 
@@ -63,7 +62,7 @@ class Context:
     changing: FairQueue
     """Held during a change of entities."""
     amending: FairQueue
-    """Held from the preview of a bust, a correction or a settlement until it has been published."""
+    """Held from the check of a bust, correction or settlement until it is published, as two may overdraw together."""
     share_reader: Callable[[str], AbstractAsyncContextManager[OperatorPeer]]
     """Lends a connection to one partition, only for reading. Other requests may use it at the same time."""
     news: NewsPublisher
@@ -96,13 +95,11 @@ class Context:
         """The data directory."""
         return self.deployment.data_dir
 
-    def require_role(self, role: TokenRole, subject: str) -> None:
-        """Raise ApiError, which starts with `subject`, if the request has a token without this role."""
-        if (token := self.authorize()) is not None:
-            try:
-                check_role(token, role)
-            except ApiError as error:
-                raise ApiError(error.code, f"{subject}: {error.message}") from error
+    def require_administrator(self, privilege: str | None) -> None:
+        """Raise ApiError if the request uses a privilege, and has a token that is not an administrator's."""
+        if privilege and (token := self.authorize()) is not None and token.role != "administrator":
+            problem = f"token {token.name} has the role {token.role}; this needs the role administrator"
+            raise ApiError("forbidden", f"{privilege}: {problem}")
 
     async def read_state(self) -> VenueState:
         """Return the venue's entities as the plan log has them now. Raises CommandError."""

@@ -33,6 +33,7 @@ from ordinal.admin.overdrafts import (
 from ordinal.admin.plan import Plan, Wanted, list_absent
 from ordinal.admin.replays import CountOrders, FindContractsInUse
 from ordinal.admin.result_rules import describe_payment
+from ordinal.admin.roles import find_listing_privilege
 from ordinal.admin.taken_names import (
     find_alterations,
     find_doubtful_names,
@@ -170,45 +171,12 @@ async def publish_plan(context: Context, peer: OperatorPeer, records: Sequence[R
 
 async def _plan(context: Context, peer: OperatorPeer, wanted: Wanted, why: str) -> Plan:
     """Plan a change, and check it against the halts and the ledger. Raises InvalidKeysError."""
-    _check_lowered_delays(context, wanted.entities.instruments)
-    _check_avoided_delays(context, wanted.entities.instruments)
     if problems := await find_checks_in_use(context, peer, wanted.entities.participants):
         raise InvalidKeysError(problems)
     plan = await context.writer.plan_with_halts(peer, wanted, context.who, why)
     if problems := await find_early_moves(context, peer, plan):
         raise InvalidKeysError(problems)
     return plan
-
-
-def _check_lowered_delays(context: Context, instruments: Iterable[Instrument]) -> None:
-    """Raise ApiError if anyone but an administrator lowers a `min_settlement_delay_s`, even by omitting it.
-
-    A new contract starts from the venue's default.
-    """
-    state = context.writer.log.state
-    for new in instruments:
-        old = state.last_settings.get(new.symbol) or state.instrument_defaults
-        before, after = old.min_settlement_delay_s, new.min_settlement_delay_s or 0
-        if new.cash_settled and before and after < before:
-            key = f"instrument[{new.symbol}].min_settlement_delay_s"
-            context.require_role("administrator", f"{key}: lowering it from {before} to {after}")
-
-
-def _check_avoided_delays(context: Context, instruments: Iterable[Instrument]) -> None:
-    """Raise ApiError if anyone but an administrator makes a change that defeats a `min_settlement_delay_s`.
-
-    A rebate passes the fees of resting orders to another member at once. A new wording just before the payment can
-    reverse what the announced result means.
-    """
-    state = context.writer.log.state
-    for new in instruments:
-        old, key = state.last_settings.get(new.symbol), f"instrument[{new.symbol}]"
-        if old is None or not old.min_settlement_delay_s:
-            continue
-        if min(new.fee_rates) < 0 and (new.fee_rates, new.fee_basis) != (old.fee_rates, old.fee_basis):
-            context.require_role("administrator", f"{key}: new fees with a rebate, under a min_settlement_delay_s")
-        if new.symbol in state.announced and (reworded := list_reworded(old, new)):
-            context.require_role("administrator", f"{key}.{reworded[0]}: changing it while a result is announced")
 
 
 async def _change(
@@ -354,6 +322,7 @@ async def put_instrument(context: Context, parameters: _PutInstrument, body: Key
     A new tick, lot or partition needs a halt, and cancels the orders. A delisted instrument is listed again, halted.
     A contract's new description or name needs `confirm` if it has positions or open orders.
     A new instrument gets the venue's `instrument_defaults` for the keys that are omitted or null.
+    A market operator may only list a new symbol, with at least the default `min_settlement_delay_s`.
     """
     symbol, request = parameters.symbol, _split_body(Instrument, parameters.symbol, body)
     async with claim_venue(context) as peer:
@@ -365,6 +334,7 @@ async def put_instrument(context: Context, parameters: _PutInstrument, body: Key
             outcome = f"{symbol} listed again, halted"
         reader = _create_reader(context)
         instrument, unconfirmed = _read_entity(context, Instrument, request, reader)
+        context.require_administrator(find_listing_privilege(state, instrument))
         wanted = Wanted(Entities(instruments=(instrument,)))
         unconfirmed += [] if request.confirm else await _check_rewordings(context, peer, (instrument,))
         plan = await _plan_confirmed(context, _plan(context, peer, wanted, request.why), unconfirmed)
@@ -817,14 +787,14 @@ ENTITY_ROUTES = (
     _route_upsert(f"{PREFIX}/accounts/{{name}}", put_account, "administrator", Account),
     _route_upsert(f"{PREFIX}/sessions/{{comp_id}}", put_session, "administrator", Session, "password"),
     _route_upsert(f"{PREFIX}/tokens/{{name}}", put_token, "administrator", Token),
-    _route_patch(f"{PREFIX}/instruments/{{symbol}}", patch_instrument, "market_operator", Instrument),
+    _route_patch(f"{PREFIX}/instruments/{{symbol}}", patch_instrument, "administrator", Instrument),
     _route_patch(f"{PREFIX}/participants/{{name}}", patch_participant, "administrator", Participant),
     _route_patch(f"{PREFIX}/sessions/{{comp_id}}", patch_session, "administrator", Session, "password"),
-    Route("POST", f"{PREFIX}/instruments/{{symbol}}/delist", delist_instrument, "market_operator"),
+    Route("POST", f"{PREFIX}/instruments/{{symbol}}/delist", delist_instrument, "administrator"),
     Route("POST", f"{PREFIX}/sessions/{{comp_id}}/password", change_password, "administrator"),
     Route("POST", f"{PREFIX}/sessions/{{comp_id}}/remove", remove_session, "administrator"),
     Route("POST", f"{PREFIX}/sessions/{{comp_id}}/disable", disable_session, "market_operator", in_safe_mode=True),
-    Route("POST", f"{PREFIX}/sessions/{{comp_id}}/enable", enable_session, "market_operator"),
+    Route("POST", f"{PREFIX}/sessions/{{comp_id}}/enable", enable_session, "administrator"),
     Route(
         "POST",
         f"{PREFIX}/tokens/{{name}}/revoke",

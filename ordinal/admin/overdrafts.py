@@ -5,8 +5,8 @@ that the ledger would book, such as fees. It is only advice, because members go 
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping
-from contextlib import asynccontextmanager, contextmanager
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import contextmanager
 from decimal import Decimal
 from typing import TypeVar
 
@@ -45,19 +45,6 @@ LISTED_OVERDRAFTS = 50
 _REMEDY = "no money has moved; an administrator can repeat the command with `allow_overdraft` (--allow-overdraft)"
 
 _Status = TypeVar("_Status", bound=ProcessStatus)
-
-
-@asynccontextmanager
-async def guard_overdrafts(context: Context, allow_overdraft: bool) -> AsyncIterator[None]:
-    """Check the permission for `allow_overdraft`, and let one command at a time be previewed and published.
-
-    Two commands that are harmless by themselves may together overdraw a member.
-    """
-    if allow_overdraft:
-        context.require_role("administrator", "allow_overdraft")
-    async with context.amending.take_turn(context.who):
-        context.authorize()
-        yield
 
 
 def list_checked(context: Context, state: VenueState) -> list[str]:

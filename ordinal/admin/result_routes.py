@@ -5,19 +5,15 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from ordinal.admin.clock import estimate_venue_time
-from ordinal.admin.context import BySymbol, Context, find_partition
+from ordinal.admin.context import BySymbol, Context, find_instrument, find_partition
 from ordinal.admin.emergency import run_emergency_command
 from ordinal.admin.entity_routes import carry_out, claim_log, claim_venue
 from ordinal.admin.operator_peer import OperatorPeer
-from ordinal.admin.overdrafts import (
-    check_announcement,
-    check_settlement,
-    guard_overdrafts,
-    list_checked,
-)
+from ordinal.admin.overdrafts import check_announcement, check_settlement, list_checked
 from ordinal.admin.payments import find_hold
 from ordinal.admin.plan import Plan, Wanted
 from ordinal.admin.result_rules import SHORTEST_CORRECTION_S, choose_delay_s, describe_payment, is_hasty, list_doubts
+from ordinal.admin.roles import find_result_privilege
 from ordinal.admin.writer import WILL_COMPLETE
 from ordinal.api.admin_messages import PREFIX, Command, Result, Settle
 from ordinal.api.errors import ApiError
@@ -54,13 +50,13 @@ async def settle_instrument(context: Context, parameters: BySymbol, body: Settle
     and payments are not held. Without a `min_settlement_delay_s`, the same applies to an `after_s` below 60.
 
     The ledger converts the positions shortly after the payment. Repeating the request after that changes nothing,
-    unless it has `again`.
+    unless it has `again`. A market operator may give only the first result of a contract that has a minimum delay.
     """
     symbol = parameters.symbol
     if body.again and body.after_s:
         raise InvalidKeysError([Problem("after_s", "not allowed with `again`, which repeats a payment; omit one")])
     if body.allow_overdraft:
-        context.require_role("administrator", "allow_overdraft")
+        context.require_administrator("allow_overdraft")
     async with claim_venue(context) as peer:
         settlement, state = await _plan_settlement(context, peer, symbol, body), context.writer.log.state
         can_overdraw = state.last_settings[symbol].max_price is None and list_checked(context, state)
@@ -81,7 +77,7 @@ async def settle_instrument(context: Context, parameters: BySymbol, body: Settle
 
 async def _settle_after_preview(context: Context, symbol: str, body: Settle, delay_s: int) -> Result:
     """The preview can take many seconds. It runs without the claim, so that it keeps no withdrawal waiting."""
-    async with guard_overdrafts(context, allow_overdraft=False):
+    async with context.amending.take_turn(context.who):
         async with context.connect() as peer:
             await check_settlement(context, peer, symbol, body.price)
         if delay_s:
@@ -97,8 +93,8 @@ async def _plan_settlement(context: Context, peer: OperatorPeer, symbol: str, bo
     wanted = Wanted(settled={symbol: body.price}, settles_again=body.again)
     outcome, delay_s = f"{symbol} settled at {body.price}", 0
     if is_listed := symbol not in state.delisted:
-        find_partition(state, symbol)
-        delay_s = choose_delay_s(state.last_settings[symbol], body.after_s)
+        delay_s = choose_delay_s(find_instrument(state, symbol), body.after_s)
+    context.require_administrator(find_result_privilege(state, symbol))
     if delay_s:
         settles_at = now + delay_s * SECOND_NS
         wanted = replace(wanted, settles_at=settles_at, settlement_delay_s=delay_s)

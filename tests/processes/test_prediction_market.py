@@ -108,7 +108,7 @@ async def test_later_contracts_get_the_defaults_and_only_an_administrator_may_lo
         with pytest.raises(ApiError, match="min_settlement_delay_s: lowering it from 600 to 0"):
             await staff.set_instrument(Instrument(symbol="SNOW", min_settlement_delay_s=0, **terms))
         await staff.set_instrument(Instrument(symbol="SNOW", **terms))
-        await staff.change_instrument("SNOW", {"taker_fee": None})
+        venue.output("admin", "instrument", "change", "SNOW", "--unset", "taker_fee")
         config = tmp_path / "venue.toml"
         dump = ordinal("config", "dump", cwd=tmp_path).stdout
         config.write_text(dump.replace('taker_fee = "1"', 'taker_fee = "2"', 1))

@@ -32,14 +32,14 @@ VIEWER = {
     "GET instruments/X", "GET participants/X", "GET sessions/X",
 }  # fmt: skip
 MARKET_OPERATOR = {
-    "PUT instruments/X", "POST instruments/X/halt", "POST instruments/X/resume", "POST instruments/X/delist",
-    "POST instruments/X/settle", "POST instruments/X/withdraw-result", "PATCH instruments/X",
-    "POST phase", "POST orders/X/cancel", "POST trades/X/bust", "POST trades/X/correct", "POST sessions/X/kill",
-    "POST sessions/X/unkill", "POST sessions/X/disable", "POST sessions/X/enable", "POST sessions/X/reset",
-    "POST participants/X/kill", "POST participants/X/unkill", "POST venue/kill", "POST venue/unkill",
-    "POST news", "GET news",
+    "PUT instruments/X", "POST instruments/X/halt", "POST instruments/X/resume",
+    "POST instruments/X/settle", "POST instruments/X/withdraw-result", "POST phase", "POST orders/X/cancel",
+    "POST sessions/X/kill", "POST sessions/X/disable", "POST sessions/X/reset",
+    "POST participants/X/kill", "POST venue/kill", "POST news", "GET news",
 }  # fmt: skip
 ADMINISTRATOR = {
+    "POST trades/X/bust", "POST trades/X/correct", "PATCH instruments/X", "POST instruments/X/delist",
+    "POST sessions/X/unkill", "POST participants/X/unkill", "POST venue/unkill", "POST sessions/X/enable",
     "POST leaderboard", "POST member-tokens", "PATCH participants/X", "PATCH sessions/X",
     "GET tokens", "PUT tokens/X", "POST tokens/X/revoke", "PUT participants/X", "PUT accounts/X", "PUT sessions/X",
     "POST sessions/X/password", "POST sessions/X/remove", "POST apply", "POST quarantine", "POST activate",

@@ -11,6 +11,7 @@ from functools import partial
 from itertools import count
 from pathlib import Path
 from types import FrameType
+from typing import Any
 
 import aiohttp
 import pytest
@@ -138,8 +139,6 @@ async def test_debtor_cannot_leave_after_a_bust_that_an_administrator_has_allowe
     problem = f"this would overdraw {seller.name} by 1000.00 USD, {buyer.name} by 3 {coin}"
     error = {"code": "overdraft_not_allowed", "message": f"{problem}\n{REMEDY}"}
     assert await send(f"{desk.url}/api/v1/admin/trades/{trade_id}/bust", "demo", {}) == (409, error)
-    with pytest.raises(ApiError, match=r"^forbidden: allow_overdraft: token desk\d+ has the role market_operator"):
-        await desk.operator.bust(trade_id, allow_overdraft=True)
     assert run_command(venue, "bust", trade_id, "--allow-overdraft") == (0, f"{trade_id} busted: sym-1 position N\n")
 
     async with asyncio.timeout(DEADLINE_S):
@@ -164,14 +163,14 @@ async def test_preview_counts_fees_and_an_earlier_correction(desk: Desk) -> None
     coin = await desk.add_instrument(taker_fee="1")
     seller, buyer = await desk.add_member({coin: "10"}), await desk.add_member({"USD": "1010"})
     trade_id = await trade(seller, buyer, coin, 10, "100")
-    dearer = desk.operator.correct(trade_id, CorrectTrade(price="105"))
+    dearer = desk.admin.correct(trade_id, CorrectTrade(price="105"))
     assert await refuse(dearer) == f"this would overdraw {buyer.name} by 50.50 USD"
 
-    await desk.operator.correct(trade_id, CorrectTrade(price="95"))
+    await desk.admin.correct(trade_id, CorrectTrade(price="95"))
     await desk.withdraw(seller, "900")
-    assert await refuse(desk.operator.bust(trade_id)) == f"this would overdraw {seller.name} by 900.00 USD"
+    assert await refuse(desk.admin.bust(trade_id)) == f"this would overdraw {seller.name} by 900.00 USD"
     with pytest.raises(ApiError, match=r"^rejected: .*NOTHING_TO_DO"):
-        await desk.operator.correct(trade_id, CorrectTrade(price="95"))
+        await desk.admin.correct(trade_id, CorrectTrade(price="95"))
 
 
 async def test_of_two_busts_that_together_overdraw_a_member_one_is_rejected(desk: Desk) -> None:
@@ -180,7 +179,7 @@ async def test_of_two_busts_that_together_overdraw_a_member_one_is_rejected(desk
     buyer = await desk.add_member({}, credit_check=False)
     trade_ids = [await trade(seller, buyer, coin, 1, "100") for coin in coins]
     await desk.withdraw(seller, "110")
-    outcomes = await asyncio.gather(*map(desk.operator.bust, trade_ids), return_exceptions=True)
+    outcomes = await asyncio.gather(*map(desk.admin.bust, trade_ids), return_exceptions=True)
     (error,) = (outcome for outcome in outcomes if isinstance(outcome, Exception))
     assert error.message == f"this would overdraw {seller.name} by 100.00 USD\n{REMEDY}"
 
@@ -189,20 +188,18 @@ async def test_settlement_and_a_bust_after_it(desk: Desk) -> None:
     rain = await desk.add_instrument(cash_settled=True)
     seller, buyer = await desk.add_member({}, credit_lines={rain: "100"}), await desk.add_member({"USD": "40"})
     trade_id = await trade(seller, buyer, rain, 100, "0.40")
-    assert (await find_refusal(desk.operator.settle(rain, "100", confirm=True)))[1].splitlines() == [
+    assert (await find_refusal(desk.admin.settle(rain, "100", confirm=True)))[1].splitlines() == [
         f"this would overdraw {seller.name} by 9960.00 USD",
         REMEDY,
         f"{rain} is halted, and keeps its orders; `instrument resume` reopens it",
     ]
-    with pytest.raises(ApiError, match=r"^forbidden"):
-        await desk.operator.settle(rain, "100", allow_overdraft=True)
 
     await desk.admin.settle(rain, "1", allow_overdraft=True, confirm=True)
     await desk.withdraw(buyer, "100")
-    assert (await desk.operator.settle(rain, "1")).message == "nothing to change"
-    assert await refuse(desk.operator.bust(trade_id)) == f"this would overdraw {buyer.name} by 60.00 USD"
+    assert (await desk.admin.settle(rain, "1")).message == "nothing to change"
+    assert await refuse(desk.admin.bust(trade_id)) == f"this would overdraw {buyer.name} by 60.00 USD"
     await desk.ledger.submit(Deposit(buyer.name, "60", "USD"))
-    await desk.operator.bust(trade_id)
+    await desk.admin.bust(trade_id)
 
 
 async def test_close_outs_never_sell_more_than_the_member_has(
@@ -464,9 +461,9 @@ async def test_announced_result_is_replaced_and_then_paid_by_a_restarted_monitor
     await buyer.buy(rain, 1, "0.10")
     await wait_for_terms(desk, rain, **keys, closes_at="2199-01-01T00:00:00.000000Z", open_interest="100")
 
-    assert (await find_refusal(desk.operator.settle(rain, "2", after_s=60)))[0] == "invalid_request"
-    assert (await find_refusal(desk.operator.settle(rain, "1", after_s=2_592_001)))[0] == "invalid_request"
-    result = await desk.operator.settle(rain, "0", after_s=3_600)
+    assert (await find_refusal(desk.admin.settle(rain, "2", after_s=60)))[0] == "invalid_request"
+    assert (await find_refusal(desk.admin.settle(rain, "1", after_s=2_592_001)))[0] == "invalid_request"
+    result = await desk.admin.settle(rain, "0", after_s=3_600)
     settles_at = result.message.removeprefix(f"{rain} announced at 0, to be paid at ").partition(": ")[0]
     await wait_for_terms(desk, rain, status="closed", announced_price="0", settles_at=settles_at)
     assert await buyer.list_orders() == []
@@ -475,7 +472,7 @@ async def test_announced_result_is_replaced_and_then_paid_by_a_restarted_monitor
     await desk.admin.change_instrument(rain, {"partition": "sym-2"})
     await wait_for_terms(desk, rain, partition="sym-2", status="closed", announced_price="0", open_interest="100")
 
-    await desk.operator.settle(rain, "1", after_s=1, confirm=True)
+    await desk.admin.settle(rain, "1", after_s=1, confirm=True)
     venue.kill(venue.find("monitor"))
     async with asyncio.timeout(DEADLINE_S):
         while not venue.events("announced result paid"):  # noqa: ASYNC110
@@ -498,7 +495,7 @@ async def test_contract_in_use_is_reworded_only_if_confirmed_and_members_are_tol
     await direct.change_instrument(rain, {"description": "It rains"})
     await buyer.buy(rain, 10, "0.40")
     dry = {"description": "It does not rain"}
-    assert await find_refusal(desk.operator.change_instrument(rain, dry)) == (
+    assert await find_refusal(desk.admin.change_instrument(rain, dry)) == (
         "confirmation_required",
         f"instrument[{rain}].description: the contract has positions or open orders. A new description cancels its "
         "open orders, and is sent to all members as news; keep the old text, or repeat the command with `confirm` "
@@ -562,17 +559,17 @@ async def test_paying_at_once_needs_confirm_unless_the_contract_has_closed(desk:
     status, body = await send(f"{desk.url}/api/v1/admin/instruments/{rain}/settle", "demo", {"price": "0"})
     assert (status, body["code"]) == (409, "confirmation_required")
     await wait_for_terms(desk, rain, status="continuous")
-    assert (await desk.operator.settle(rain, "0", confirm=True)).message.startswith(f"{rain} settled at 0")
+    assert (await desk.admin.settle(rain, "0", confirm=True)).message.startswith(f"{rain} settled at 0")
 
     snow = await desk.add_instrument(**keys, closes_at="2020-01-01T00:00:00Z")
-    await desk.operator.settle(snow, "1", after_s=3_600)
-    assert "although the announced result is 1\n" in (await find_refusal(desk.operator.settle(snow, "0")))[1]
-    assert (await desk.operator.settle(snow, "1")).message.startswith(f"{snow} settled at 1")
+    await desk.admin.settle(snow, "1", after_s=3_600)
+    assert "although the announced result is 1\n" in (await find_refusal(desk.admin.settle(snow, "0")))[1]
+    assert (await desk.admin.settle(snow, "1")).message.startswith(f"{snow} settled at 1")
 
 
 async def test_delay_that_is_too_short_for_a_correction_needs_confirm(desk: Desk) -> None:
     rain = await desk.add_instrument(cash_settled=True, max_price="1")
-    code, message = await find_refusal(desk.operator.settle(rain, "1", after_s=59))
+    code, message = await find_refusal(desk.admin.settle(rain, "1", after_s=59))
     assert (code, "at 1 in 59 s and for good, although it has no closing time" in message) == (
         "confirmation_required", True,
     )  # fmt: skip
@@ -580,17 +577,17 @@ async def test_delay_that_is_too_short_for_a_correction_needs_confirm(desk: Desk
 
 async def test_repeated_request_does_not_pay_a_withdrawn_result(desk: Desk) -> None:
     rain = await desk.add_instrument(cash_settled=True, max_price="1", closes_at="2020-01-01T00:00:00Z")
-    await desk.operator.settle(rain, "1", after_s=3_600)
+    await desk.admin.settle(rain, "1", after_s=3_600)
     await desk.admin.withdraw_result(rain)
-    assert "although the result 1 was withdrawn\n" in (await find_refusal(desk.operator.settle(rain, "1")))[1]
+    assert "although the result 1 was withdrawn\n" in (await find_refusal(desk.admin.settle(rain, "1")))[1]
 
 
 async def test_revoking_a_token_names_the_results_that_it_has_announced(desk: Desk) -> None:
-    rain, snow = [await desk.add_instrument(cash_settled=True, max_price="1") for _ in range(2)]
+    rain, snow = [await desk.add_instrument(cash_settled=True, max_price="1", min_settlement_delay_s=60) for _ in "ab"]
     stolen = await desk.admin.set_token(Token(name="stolen", role="market_operator"))
     async with connect_admin(desk.url, stolen.secret) as thief:
         await thief.settle(rain, "1", after_s=3_600)
-    await desk.operator.settle(snow, "1", after_s=3_600)
+    await desk.admin.settle(snow, "1", after_s=3_600)
     _, warning, payment = (await desk.admin.revoke_token("stolen")).message.split("\n")
     assert warning == "WARNING: the results that it has announced stand; `instrument withdraw-result` takes one back"
     assert payment.startswith(f"{rain} will be paid at 1 at ")
@@ -598,69 +595,38 @@ async def test_revoking_a_token_names_the_results_that_it_has_announced(desk: De
         await desk.admin.withdraw_result(symbol)
 
 
-async def test_market_operator_cannot_pay_an_accomplice_around_the_minimum_delay(desk: Desk) -> None:
-    rain = await desk.add_instrument(cash_settled=True, max_price="1", min_settlement_delay_s=600)
-    accomplice, victim = await desk.add_member({"USD": "100"}), await desk.add_member({"USD": "100"})
-    trade_id = await trade(accomplice, victim, rain, 10, "0.10")
-    await desk.operator.correct(trade_id, CorrectTrade(price="0.11", confirm=True))
-    await desk.operator.change_instrument(rain, {"taker_fee": "1", "description": "It rains"}, confirm=True)
-    await desk.operator.settle(rain, "1")
-    for send_as in (
-        lambda staff: staff.correct(trade_id, CorrectTrade(price="0.12", confirm=True)),
-        lambda staff: staff.change_instrument(rain, {"maker_fee": "50", "taker_fee": "-50"}),
-        lambda staff: staff.change_instrument(rain, {"description": "It stays dry"}, confirm=True),
-        lambda staff: staff.change_instrument(rain, {"name": "Dry"}, confirm=True),
-    ):
-        assert (await find_refusal(send_as(desk.operator)))[0] == "forbidden"
-        await send_as(desk.admin)
-    await desk.operator.change_instrument(rain, {"largest_order": "500"})
+async def test_market_operator_gives_only_a_first_result_that_must_wait(desk: Desk) -> None:
+    keys = {"cash_settled": True, "max_price": "1"}
+    rain, snow = await desk.add_instrument(**keys, min_settlement_delay_s=600), await desk.add_instrument(**keys)
+
+    async def find_privilege(symbol: str, price: str, **options: Any) -> str:
+        code, message = await find_refusal(desk.operator.settle(symbol, price, confirm=True, **options))
+        assert code == "forbidden"
+        return message.split(": ")[-2]
+
+    assert await find_privilege(snow, "1", after_s=3_600) == "settling it without a min_settlement_delay_s"
+    assert await find_privilege(rain, "1", allow_overdraft=True) == "allow_overdraft"
+    assert (await find_refusal(desk.operator.settle(rain, "1", after_s=599, confirm=True)))[0] == "conflict"
+    assert (await desk.operator.settle(rain, "1", after_s=3_600)).message.startswith(f"{rain} announced at 1")
+    assert await find_privilege(rain, "0") == "a second result"
+    assert await find_privilege(rain, "1") == "a second result"  # it would be paid sooner
     await desk.operator.withdraw_result(rain)
+    await desk.operator.resume(rain)
+    await desk.admin.change_instrument(rain, {"min_settlement_delay_s": 1})
+    assert await find_privilege(rain, "0") == "a second result"
+    await desk.admin.settle(rain, "1")
+    await wait_for_terms(desk, rain, settlement_price="1")
+    assert await find_privilege(rain, "1", again=True) == "a second result"
 
 
-@pytest.mark.parametrize("confirm", [False, True])
-async def test_market_operator_cannot_correct_a_trade_before_it_happens(desk: Desk, confirm: bool) -> None:
-    """The matcher must not get the command, because the trade could reach it first, with any price."""
-    await desk.add_instrument(cash_settled=True, max_price="1", min_settlement_delay_s=600)
-    correction = desk.operator.correct("sym-1-999999999-T1", CorrectTrade(price="0.99", confirm=confirm))
-    _, message = await find_refusal(correction)
-    assert message == "rejected: UNKNOWN_TRADE (the log has no such trade); check the ID, or retry if the trade is new"
-
-
-@pytest.mark.parametrize("result", ["announced", "withdrawn", "paid"])
-async def test_only_an_administrator_amends_a_trade_once_there_is_a_result(desk: Desk, result: str) -> None:
-    delay_s = 1 if result == "paid" else 600
-    rain = await desk.add_instrument(cash_settled=True, max_price="1", min_settlement_delay_s=delay_s)
-    accomplice, victim = await desk.add_member({"USD": "100"}), await desk.add_member({"USD": "100"})
-    trade_id = await trade(accomplice, victim, rain, 10, "0.50")
-    await desk.operator.correct(trade_id, CorrectTrade(quantity="9"))
-    await desk.operator.settle(rain, "1", confirm=True)
-    if result == "withdrawn":
-        await desk.operator.withdraw_result(rain)
-    if result == "paid":
-        await wait_for_terms(desk, rain, settlement_price="1")
-    for send_as in (
-        lambda staff: staff.correct(trade_id, CorrectTrade(price="0.55")),
-        lambda staff: staff.correct(trade_id, CorrectTrade(quantity="1")),
-        lambda staff: staff.bust(trade_id),
-    ):
-        assert (await find_refusal(send_as(desk.operator)))[0] == "forbidden"
-    await desk.admin.bust(trade_id)
-
-
-async def test_only_an_administrator_shortens_the_minimum_delay(desk: Desk) -> None:
-    rain = await desk.add_instrument(cash_settled=True, max_price="1", min_settlement_delay_s=600)
-    without = Instrument(symbol=rain, tick="0.01", lot="1", largest_order="1000", cash_settled=True, max_price="1")
-    for command in (
-        desk.operator.change_instrument(rain, {"min_settlement_delay_s": 599}),
-        desk.operator.change_instrument(rain, {"min_settlement_delay_s": None}),
-        desk.operator.set_instrument(without, confirm=True),
-    ):
-        assert (await find_refusal(command))[0] == "forbidden"
-    await desk.operator.change_instrument(rain, {"min_settlement_delay_s": 601, "closes_at": "2020-01-01T00:00:00Z"})
-    assert (await find_refusal(desk.operator.settle(rain, "1", after_s=600, confirm=True)))[0] == "conflict"
-    assert (await desk.operator.settle(rain, "1", confirm=True)).message.startswith(f"{rain} announced at 1")
-    await desk.admin.change_instrument(rain, {"min_settlement_delay_s": 0})
-    assert (await desk.operator.settle(rain, "1")).message.startswith(f"{rain} settled at 1")
+async def test_market_operator_lists_only_new_symbols(desk: Desk) -> None:
+    coin, changed = (Instrument(symbol="FRESH", tick="0.01", lot="1", largest_order=it) for it in ("10", "20"))
+    await desk.operator.set_instrument(coin)
+    assert (await desk.operator.set_instrument(coin)).message == "nothing to change"
+    assert (await find_refusal(desk.operator.set_instrument(changed, confirm=True)))[0] == "forbidden"
+    await desk.operator.halt("FRESH")
+    await desk.admin.delist("FRESH")
+    assert (await find_refusal(desk.operator.set_instrument(coin)))[0] == "forbidden"
 
 
 async def test_result_is_replaced_and_withdrawn_while_a_preview_waits_for_the_ledger(
@@ -678,7 +644,7 @@ async def test_result_is_replaced_and_withdrawn_while_a_preview_waits_for_the_le
             while (await send(phases, "demo"))[1]["instruments"][0]["status"] != "halted":  # noqa: ASYNC110
                 await asyncio.sleep(0.05)
         await admin.settle(rain, "0", after_s=3_600)
-        await desk.operator.settle(rain, "1", after_s=3_600)
+        await desk.admin.settle(rain, "1", after_s=3_600)
         assert "a halt does not stop the announced result" in (await admin.halt(rain)).message
         assert (await admin.withdraw_result(rain)).message == (
             f"{rain}: the result 1 is withdrawn, and is not paid; the contract is halted until `instrument resume`"
@@ -694,15 +660,15 @@ async def test_result_is_replaced_and_withdrawn_while_a_preview_waits_for_the_le
 async def test_kill_switch_holds_a_payment_and_lifting_it_starts_a_new_delay(desk: Desk, venue: RunningVenue) -> None:
     rain = await desk.add_instrument(cash_settled=True, max_price="1", closes_at="2020-01-01T00:00:00Z")
     member = await desk.add_member({})
-    await desk.operator.settle(rain, "1", after_s=3_600)
+    await desk.admin.settle(rain, "1", after_s=3_600)
     assert f"\n{rain}: the payment at 1 is held" in (await desk.operator.set_kill_switch("venue")).message
-    await desk.operator.settle(rain, "1", after_s=1, confirm=True)
+    await desk.admin.settle(rain, "1", after_s=1, confirm=True)
     await wait_for_terms(desk, rain, status="closed", announced_price="1", settles_at=None)
     results = venue.report("status")["announced_results"]
     assert [(it["price"], it["is_held"]) for it in results if it["symbol"] == rain] == [("1", True)]
-    assert "kill switch holds the payments\n" in (await find_refusal(desk.operator.settle(rain, "1")))[1]
+    assert "kill switch holds the payments\n" in (await find_refusal(desk.admin.settle(rain, "1")))[1]
 
-    assert f"\n{rain} will be paid at 1 at " in (await desk.operator.set_kill_switch("venue", active=False)).message
+    assert f"\n{rain} will be paid at 1 at " in (await desk.admin.set_kill_switch("venue", active=False)).message
     await wait_for_terms(desk, rain, settlement_price="1")
     await wait_for_news(member, rain, "PAYMENT_POSTPONED", "PAYMENT_HELD", "RESULT_REPLACED")
 
@@ -716,7 +682,7 @@ async def test_hold_that_the_plan_log_has_missed_starts_a_new_delay(
     monkeypatch.setattr("ordinal.admin.payments._CLAIM_S", 0.1)
     await desk.operator.set_kill_switch("venue")
     async with operator_peer(deployment.venue, venue.data) as peer:
-        await desk.operator.settle(rain, "1", after_s=1, confirm=True)
+        await desk.admin.settle(rain, "1", after_s=1, confirm=True)
         await peer.claim("command", "venue")  # so that neither a monitor nor `unkill` can record the hold
         await asyncio.sleep(2.5)
         assert "the plan log is busy" in (await direct.set_kill_switch("venue", active=False)).message
