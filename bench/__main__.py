@@ -7,7 +7,7 @@ from typing import Annotated
 
 import typer
 
-from bench.age.generator import DIMENSIONS
+from bench.age.comparison import ALL_DIMENSIONS
 from bench.machine import inspect_conditions
 from bench.options import TARGETS, Options
 from bench.parts import BASELINE_PARTS, PARTS, PublicationError, collect_results, replace_published, run_part
@@ -28,12 +28,12 @@ def measure(
     rates: Annotated[str, typer.Option(help="Parts latency and sessions: orders per second, such as 200,2000.")] = "",
     rounds: Annotated[int, typer.Option(min=1, help="The turns of each compared system.")] = Options().rounds,
     scale: Annotated[float, typer.Option(min=0.01, help="A factor for the size of each round.")] = Options().scale,
-    dimensions: Annotated[str, typer.Option(help=f"Part age: any of {', '.join(DIMENSIONS)}.")] = "",
+    dimensions: Annotated[str, typer.Option(help=f"Part age: any of {', '.join(ALL_DIMENSIONS)}.")] = "",
 ) -> None:
     """Benchmark the venue and its peers on this machine. A part that fails does not stop the others."""
     names = _choose(only or ("latency" if baseline else ""), BASELINE_PARTS if baseline else PARTS) or tuple(PARTS)
     numbers = tuple(int(rate) for rate in rates.split(",") if rate)
-    options = Options(baseline, _choose(targets, TARGETS), numbers, rounds, scale, _choose(dimensions, DIMENSIONS))
+    options = Options(baseline, _choose(targets, TARGETS), numbers, rounds, scale, _choose(dimensions, ALL_DIMENSIONS))
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     OUT.mkdir(exist_ok=True)
     run = inspect_conditions(OUT, default_options=options == Options())

@@ -1,6 +1,7 @@
 """Part `age`: what each event costs an old venue, beside a young one with the same live state.
 
 To measure another event, write a function like `scrape` and add it to EVENTS. The growth test then covers it too.
+Queries need a history of orders, and are in `queries.py`.
 """
 
 import asyncio
@@ -12,6 +13,7 @@ from pathlib import Path
 import psutil
 import uvloop
 
+from bench.age import queries
 from bench.age.cluster import is_cluster
 from bench.age.generator import DIMENSIONS, PATIENCE_S, QUIET_SESSION, Age, generate, open_venue, wait_until_healthy
 from bench.age.usage import Cost, fetch_hosts, list_processes, read_stopped_usage, read_usage
@@ -21,6 +23,7 @@ from tests.kit.configs import replace_once
 from tests.kit.fix_client import FixClient, values
 from tests.kit.running_venue import RunningVenue, VenueError
 
+ALL_DIMENSIONS = (*DIMENSIONS, queries.DIMENSION)
 CHECKPOINT_S = 3
 _POLL_S = 0.25
 _COLUMNS = ["Event", "CPU, s", "Ratio", "Memory, MiB", "Ratio", "Read, MB", "Indexes loaded", "Logged, kB"]
@@ -145,7 +148,10 @@ def measure(options: Options, scratch: Path) -> list[Table]:
     """Return a table for each dimension. Dimensions with the same deployment share their young venue."""
     costs: dict[Age, dict[str, Cost]] = {}
     tables = []
-    for name in options.dimensions or DIMENSIONS:
+    for name in options.dimensions or ALL_DIMENSIONS:
+        if name == queries.DIMENSION:
+            tables.append(queries.compare_queries(options, scratch / name))
+            continue
         young, old = DIMENSIONS[name].young.resize(options), DIMENSIONS[name].resize(options)
         for age in (young, old):
             if age not in costs:

@@ -117,6 +117,13 @@ def append_days(data: Path, days: int, segments: int, members: Sequence[str]) ->
             writer.write_day(day, max(1, segments * (day + 1) // days - segments * day // days))
 
 
+def seal_log(data: Path) -> None:
+    """End the last segment."""
+    with closing(Log(data, StreamLimits(), lambda *_: None, lambda _: None, _UnsyncedDisk())) as log:
+        log.seal_segment()
+        log.commit_now()
+
+
 def apply_retention(data: Path) -> None:
     """Apply the venue's `history` policy to the sealed segments. Its decoders must have checkpoints after them."""
     retention = build_retention(load_process_config(next((data / "run").glob("*.json"))))

@@ -136,6 +136,18 @@ async def open_venue(config: Path, program: Sequence[str] = ()) -> AsyncIterator
         yield venue
 
 
+@asynccontextmanager
+async def open_venue_in_past(config: Path, ago_s: int) -> AsyncIterator[RunningVenue]:
+    """Like `open_venue`, with the clocks of the venue and of all FIX clients set back."""
+
+    def format_sending_time() -> str:
+        return time.strftime("%Y%m%d-%H:%M:%S", time.gmtime(time.time() - ago_s))
+
+    async with open_venue(config, _build_command_in_past(ago_s)) as venue:
+        with patch("tests.kit.fix_client.utc_now", format_sending_time):
+            yield venue
+
+
 async def wait_until_healthy(venue: RunningVenue) -> None:
     """Wait until the venue is open and its health is ok. Raises VenueError if it exits, or after PATIENCE_S."""
     deadline, health = time.monotonic() + PATIENCE_S, ""
@@ -169,17 +181,12 @@ def _write_config(directory: Path, age: Age, contracts: Sequence[str]) -> Path:
 
 async def _run_first_day(config: Path, contracts: Sequence[str], ago_s: int) -> None:
     """Trade and settle each contract, and send news to every member."""
-
-    def format_sending_time() -> str:
-        return time.strftime("%Y%m%d-%H:%M:%S", time.gmtime(time.time() - ago_s))
-
     async with (
-        open_venue(config, _build_command_in_past(ago_s)) as venue,
+        open_venue_in_past(config, ago_s) as venue,
         connect_admin(f"http://{venue.host}:{venue.http_port}", "demo") as admin,
     ):
-        with patch("tests.kit.fix_client.utc_now", format_sending_time):
-            await _trade(venue, QUIET_SESSION, "CRUX-1", ["ALFA", "GAMA"])
-            await _trade(venue, "M0-1", "M1-1", contracts)
+        await _trade(venue, QUIET_SESSION, "CRUX-1", ["ALFA", "GAMA"])
+        await _trade(venue, "M0-1", "M1-1", contracts)
         for symbol in contracts:
             await admin.settle(symbol, "10", confirm=True)
         await admin.publish_news("Welcome")

@@ -1,0 +1,126 @@
+"""The dimension `orders` of the part `age`: what each query costs after many days of trading, and after one.
+
+To measure another query, write a function like `export_day` and add it to QUERIES. The growth test then covers it too.
+"""
+
+import resource
+import shutil
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import asynccontextmanager
+from datetime import date, timedelta
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import uvloop
+
+from bench.age import probe
+from bench.age.generator import wait_until_healthy
+from bench.age.trading import TradedVenue, generate_trading
+from bench.age.usage import read_usage
+from bench.options import Options
+from docs.generators.figures import Cell, Table, format_cell
+from tests.kit.configs import DISTANT_DAY_END
+from tests.kit.running_venue import RunningVenue, VenueError, call
+
+DIMENSION = "orders"
+_DAYS, _ORDERS_PER_DAY = 28, 10_000
+
+
+class QueryCost(NamedTuple):
+    """What a query has cost the venue's processes and the command together."""
+
+    cpu_s: float
+    records: int
+    """The records of the blocks that were read from the log, decoded or not. Each block counts once."""
+
+
+class QueryTrial:
+    """A running venue whose queries are being measured. `costs` has the results by the name of each query."""
+
+    def __init__(self, traded: TradedVenue, venue: RunningVenue, probe_dir: Path) -> None:
+        self.traded = traded
+        self.venue = venue
+        self.probe_dir = probe_dir
+        self.costs: dict[str, QueryCost] = {}
+
+    @property
+    def first_day(self) -> date:
+        """The first trading day, which is named after the date of its last moment."""
+        time = self.traded.fills[0].time
+        end_hour = int(DISTANT_DAY_END[1].split('"')[1][:2]) or 24
+        return time.date() + timedelta(days=time.hour >= end_hour)
+
+    @asynccontextmanager
+    async def measure(self, query: str) -> AsyncIterator[None]:
+        """Note what the venue's processes, and the commands of `run`, use during the block."""
+        blocks = self.probe_dir / probe.BLOCKS_FILE
+        before = await self._read_cpu_s()
+        blocks.write_bytes(b"")
+        yield
+        records = sum(int(line.split()[1]) for line in set(blocks.read_text().split("\n")[:-1]))
+        self.costs[query] = QueryCost(await self._read_cpu_s() - before, records)
+
+    async def _read_cpu_s(self) -> float:
+        commands = resource.getrusage(resource.RUSAGE_CHILDREN)
+        return (await read_usage(self.venue)).cpu_us / 1e6 + commands.ru_utime + commands.ru_stime
+
+    def run(self, command: str, *arguments: str) -> str:
+        """Run `ordinal COMMAND CONFIG ARGUMENTS --data DATA`, which must succeed, and return its output."""
+        return self.venue.output(command, *arguments, sources=self.probe_dir)
+
+    def get(self, path: str, token: str = "demo") -> Any:
+        """Return the JSON of `/api/v1/PATH`. The buyer's token is `acme`. Raises VenueError unless it succeeds."""
+        status, body = call(f"http://{self.venue.host}:{self.venue.http_port}/api/v1/{path}", token)
+        if status != 200:
+            raise VenueError(f"{path}: {status} {body}")
+        return body
+
+
+async def export_day(trial: QueryTrial) -> None:
+    """Export the first day."""
+    async with trial.measure("Export of the first day"):
+        trial.run("export", "--day", str(trial.first_day), "--out", str(trial.venue.data.with_name("export")))
+
+
+Query = Callable[[QueryTrial], Awaitable[None]]
+QUERIES: tuple[Query, ...] = (
+    export_day,
+    # Those that trade come last, because every command reads the unsealed segment.
+)
+
+
+def install_probe(directory: Path) -> Path:
+    """Create and return a directory for PYTHONPATH, with which a process notes the blocks that it reads."""
+    directory.mkdir(parents=True)
+    shutil.copy(probe.__file__, directory / "sitecustomize.py")
+    return directory
+
+
+async def measure_queries(
+    traded: TradedVenue, probe_dir: Path, queries: Sequence[Query] = QUERIES
+) -> dict[str, QueryCost]:
+    """Start a generated venue, and return the cost of each query."""
+    with RunningVenue(traded.config.with_name("data"), traded.config, probe_dir) as venue:
+        await wait_until_healthy(venue)
+        trial = QueryTrial(traded, venue, probe_dir)
+        for query in queries:
+            await query(trial)
+    return trial.costs
+
+
+def compare_queries(options: Options, scratch: Path) -> Table:
+    """Return the table of this dimension."""
+    probe_dir, orders = install_probe(scratch / "probe"), options.resize(_ORDERS_PER_DAY, least=100)
+    young, old = (
+        uvloop.run(measure_queries(uvloop.run(generate_trading(scratch / name, days, orders)), probe_dir))
+        for name, days in (("young", 1), ("old", options.resize(_DAYS, least=2)))
+    )
+    rows = [[query, *_compare(cost, old[query])] for query, cost in young.items()]
+    return Table(f"Dimension `{DIMENSION}`, young → old", ["Query", "CPU, s", "Ratio", "Records read", "Ratio"], rows)
+
+
+def _compare(young: QueryCost, old: QueryCost) -> list[Cell]:
+    cells: list[Cell] = []
+    for before, after in zip(young, old, strict=True):
+        cells += f"{format_cell(before)} → {format_cell(after)}", after / before if before else ""
+    return cells
