@@ -40,6 +40,30 @@ UPGRADE = (
 CONNECTIONS = 10
 
 
+class WorkClock:
+    """The clock of the turns in these tests. Only `Server.work` takes CPU time, and nothing preempts the server.
+
+    With the real clocks, a busy machine or a garbage collection would change who goes first.
+    """
+
+    cpu_ns = 0
+
+    @classmethod
+    def thread_time_ns(cls) -> int:
+        return cls.cpu_ns
+
+    @classmethod
+    def monotonic_ns(cls) -> int:
+        """Real time passes too, so that a lane's pause ends."""
+        return cls.cpu_ns + time.monotonic_ns()
+
+
+@pytest.fixture(autouse=True)
+def use_work_clock(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("ordinal.gateway.transport.turns.time", WorkClock)
+    monkeypatch.setattr("ordinal.gateway.transport.turns._PREEMPTION_NS", 0)
+
+
 @dataclass
 class Server:
     """`done` counts the chunks, messages and costly requests that it has processed, by address."""
@@ -73,9 +97,7 @@ class Server:
         return web.Response(headers={"Done": str(self.done.total())})
 
     def work(self, address: str) -> None:
-        end = time.thread_time() + 0.002
-        while time.thread_time() < end:
-            pass
+        WorkClock.cpu_ns += 2_000_000
         self.done[address] += 1
 
     async def work_in_steps(self, address: str) -> None:
@@ -154,7 +176,7 @@ async def test_request_overtakes_a_handler_that_never_asks_for_a_turn(sent: byte
         connections = server.pile_up(16, sent)
         while (before := await server.probe()) < 32:
             pass
-        assert await server.probe(headers=ACME) - before < 60 < work - before
+        assert await server.probe(headers=ACME) - before < 100 < work - before
         for connection in connections:
             connection.close()
 

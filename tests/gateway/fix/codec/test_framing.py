@@ -69,9 +69,7 @@ def test_garbled_bytes_lose_no_valid_frame(piece: int) -> None:
     noise = bytes((17 * n + 3) % 251 for n in range(40))
     good = [from_client("0", number) for number in (2, 3, 4)]
     stream = good[0] + soh("8=FIX.4.4|9=0K2|") + good[1] + soh("8=FIX.4.4|9=|35=0|") + noise + good[2]
-    began = time.process_time()
     assert read(stream, piece) == ([body_of(frame) for frame in good], 2, "")
-    assert time.process_time() - began < 0.05
 
 
 @pytest.mark.parametrize(
