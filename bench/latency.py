@@ -7,9 +7,9 @@ from statistics import median
 
 import uvloop
 
-from bench.options import QUICKFIX, STANDARD, TARGETS, Options
+from bench.options import QUICKFIX, STANDARD, SYNCED_QUICKFIX, TARGETS, Options
 from bench.rounds import LONE, SATURATED, Load, Rounds, alternate, measure_idle, percentile_ms
-from bench.targets import Target, start_ordinal, start_quickfix
+from bench.targets import Target, start_ordinal, start_quickfix, start_synced_quickfix
 from bench.venues import check_out, plan_members
 from docs.generators.figures import Cell, Point, Table
 
@@ -82,11 +82,14 @@ async def _start_targets(stack: AsyncExitStack, options: Options, sessions: int,
     for kind in options.targets or ((STANDARD, QUICKFIX) if baseline else TARGETS):
         if kind == QUICKFIX:
             targets.append(await start_quickfix(stack, members, scratch))
-            continue
-        targets.append(await start_ordinal(stack, kind, kind, members, scratch))
-        if baseline:
-            name = f"{kind} at {options.baseline}"
-            targets.append(await start_ordinal(stack, name, kind, members, scratch, baseline))
+        elif kind == SYNCED_QUICKFIX:
+            if synced := await start_synced_quickfix(stack, members, scratch / kind):
+                targets.append(synced)
+        else:
+            targets.append(await start_ordinal(stack, kind, kind, members, scratch))
+            if baseline:
+                name = f"{kind} at {options.baseline}"
+                targets.append(await start_ordinal(stack, name, kind, members, scratch, baseline))
     return targets
 
 

@@ -2,10 +2,10 @@
 
 from dataclasses import dataclass
 
-STANDARD, QUICKFIX = "standard", "quickfix"
+STANDARD, QUICKFIX, SYNCED_QUICKFIX = "standard", "quickfix", "quickfix-synced"
 LAYOUTS = STANDARD, "low-latency", "single"
-TARGETS = *LAYOUTS, QUICKFIX
-"""The layouts as they ship, with market data and clearing, and the peer."""
+TARGETS = *LAYOUTS, QUICKFIX, SYNCED_QUICKFIX
+"""The layouts as they ship, with market data and clearing, and the peer without and with a durable store."""
 
 
 @dataclass(frozen=True, slots=True)

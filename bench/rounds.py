@@ -22,6 +22,8 @@ LONE_ORDERS, SATURATED_ORDERS, SATURATED_IN_FLIGHT = 250, 20_000, 4_000
 OVERLOAD_GROWTH, OVERLOAD_NS = 0.1, 250_000_000
 """A round is overloaded if its latency grows faster than this, in seconds per second, or ends above this."""
 _LEAST_ORDERS = 20
+SYNCED_ORDERS = 2_500
+"""The largest round for a target that syncs each report by itself, and so would need minutes for a full one."""
 
 Load = int | str
 """An open loop at this many orders per second, or one of the closed loops LONE and SATURATED."""
@@ -96,7 +98,7 @@ def is_overloaded(answers: list[tuple[int, int]]) -> bool:
 async def warm_up(options: Options, target: Target) -> None:
     """Send orders that are not measured."""
     sessions = len(target.client.sessions)
-    program = seeded_program(options.resize(WARM_UP_ORDERS), sessions, prefix="w")
+    program = seeded_program(_limit_orders(target, options.resize(WARM_UP_ORDERS)), sessions, prefix="w")
     await target.run(program, window=SATURATED_IN_FLIGHT // sessions)
 
 
@@ -104,7 +106,6 @@ async def alternate(
     options: Options, targets: list[Target], loads: Sequence[Load], low_rate_round_s: float = LOW_RATE_ROUND_S
 ) -> dict[str, dict[Load, Rounds]]:
     """Warm up the targets, and return their rounds by name and load."""
-    sessions = len(targets[0].client.sessions)
     results = {target.name: {load: Rounds() for load in loads} for target in targets}
     for target in targets:
         await warm_up(options, target)
@@ -112,23 +113,28 @@ async def alternate(
         print(f"round {number + 1} of {options.rounds}", flush=True)
         for index, load in enumerate(loads):
             seed, first = number * len(loads) + index, (number + index) % len(targets)
-            program, rate, window = _build_round(options, load, sessions, seed, low_rate_round_s)
             for target in targets[first:] + targets[:first]:
+                program, rate, window = _build_round(options, load, target, seed, low_rate_round_s)
                 results[target.name][load].add(*await target.run(program, rate, window), open_loop=rate > 0)
     return results
 
 
 def _build_round(
-    options: Options, load: Load, sessions: int, seed: int, low_rate_round_s: float
+    options: Options, load: Load, target: Target, seed: int, low_rate_round_s: float
 ) -> tuple[OrderProgram, int, int]:
     """Return a round's program, and its rate or window."""
+    sessions = len(target.client.sessions)
     if load == LONE:
         return alternating_program(options.resize(LONE_ORDERS), 0, sessions, f"{seed}-"), 0, 1
     if load == SATURATED:
-        program = seeded_program(options.resize(SATURATED_ORDERS), sessions, seed, f"{seed}-")
+        program = seeded_program(_limit_orders(target, options.resize(SATURATED_ORDERS)), sessions, seed, f"{seed}-")
         return program, 0, SATURATED_IN_FLIGHT // sessions
-    orders = int(load * (low_rate_round_s if load <= LOW_RATE else ROUND_S))
-    return seeded_program(options.resize(orders, _LEAST_ORDERS), sessions, seed, f"{seed}-"), load, 0
+    orders = options.resize(int(load * (low_rate_round_s if load <= LOW_RATE else ROUND_S)), _LEAST_ORDERS)
+    return seeded_program(_limit_orders(target, orders), sessions, seed, f"{seed}-"), load, 0
+
+
+def _limit_orders(target: Target, orders: int) -> int:
+    return min(orders, SYNCED_ORDERS) if target.syncs_each_report else orders
 
 
 async def measure_idle(options: Options, targets: list[Target]) -> dict[str, IdleCost]:

@@ -8,12 +8,13 @@ import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import AsyncExitStack, contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from bench.counting_session import CountingSession, connect, count_reports
 from bench.log_cursor import LogCursor
 from bench.machine import ROOT, read_cpu_us
+from bench.synced_store import count_written_pages, make_synchronous
 from bench.venues import ordinal_command, read_limits, write_config
 from tests.kit.load.client import LoadClient, LoadError
 from tests.kit.load.layout import VenueLayout
@@ -40,7 +41,7 @@ class Usage:
 class Target:
     """A running system under test. QuickFIX has no `venue` and no log.
 
-    Its work for a request can follow the last report by `lag_s`.
+    Its work for a request can follow the last report by `lag_s`. If it `syncs_each_report`, every run verifies that.
     """
 
     name: str
@@ -51,6 +52,7 @@ class Target:
     count_log_bytes: Callable[[], Awaitable[int]] | None = None
     tree: Path = ROOT
     lag_s: float = 0.0
+    syncs_each_report: bool = False
     requests: int = field(default=0, init=False)
 
     async def run(self, program: OrderProgram, rate: int = 0, window: int = 0) -> tuple[RunReports, Usage]:
@@ -71,6 +73,8 @@ class Target:
         if reports.rejected:
             raise ReportError(f"{self.name} rejected {reports.rejected:,} orders")
         self.requests += len(program)
+        if self.syncs_each_report and sum(map(count_written_pages, self.pids.values())) < 2 * self.requests:
+            raise ReportError(f"{self.name} has not synced each report and each drop copy")
         return reports, usage
 
     async def read_usage(self, since: Usage | None = None) -> Usage:
@@ -161,6 +165,15 @@ async def start_quickfix(stack: AsyncExitStack, members: VenueLayout, store: Pat
     if await process.stdout.readline() != b"ready\n":
         raise LoadError("the QuickFIX acceptor did not start")
     return Target("QuickFIX", {"acceptor": process.pid}, *await log_on(stack, members, port, port))
+
+
+async def start_synced_quickfix(stack: AsyncExitStack, members: VenueLayout, store: Path) -> Target | None:
+    """Start the same acceptor with synchronous writes to a new `store`. Return None if the file system has none."""
+    store.mkdir()
+    if not make_synchronous(store):
+        print(f"SKIPPED: QuickFIX with a synced store, because `chattr +S` does not work in {store}", flush=True)
+        return None
+    return replace(await start_quickfix(stack, members, store), name="QuickFIX, synced", syncs_each_report=True)
 
 
 async def start_module(stack: AsyncExitStack, *arguments: str) -> asyncio.subprocess.Process:

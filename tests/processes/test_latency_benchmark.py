@@ -1,11 +1,14 @@
 """The latency benchmark's overload rule, and a small run, which raises if a report or a drop copy is missing."""
 
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from bench import latency, rounds
 from bench.options import Options
+from bench.synced_store import make_synchronous
+from tests.kit.load.report_check import ReportError
 from tests.kit.quickfix_binding import needs_quickfix
 
 MS = 1_000_000
@@ -33,3 +36,22 @@ def test_small_run_measures_the_venue_and_quickfix(tmp_path: Path) -> None:
     tables = latency.measure(options, tmp_path)
     assert tables[0].columns == ["Measure", "standard", "QuickFIX"]
     assert [(len(table.rows), len(table.points)) for table in tables] == [(7, 0), (3, 4), (6, 0)]
+
+
+SYNCED = Options(targets=("quickfix-synced",), rates=(2_000,), rounds=1, scale=0.02)
+
+
+@pytest.mark.long
+@needs_quickfix
+def test_quickfix_syncs_in_a_synchronous_directory(tmp_path: Path) -> None:
+    if not make_synchronous(tmp_path):
+        pytest.skip("chattr +S does not work in the temporary directory")
+    assert latency.measure(SYNCED, tmp_path)[0].columns == ["Measure", "QuickFIX, synced"]
+
+
+@pytest.mark.long
+@needs_quickfix
+def test_a_store_that_is_not_synced_fails_the_run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("bench.targets.make_synchronous", lambda _: True)
+    with pytest.raises(ReportError, match="has not synced each report"):
+        latency.measure(replace(SYNCED, scale=0.5), tmp_path)
