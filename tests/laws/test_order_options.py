@@ -4,16 +4,25 @@ Each interface has its own name and format for an option, so each converts it by
 example of every option, and the others then fail for each interface that drops it (CONTRIBUTING.md).
 """
 
+import csv
+from pathlib import Path
 from typing import Any, NamedTuple
 
 import msgspec
 import pytest
 from msgspec.structs import replace
+from pyarrow import parquet
 
 from ordinal.api import member_messages as api
 from ordinal.client import member as client
 from ordinal.exchange.records.positions import Record
-from ordinal.exchange.records.trading.order_entry import NewOrder, OrderOptions, ReplaceOrder, SelfTradeMode
+from ordinal.exchange.records.trading.order_entry import (
+    NewOrder,
+    OrderAttributes,
+    OrderOptions,
+    ReplaceOrder,
+    SelfTradeMode,
+)
 from ordinal.exchange.records.trading.trade_tape import OrderAccepted
 from ordinal.fix_tools.terminal_language import parse_options
 from ordinal.gateway.fix.codec.messages import ApplicationMessage, Message
@@ -22,8 +31,9 @@ from ordinal.gateway.messages.dictionary.field_table import FIELDS
 from ordinal.gateway.messages.dictionary.inbound import OPTION_TAGS
 from ordinal.gateway.messages.execution_report import render
 from ordinal.gateway.order_entry.converter import RequestConverter, add_echo
+from ordinal.history.reporting.export import FileFormat, export_events
 from ordinal.history.reporting.merged_tape import TapeEvent
-from ordinal.history.reporting.rows import build_order_rows
+from ordinal.history.reporting.rows import OrderEventRow
 from ordinal.history.trace import TraceEntry
 from ordinal.sandbox.wire import split_fields
 from ordinal.web.console.run_log_query import describe_terms
@@ -89,12 +99,15 @@ BASIC_FIELDS = {
 }  # fmt: skip
 DISPLAY_QTY = "1138"
 """A synonym of MaxFloor(111)."""
+EXPORTED_AS = {
+    "post_only": "true",
+    "expire_time": "2100-01-01T00:00:00.000000000Z",
+    "self_trade_prevention": "CANCEL_BOTH",
+}
+"""The examples that an export spells differently from the member API."""
 
 # The options that an interface leaves out on purpose.
 NOT_REPORTED = {"self_trade_mode"}
-NOT_EXPORTED = {
-    "max_floor", "post_only", "stop_price", "expire_time", "expire_date", "self_trade_mode", "self_trade_id",
-}  # fmt: skip
 NOT_IN_TICKET = {"stop_price", "expire_date", "self_trade_id"}
 NOT_NAMED_IN_REJECTS = {"post_only", "self_trade_mode", "self_trade_id"}  # the member API checks their values itself
 
@@ -197,11 +210,17 @@ def test_trace_and_console_show_option(example: Example) -> None:
     assert example.listed in describe_terms(request.attributes, UNITS)
 
 
-@for_each_option(but=NOT_EXPORTED)
-def test_export_has_option(example: Example) -> None:
-    (row,) = build_order_rows(TapeEvent(0, "sym-1", 0, enter(example)[1]))
-    name, value = example.json
-    assert getattr(row, name) == value
+@for_each_option()
+def test_export_has_option(example: Example, tmp_path: Path) -> None:
+    events, (name, value) = [TapeEvent(0, "sym-1", 0, enter(example)[1])], example.json
+    as_csv, as_parquet = (export_events(events, tmp_path, "day", each)[0].path for each in FileFormat)
+    (row,) = csv.DictReader(Path(as_csv).read_text().splitlines())
+    assert row[name] == EXPORTED_AS.get(name, value)
+    assert parquet.read_table(as_parquet)[name].null_count == 0
+
+
+def test_export_has_every_attribute() -> None:
+    assert set(OrderAttributes.__struct_fields__) - set(OrderEventRow.__struct_fields__) == {"options"}
 
 
 @pytest.mark.parametrize("price", ["5", "-5"], ids=["in the matcher", "FIX-only"])

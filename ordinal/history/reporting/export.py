@@ -22,8 +22,10 @@ from ordinal.files import make_directory, sync_directory, sync_file
 from ordinal.history.reporting.merged_tape import TapeEvent
 from ordinal.history.reporting.rows import (
     DecimalText,
+    Flag,
     MemberText,
     MemberTradeRow,
+    OptionalTime,
     OrderEventRow,
     Time,
     TradeRow,
@@ -154,7 +156,12 @@ class _CsvWriter:
         self._text = io.TextIOWrapper(stream, "utf-8", newline="")
         self._writer = csv.writer(self._text)
         self._writer.writerow(columns)
-        formats: dict[object, Any] = {Time: _format_time, MemberText: _format_member_text}
+        formats: dict[object, Any] = {
+            Time: _format_time,
+            OptionalTime: _format_time,
+            Flag: {True: "true", False: "false"}.get,
+            MemberText: _format_member_text,
+        }
         self._formats = [formats.get(annotation) for annotation in columns.values()]
 
     def write(self, columns: Iterable[tuple[Any, ...]]) -> None:
@@ -169,7 +176,9 @@ class _CsvWriter:
 
 
 @lru_cache(64)
-def _format_time(nanoseconds: UtcNs) -> str:
+def _format_time(nanoseconds: UtcNs | None) -> str | None:
+    if nanoseconds is None:
+        return None
     return f"{time_text(nanoseconds)[:-1]}{nanoseconds % MICROSECOND_NS:03d}Z"
 
 
@@ -187,6 +196,7 @@ class _ParquetWriter:
 
         # A FIX price or quantity has at most 18 digits, and a unit at most 18 decimals.
         types = {Time: pyarrow.timestamp("ns", "UTC"), DecimalText: pyarrow.decimal128(38, 18), int: pyarrow.int64()}
+        types |= {OptionalTime: types[Time], Flag: pyarrow.bool_()}
         self._schema = pyarrow.schema([(name, types.get(kind, pyarrow.string())) for name, kind in columns.items()])
         self._writer = parquet.ParquetWriter(stream, self._schema, compression="zstd")
 

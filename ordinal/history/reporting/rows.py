@@ -15,7 +15,7 @@ from ordinal.exchange.record_text import escape_cell, fee_text, find_fee_currenc
 from ordinal.exchange.records.codec import decimal_text
 from ordinal.exchange.records.trading.entities import Units
 from ordinal.exchange.records.trading.ids import format_exec_id, format_order_id, format_trade_id
-from ordinal.exchange.records.trading.order_entry import OrderAttributes, OrdStatus, Side
+from ordinal.exchange.records.trading.order_entry import OrderAttributes, OrderOptions, OrdStatus, Side
 from ordinal.exchange.records.trading.trade_tape import (
     CancelReason,
     CancelRejected,
@@ -42,6 +42,8 @@ from ordinal.history.reporting.merged_tape import TapeEvent
 from ordinal.times import UtcNs
 
 Time = Annotated[UtcNs, "time"]
+OptionalTime = Annotated[UtcNs | None, "time"]
+Flag = Annotated[bool | None, "flag"]
 DecimalText = Annotated[str | None, "decimal"]
 MemberText = Annotated[str | None, "member"]
 
@@ -96,6 +98,14 @@ class OrderEventRow(msgspec.Struct, gc=False):
     requesting_session: MemberText = None
     reason: str | None = None
     detail: MemberText = None
+    # New columns go last, for readers that select columns by number.
+    stop_price: DecimalText = None
+    display_quantity: DecimalText = None
+    post_only: Flag = None
+    expire_time: OptionalTime = None
+    expire_date: str | None = None
+    self_trade_prevention: str | None = None
+    self_trade_id: MemberText = None
 
 
 class TradeRow(msgspec.Struct, gc=False):
@@ -312,8 +322,21 @@ def _set_attributes(row: OrderEventRow, order: OrderAttributes, units: Units) ->
     row.time_in_force = _format_enum("time_in_force", order.time_in_force)
     row.price = None if order.price is None else _format_price(order.price, units)
     row.quantity = _format_quantity(order.quantity, units)
-    if order.options is not None and order.options.min_qty:
-        row.min_quantity = _format_quantity(order.options.min_qty, units)
+    row.post_only = False
+    if order.options is not None:
+        _set_options(row, order.options, units)
+
+
+def _set_options(row: OrderEventRow, options: OrderOptions, units: Units) -> None:
+    row.min_quantity = _format_quantity(options.min_qty, units) if options.min_qty else None
+    row.stop_price = _format_price(options.stop_price, units) if options.stop_price else None
+    row.display_quantity = _format_quantity(options.max_floor, units) if options.max_floor else None
+    row.post_only = options.post_only
+    row.expire_time = options.expire_time or None
+    if number := options.expire_date:
+        row.expire_date = f"{number // 10_000:04d}-{number // 100 % 100:02d}-{number % 100:02d}"
+    row.self_trade_prevention = None if options.self_trade_mode is None else options.self_trade_mode.name
+    row.self_trade_id = options.self_trade_id
 
 
 def _format_exec_id(partition: str, report: TapeRecord) -> str:

@@ -36,23 +36,27 @@ GTC = TimeInForce.GOOD_TILL_CANCEL
 TEN = "2030-01-01T10:00:00.000000000Z"
 ORDERS = [
     "sequencing_time,partition,position,transact_time,event,participant,session,order_id,exec_id,cl_ord_id,"
-    "orig_cl_ord_id,account,symbol,side,order_type,time_in_force,price,quantity,min_quantity,status,cum_quantity,"
-    "leaves_quantity,trade_id,last_price,last_quantity,liquidity,requesting_session,reason,detail",
-    "T,sym-1,8,T,ACCEPTED,ACME,ACME-1,sym-1-6,sym-1-6-0,A1,,DESK,ALFA,BUY,LIMIT,DAY,9.90,10,,NEW,0,10,,,,,,,",
-    "T,sym-1,11,T,ACCEPTED,BOLT,BOLT-1,sym-1-10,sym-1-10-0,B1,,,ALFA,SELL_SHORT,LIMIT,DAY,9.80,4,,NEW,0,4,,,,,,,",
+    "orig_cl_ord_id,account,symbol,side,order_type,time_in_force,price,quantity,min_quantity,status,"
+    "cum_quantity,leaves_quantity,trade_id,last_price,last_quantity,liquidity,requesting_session,reason,"
+    "detail,stop_price,display_quantity,post_only,expire_time,expire_date,self_trade_prevention,self_trade_id",
+    "T,sym-1,8,T,ACCEPTED,ACME,ACME-1,sym-1-6,sym-1-6-0,A1,,DESK,ALFA,BUY,LIMIT,DAY,9.90,10,,NEW,0,10,,,,,,,,,"
+    ",false,,,,",
+    "T,sym-1,11,T,ACCEPTED,BOLT,BOLT-1,sym-1-10,sym-1-10-0,B1,,,ALFA,SELL_SHORT,LIMIT,DAY,9.80,4,,NEW,0,4,,,,,"
+    ",,,,,false,,,,",
     "T,sym-1,12,T,FILL,ACME,ACME-1,sym-1-6,sym-1-10-1,A1,,DESK,ALFA,BUY,LIMIT,DAY,9.90,10,,PARTLY_FILLED,4,6,"
-    "sym-1-10-T1,9.90,4,ADDED,,,",
+    "sym-1-10-T1,9.90,4,ADDED,,,,,,false,,,,",
     "T,sym-1,12,T,FILL,BOLT,BOLT-1,sym-1-10,sym-1-10-2,B1,,,ALFA,SELL_SHORT,LIMIT,DAY,9.80,4,,FILLED,4,0,"
-    "sym-1-10-T1,9.90,4,REMOVED,,,",
-    "T,sym-1,16,T,REPLACED,ACME,ACME-1,sym-1-6,sym-1-14-0,A2,A1,DESK,ALFA,BUY,LIMIT,DAY,9.91,8,,PARTLY_FILLED,4,4,,"
-    ",,,ACME-2,,",
-    "T,sym-1,17,T,CANCELED,ACME,ACME-1,sym-1-6,sym-1-15-0,A3,A2,DESK,ALFA,BUY,LIMIT,DAY,9.91,8,,CANCELED,4,0,,,,,"
-    "ACME-2,REQUESTED,",
-    "T,sym-1,19,T,CANCEL_REJECTED,ACME,ACME-1,,,A4,A0,,,,,,,,,,,,,,,,,UNKNOWN_ORDER,",
-    "T,sym-1,21,T,REJECTED,BOLT,BOLT-1,sym-1-20,sym-1-20-0,B2,,,X,BUY,,,,,,REJECTED,,,,,,,,UNKNOWN_SYMBOL,why",
-    "T,sym-2,8,T,ACCEPTED,BOLT,BOLT-1,sym-2-6,sym-2-6-0,B3,,,GAMA,SELL,LIMIT,DAY,0.0015,1.500,,NEW,0.000,1.500,,,,,,,",
-    "T,sym-2,10,T,CANCELED,BOLT,BOLT-1,sym-2-6,sym-2-9-0,B3,,,GAMA,SELL,LIMIT,DAY,0.0015,1.500,,CANCELED,0.000,"
-    "0.000,,,,,BOLT-1,MASS_CANCEL,M1",
+    "sym-1-10-T1,9.90,4,REMOVED,,,,,,false,,,,",
+    "T,sym-1,16,T,REPLACED,ACME,ACME-1,sym-1-6,sym-1-14-0,A2,A1,DESK,ALFA,BUY,LIMIT,DAY,9.91,8,,PARTLY_FILLED,"
+    "4,4,,,,,ACME-2,,,,,false,,,,",
+    "T,sym-1,17,T,CANCELED,ACME,ACME-1,sym-1-6,sym-1-15-0,A3,A2,DESK,ALFA,BUY,LIMIT,DAY,9.91,8,,CANCELED,4,0,,"
+    ",,,ACME-2,REQUESTED,,,,false,,,,",
+    "T,sym-1,19,T,CANCEL_REJECTED,ACME,ACME-1,,,A4,A0,,,,,,,,,,,,,,,,,UNKNOWN_ORDER,,,,,,,,",
+    "T,sym-1,21,T,REJECTED,BOLT,BOLT-1,sym-1-20,sym-1-20-0,B2,,,X,BUY,,,,,,REJECTED,,,,,,,,UNKNOWN_SYMBOL,why,,,,,,,",
+    "T,sym-2,8,T,ACCEPTED,BOLT,BOLT-1,sym-2-6,sym-2-6-0,B3,,,GAMA,SELL,LIMIT,DAY,0.0015,1.500,,NEW,0.000,"
+    "1.500,,,,,,,,,,false,,,,",
+    "T,sym-2,10,T,CANCELED,BOLT,BOLT-1,sym-2-6,sym-2-9-0,B3,,,GAMA,SELL,LIMIT,DAY,0.0015,1.500,,CANCELED,"
+    "0.000,0.000,,,,,BOLT-1,MASS_CANCEL,M1,,,false,,,,",
 ]
 TRADES = [
     "sequencing_time,partition,position,transact_time,trade_id,symbol,price,quantity,aggressor,buy_participant,"
