@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 from ordinal.exchange.records.platform import venue_time
 from ordinal.exchange.records.platform.epochs import RecordsLost
 from ordinal.exchange.records.positions import End, Position, StreamEnd
-from ordinal.exchange.records.trading import operator_commands, reference_data
+from ordinal.exchange.records.trading import operator_commands, reference_data, scripts
 from ordinal.exchange.records.trading.reference_data import (
     CalendarSet,
     InstrumentSet,
@@ -14,6 +14,7 @@ from ordinal.exchange.records.trading.reference_data import (
     SessionSet,
     decode_reference_data,
 )
+from ordinal.exchange.reference.amendments import COMMAND_STREAMS, AmendmentIndex
 from ordinal.exchange.reference.drop_copy_scope import Scope
 from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.streams.api import SETTLED, ReadGapError, ReadRun, StreamClient
@@ -31,6 +32,7 @@ class OperatorReader:
     """Reads the settled records of one partition's `refdata`, `operator` and `_time` streams from the start.
 
     Calls `on_record` once it has applied a record of reference data, and `on_reset` for each new reset command.
+    With `has_script`, it also reads a sandbox's `script` stream, whose steps can amend trades.
     """
 
     def __init__(
@@ -40,6 +42,8 @@ class OperatorReader:
         on_record: Callable[[RefdataRecord], None],
         on_reset: Callable[[], None],
         dates: TradeDates,
+        *,
+        has_script: bool,
     ) -> None:
         self._dates = dates
         self._created = 0
@@ -53,6 +57,7 @@ class OperatorReader:
         The key is the CompID and the participant, so that the next owner of a CompID inherits no scope.
         """
         self.losses: list[RecordsLost] = []
+        self.amendments = AmendmentIndex()
         self.end = 0
         self.commands_end: int | None = None
         """Commands below this position have been applied or predate this gateway. None until subscribed."""
@@ -64,7 +69,9 @@ class OperatorReader:
         self._commands_read = 0
         self._time_records_end = self._time_records_read = 0
         streams = operator_commands.STREAM, reference_data.STREAM, venue_time.STREAM
-        client.subscribe(partition, self, SETTLED, Position(0), streams)
+        self._subscription = client.subscribe(
+            partition, self, SETTLED, Position(0), (*streams, scripts.STREAM) if has_script else streams
+        )
 
     @property
     def caught_up(self) -> bool:
@@ -98,6 +105,9 @@ class OperatorReader:
 
     def on_records(self, run: ReadRun) -> None:
         """Apply records of the streams in order, and ignore stream bindings."""
+        if run.stream in COMMAND_STREAMS:
+            for position, payload in enumerate(run.payloads, run.position):
+                self.amendments.add(run.stream, position, payload)
         if run.stream == operator_commands.STREAM:
             self._apply_commands(run)
         elif run.stream == reference_data.STREAM:
@@ -181,7 +191,8 @@ class OperatorReader:
         return self._scheduled.following(now.wall // SECOND_NS)
 
     def on_level(self, end: End) -> None:
-        """Do nothing: this reader tracks stream positions only."""
+        """Note how far the commands are known. The level itself can be ahead of what has been delivered."""
+        self.amendments.end = self._subscription.end
 
 
 async def wait_for_reference_data(readers: Mapping[str, OperatorReader], participant: str | None = None) -> None:

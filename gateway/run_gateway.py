@@ -21,6 +21,7 @@ from ordinal.exchange.matching.limits import MatcherLimits
 from ordinal.exchange.records.partitions import SESSION
 from ordinal.exchange.records.platform.epochs import RecordsLost
 from ordinal.exchange.records.platform.venue_time import MAX_CLOCK_STEP_NS
+from ordinal.exchange.records.trading import scripts
 from ordinal.exchange.records.trading.entities import Session
 from ordinal.exchange.records.trading.reference_data import (
     InstrumentDelisted,
@@ -106,8 +107,9 @@ class Gateway:
         self.order_entry = OrderEntryApplication(
             config.name, clients, entry.symbol_partitions, self._dispatchers, converter, levels, limits
         )
+        amendments = {name: reader.amendments for name, reader in self._references.items()}
         self._drop_copy = DropCopyApplication(
-            clients, self._dispatchers, converter, levels, self._scopes_of, self._dispatcher_of
+            clients, self._dispatchers, converter, levels, self._scopes_of, self._dispatcher_of, amendments
         )
         self._feed = feed = MarketDataFeed(clients, config.limits.select(MarketDataLimits))
         self.market_data = MarketDataApplication(feed, self._references, limits)
@@ -331,7 +333,10 @@ class Gateway:
 
     def _create_reader(self, partition: str) -> OperatorReader:
         client = self._clients[partition]
-        return OperatorReader(partition, client, self._on_reference_data, self.reset_sessions, self._dates)
+        has_script = any(row.partition == partition and scripts.STREAM in row.writes for row in self._config.access)
+        return OperatorReader(
+            partition, client, self._on_reference_data, self.reset_sessions, self._dates, has_script=has_script
+        )
 
     def start(self) -> None:
         """Connect to the sequencers. The clients reconnect automatically."""

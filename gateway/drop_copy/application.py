@@ -28,6 +28,7 @@ from ordinal.gateway.drop_copy.encoder import (
 )
 from ordinal.gateway.drop_copy.feed_state import MAX_UNPROVED_LOGOUTS, DropCopyFeedState
 from ordinal.gateway.drop_copy.renderer import DropCopyRenderer
+from ordinal.gateway.drop_copy.trade_replay import Amendments
 from ordinal.gateway.fix.codec.messages import ApplicationMessage
 from ordinal.gateway.fix.dictionary.tags import (
     APPLICATION_MESSAGE_REQUEST,
@@ -93,7 +94,9 @@ class DropCopyApplication:
         levels: CommitLevels,
         scopes_of: Callable[[Session], ScopeHistory],
         dispatcher_of: Callable[[str], ReportDispatcher | None],
+        amendments: Amendments,
     ) -> None:
+        self.amendments = amendments
         self.clients = clients
         self.converter = converter
         self.handlers: dict[SessionContext, DropCopyHandler] = {}
@@ -148,7 +151,7 @@ class DropCopyHandler(SessionHandler):
         feed_state: DropCopyFeedState,
     ) -> None:
         self._feed_state = feed_state
-        self._renderer = DropCopyRenderer(session, owned, reader, feed_state)
+        self._renderer = DropCopyRenderer(session, owned, reader, feed_state, application.amendments)
         self.reports = ReportDelivery(session, owned, reader, self._renderer, progress=feed_state)
         self._application = application
         self._session = session

@@ -13,7 +13,13 @@ from ordinal.exchange.records.trading.user_feed import UserFeedPayload, cause_of
 from ordinal.gateway.clock import instant
 from ordinal.gateway.drop_copy.application_replay import ApplicationReplay, ReplayedCopies, create_application_replay
 from ordinal.gateway.drop_copy.feed_state import DropCopyFeedState
-from ordinal.gateway.drop_copy.trade_replay import HistoryReplay, ReadRequest, TradeReplay, create_trade_replay
+from ordinal.gateway.drop_copy.trade_replay import (
+    Amendments,
+    HistoryReplay,
+    ReadRequest,
+    TradeReplay,
+    create_trade_replay,
+)
 from ordinal.gateway.drop_copy.trade_subscriptions import TradeSubscription
 from ordinal.gateway.fix.codec.messages import ApplicationMessage, Message
 from ordinal.gateway.fix.dictionary.tags import APPLICATION_MESSAGE_REQUEST, TRADE_CAPTURE_REPORT_REQUEST
@@ -31,8 +37,14 @@ class DropCopyRenderer:
     """The ReportRenderer of a drop-copy session."""
 
     def __init__(
-        self, session: SessionContext, owned: OwnedSession, reader: FeedReader, feed_state: DropCopyFeedState
+        self,
+        session: SessionContext,
+        owned: OwnedSession,
+        reader: FeedReader,
+        feed_state: DropCopyFeedState,
+        amendments: Amendments,
     ) -> None:
+        self._amendments = amendments
         self._session = session
         self._owned = owned
         self._reader = reader
@@ -160,7 +172,9 @@ class DropCopyRenderer:
         if message.msg_type == APPLICATION_MESSAGE_REQUEST:
             return create_application_replay(message, state.scopes, _find_sent_ends(delivery), in_progress, state.dates)
         ends = self._find_snapshot_ends(delivery)
-        return create_trade_replay(message.fields, state.scopes, ends, in_progress, state.dialect, state.dates)
+        return create_trade_replay(
+            message.fields, state.scopes, ends, in_progress, state.dialect, state.dates, self._amendments
+        )
 
     def _find_snapshot_ends(self, delivery: ReportDelivery) -> dict[str, StreamEnd]:
         if self._session.level is not None:  # a replay of unsent trades would bypass the commit level
@@ -190,7 +204,9 @@ class DropCopyRenderer:
     def _on_subscription_request(self, delivery: ReportDelivery, message: ApplicationMessage, now: Instant) -> None:
         ends = self._find_snapshot_ends(delivery)
         self._send_replayed(
-            delivery, self._subscriptions.on_request(message.fields, self._feed_state.scopes, ends), now
+            delivery,
+            self._subscriptions.on_request(message.fields, self._feed_state.scopes, ends, self._amendments),
+            now,
         )
         delivery.save_state()
         self._owned.catch_up()

@@ -9,15 +9,21 @@ The caller drives a replay as follows, and may send live drop copies between ste
 A stream is ordered by cause, so a binary search finds the first matching record. The records are read twice: the first
 pass counts them, because the acknowledgement states the number of trades. That pass also repeats the settlements, so
 that a client has them all when it has counted the last trade.
+
+A request that names a trade reads only the records of a few causes: the trade's own, and each command that amends it.
+The gateway reads commands apart from reports, and may be behind with them. So the replay also reads all reports whose
+cause is later than the commands that it knows.
 """
 
 from abc import ABC, abstractmethod
 from collections.abc import Generator, Mapping, Sequence
+from types import MappingProxyType
 from typing import Generic, NamedTuple, TypeVar
 
 from ordinal.exchange.records.positions import StreamEnd, StreamPosition
 from ordinal.exchange.records.trading.trade_tape import TapeRecord
 from ordinal.exchange.records.trading.user_feed import Fill, FillAmended, UserFeedPayload, cause_of, decode_user_feed
+from ordinal.exchange.reference.amendments import AmendmentIndex
 from ordinal.exchange.reference.drop_copy_scope import ScopeHistory
 from ordinal.exchange.streams.search import LogSearch
 from ordinal.gateway.drop_copy.encoder import DropCopyEncoder
@@ -27,6 +33,7 @@ from ordinal.gateway.fix.dictionary.tags import POSS_RESEND
 from ordinal.gateway.messages.dictionary.wire_format import Dialect
 from ordinal.gateway.messages.news import settlement_news
 from ordinal.gateway.messages.trade_capture import (
+    FOREVER,
     TradeRejectReason,
     TradeRequest,
     build_request_ack,
@@ -39,6 +46,10 @@ from ordinal.gateway.messages.value_texts import UTC_DATES, TradeDates
 
 RECORDS_PER_READ = 500
 """Maximum records per read, so that a replay does not starve other sessions."""
+
+Amendments = Mapping[str, AmendmentIndex]
+"""By symbol partition. Without an index, a request for a trade reads all of that partition's later reports."""
+NO_INDEXES: Amendments = MappingProxyType({})
 
 _Captured = Fill | FillAmended
 
@@ -147,6 +158,7 @@ class TradeReplay(HistoryReplay[Message]):
         ends: Mapping[str, StreamEnd],
         dialect: str,
         dates: TradeDates,
+        amendments: Amendments = NO_INDEXES,
     ) -> None:
         super().__init__()
         self.is_rejected = False
@@ -155,6 +167,9 @@ class TradeReplay(HistoryReplay[Message]):
         self._scope = scope
         self._dialect = dialect
         self._dates = dates
+        self._cause_ranges = _list_cause_ranges(request, amendments)
+        self._causes = self._cause_ranges[0]
+        """The one of those ranges that is being searched."""
         self._ends = {
             stream: end
             for stream, end in ends.items()
@@ -163,15 +178,17 @@ class TradeReplay(HistoryReplay[Message]):
 
     def _run(self) -> Steps[None]:
         found: list[MatchedRange] = []
-        removed: list[str] = []
+        removed: dict[str, str] = {}
         try:
             for name, end in self._ends.items():
-                first, retained_from = yield from self._find_first_match(name, end)
-                if retained_from and first == retained_from:
-                    removed.append(f"{name} is retained from {retained_from + 1} on")
-                found.append((yield from self._count(name, first, end)))
+                for causes in self._cause_ranges:
+                    self._causes = causes
+                    first, retained_from = yield from self._find_first_match(name, end)
+                    if retained_from and first == retained_from:
+                        removed[name] = f"{name} is retained from {retained_from + 1} on"
+                    found.append((yield from self._count(name, first, end)))
             trades = sum(matched.matches for matched in found)
-            text = f"{TradeRejectReason.HISTORY_REMOVED.name}: {', '.join(removed)}" if removed else ""
+            text = f"{TradeRejectReason.HISTORY_REMOVED.name}: {', '.join(removed.values())}" if removed else ""
             self._output.append(build_request_ack(self._request, trades, text))
             remaining = trades
             for matched in found:
@@ -194,19 +211,15 @@ class TradeReplay(HistoryReplay[Message]):
 
     def _is_before(self, record: UserFeedPayload) -> bool:
         """Whether this record, and so every earlier one, precedes the requested range."""
-        request = self._request
-        if isinstance(record, TapeRecord) and record.transact_time < request.since:
+        if isinstance(record, TapeRecord) and record.transact_time < self._request.since:
             return True
-        return request.cause is not None and cause_of(record) < request.cause
+        return cause_of(record) < self._causes.start
 
     def _is_after(self, record: UserFeedPayload) -> bool:
         """Whether this record, and so every later one, follows the requested range."""
-        request = self._request
         if not isinstance(record, TapeRecord):
             return False
-        if request.ordinal is not None and request.cause is not None and record.cause > request.cause:
-            return True
-        return record.transact_time >= request.until  # a trade's busts and corrections can follow at any distance
+        return record.cause >= self._causes.stop or record.transact_time >= self._request.until
 
     def _emit(self, found: MatchedRange, trades: int, remaining: int) -> Steps[None]:
         """Emit the trades of one stream. Of the total `trades`, `remaining` are still unsent."""
@@ -235,7 +248,22 @@ class TradeReplay(HistoryReplay[Message]):
             self._output.append((msg_type, POSS_RESEND + body))
 
     def _matches(self, stream: str, record: UserFeedPayload) -> bool:
-        return isinstance(record, _Captured) and self._request.matches(record) and self._scope.in_scope(record)
+        if not isinstance(record, _Captured) or record.cause not in self._causes:
+            return False
+        return self._request.matches(record) and self._scope.in_scope(record)
+
+
+def _list_cause_ranges(request: TradeRequest, amendments: Amendments) -> list[range]:
+    """Return ascending, disjoint ranges that contain the cause of every report that can match."""
+    if request.cause is None or request.symbol_partition is None:
+        return [range(FOREVER)]
+    own = range(request.cause, request.cause + 1)
+    if request.number is None:  # an ExecID names one report
+        return [own]
+    index = amendments.get(request.symbol_partition) or AmendmentIndex()
+    commands = index.commands.get((request.cause, request.number), ())
+    known = [range(command, command + 1) for command in commands if own.stop <= command < index.end]
+    return [own, *known, range(max(own.stop, index.end), FOREVER)]
 
 
 def create_trade_replay(
@@ -245,6 +273,7 @@ def create_trade_replay(
     in_progress: bool,
     dialect: str = Dialect.STRICT,
     dates: TradeDates = UTC_DATES,
+    amendments: Amendments = NO_INDEXES,
 ) -> TradeReplay | Message:
     """Return the replay for a TradeCaptureReportRequest(AD), or the AQ that rejects it.
 
@@ -253,6 +282,6 @@ def create_trade_replay(
     """
     request = parse_trade_request(fields, dates)
     if isinstance(request, TradeRequest) and not in_progress:
-        return TradeReplay(request, scope, ends, dialect, dates)
+        return TradeReplay(request, scope, ends, dialect, dates, amendments)
     reject_reason = request if isinstance(request, TradeRejectReason) else TradeRejectReason.REPLAY_UNDER_WAY
     return build_request_reject(identify_request(fields), reject_reason)

@@ -19,7 +19,7 @@ from ordinal.exchange.records.positions import StreamEnd, StreamPosition
 from ordinal.exchange.records.trading.user_feed import Fill, FillAmended, UserFeedPayload, decode_user_feed
 from ordinal.exchange.reference.drop_copy_scope import ScopeHistory
 from ordinal.gateway.drop_copy.encoder import DropCopyEncoder
-from ordinal.gateway.drop_copy.trade_replay import ReadRequest, TradeReplay
+from ordinal.gateway.drop_copy.trade_replay import NO_INDEXES, Amendments, ReadRequest, TradeReplay
 from ordinal.gateway.fix.codec.fields import Fields
 from ordinal.gateway.fix.codec.messages import Message
 from ordinal.gateway.messages.trade_capture import (
@@ -46,10 +46,16 @@ class TradeSubscription:
     """One subscription. `ends` divide the user streams into its snapshot and its updates."""
 
     def __init__(
-        self, request: TradeRequest, scope: ScopeHistory, ends: Mapping[str, StreamEnd], dialect: str, dates: TradeDates
+        self,
+        request: TradeRequest,
+        scope: ScopeHistory,
+        ends: Mapping[str, StreamEnd],
+        dialect: str,
+        dates: TradeDates,
+        amendments: Amendments,
     ) -> None:
         self.request = request
-        self.snapshot = TradeReplay(request, scope, ends, dialect, dates)
+        self.snapshot = TradeReplay(request, scope, ends, dialect, dates, amendments)
         self._dialect = dialect
         self._dates = dates
         self._positions: dict[str, int] = {stream: end for stream, end in ends.items() if end}
@@ -123,7 +129,9 @@ class TradeSubscriptions:
         request = identify_request(fields)
         return request.subscription_type != SNAPSHOT or request.request_id in self.active
 
-    def on_request(self, fields: Fields, scope: ScopeHistory, ends: Mapping[str, StreamEnd]) -> list[Message]:
+    def on_request(
+        self, fields: Fields, scope: ScopeHistory, ends: Mapping[str, StreamEnd], amendments: Amendments = NO_INDEXES
+    ) -> list[Message]:
         """Process a request for which `is_addressed` is true. Return the part of the response that needs no reads."""
         identity = identify_request(fields)
         if identity.subscription_type == UNSUBSCRIBE:
@@ -137,7 +145,7 @@ class TradeSubscriptions:
             return [build_request_reject(identity, request)]
         if len(self.active) >= MAX_SUBSCRIPTIONS:
             return [build_request_reject(identity, TradeRejectReason.TOO_MANY_SUBSCRIPTIONS)]
-        subscription = TradeSubscription(request, scope, ends, self._dialect, self._dates)
+        subscription = TradeSubscription(request, scope, ends, self._dialect, self._dates, amendments)
         self.active[request.request_id] = subscription
         return subscription.snapshot.start()
 

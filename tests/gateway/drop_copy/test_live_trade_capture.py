@@ -4,12 +4,14 @@ import asyncio
 import re
 import time
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.trading.operator_commands import AmendTrade, PhaseSet
 from ordinal.exchange.records.trading.phases import TradingPhase
+from ordinal.gateway.drop_copy import trade_replay
 from ordinal.gateway.fix.dictionary.tags import Version
 from ordinal.gateway.messages.dictionary.wire_format import Dialect
 from ordinal.gateway.sessions.delivery.feed_reader import CommitLevels
@@ -53,6 +55,25 @@ async def amend_trade(running: Venue, capture: str, price: str | None, quantity:
     await running.command(
         partition, "operator", [encode(AmendTrade(int(cause), int(number), price, quantity, "ada", ""))]
     )
+
+
+@pytest.mark.parametrize("subscription", ["263=0|", "263=1|"])
+async def test_trade_id_leads_to_amendments_without_the_reports_between(
+    running: Venue, subscription: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    acme, bolt, client = [await running.logged_on(name) for name in ("ACME-1", "BOLT-1", "ACME-DC")]
+    await trade(running, acme, bolt, 1)
+    await ask(client, "", "FIRST")
+    (capture,) = await read_captures(client, 1)
+    await amend_trade(running, capture, "9.80", None)
+    await trade(running, acme, bolt, 60, start=1)
+    await amend_trade(running, capture, None, "0")
+    await client.until("|150=H|")
+    decode = Mock(wraps=trade_replay.decode_user_feed)
+    monkeypatch.setattr(trade_replay, "decode_user_feed", decode)
+    assert "|748=3|" in await ask(client, f"{subscription}880={values([capture], 880)[0]}|")
+    assert values(await read_captures(client, 3), 150) == ["F", "G", "H"]
+    assert decode.call_count < 60
 
 
 async def test_snapshot_is_followed_by_trades_corrections_and_busts_until_the_client_unsubscribes(

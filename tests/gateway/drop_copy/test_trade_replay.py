@@ -12,10 +12,18 @@ from msgspec.structs import astuple
 
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.positions import StreamEnd
+from ordinal.exchange.records.trading.operator_commands import AmendTrade
 from ordinal.exchange.records.trading.order_entry import OrdStatus
 from ordinal.exchange.records.trading.user_feed import FillAmended, Liquidity, NotDelivered
+from ordinal.exchange.reference.amendments import AmendmentIndex
 from ordinal.exchange.reference.drop_copy_scope import Scope
-from ordinal.gateway.drop_copy.trade_replay import RECORDS_PER_READ, TradeReplay, create_trade_replay
+from ordinal.gateway.drop_copy.trade_replay import (
+    NO_INDEXES,
+    RECORDS_PER_READ,
+    Amendments,
+    TradeReplay,
+    create_trade_replay,
+)
 from ordinal.gateway.fix.codec.fields import Fields, FieldViolation
 from ordinal.gateway.fix.codec.messages import Message
 from ordinal.gateway.fix.codec.parser import split_fields
@@ -42,11 +50,16 @@ def request(body: str) -> Fields:
 
 
 def run_replay(
-    body: str, scope: Scope = WHOLE, streams: Streams = STREAMS, removed: int = 0, batch_size: int = RECORDS_PER_READ
+    body: str,
+    scope: Scope = WHOLE,
+    streams: Streams = STREAMS,
+    removed: int = 0,
+    batch_size: int = RECORDS_PER_READ,
+    amendments: Amendments = NO_INDEXES,
 ) -> tuple[list[Message], int]:
     """Run a replay and return its messages and the number of reads. History starts at `removed`."""
     ends = {name: StreamEnd(len(payloads)) for name, payloads in streams.items()}
-    replay = create_trade_replay(request(body), always(scope), ends, False)
+    replay = create_trade_replay(request(body), always(scope), ends, False, amendments=amendments)
     if not isinstance(replay, TradeReplay):
         return [replay], 0
     messages = replay.start()
@@ -218,6 +231,23 @@ def test_trade_is_found_by_binary_search() -> None:
     messages, reads = run_replay("569=1|17=sym-1-77777-1|", streams={"sym-1/ACME": fills})
     assert [msg_type for msg_type, _ in messages] == [b"AQ", b"AE"]
     assert reads == 19
+
+
+@pytest.mark.parametrize(("known_end", "most_reads"), [(2_000, 80), (1_990, 80), (101, 2_000), (0, 4_000)])
+def test_trade_id_reads_later_reports_only_where_the_commands_are_unknown(known_end: int, most_reads: int) -> None:
+    reports: list[object] = [amend(NEXT, cause=cause) for cause in range(2_000)]
+    terms = *astuple(NEXT)[2:10], 5, 0, 4500, 99, 1, TIME, 99, 1, 1050, 10, 900, 5, Liquidity.REMOVED, OrdStatus.FILLED
+    for cause in (100, 1_990):
+        reports[cause] = FillAmended(cause, 1, *terms)
+    index = AmendmentIndex()
+    index.end = known_end
+    for command in (50, 100, 700, 1_990):  # the matcher has rejected two
+        if command <= known_end:
+            index.add("operator", command, encode(AmendTrade(99, 1, "9.00", None, "ada", "")))
+    streams = {"sym-1/ACME": list(map(encode, reports))}
+    messages, reads = run_replay("569=1|880=sym-1-99-T1|", streams=streams, batch_size=1, amendments={"sym-1": index})
+    assert [split_tags(text(body))["630"] for _, body in messages[1:]] == ["100", "101", "1991"]
+    assert reads <= most_reads
 
 
 def test_extended_dialect_uses_appl_id_and_appl_seq_num() -> None:
