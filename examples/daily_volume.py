@@ -10,7 +10,7 @@ import struct
 import sys
 import zlib
 from collections import defaultdict
-from datetime import datetime, time, timedelta
+from datetime import date, datetime, time, timedelta
 from decimal import Decimal, getcontext
 from hashlib import sha256
 from pathlib import Path
@@ -73,7 +73,7 @@ class Partition:
         self.name, self.volumes = name, volumes
         self.end, self.digest = 0, sha256(name.encode()).digest()
         self.streams = {0: "streams"}
-        self.calendar = {}
+        self.calendar, self.carried = {}, (None, 0)
         self.trade_days = {}
 
     def read_block(self, first, sequenced, runs):
@@ -88,26 +88,33 @@ class Partition:
                     record = msgpack.unpackb(payload, strict_map_key=False)
                     # A later release may add a kind that changes volumes.
                     require(stream != "tape" or record[0] in TAPE_KINDS, f"{self.name}: unknown kind {record[0]}")
-                    self.read_record(record)
+                    self.read_record(record, sequenced)
 
-    def read_record(self, record):
+    def read_record(self, record, sequenced):
         """Apply a record. docs/reference/records.md names the fields at these indexes."""
         if record[0] == STREAM_BOUND:
             self.streams[record[1]] = record[2]
         elif record[0] == CALENDAR_SET:
+            day, old_end = self.find_day(sequenced)
             self.calendar = record[1]
+            if not record[3]:  # the day in progress keeps its date, and also its end if the new one has passed
+                self.carried = day, self.find_end(day) if self.find_end(day) > sequenced else old_end
         elif record[0] == TRADE:
-            day = self.trade_days[record[1]] = self.find_day(record[3])
+            day = self.trade_days[record[1]] = self.find_day(record[3])[0]
             self.add_volume(day, maker=record[8], units=record[5], lots=record[7])
         elif record[0] == TRADE_AMENDED:  # a bust has the quantity 0
             day = self.trade_days[record[4]]
             self.add_volume(day, maker=record[15], units=record[10], lots=record[14] - record[12])
 
     def find_day(self, nanoseconds):
-        """Return the trading day of a time. A day is named by the local date of its last second."""
-        local = datetime.fromtimestamp(nanoseconds // 10**9, ZoneInfo(self.calendar.get("time_zone", "UTC")))
+        """Return the trading day of a time, and its end. A day is named by the local date of its last second."""
+        days = (date(1970, 1, 1) + timedelta(nanoseconds // (86_400 * 10**9) + offset) for offset in range(-1, 3))
+        return next(it for it in (self.carried, *((day, self.find_end(day)) for day in days)) if nanoseconds < it[1])
+
+    def find_end(self, day):
         day_end = time.fromisoformat(self.calendar.get("day_end", "00:00"))
-        return local.date() + timedelta(days=1 if time(0) < day_end <= local.time() else 0)
+        zone = ZoneInfo(self.calendar.get("time_zone", "UTC"))
+        return int(datetime.combine(day + timedelta(day_end == time(0)), day_end, zone).timestamp()) * 10**9
 
     def add_volume(self, day, maker, units, lots):
         symbol = maker[5][1]

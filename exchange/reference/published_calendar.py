@@ -3,6 +3,8 @@
 import heapq
 from datetime import date, timedelta
 
+import msgspec
+
 from ordinal.exchange.records.partitions import PartitionKind
 from ordinal.exchange.records.platform import venue_time
 from ordinal.exchange.records.trading import reference_data
@@ -14,19 +16,18 @@ from ordinal.times import UtcNs
 _EPOCH = date(1970, 1, 1)
 
 
-class PublishedCalendar:
+class PublishedCalendar(msgspec.Struct, frozen=True):
     """A TradingCalendar whose days are dates. Times are in nanoseconds UTC."""
 
-    def __init__(self, calendar: TradingCalendar) -> None:
-        self._calendar = calendar
+    days: TradingCalendar
 
     def find_day(self, time: UtcNs) -> date:
         """Return the trading day that contains a time."""
-        return _EPOCH + timedelta(self._calendar.find_day(time))
+        return _EPOCH + timedelta(self.days.find_day(time))
 
     def find_span(self, day: date) -> tuple[UtcNs, UtcNs]:
         """Return the start and the end of a trading day."""
-        return self._calendar.find_span((day - _EPOCH).days)
+        return self.days.find_span((day - _EPOCH).days)
 
 
 def read_calendar(history: History) -> PublishedCalendar:

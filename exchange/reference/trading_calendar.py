@@ -8,6 +8,8 @@ from bisect import bisect_right
 from collections.abc import Iterator
 from typing import NamedTuple
 
+import msgspec
+
 from ordinal.exchange.records.trading.phases import UTC, Schedule, TradingPhase, ZoneOffsets
 from ordinal.exchange.records.trading.reference_data import CalendarSet
 from ordinal.times import DAY_NS, DAY_S, SECOND_NS, UtcNs
@@ -44,11 +46,11 @@ class DayRule(NamedTuple):
         if self.carried is not None and time < self.carried[1]:
             return self.carried
         day = time // DAY_NS - 1  # an offset is less than a day, so all earlier days have ended
-        while (end := self.find_regular_end(day)) <= time:
+        while (end := self._find_regular_end(day)) <= time:
             day += 1
         return day, end
 
-    def find_regular_end(self, day: int) -> UtcNs:
+    def _find_regular_end(self, day: int) -> UtcNs:
         """Return the end of a day that is not `carried`."""
         return self.zone.to_utc(day * DAY_S + (self.time_of_day or DAY_S)) * SECOND_NS
 
@@ -62,36 +64,39 @@ class DayRule(NamedTuple):
         if record.initial:
             return rule
         day, old_end = self.find_day(now)
-        new_end = rule.find_regular_end(day)
+        new_end = rule._find_regular_end(day)
         return rule._replace(carried=(day, new_end if new_end > now else old_end))
 
 
-class TradingCalendar:
+class TradingCalendar(msgspec.Struct):
     """All trading days of a symbol partition. Without a calendar record, days end at midnight UTC."""
 
-    def __init__(self) -> None:
-        self._rules = [DayRule()]
-        self._changes: list[UtcNs] = []
-        """The time from which each rule but the first applies."""
+    rules: list[DayRule] = msgspec.field(default_factory=lambda: [DayRule()])
+    changes: list[UtcNs] = []
+    """The time from which each rule but the first applies."""
+
+    def follows(self, record: CalendarSet) -> bool:
+        """Return whether the latest rule has a record's day end and time zone."""
+        return self.rules[-1]._replace(carried=None) == DayRule(record.calendar.day_end_s, record.zone)
 
     def apply(self, record: CalendarSet, now: UtcNs) -> None:
         """Apply a record sequenced at `now`. Only a partition's initial record affects earlier times."""
-        rule = self._rules[-1].apply(record, now)
-        if rule.carried is None and self._rules == [DayRule()]:
-            self._rules = [rule]
+        rule = self.rules[-1].apply(record, now)
+        if rule.carried is None and self.rules == [DayRule()]:
+            self.rules = [rule]
         else:
-            self._rules.append(rule)
-            self._changes.append(now)
+            self.rules.append(rule)
+            self.changes.append(now)
 
     def set_back(self, now: UtcNs) -> None:
         """Apply the latest rule from `now` on, to which venue time was set back. It carries no day."""
-        rule, kept = self._rules[-1]._replace(carried=None), bisect_right(self._changes, now)
-        if rule != self._rules[-1] or kept < len(self._changes):
-            self._rules[kept + 1 :], self._changes[kept:] = [rule], [now]
+        rule, kept = self.rules[-1]._replace(carried=None), bisect_right(self.changes, now)
+        if rule != self.rules[-1] or kept < len(self.changes):
+            self.rules[kept + 1 :], self.changes[kept:] = [rule], [now]
 
     def find_day(self, time: UtcNs) -> int:
         """Return the trading day that contains a time."""
-        return self._rules[bisect_right(self._changes, time)].find_day(time)[0]
+        return self.rules[bisect_right(self.changes, time)].find_day(time)[0]
 
     def find_span(self, day: int) -> tuple[UtcNs, UtcNs]:
         """Return the start and the end of a trading day. They are equal for a date that a change skipped."""

@@ -100,6 +100,9 @@ class Monitor:
         self.tokens: Tokens | None = None
         """None until the plan log has been read. They stay valid while it is unreachable."""
         self.entities = VenueState()
+        self.steps_back = 0
+        """How often `venue_time` has decreased: the operator has set it back, or a partition has not reported it."""
+        self._observed_time: UtcNs = 0
         self.rules_reason = ""
         """What the latest rules wait for, while the venue has earlier ones. The operator service sets it."""
         self.describe_member_outage: Callable[[], str] = str
@@ -182,6 +185,8 @@ class Monitor:
 
     def _observe(self) -> None:
         now = time.monotonic()
+        self.steps_back += self.venue_time < self._observed_time
+        self._observed_time = self.venue_time
         self._evaluated = self._evaluator.evaluate(self._poller.latest, now, self._without_participants)
         self._overdue = _describe_overdue(self.entities, self.venue_time, self.are_payments_held())
         self._collector.is_in_safe_mode = None if self.tokens is None else self.is_in_safe_mode()

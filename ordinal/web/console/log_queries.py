@@ -60,7 +60,11 @@ class BalancesQuery(Request, frozen=True, tag="balances"):
     transaction: int | None = None
 
 
-LogQuery = TraceQuery | BookQuery | OrdersQuery | MessagesQuery | BalancesQuery
+class CalendarQuery(Request, frozen=True, tag="calendar"):
+    """Asks for the trading calendar, with all its changes."""
+
+
+LogQuery = TraceQuery | BookQuery | OrdersQuery | MessagesQuery | BalancesQuery | CalendarQuery
 
 
 class LogQueryRunner:

@@ -28,6 +28,7 @@ from ordinal.exchange.records.trading import trade_tape
 from ordinal.exchange.records.trading.entities import Units
 from ordinal.exchange.records.trading.ids import format_order_id
 from ordinal.exchange.records.trading.order_entry import OrderAttributes, OrderOptions, OrderType, TimeInForce
+from ordinal.exchange.reference.published_calendar import PublishedCalendar, read_calendar
 from ordinal.exchange.streams.api import History, HistoryRemovedError, LogError
 from ordinal.exchange.streams.search import read_last
 from ordinal.exchange.streams.venue_time import find_by_time
@@ -48,7 +49,7 @@ from ordinal.history.trace import trace_order
 from ordinal.history.venue_log import find_partitions, read_log_with_ends
 from ordinal.polling import PartitionPoller
 from ordinal.times import MICROSECOND_NS, UtcNs
-from ordinal.web.console.log_queries import BalancesQuery, BookQuery, LogQuery, MessagesQuery, TraceQuery
+from ordinal.web.console.log_queries import BalancesQuery, BookQuery, CalendarQuery, LogQuery, MessagesQuery, TraceQuery
 from ordinal.web.console.operator_responses import (
     MatchRow,
     MessageList,
@@ -234,11 +235,15 @@ def _open_log(config: ProcessConfig) -> _SettledLog:
     return _SettledLog(config.venue, PartitionKind.SYMBOL.select(ends), log, ends)
 
 
-def run_query(config: ProcessConfig, query: LogQuery) -> Trace | PastBook | OrderList | MessageList | PastBalances:
+def run_query(
+    config: ProcessConfig, query: LogQuery
+) -> Trace | PastBook | OrderList | MessageList | PastBalances | PublishedCalendar:
     """Run a query in this process. Raises ApiError."""
     if isinstance(query, MessagesQuery):
         return _list_messages(config, query)
     try:
+        if isinstance(query, CalendarQuery):
+            return read_calendar(select_engine(config).open_history())
         log = _open_log(config)
         if isinstance(query, TraceQuery):
             return log.trace(query)

@@ -22,7 +22,7 @@ from ordinal.web.member_api.members import Members, TokenAccess
 from ordinal.web.member_api.news import NEWS_ROUTE, NewsContext
 from ordinal.web.member_api.order_desk import OrderDesk
 from ordinal.web.member_api.routes import COSTS, DEMO_TOKENS_ROUTE, MEMBER_ROUTES, READ_COST, Context
-from ordinal.web.member_api.statement import StatementReader
+from ordinal.web.member_api.statement import CalendarVersion, StatementReader
 from ordinal.web.valuation import Valuer
 
 MEMBER_TOKEN_BYTES = 4 * 1024 * 1024
@@ -41,7 +41,9 @@ class MemberApi:
         self._members = members
         self._valuer = valuer
         self._statements = StatementReader(
-            valuer.ledger, LogQueryRunner(monitor.config), lambda: monitor.entities.calendar
+            valuer.ledger,
+            LogQueryRunner(monitor.config),
+            lambda: CalendarVersion(monitor.entities.calendar, monitor.steps_back),
         )
         self._timeout_ms = timeout_ms
         self._turns = PacedQueue(_BACKLOG_PERCENT, lambda: MonotonicNs(time.monotonic_ns()))

@@ -5,7 +5,7 @@ A page starts from the account's balances after one transaction, and follows the
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
-from datetime import date, datetime, timedelta
+from datetime import date, datetime
 from decimal import Decimal
 from typing import Annotated, NamedTuple
 
@@ -16,16 +16,16 @@ from ordinal.api.errors import ApiError
 from ordinal.api.member_messages import STATEMENT_TRANSACTIONS, EntryKind, Statement, StatementEntry
 from ordinal.api.schemas import Request, matching
 from ordinal.exchange.fair_queue import FairQueue
-from ordinal.exchange.record_text import UNIX_EPOCH, to_datetime
+from ordinal.exchange.record_text import to_datetime
 from ordinal.exchange.records.amounts import EXACT
 from ordinal.exchange.records.ledger.names import RESERVED_ACCOUNTS
 from ordinal.exchange.records.trading.reference_data import CalendarSet
-from ordinal.exchange.reference.trading_calendar import DayRule
+from ordinal.exchange.reference.published_calendar import PublishedCalendar
 from ordinal.exchange.telemetry.log import logger
 from ordinal.gateway.http.child_query import QUERIES_PER_HOLDER
 from ordinal.gateway.ledger_api.responses import Booked, Entry, Transaction
 from ordinal.gateway.ledger_api.statements import PastBalances
-from ordinal.web.console.log_queries import BalancesQuery, LogQueryRunner
+from ordinal.web.console.log_queries import BalancesQuery, CalendarQuery, LogQueryRunner
 from ordinal.web.member_api.presenter import as_number
 from ordinal.web.valuation import MonitorLedger
 
@@ -83,11 +83,22 @@ class _Page(NamedTuple):
     previous: int
 
 
-class StatementReader:
-    """Reads pages from the ledger. `replay` finds past balances in a child process."""
+class CalendarVersion(NamedTuple):
+    """What the trading days depend on: the plan log's latest calendar, and how often venue time has gone back."""
 
-    def __init__(self, ledger: MonitorLedger, replay: LogQueryRunner, get_calendar: Callable[[], CalendarSet]) -> None:
-        self._get_calendar = get_calendar
+    record: CalendarSet
+    steps_back: int
+
+
+class StatementReader:
+    """Reads pages from the ledger. `replay` finds past balances and the trading calendar in a child process."""
+
+    def __init__(
+        self, ledger: MonitorLedger, replay: LogQueryRunner, get_version: Callable[[], CalendarVersion]
+    ) -> None:
+        self._get_version = get_version
+        self._calendar: tuple[CalendarVersion, PublishedCalendar] | None = None
+        self._calendar_lock = asyncio.Lock()
         self._ledger = ledger
         self._replay = replay
         self._turns = FairQueue(STATEMENT_READS)
@@ -111,9 +122,7 @@ class StatementReader:
     async def _build_statement(
         self, account: str, query: StatementQuery, read_booked: Callable[[], Awaitable[Booked]]
     ) -> Statement:
-        calendar = self._get_calendar()
-        start = None if query.first_day is None else _find_day_end(calendar, query.first_day - timedelta(days=1))
-        end = None if query.last_day is None else _find_day_end(calendar, query.last_day)
+        start, end = await self._find_range(account, query)
         if query.cursor is None:
             closing, page = await self._read_first_page(account, end, query.limit, await read_booked())
         else:
@@ -133,9 +142,29 @@ class StatementReader:
                 del self._remembered[next(iter(self._remembered))]
         balances = ({asset: as_number(total) for asset, total in sorted(it.items())} for it in (opening, closing))
         next_cursor = str(previous) if previous else None
-        return Statement(
-            start, end, calendar.zone.name, next(balances), entries, next(balances), next_cursor, is_removed
-        )
+        time_zone = self._get_version().record.zone.name
+        return Statement(start, end, time_zone, next(balances), entries, next(balances), next_cursor, is_removed)
+
+    async def _find_range(self, account: str, query: StatementQuery) -> tuple[datetime | None, datetime | None]:
+        if query.first_day is None and query.last_day is None:
+            return None, None
+        async with self._calendar_lock:  # so that the members who ask at once share one child process
+            calendar = await self._read_calendar(account)
+        start = None if query.first_day is None else to_datetime(calendar.find_span(query.first_day)[0])
+        end = None if query.last_day is None else to_datetime(calendar.find_span(query.last_day)[1])
+        return start, end
+
+    async def _read_calendar(self, account: str) -> PublishedCalendar:
+        """Return the calendar that all readers use. The plan log does not say when a change reached the partitions."""
+        version = self._get_version()
+        if self._calendar is not None:
+            known, calendar = self._calendar
+            # An equal record is not enough, because the operator may have changed the calendar and changed it back.
+            if known.record is version.record and known == version and calendar.days.follows(version.record):
+                return calendar
+        calendar = await self._replay.run(account, CalendarQuery(), PublishedCalendar)
+        self._calendar = version, calendar
+        return calendar
 
     async def _read_first_page(
         self, account: str, end: datetime | None, limit: int, booked: Booked
@@ -191,11 +220,6 @@ class StatementReader:
 
     async def _find_past(self, query: BalancesQuery) -> PastBalances:
         return await self._replay.run(query.account, query, PastBalances)
-
-
-def _find_day_end(calendar: CalendarSet, day: date) -> datetime:
-    end_ns = DayRule(calendar.calendar.day_end_s, calendar.zone).find_regular_end((day - UNIX_EPOCH.date()).days)
-    return to_datetime(end_ns)
 
 
 def present_entries(account: str, transaction: Transaction) -> list[StatementEntry]:

@@ -10,6 +10,7 @@ from ordinal.exchange.hosting.engine import open_local_history
 from ordinal.exchange.hosting.local_storage import copy_logs
 from ordinal.exchange.records.trading.operator_commands import AmendTrade
 from ordinal.exchange.records.trading.trade_tape import TapePayload, Trade, decode_tape
+from tests.kit.records import calendar_set
 from tests.ordinal.history.audit.outsider import READER, run_reader, select_lines
 from tests.ordinal.history.reporting.market import Market
 from tests.tidy.sources import imports, within
@@ -44,6 +45,7 @@ async def test_volumes_follow_trading_days_busts_and_corrections(tmp_path_factor
         await market.order("BOLT-1", "B2", "BUY 1500 GAMA 2000")
         await amend(market, "sym-2", 0, "1.25")
         await market.tick("2030-01-01T22:00:00")
+        await market.send("sym-1", "refdata", calendar_set(23 * 3600))  # January 1 does not begin again
         await market.order("ACME-1", "S3", "SELL 7 ALFA 990")
         await market.order("BOLT-1", "B4", "BUY 7 ALFA 990")
         await amend(market, "sym-1", 2, "0")  # a bust belongs to the day of its trade

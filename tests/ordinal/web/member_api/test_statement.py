@@ -34,10 +34,12 @@ from ordinal.exchange.records.ledger.trades import SettleContract, TradeBusted, 
 from ordinal.exchange.records.trading.entities import Calendar, Token
 from ordinal.exchange.records.trading.phases import ZoneOffsets
 from ordinal.exchange.records.trading.reference_data import CalendarSet, LimitSet
+from ordinal.exchange.reference.published_calendar import PublishedCalendar
+from ordinal.exchange.reference.trading_calendar import TradingCalendar
 from ordinal.gateway.ledger_api.routes import Context, answer_call, convert_ledger_errors
-from ordinal.gateway.ledger_api.statements import PastBalances, find_past_balances
-from ordinal.web.console.log_queries import BalancesQuery
-from ordinal.web.member_api.statement import StatementQuery, StatementReader
+from ordinal.gateway.ledger_api.statements import find_past_balances
+from ordinal.web.console.log_queries import BalancesQuery, CalendarQuery
+from ordinal.web.member_api.statement import CalendarVersion, StatementQuery, StatementReader
 from tests.exchange.ledger.service.harness import LedgerVenue, funded_venue, transfers
 from tests.kit.clearing_partition import TRADE
 from tests.kit.records import instrument_set
@@ -55,11 +57,13 @@ class Statements:
 
     def __init__(self, venue: LedgerVenue) -> None:
         self.venue = venue
-        self.replays = 0
+        self.replays = self.calendar_reads = 0
+        self.version, self.days = CalendarVersion(TOKYO, 0), TradingCalendar()
+        self.days.apply(replace(TOKYO, initial=True), 0)
         self.restart()
 
     def restart(self) -> None:
-        self._reader = StatementReader(cast(Any, self), cast(Any, self), lambda: TOKYO)
+        self._reader = StatementReader(cast(Any, self), cast(Any, self), lambda: self.version)
 
     def set_day(self, day: int, offset_ns: int = 0) -> None:
         """Go to the start of a day of January 2100 in Tokyo."""
@@ -69,7 +73,10 @@ class Statements:
         context = Context(Token(name="monitor", role="administrator"), self.venue.service.open_queries("test"))
         return await request(LedgerClient(partial(answer_call, context, "GET")))
 
-    async def run(self, holder: str, query: BalancesQuery, result: type) -> PastBalances:
+    async def run(self, holder: str, query: BalancesQuery | CalendarQuery, result: type) -> Any:
+        if isinstance(query, CalendarQuery):
+            self.calendar_reads += 1
+            return msgspec.json.decode(msgspec.json.encode(PublishedCalendar(self.days)), type=result)
         self.replays += 1
         log = open_local_history(self.venue.directory)
         with convert_ledger_errors():
@@ -140,6 +147,26 @@ async def test_statement_has_every_kind_of_change_and_no_other_account(statement
         ("RAIN", "sym-1-7-T1"), ("RAIN", None),
     }  # fmt: skip
     assert b"bob" not in msgspec.json.encode(page)
+
+
+async def test_changed_day_end_moves_no_entry_to_another_day(statements: Statements) -> None:
+    hour_ns, at_nine = 3600 * 10**9, replace(TOKYO, calendar=Calendar(time_zone="Asia/Tokyo", day_end="09:00"))
+    for day, cents in ((2, 1), (3, 2)):
+        statements.set_day(day, 12 * hour_ns)
+        await statements.venue.service.submit(transfers(cents))
+    statements.version = CalendarVersion(at_nine, 0)
+    assert summarize(await statements.get(3, 3)) == "99.99 ['-0.02'] 99.97"
+    statements.days.apply(at_nine, statements.venue.wall_time)  # the partition gets the change after the plan log
+    statements.set_day(4, 12 * hour_ns)
+    await statements.venue.service.submit(transfers(4))
+    assert [summarize(await statements.get(day, day)) for day in (2, 3, 4, 5)] == [
+        "100.00 ['-0.01'] 99.99", "99.99 ['-0.02'] 99.97", "99.97 [] 99.97", "99.97 ['-0.04'] 99.93",
+    ]  # fmt: skip
+    assert statements.calendar_reads == 2
+
+    statements.days.set_back(to_ns(datetime(2100, 1, 1, tzinfo=UTC)))
+    statements.version = CalendarVersion(at_nine, 1)
+    assert (await statements.get(3)).start == datetime(2100, 1, 2, tzinfo=UTC)
 
 
 async def test_days_are_those_of_the_venues_time_zone(statements: Statements) -> None:
