@@ -29,8 +29,9 @@ from ordinal.admin.overdrafts import check_amendment
 from ordinal.admin.payments import report_held_payments, restart_delays_afterwards
 from ordinal.admin.pending import lift_command
 from ordinal.admin.quarantine import QuarantineTarget, quarantine
-from ordinal.admin.replays import FindDamage, FindTradePrice
+from ordinal.admin.replays import FindDamage
 from ordinal.admin.result_rules import describe_payment
+from ordinal.admin.trade_lookup import find_trade
 from ordinal.api.admin_messages import (
     PREFIX,
     AcceptDamage,
@@ -47,6 +48,7 @@ from ordinal.api.errors import ApiError
 from ordinal.api.schemas import Request
 from ordinal.config.process_plan import OPERATOR
 from ordinal.errors import CheckFailedError, CommandError, RejectedError, UnreachableError, UsageError
+from ordinal.exchange.record_text import price_text
 from ordinal.exchange.records.partitions import COMMAND
 from ordinal.exchange.records.platform import epochs
 from ordinal.exchange.records.trading import operator_commands
@@ -64,6 +66,8 @@ from ordinal.exchange.records.trading.operator_commands import (
 )
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.rules import Rules
+from ordinal.exchange.records.trading.trade_tape import Trade
+from ordinal.exchange.streams.api import LogError
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.gateway.http.routes import Route
 from ordinal.history.venue_log import parse_order_id, parse_trade_id
@@ -183,47 +187,49 @@ async def correct_trade(context: Context, parameters: _ByTradeId, body: CorrectT
             remedy = "pass a positive decimal number, or use `bust` to remove the trade"
             raise UsageError(f"{key}: {value!a} is not allowed; {remedy}")
     partition, cause, number = parse_trade_id(context.venue, parameters.trade_id)
-    if body.price is not None and not body.confirm:
-        await _check_near_trade(context, FindTradePrice(partition, cause, number), body.price)
     command = AmendTrade(cause, number, body.price, body.quantity, context.who, body.why)
     return Result(f"{parameters.trade_id} corrected: {await _amend_trade(context, partition, command, body)}")
 
 
 async def _amend_trade(context: Context, partition: str, command: AmendTrade, body: MoveFunds) -> str:
-    encode_checked(command)  # so that the preview gets a valid record
+    encode_checked(command)  # so that the checks get a valid record
     async with context.amending.take_turn(context.who), context.connect() as peer:
-        if not body.allow_overdraft:
-            await check_amendment(context, peer, partition, command)
+        trade: Trade | LogError | None
+        try:
+            trade = await find_trade(peer, partition, command)
+        except LogError as error:  # the matcher may still remember it
+            trade = error
+        if trade is not None:  # otherwise the matcher rejects the command
+            if isinstance(body, CorrectTrade) and body.price is not None and not body.confirm:
+                _check_near_trade(trade, body.price)
+            if not body.allow_overdraft:
+                await check_amendment(context, peer, partition, command, trade)
+        symbol = trade.symbol if isinstance(trade, Trade) else None
         try:
             location = await _send_to_matcher(peer, partition, command)
         except RejectedError:  # as when this repeats a command that was interrupted before it had carried them
-            await _carry_positions(context, peer, partition)
+            await _carry_positions(context, peer, partition, symbol)
             raise
-        await _carry_positions(context, peer, partition)
+        await _carry_positions(context, peer, partition, symbol)
         return location
 
 
-async def _carry_positions(context: Context, peer: OperatorPeer, partition: str) -> None:
+async def _carry_positions(context: Context, peer: OperatorPeer, partition: str, symbol: str | None) -> None:
     try:
-        await context.writer.carry_positions(peer, partition)
+        await context.writer.carry_positions(peer, partition, symbol)
     except (CommandError, ConnectionError, TimeoutError) as error:
         problem = f"an instrument has moved from {partition}, and its new partition may lack the new positions"
         raise CheckFailedError(f"recorded, but {problem}: {reason_of(error)}; repeat the command") from error
 
 
-async def _check_near_trade(context: Context, query: FindTradePrice, price: str) -> None:
+def _check_near_trade(trade: Trade | LogError, price: str) -> None:
     remedy = "if it is right, repeat the command with `confirm` (--confirm)"
-    traded, _, is_removed = await context.queries.run(query)
-    if is_removed:
+    if isinstance(trade, LogError):
         raise ApiError("confirmation_required", f"price: the log no longer has the trade; {remedy}")
-    # If there is no such trade, the matcher rejects the command.
-    if traded is not None and _is_far(price, traded):
+    traded = price_text(trade.price, trade.units)
+    if abs(Fraction(price) - Fraction(traded)) * 100 > _FAR_PERCENT * Fraction(traded):
         problem = f"{price} is more than {_FAR_PERCENT}% from the trade's price {traded}"
         raise ApiError("confirmation_required", f"price: {problem}; {remedy}")
-
-
-def _is_far(price: str, traded: str) -> bool:
-    return abs(Fraction(price) - Fraction(traded)) * 100 > _FAR_PERCENT * Fraction(traded)
 
 
 async def _set_kill_switch(context: Context, scope: KillScope, name: str, active: bool, body: Command) -> Result:

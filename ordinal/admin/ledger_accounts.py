@@ -5,7 +5,7 @@ from contextlib import suppress
 from typing import TypeVar
 
 from ordinal.admin.log_queries import LogQueries
-from ordinal.admin.replays import Available, ReadAvailable, ReadScales
+from ordinal.admin.replays import BalancesByAccount, ReadBalances, ReadScales
 from ordinal.api.errors import ApiError
 from ordinal.client.ledger import LedgerClient
 from ordinal.client.ledger_operator import call_ledger
@@ -18,30 +18,28 @@ _TIMEOUT_S = 2
 _Result = TypeVar("_Result")
 
 
-async def read_available(queries: LogQueries, names: Collection[str]) -> Available:
-    """Return the available balances, by account and asset, of those names that the ledger has as accounts.
+async def read_balances(queries: LogQueries, names: Collection[str], service: str = "") -> BalancesByAccount:
+    """Return the balances of those names that the ledger has as accounts.
 
-    Raises CommandError if it cannot be read.
+    `service` is the ledger service to ask, by default any. Raises CommandError if the ledger cannot be read.
     """
     if not names or not queries.deployment.venue.has_ledger:
         return {}
 
-    async def ask(ledger: LedgerClient) -> Available:
+    async def ask(ledger: LedgerClient) -> BalancesByAccount:
         found = {}
         for name in names:
             try:
-                balances = (await ledger.get_balances(name)).balances
+                found[name] = (await ledger.get_balances(name)).balances
             except ApiError as error:
                 if error.code != "unknown_account":
                     raise
-            else:
-                found[name] = {asset: it.available for asset, it in balances.items()}
         return found
 
     if len(names) <= _MAX_QUERIES:
         with suppress(ApiError):  # the log has the answer too
-            return await _ask_service(queries, ask)
-    return await queries.run(ReadAvailable(list(names)))
+            return await _ask_service(queries, ask, service)
+    return await queries.run(ReadBalances(list(names)))
 
 
 async def read_scales(queries: LogQueries) -> dict[str, int]:
@@ -52,7 +50,9 @@ async def read_scales(queries: LogQueries) -> dict[str, int]:
     return await queries.run(ReadScales())
 
 
-async def _ask_service(queries: LogQueries, ask: Callable[[LedgerClient], Awaitable[_Result]]) -> _Result:
+async def _ask_service(
+    queries: LogQueries, ask: Callable[[LedgerClient], Awaitable[_Result]], service: str = ""
+) -> _Result:
     venue, data_dir = queries.deployment.venue, queries.deployment.data_dir
-    services = [process.name for process in venue.processes_running("ledger")]
+    services = [service] if service else [process.name for process in venue.processes_running("ledger")]
     return await call_ledger(peer_config(venue, data_dir, OPERATOR), services, ask, _TIMEOUT_S)

@@ -135,7 +135,7 @@ class _CommandReader:
     """Collects the payloads of a subscription, in partition order."""
 
     def __init__(self) -> None:
-        self.payloads: list[bytes] = []
+        self.payloads: dict[int, bytes] = {}
 
     def on_subscribed(self, ends: dict[str, StreamEnd]) -> None:
         pass
@@ -145,7 +145,7 @@ class _CommandReader:
 
     def on_records(self, run: ReadRun) -> None:
         if is_command_stream(run.stream):
-            self.payloads += run.payloads
+            self.payloads.update(enumerate(run.payloads, run.position))
 
     def on_level(self, end: End) -> None:
         pass
@@ -271,15 +271,16 @@ class OperatorPeer:
         async with self._limit_time(partition):
             return await retry_until_connected(read)
 
-    async def read_commands(self, partition: str) -> list[bytes]:
-        """Return the payloads of the `operator` and emergency streams, in the order in which the matcher reads them."""
+    async def read_commands(self, partition: str, first: Position = Position(0)) -> dict[int, bytes]:
+        """Return the payloads of the `operator` and emergency streams by position, in order, from `first` on."""
         client, reader = self._clients[partition], _CommandReader()
-        all_ends = await self.stream_ends(partition)
+        state = await self.fetch_state(partition, None)
         async with self._limit_time(partition):
-            ends = {stream: end for stream, end in all_ends.items() if is_command_stream(stream) and end}
-            if ends:
-                client.subscribe(partition, reader, SETTLED, Position(0), tuple(ends))
-                await _wait_until(lambda: len(reader.payloads) >= sum(ends.values()), client)
+            if ends := {stream: end for stream, end in state.stream_ends.items() if is_command_stream(stream) and end}:
+                reading = client.subscribe(partition, reader, SETTLED, first, tuple(ends))
+                await _wait_until(
+                    lambda: len(reader.payloads) >= sum(ends.values()) or reading.end >= state.end, client
+                )
         return reader.payloads
 
     async def stream_ends(self, partition: str) -> Mapping[str, int]:

@@ -1,36 +1,41 @@
 """Rejects a bust, a correction or a settlement that would overdraw a credit-checked member.
 
-The command is tried on private decoders, which are restored from the log. The result therefore includes everything
-that the ledger would book, such as fees. It is only advice, because members go on trading and withdrawing.
+The check waits until the ledger has booked everything so far, and adds what the command would move to the booked
+balances. It is an estimate: it counts the fees at the trade's rates, but no fee function, and no amount below a minor
+unit. It is also only advice, because members go on trading and withdrawing (decision 253).
 """
 
 import asyncio
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import contextmanager
-from decimal import Decimal
+from fractions import Fraction
 from typing import TypeVar
 
 from ordinal.admin.context import Context
-from ordinal.admin.ledger_accounts import read_available
+from ordinal.admin.ledger_accounts import read_balances
 from ordinal.admin.operator_peer import OperatorPeer, repeat_until_timeout
 from ordinal.admin.plan import Plan
-from ordinal.admin.replays import FindOverdrafts, TryAmendment
+from ordinal.admin.replays import BalancesByAccount
+from ordinal.admin.trade_lookup import find_latest_terms
 from ordinal.api.errors import ApiError
 from ordinal.api.tasks import spawn
 from ordinal.client.ledger_operator import call_ledger
-from ordinal.errors import CommandError
+from ordinal.errors import CommandError, UnreachableError
 from ordinal.exchange.ledger.risk import RiskDecoder
 from ordinal.exchange.ledger.transactor.transactor import Transactor
 from ordinal.exchange.matching.matcher import Matcher
 from ordinal.exchange.partitioners.clearing_partitioner import ClearingPartitioner
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.ledger.names import trades_stream
-from ordinal.exchange.records.ledger.trades import SettleContract
+from ordinal.exchange.records.codec import decimal_text
+from ordinal.exchange.records.ledger.names import TRANSACTIONS, trades_stream
 from ordinal.exchange.records.partitions import CLEARING
 from ordinal.exchange.records.positions import End
 from ordinal.exchange.records.tables import Problem
-from ordinal.exchange.records.trading.entities import Participant, parse_decimal
+from ordinal.exchange.records.trading.entities import Participant
+from ordinal.exchange.records.trading.fees import apply_rate
 from ordinal.exchange.records.trading.operator_commands import AmendTrade
+from ordinal.exchange.records.trading.order_entry import Side
+from ordinal.exchange.records.trading.trade_tape import Trade, TradeAmended
 from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.streams.api import LogError
 from ordinal.exchange.telemetry.reasons import reason_of
@@ -45,6 +50,8 @@ LISTED_OVERDRAFTS = 50
 _REMEDY = "no money has moved; an administrator can repeat the command with `allow_overdraft` (--allow-overdraft)"
 
 _Status = TypeVar("_Status", bound=ProcessStatus)
+_Changes = dict[tuple[str, str], Fraction]
+"""The signed amounts that a command adds to the free funds, by participant and asset."""
 
 
 def list_checked(context: Context, state: VenueState) -> list[str]:
@@ -53,32 +60,63 @@ def list_checked(context: Context, state: VenueState) -> list[str]:
     return list(names) if CLEARING in context.venue.partitions else []
 
 
-async def check_amendment(context: Context, peer: OperatorPeer, partition: str, command: AmendTrade) -> None:
+async def check_amendment(
+    context: Context, peer: OperatorPeer, partition: str, command: AmendTrade, trade: Trade | LogError
+) -> None:
     """Raise ApiError if a bust or a correction would overdraw a checked member, or if that cannot be known."""
     state = await context.writer.log.update(peer)
-    if checked := list_checked(context, state):
+    if not (checked := list_checked(context, state)):
+        return
+    if isinstance(trade, LogError):
+        raise _explain_unknown(f"the log no longer has the trade ({reason_of(trade)})")
+    if parties := {trade.maker.participant, trade.taker.participant}.intersection(checked):
         with _convert_failures():
-            end = await peer.partition_end(partition)
-            if booking := await context.queries.run(TryAmendment(partition, end, encode(command), checked)):
-                await _check_booking(context, peer, partition, booking, checked)
+            booked = await _read_booked(context, peer, parties)
+            latest = await find_latest_terms(peer, partition, trade)
+        _reject_overdrafts(booked, _estimate_changes(state, booked, latest, command))
 
 
-async def check_settlement(context: Context, peer: OperatorPeer, symbol: str, price: str) -> None:
-    """Raise ApiError if a settlement would overdraw a checked member, or if that cannot be known."""
+def _estimate_changes(
+    state: VenueState, booked: BalancesByAccount, latest: Trade | TradeAmended, command: AmendTrade
+) -> _Changes:
+    instrument, units = state.last_settings[latest.symbol], latest.units
+    base, quote, delisting = instrument.base_asset, instrument.quote_asset, state.delisted.get(latest.symbol)
+    tick, lot = Fraction(units[0], 10 ** units[1]), Fraction(units[2], 10 ** units[3])
+    ticks = latest.price if command.price is None else Fraction(command.price) // tick
+    lots = latest.quantity if command.quantity is None else Fraction(command.quantity) // lot
+    if not latest.quantity or lots > latest.quantity or (ticks, lots) == (latest.price, latest.quantity):
+        return {}  # the matcher rejects it, and says why
+    changes: _Changes = defaultdict(Fraction)
+    for half in (latest.maker, latest.taker):
+        bought = lot if half.attributes.side is Side.BUY else -lot
+        changes[half.participant, base] += (lots - latest.quantity) * bought
+        changes[half.participant, quote] += (latest.price * latest.quantity - ticks * lots) * tick * bought
+        if fee := half.fee:
+            refund = int(fee.amount) - apply_rate(fee.rate, ticks, lots, units, fee.decimals)
+            changes[half.participant, quote] += Fraction(refund, 10**fee.decimals)
+    for name, balances in booked.items():
+        if delisting is not None and delisting.settlement_price is not None:  # the new position is paid at once
+            changes[name, quote] += changes.pop((name, base)) * Fraction(delisting.settlement_price)
+        elif instrument.max_price is not None:  # a short position locks cash
+            short = -Fraction(balances[base].total if base in balances else 0)
+            covered = max(short, Fraction()) - max(short - changes.pop((name, base)), Fraction())
+            changes[name, quote] += covered * Fraction(instrument.max_price)
+    return changes
+
+
+async def check_settlement(context: Context, symbol: str, price: str, *, is_delayed: bool) -> None:
+    """Raise ApiError if a settlement would overdraw a checked member, or if that cannot be known.
+
+    A delayed one is also rejected if a checked member could withdraw what it owes before the payment.
+    """
     state = context.writer.log.state
-    if checked := list_checked(context, state):
-        instrument = state.last_settings[symbol]
-        booking = encode(SettleContract(instrument.base_asset, *parse_decimal(price)))
+    async with context.connect() as peer:
         with _convert_failures():
-            await _check_booking(context, peer, instrument.partition, booking, checked)
-
-
-async def check_announcement(context: Context, symbol: str) -> None:
-    """Raise ApiError if a checked member could withdraw what it owes between an announcement and the payment."""
-    state = context.writer.log.state
-    with _convert_failures():
-        available = await read_available(context.queries, list_checked(context, state))
-    if debtors := [name for name, amounts in available.items() if Decimal(amounts.get(symbol, 0)) < 0]:
+            booked = await _read_booked(context, peer, list_checked(context, state))
+    positions = {name: Fraction(it[symbol].total) for name, it in booked.items() if symbol in it}
+    quote, debtors = state.last_settings[symbol].quote_asset, [name for name, it in positions.items() if it < 0]
+    _reject_overdrafts(booked, {(name, quote): positions[name] * Fraction(price) for name in debtors})
+    if is_delayed and debtors:
         problem = f"{symbol} has no max_price, so its short sellers could withdraw what they owe before the payment"
         names = ", ".join(debtors[:LISTED_OVERDRAFTS])
         key, remedy = "after_s", "omit it to pay at once"
@@ -102,16 +140,15 @@ async def find_checks_in_use(
     if not names:
         return []
     try:
-        await _wait_for_ledger(peer)
-        available = await read_available(context.queries, names)
+        booked = await _read_booked(context, peer, names)
     except (ApiError, CommandError, LogError):
         reasons = dict.fromkeys(names, "the ledger is not current, because it may have a position; retry later")
     else:
         reasons = {
-            name: f"it has a position of {amounts[symbol]} in {symbol}; close or settle that first"
-            for name, amounts in available.items()
+            name: f"it has a position of {balances[symbol].available} in {symbol}; close or settle that first"
+            for name, balances in booked.items()
             for symbol in contracts
-            if Decimal(amounts.get(symbol, 0))
+            if symbol in balances and Fraction(balances[symbol].available)
         }
     return [
         Problem(f"participant[{name}].credit_check", f"false is not allowed while {reason}", is_conflict=True)
@@ -152,12 +189,11 @@ async def find_lines_in_use(context: Context, peer: OperatorPeer, dropped: Mappi
         return []
     lines = [(name, asset) for name, assets in dropped.items() for asset in assets]
     try:
-        await _wait_for_ledger(peer)
-        available = await read_available(context.queries, dropped)
+        booked = await _read_booked(context, peer, dropped)
     except (ApiError, CommandError, LogError):
         uses = dict.fromkeys(lines, "may be in use, because the ledger is not current")
     else:
-        amounts = {(name, asset): available.get(name, {}).get(asset, "0") for name, asset in lines}
+        amounts = {(name, asset): it.available for name, asset in lines if (it := booked.get(name, {}).get(asset))}
         uses = {line: f"is in use for {it[1:]} {line[1]}" for line, it in amounts.items() if it.startswith("-")}
     remedy = "state its value, or repeat the command with `allow_overdraft` (--allow-overdraft) or `confirm`"
     problems = []
@@ -173,19 +209,15 @@ async def read_booked_balances(context: Context, name: str, await_blocks: bool =
 
     With `await_blocks`, the risk decoder must have relayed everything too. Raises ApiError if either does not catch up.
     """
-    services = [process.name for process in context.venue.processes_running("ledger")]
-    if not services:
+    if not context.venue.processes_running("ledger"):
         raise ApiError("conflict", "this needs a ledger with its service, and the venue has none; nothing was changed")
     async with context.connect() as peer:
         try:
-            end = await _wait_for_ledger(peer)
-            async with asyncio.timeout(LEDGER_WAIT_S):
-                if await_blocks:
-                    await _wait_for_decoder(peer, RiskDecoder.kind, CLEARING)
-                # Of several services, only one may be current.
-                service = await _wait_for_any(peer, services, LedgerStatus, lambda it: it.ready and it.position >= end)
-            return await call_ledger(peer.config, [service.name], lambda it: it.get_balances(name), LEDGER_WAIT_S)
-        except (ApiError, LogError, TimeoutError) as error:
+            service = await _wait_for_ledger(peer)
+            if await_blocks:
+                await asyncio.wait_for(_wait_for_decoder(peer, RiskDecoder.kind, CLEARING), LEDGER_WAIT_S)
+            return await call_ledger(peer.config, [service], lambda it: it.get_balances(name), LEDGER_WAIT_S)
+        except (ApiError, LogError, TimeoutError, UnreachableError) as error:
             if isinstance(error, ApiError) and error.code == "unknown_account":
                 return None
             problem = f"the balances of {name} are not known, because the ledger is not current"
@@ -197,28 +229,34 @@ def _convert_failures() -> Iterator[None]:
     try:
         yield
     except (CommandError, LogError) as error:
-        raise _explain_unknown(reason_of(error)) from error
+        raise _explain_unknown(f"the ledger is not current ({reason_of(error)})") from error
 
 
 def _explain_unknown(reason: str) -> ApiError:
-    problem = f"the ledger is not current ({reason}), so this may overdraw a credit-checked member"
-    return ApiError("overdraft_not_allowed", f"{problem}\n{_REMEDY}")
+    return ApiError("overdraft_not_allowed", f"{reason}, so this may overdraw a credit-checked member\n{_REMEDY}")
 
 
-async def _check_booking(
-    context: Context, peer: OperatorPeer, partition: str, booking: bytes, checked: list[str]
-) -> None:
-    """Raise ApiError if `booking`, a record for a partition's `trades` stream, would cause or deepen an overdraft."""
-    end = await _wait_for_ledger(peer)
-    if overdrafts := await context.queries.run(FindOverdrafts(partition, end, booking, checked)):
-        listed = [f"{member} by {amount} {asset}" for member, amount, asset in overdrafts]
+def _reject_overdrafts(booked: BalancesByAccount, changes: _Changes) -> None:
+    """Raise ApiError if the changes cause or deepen an overdraft. Funds that open orders reserve count as free."""
+    listed = []
+    for (name, asset), change in sorted(changes.items()):
+        if change < 0 and (balance := booked.get(name, {}).get(asset)):
+            free = Fraction(balance.available) + Fraction(balance.reserved) + Fraction(balance.credit_line)
+            scale = len(balance.total.partition(".")[2])
+            if (excess := int(-(free + change) * 10**scale)) > 0:
+                listed.append(f"{name} by {decimal_text(excess, scale).decode()} {asset}")
+    if listed:
         more = f" and {len(listed) - LISTED_OVERDRAFTS} more" if len(listed) > LISTED_OVERDRAFTS else ""
         problem = f"this would overdraw {', '.join(listed[:LISTED_OVERDRAFTS])}{more}"
         raise ApiError("overdraft_not_allowed", f"{problem}\n{_REMEDY}")
 
 
-async def _wait_for_ledger(peer: OperatorPeer) -> End:
-    """Wait until the ledger has booked every trade so far. Return the end of the clearing partition at that time."""
+async def _read_booked(context: Context, peer: OperatorPeer, names: Collection[str]) -> BalancesByAccount:
+    return await read_balances(context.queries, names, await _wait_for_ledger(peer))
+
+
+async def _wait_for_ledger(peer: OperatorPeer) -> str:
+    """Wait until the ledger has booked every trade so far. Return a service that shows them, if the venue has any."""
     waiting_for = ""
     try:
         async with asyncio.timeout(LEDGER_WAIT_S):
@@ -226,19 +264,24 @@ async def _wait_for_ledger(peer: OperatorPeer) -> End:
                 waiting_for = f"the matcher of {partition}"
                 await _wait_for_decoder(peer, Matcher.kind, partition)
                 waiting_for = f"the clearing partitioner of {partition}"
-                clearer = await _wait_for_decoder(peer, ClearingPartitioner.kind, partition)
-                assert clearer.emitted is not None
-                async for _ in repeat_until_timeout():
-                    if (await peer.stream_ends(CLEARING)).get(trades_stream(partition), 0) >= clearer.emitted:
-                        break
-            waiting_for, end = "the transactor", await peer.partition_end(CLEARING)
-            await _wait_for_decoder(peer, Transactor.kind, CLEARING)
-            if services := [process.name for process in peer.venue.processes_running("ledger")]:
-                waiting_for = "the ledger service"
-                await _wait_for_any(peer, services, LedgerStatus, lambda it: it.ready and it.position >= end)
+                await _wait_for_output(peer, ClearingPartitioner.kind, partition, trades_stream(partition))
+            waiting_for = "the transactor"
+            end = await _wait_for_output(peer, Transactor.kind, CLEARING, TRANSACTIONS)
+            if not (services := [process.name for process in peer.venue.processes_running("ledger")]):
+                return ""
+            waiting_for = "the ledger service"
+            return (await _wait_for_any(peer, services, LedgerStatus, lambda it: it.ready and it.position >= end)).name
     except TimeoutError:
-        raise _explain_unknown(f"{waiting_for} did not catch up within {LEDGER_WAIT_S:g} s") from None
-    return end
+        raise UnreachableError(f"{waiting_for} did not catch up within {LEDGER_WAIT_S:g} s") from None
+
+
+async def _wait_for_output(peer: OperatorPeer, kind: str, partition: str, stream: str) -> End:
+    """Return the end of the clearing partition, once its `stream` has a decoder's output for the input so far."""
+    emitted = (await _wait_for_decoder(peer, kind, partition)).emitted or 0
+    async for _ in repeat_until_timeout():
+        if (state := await peer.fetch_state(CLEARING, (stream,))).stream_ends.get(stream, 0) >= emitted:
+            return state.end
+    raise TimeoutError
 
 
 async def _wait_for_decoder(peer: OperatorPeer, kind: str, partition: str) -> DecoderStatus:

@@ -5,7 +5,6 @@ Run them with `LogQueries`. They raise CommandError or LogError.
 
 from collections.abc import Iterable, Iterator
 from pathlib import Path
-from typing import NamedTuple
 
 from msgspec import Struct, structs
 
@@ -13,29 +12,26 @@ from ordinal.api.admin_messages import OpenOrder, OpenOrders, PastCommand, PastC
 from ordinal.config.deployment import Deployment
 from ordinal.errors import CheckFailedError, UnreachableError, UsageError
 from ordinal.exchange.decoding.checkpoints.restore import checkpoints_from
-from ordinal.exchange.decoding.decoder import Decoder
 from ordinal.exchange.hosting.local_storage import DamagedSegment, NotApplicableError, find_unaccepted_damage
 from ordinal.exchange.ledger.service.errors import HistoryUnavailableError
 from ordinal.exchange.ledger.service.queries import LedgerQueries, open_stored_queries
-from ordinal.exchange.ledger.transactor.transactor import Transactor
 from ordinal.exchange.matching.matcher import Matcher
 from ordinal.exchange.matching.order_book import Order
-from ordinal.exchange.partitioners.clearing_partitioner import ClearingPartitioner
 from ordinal.exchange.record_text import describe_payload, price_text, printable, quantity_text, time_text
-from ordinal.exchange.records.codec import MAX_PAYLOAD_BYTES, decimal_text, encode
-from ordinal.exchange.records.ledger.names import trades_stream
-from ordinal.exchange.records.partitions import CLEARING, COMMAND
+from ordinal.exchange.records.codec import MAX_PAYLOAD_BYTES, encode
+from ordinal.exchange.records.partitions import COMMAND
 from ordinal.exchange.records.platform import decoder_commands, epochs, venue_time
 from ordinal.exchange.records.positions import End, Position, Record
-from ordinal.exchange.records.trading import news, operator_commands, plans, reference_data, trade_tape
-from ordinal.exchange.records.trading.entities import Units
+from ordinal.exchange.records.trading import news, plans
+from ordinal.exchange.records.trading.entities import Token, Units
 from ordinal.exchange.records.trading.ids import format_order_id
 from ordinal.exchange.records.trading.moved_orders import ClOrdIdsMoved
-from ordinal.exchange.records.trading.operator_commands import AmendTrade, decode_operator_command, is_command_stream
-from ordinal.exchange.records.trading.reference_data import InstrumentSet, decode_reference_data
-from ordinal.exchange.streams.api import History, HistoryRemovedError
+from ordinal.exchange.records.trading.operator_commands import is_command_stream
+from ordinal.exchange.streams.api import History
 from ordinal.exchange.streams.search import read_last
 from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.gateway.ledger_api.presenter import Presenter
+from ordinal.gateway.ledger_api.responses import Balance
 from ordinal.history.audit.matcher_replay import replay_decoder
 from ordinal.history.audit.replay import DifferenceError, published_input_end
 from ordinal.history.venue_log import read_log, read_log_with_ends
@@ -49,8 +45,8 @@ _STRING_HEADER_BYTES = 3
 _POSITIONS_PER_RECORD = 256
 """A name and an exact quantity take at most 200 bytes."""
 
-Available = dict[str, dict[str, str]]
-"""Decimal amounts by account and asset."""
+BalancesByAccount = dict[str, dict[str, Balance]]
+"""By account, and then by asset."""
 
 
 class NotSettledError(UnreachableError):
@@ -202,122 +198,6 @@ class ListNews(_Query, frozen=True):
         return PastNews(items[::-1])
 
 
-# --- busts, corrections and settlements
-
-
-class TradePrice(NamedTuple):
-    """The price and the symbol of a trade, or None if there is no such trade or retention has removed it."""
-
-    price: str | None
-    symbol: str | None
-    is_removed: bool
-
-
-class FindTradePrice(_Query, frozen=True):
-    """Finds a trade on the tape."""
-
-    partition: str
-    cause: Position
-    number: int
-
-    def run(self, deployment: Deployment) -> TradePrice:
-        """Return its price."""
-        try:
-            trade = _find_trade(read_log(deployment.observer), self.partition, self.cause, self.number)
-        except HistoryRemovedError:
-            return TradePrice(None, None, is_removed=True)
-        if trade is None:
-            return TradePrice(None, None, is_removed=False)
-        return TradePrice(price_text(trade.price, trade.units), trade.symbol, is_removed=False)
-
-
-def _find_trade(log: History, partition: str, cause: Position, number: int) -> trade_tape.Trade | None:
-    end = log.partitions[partition].end
-    if cause >= end:
-        return None
-    for run in log.runs(partition, cause, end, trade_tape.STREAM.__eq__):
-        for record in map(trade_tape.decode_tape, run.payloads):
-            if record.cause > cause:
-                return None
-            if isinstance(record, trade_tape.Trade) and (record.cause, record.number) == (cause, number):
-                return record
-    return None
-
-
-class TryAmendment(_Query, frozen=True):
-    """Tries the AmendTrade in `command` on a private matcher that has applied the records below `end`."""
-
-    partition: str
-    end: End
-    command: bytes
-    checked: list[str]
-
-    def run(self, deployment: Deployment) -> bytes | None:
-        """Return the record that the ledger would receive, or None if it is rejected or concerns none of `checked`."""
-        partition, log = self.partition, _read_until(deployment, {self.partition: self.end})
-        if not self._may_involve_checked(log):
-            return None
-        matcher = _replay_matcher(log, partition, self.end)
-        for payload in _apply(matcher, log, partition, operator_commands.STREAM, self.command):
-            if isinstance(amended := trade_tape.decode_tape(payload), trade_tape.TradeAmended):
-                clearer = ClearingPartitioner(partition)
-                _apply(clearer, log, partition, reference_data.STREAM, _find_listing(log, partition, amended.symbol))
-                (booking,) = _apply(clearer, log, partition, trade_tape.STREAM, payload)
-                return booking
-        return None
-
-    def _may_involve_checked(self, log: History) -> bool:
-        """Look at the trade's parties, which is much faster than a replay."""
-        command = decode_operator_command(self.command)
-        assert isinstance(command, AmendTrade)
-        try:
-            trade = _find_trade(log, self.partition, Position(command.trade_cause), command.trade_number)
-        except HistoryRemovedError:
-            return True
-        return trade is not None and (
-            trade.maker.participant in self.checked or trade.taker.participant in self.checked
-        )
-
-
-def _find_listing(log: History, partition: str, symbol: str) -> bytes:
-    """Return a record with the last settings that an instrument has had in a partition."""
-    records = (decode_reference_data(it.payload) for it in log.stream_records(partition, reference_data.STREAM))
-    settings = [it.instrument for it in records if isinstance(it, InstrumentSet) and it.instrument.symbol == symbol]
-    return encode(InstrumentSet(settings[-1]))
-
-
-class FindOverdrafts(_Query, frozen=True):
-    """Tries `booking`, a record of a partition's `trades` stream, on a private transactor that has reached `end`."""
-
-    partition: str
-    end: End
-    booking: bytes
-    checked: list[str]
-
-    def run(self, deployment: Deployment) -> list[tuple[str, str, str]]:
-        """Return the member, the decimal amount and the asset of each overdraft that it would cause or increase."""
-        log = _read_until(deployment, {CLEARING: self.end})
-        transactor = replay_decoder(log, lambda: Transactor(CLEARING), CLEARING, log.partitions[CLEARING].end)
-        state = transactor.ledger.state
-        # Under the rules of release 1.0, the ledger does not know who is checked.
-        state.checked = dict.fromkeys(sorted(state.accounts.keys() & self.checked))
-        before = {member: state.find_overdrafts(member) for member in state.checked}
-        _apply(transactor, log, CLEARING, trades_stream(self.partition), self.booking)
-        return [
-            (member, decimal_text(amount, state.assets[asset]).decode(), asset)
-            for member in state.checked
-            for asset, amount in state.find_overdrafts(member).items()
-            if amount > before[member].get(asset, 0)
-        ]
-
-
-def _apply(decoder: Decoder, log: History, partition: str, stream: str, payload: bytes) -> list[bytes]:
-    """Return a decoder's output for a record, as if that were the next one of the partition."""
-    end = log.partitions[partition].end
-    now = next(log.records(partition, Position(end - 1), end)).sequencing_time
-    return [output for _, output in decoder.apply(end, stream, 0, now, now, payload)]
-
-
 # --- changes of entities
 
 
@@ -380,21 +260,16 @@ class ReadScales(_Query, frozen=True):
         return dict(_replay_ledger(deployment).scales)
 
 
-class ReadAvailable(_Query, frozen=True):
+class ReadBalances(_Query, frozen=True):
     """Reads the ledger accounts that have one of these names."""
 
     names: list[str]
 
-    def run(self, deployment: Deployment) -> Available:
-        """Return their available balances."""
+    def run(self, deployment: Deployment) -> BalancesByAccount:
+        """Return their balances."""
         ledger = _replay_ledger(deployment)
-        return {
-            name: {
-                asset: decimal_text(it.available, ledger.scales[asset]).decode()
-                for asset, it in ledger.balances(name).items()
-            }
-            for name in filter(ledger.has_account, self.names)
-        }
+        present = Presenter(ledger.scales, {}, Token(name="operator", role="viewer")).present_balances
+        return {name: present(ledger.balances(name)) for name in filter(ledger.has_account, self.names)}
 
 
 def _replay_ledger(deployment: Deployment) -> LedgerQueries:
@@ -480,12 +355,9 @@ AnyQuery = (
     | FindContractsInUse
     | ListCommands
     | ListNews
-    | FindTradePrice
-    | TryAmendment
-    | FindOverdrafts
     | ExportInstruments
     | ReadScales
-    | ReadAvailable
+    | ReadBalances
     | ReadSettledRecord
     | FindPublishedEnd
     | FindTakeover

@@ -9,7 +9,7 @@ from ordinal.admin.context import BySymbol, Context, find_instrument, find_parti
 from ordinal.admin.emergency import run_emergency_command
 from ordinal.admin.entity_routes import carry_out, claim_log, claim_venue
 from ordinal.admin.operator_peer import OperatorPeer
-from ordinal.admin.overdrafts import check_announcement, check_settlement, list_checked
+from ordinal.admin.overdrafts import check_settlement, list_checked
 from ordinal.admin.payments import find_hold
 from ordinal.admin.plan import Plan, Wanted
 from ordinal.admin.result_rules import SHORTEST_CORRECTION_S, choose_delay_s, describe_payment, is_hasty, list_doubts
@@ -78,10 +78,7 @@ async def settle_instrument(context: Context, parameters: BySymbol, body: Settle
 async def _settle_after_preview(context: Context, symbol: str, body: Settle, delay_s: int) -> Result:
     """The preview can take many seconds. It runs without the claim, so that it keeps no withdrawal waiting."""
     async with context.amending.take_turn(context.who):
-        async with context.connect() as peer:
-            await check_settlement(context, peer, symbol, body.price)
-        if delay_s:
-            await check_announcement(context, symbol)
+        await check_settlement(context, symbol, body.price, is_delayed=delay_s > 0)
         async with claim_venue(context) as peer:
             settlement = await _plan_settlement(context, peer, symbol, body)  # the result may have changed meanwhile
             return await carry_out(context, peer, settlement.plan, settlement.outcome)

@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Iterator
 
 from ordinal.admin.context import Context
-from ordinal.admin.ledger_accounts import read_available
+from ordinal.admin.ledger_accounts import read_balances
 from ordinal.admin.plan import Plan, Wanted
 from ordinal.config.entity_checks import Entities
 from ordinal.exchange.records.tables import Problem
@@ -19,8 +19,7 @@ async def find_takeovers(context: Context, participants: Iterable[Participant], 
     message = "the ledger has an account of this name, which the new member would own; choose a new name"
     message += ", or hand the account over with `confirm` (--confirm)" if can_confirm else ""
     return [
-        Problem(f"participant[{name}]", message, is_conflict=True)
-        for name in await read_available(context.queries, new)
+        Problem(f"participant[{name}]", message, is_conflict=True) for name in await read_balances(context.queries, new)
     ]
 
 

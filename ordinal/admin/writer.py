@@ -215,14 +215,14 @@ class VenueWriter:
         await self._send_notices(peer)
         return published
 
-    async def carry_positions(self, peer: OperatorPeer, source: str) -> None:
+    async def carry_positions(self, peer: OperatorPeer, source: str, only: str | None) -> None:
         """Carry again the positions of the instruments that have left a partition, as is necessary after a bust there.
 
-        This needs no claim.
+        `only` is the symbol of the trade, if that is known. This needs no claim.
         """
         left, listed = (await self.folds[source].update(peer)).delisted, (await self.log.update(peer)).instruments
         by_target: dict[str, list[str]] = {}
-        for symbol in left:
+        for symbol in left if only is None else left.keys() & {only}:
             if symbol in listed and (target := listed[symbol].instrument.partition) != source:
                 by_target.setdefault(target, []).append(symbol)
         for target, symbols in by_target.items():
@@ -285,7 +285,7 @@ class VenueWriter:
         active: dict[str, KillSwitchSet] = {}
         for partition, fold in self.folds.items():
             if partition != target and not (await fold.update(peer)).is_new:
-                commands = map(decode_operator_command, await peer.read_commands(partition))
+                commands = map(decode_operator_command, (await peer.read_commands(partition)).values())
                 latest = {command.target: command for command in commands if isinstance(command, KillSwitchSet)}
                 active |= {name: command for name, command in latest.items() if command.active}
         if active:

@@ -18,6 +18,7 @@ import pytest
 
 from ordinal import AsyncClient
 from ordinal.admin import idempotency, ledger_accounts, overdrafts
+from ordinal.admin.log_queries import LogQueries
 from ordinal.admin.operator_peer import operator_peer
 from ordinal.admin.service import OperatorService
 from ordinal.api.admin_messages import Apply
@@ -76,7 +77,7 @@ class Desk:
         return symbol
 
     async def add_member(self, funds: dict[str, str], credit_check: bool = True, **keys: object) -> "Member":
-        name = f"M{next(_numbers)}"
+        name = f"M{next(_numbers):03}"
         participant = Participant(name=name, credit_check=credit_check, opening_balances=funds, **keys)
         await self.admin.set_participant(participant)
         token = await self.admin.set_token(Token(name=name, role="trader", participant=name))
@@ -159,7 +160,7 @@ async def test_debtor_cannot_leave_after_a_bust_that_an_administrator_has_allowe
     assert (await seller.sell(coin, 1, "100")).status == "new"
 
 
-async def test_preview_counts_fees_and_an_earlier_correction(desk: Desk) -> None:
+async def test_check_counts_fees_and_an_earlier_correction(desk: Desk) -> None:
     coin = await desk.add_instrument(taker_fee="1")
     seller, buyer = await desk.add_member({coin: "10"}), await desk.add_member({"USD": "1010"})
     trade_id = await trade(seller, buyer, coin, 10, "100")
@@ -171,6 +172,44 @@ async def test_preview_counts_fees_and_an_earlier_correction(desk: Desk) -> None
     assert await refuse(desk.admin.bust(trade_id)) == f"this would overdraw {seller.name} by 900.00 USD"
     with pytest.raises(ApiError, match=r"^rejected: .*NOTHING_TO_DO"):
         await desk.admin.correct(trade_id, CorrectTrade(price="95"))
+
+
+async def test_busts_of_a_sweep_count_each_other_and_run_no_query(
+    venue: RunningVenue, desk: Desk, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    coin, moved = await desk.add_instrument(), await desk.add_instrument()
+    await desk.admin.halt(moved)
+    await desk.admin.change_instrument(moved, {"partition": "sym-2"})
+    seller, buyer = await desk.add_member({coin: "4"}), await desk.add_member({"USD": "416"})
+    for price in ("101", "102", "103", "104"):
+        await seller.sell(coin, 1, price)
+    await buyer.buy(coin, 4, "104")
+    await desk.withdraw(seller, "100")
+    sweep = (await buyer.list_fills(coin))[0].trade_id[:-1]
+    admin = AdminClient(partial(OperatorService(load_deployment(venue.data)).call, "user:ada"))
+    monkeypatch.delattr(LogQueries, "run")  # in a monitor, each query takes a child process
+
+    await admin.correct(f"{sweep}4", CorrectTrade(price="103"))
+    for rejected in (CorrectTrade(price="102.001"), CorrectTrade(quantity="900")):
+        assert (await find_refusal(admin.correct(f"{sweep}4", rejected)))[0] == "rejected"
+    for number in "123":
+        await admin.bust(sweep + number)
+    assert await refuse(admin.bust(f"{sweep}4")) == f"this would overdraw {seller.name} by 100.00 USD"
+    assert "TRADE_BUSTED" in (await find_refusal(admin.bust(f"{sweep}3")))[1]
+
+
+async def test_bust_counts_collateral_and_holds_but_not_open_orders(desk: Desk) -> None:
+    rain = await desk.add_instrument(cash_settled=True, max_price="1")
+    seller, buyer, third = [await desk.add_member({"USD": it}) for it in ("60", "40", "50")]
+    trade_id = await trade(seller, buyer, rain, 100, "0.40")
+    await trade(buyer, third, rain, 100, "0.50")
+    await desk.withdraw(buyer, "1")
+    await desk.ledger.submit(PlaceHold(buyer.name, buyer.name, third.name, "2", "USD"))
+    await buyer.buy(rain, 100, "0.10")
+    # The buyer has 47 and gets 40 back, but is then short, which locks 100. The seller's collateral is released.
+    assert await refuse(desk.admin.bust(trade_id)) == f"this would overdraw {buyer.name} by 13.00 USD"
+    await desk.ledger.submit(Deposit(buyer.name, "13", "USD"))
+    await desk.admin.bust(trade_id)
 
 
 async def test_of_two_busts_that_together_overdraw_a_member_one_is_rejected(desk: Desk) -> None:

@@ -1,0 +1,58 @@
+"""Finds a trade and its latest correction on the tape of a running venue, without a replay.
+
+A trade's ID contains the position of its cause, and the tape is ordered by cause, so a binary search finds it.
+"""
+
+from collections.abc import AsyncIterator
+
+from ordinal.admin.operator_peer import OperatorPeer
+from ordinal.exchange.records.positions import Position
+from ordinal.exchange.records.trading.operator_commands import AmendTrade, decode_operator_command
+from ordinal.exchange.records.trading.trade_tape import STREAM, TapePayload, Trade, TradeAmended, decode_tape
+from ordinal.exchange.streams.api import HistoryRemovedError
+from ordinal.exchange.streams.search import LogSearch
+
+_BATCH_RECORDS = 256
+
+
+async def find_trade(peer: OperatorPeer, partition: str, command: AmendTrade) -> Trade | None:
+    """Return the trade that a command names, or None if there is none. Raises LogError if the log cannot tell."""
+    async for record in _read_effects(peer, partition, command.trade_cause):
+        if isinstance(record, Trade) and record.number == command.trade_number:
+            return record
+    return None
+
+
+async def find_latest_terms(peer: OperatorPeer, partition: str, trade: Trade) -> Trade | TradeAmended:
+    """Return the latest bust or correction of a trade that the matcher has accepted, or else the trade itself."""
+    key = trade.cause, trade.number
+    for position, payload in reversed((await peer.read_commands(partition, Position(trade.cause))).items()):
+        command = decode_operator_command(payload)
+        if isinstance(command, AmendTrade) and (command.trade_cause, command.trade_number) == key:
+            async for record in _read_effects(peer, partition, position):
+                if isinstance(record, TradeAmended):
+                    return record
+    return trade
+
+
+async def _read_effects(peer: OperatorPeer, partition: str, cause: int) -> AsyncIterator[TapePayload]:
+    """Yield the tape records of one cause. Then raise HistoryRemovedError if retention may have removed others."""
+    state = await peer.fetch_state(partition, (STREAM,))
+    end = state.stream_ends.get(STREAM, 0)
+    first = max(0, end - (state.end - cause))  # the tape has grown by no more than its partition since the cause
+    search = LogSearch(first, end)
+    for position in search:
+        try:
+            payloads, _ = await peer.read_batch(partition, STREAM, position, max_records=1)
+            search.answer(not payloads or decode_tape(payloads[0]).cause >= cause)
+        except HistoryRemovedError:
+            search.skip_removed()
+    position, is_done = search.found, search.found >= end
+    while not is_done:
+        payloads, is_last = await peer.read_batch(partition, STREAM, position, _BATCH_RECORDS)
+        effects = [record for record in map(decode_tape, payloads) if record.cause == cause]
+        for record in effects:
+            yield record
+        position, is_done = position + len(payloads), is_last or len(effects) < len(payloads)
+    if search.found == search.retained_from > first:
+        raise HistoryRemovedError(f"{partition}: retention has removed position {cause}")
