@@ -4,6 +4,7 @@ import asyncio
 import hmac
 import re
 import secrets
+from collections import Counter
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
@@ -24,7 +25,7 @@ from ordinal.exchange.streams.api import ClaimRejectedError, ExclusivePublicatio
 from ordinal.gateway.messages.rejects import GatewayRejectReason
 from ordinal.gateway.sessions.journal_reader import read_records
 from ordinal.gateway.transport.eviction import site_of
-from ordinal.gateway.transport.failed_logons import FailedLogons
+from ordinal.gateway.transport.failed_logons import FAILED_LOGONS_S, FailedLogons
 
 _hasher = PasswordHasher(time_cost=2, memory_cost=19 * 1024, parallelism=1)
 """19 MiB and two passes, which a gateway can afford. Verification uses the parameters stored in each hash."""
@@ -40,7 +41,10 @@ _MIN_LANE_KIB = 8
 _NICE = 10
 _Outcome = TypeVar("_Outcome")
 CREDENTIAL_CHECKS = 2
-"""Maximum concurrent password checks, at most one per session. Further Logons are queued."""
+"""Maximum concurrent password checks at each priority, at most one per session. Further Logons are queued."""
+PRIORITY_GUESSES = 30
+"""Wrong passwords that a port hashes at normal priority in FAILED_LOGONS_S."""
+PRIORITY_GUESSES_PER_ADDRESS = 3
 SHORT_PASSWORD_BYTES = 24
 """A shorter password may be guessable. Those of `ordinal init` have this length."""
 SHORT_PASSWORD_CHECKS_PER_S = 10
@@ -101,8 +105,51 @@ class _ValidPassword:
     """An address holds its lock while one of its checks is delayed."""
 
 
+class HashingPool:
+    """Hashes passwords in threads, so that Logons do not starve on a busy host, and guesses do not delay orders.
+
+    Only the hash tells a member from a guesser. So each hash at normal priority is charged to a small budget, and a
+    valid password gets the charge back. Without budget, hashes run in other threads, at low priority (decision 255).
+    """
+
+    def __init__(self) -> None:
+        self.executor = ThreadPoolExecutor(CREDENTIAL_CHECKS, "credentials")
+        self._background = ThreadPoolExecutor(CREDENTIAL_CHECKS, "guesses", set_thread_niceness, (_NICE,))
+        self._slots = asyncio.Semaphore(CREDENTIAL_CHECKS)
+        self._background_slots = asyncio.Semaphore(CREDENTIAL_CHECKS)
+        self._charges: Counter[str | int] = Counter()
+        self._renewal_s = 0.0
+        self.pending = 0
+        """The hashes that run or wait."""
+
+    async def run(self, site: str | int, work: Callable[..., _Outcome], *arguments: str | bytes) -> _Outcome:
+        """Return the result of `work`, which is charged to `site` unless it is True."""
+        loop = asyncio.get_running_loop()
+        self.pending += 1
+        try:
+            async with self._slots:
+                if loop.time() >= self._renewal_s:
+                    self._charges, self._renewal_s = Counter(), loop.time() + FAILED_LOGONS_S
+                charges = self._charges
+                if charges[site] < PRIORITY_GUESSES_PER_ADDRESS and charges.total() < PRIORITY_GUESSES:
+                    charges[site] += 1  # in advance, because a guesser may disconnect before the result
+                    outcome = await loop.run_in_executor(self.executor, work, *arguments)
+                    if outcome is True:
+                        charges[site] -= 1
+                    return outcome
+            async with self._background_slots:
+                return await loop.run_in_executor(self._background, work, *arguments)
+        finally:
+            self.pending -= 1
+
+    def close(self) -> None:
+        """Shut down the threads."""
+        self.executor.shutdown(wait=False)
+        self._background.shutdown(wait=False)
+
+
 class Authenticator:
-    """Verifies passwords, at most CREDENTIAL_CHECKS at once and one per session. Each takes tens of milliseconds.
+    """Verifies passwords, one at a time for each session. Each takes tens of milliseconds.
 
     An attack on one session therefore does not delay the others. Addresses take turns at a session, so its member does
     not wait for the guesses of others. At most `max_pending` checks run or wait. An address that has sent the valid
@@ -111,11 +158,9 @@ class Authenticator:
     """
 
     def __init__(self, max_pending: int, max_failures: int) -> None:
-        self.executor = ThreadPoolExecutor(CREDENTIAL_CHECKS, "credentials", _lower_thread_priority)
-        self._slots = asyncio.Semaphore(CREDENTIAL_CHECKS)
+        self.pool = HashingPool()
         self._max_pending = max_pending
         self._failed = FailedLogons(max_failures)
-        self._waiting = 0
         self._session_queues: dict[str, FairQueue] = {}
         self._key = secrets.token_bytes(32)
         self._valid: dict[str, _ValidPassword] = {}
@@ -157,10 +202,10 @@ class Authenticator:
             async with self._session_queues.setdefault(name, FairQueue()).take_turn(str(site)):
                 if self._is_limited(address, name):
                     raise NotCheckedError(GatewayRejectReason.TOO_MANY_FAILED_LOGONS)
-                if self._waiting >= self._max_pending:
+                if self.pool.pending >= self._max_pending:
                     raise NotCheckedError(GatewayRejectReason.TOO_MANY_LOGONS)
                 queued()
-                if await self._run_in_pool(verify_password, password_hash, password):
+                if await self.pool.run(site, verify_password, password_hash, password):
                     self._remember(name, password_hash, password, site)
                     return fault
         self._failed.count(address, name)
@@ -168,7 +213,7 @@ class Authenticator:
 
     async def hash_new_password(self, password: bytes) -> str:
         """Hash a new password in the thread pool."""
-        return await self._run_in_pool(hashed_password, password)
+        return await self.pool.run("new passwords", hashed_password, password)
 
     def _is_limited(self, address: str, name: str) -> bool:
         return self._failed.is_too_many(address, name, asyncio.get_running_loop().time())
@@ -184,22 +229,9 @@ class Authenticator:
         if len(valid.addresses) > _KNOWN_ADDRESSES:
             del valid.addresses[next(iter(valid.addresses))]
 
-    async def _run_in_pool(self, work: Callable[..., _Outcome], *arguments: str | bytes) -> _Outcome:
-        self._waiting += 1
-        try:
-            async with self._slots:
-                return await asyncio.get_running_loop().run_in_executor(self.executor, work, *arguments)
-        finally:
-            self._waiting -= 1
-
     def close(self) -> None:
         """Shut down the thread pool."""
-        self.executor.shutdown(wait=False)
-
-
-def _lower_thread_priority() -> None:
-    """Lower this thread's priority, so that a burst of logons does not delay trading."""
-    set_thread_niceness(_NICE)
+        self.pool.close()
 
 
 def verify_password(password_hash: str, password: bytes) -> bool:

@@ -444,7 +444,7 @@ async def blocked_password_checks(running: Venue) -> AsyncIterator[threading.Eve
     resume = threading.Event()
     try:
         for _ in range(CREDENTIAL_CHECKS):
-            running.fix_port().authenticator.executor.submit(resume.wait)
+            running.fix_port().authenticator.pool.executor.submit(resume.wait)
         yield resume
     finally:
         resume.set()

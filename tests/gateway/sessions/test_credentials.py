@@ -1,4 +1,4 @@
-"""Password checks do not delay trading."""
+"""Password checks neither starve nor delay trading."""
 
 import asyncio
 import os
@@ -7,21 +7,44 @@ import sys
 import threading
 from contextlib import closing
 
-from ordinal.gateway.sessions.credentials import Authenticator, hashed_password
+import pytest
+
+from ordinal.gateway.sessions.credentials import Authenticator, HashingPool, hashed_password
 
 
-def test_password_threads_run_at_lower_priority() -> None:
-    check = Authenticator(500, 30)
-    nice = check.executor.submit(lambda: os.getpriority(os.PRIO_PROCESS, threading.get_native_id())).result()
-    check.close()
-    assert nice > os.getpriority(os.PRIO_PROCESS, threading.get_native_id())
+async def list_priorities(attempts: list[tuple[str, bool]]) -> list[str]:
+    """Return the priority of each check, given its address and whether its password is valid. All arrive at once."""
+    priorities, own = {}, os.nice(0)
+
+    def check(number: str) -> bool:
+        niceness = os.getpriority(os.PRIO_PROCESS, threading.get_native_id())
+        priorities[int(number)] = "normal" if niceness == own else "low"
+        return attempts[int(number)][1]
+
+    with closing(HashingPool()) as pool:
+        await asyncio.gather(*(pool.run(site, check, str(number)) for number, (site, _) in enumerate(attempts)))
+    return [priorities[number] for number in range(len(attempts))]
+
+
+async def test_valid_passwords_keep_the_normal_priority_beside_a_guesser() -> None:
+    attempts = [("guesser", False)] * 50 + [("member", True)] * 50
+    assert await list_priorities(attempts) == ["normal"] * 3 + ["low"] * 47 + ["normal"] * 50
+
+
+async def test_many_addresses_share_one_budget_of_guesses() -> None:
+    assert await list_priorities([(f"guesser {n}", False) for n in range(50)]) == ["normal"] * 30 + ["low"] * 20
+
+
+async def test_budget_of_guesses_is_renewed(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("ordinal.gateway.sessions.credentials.FAILED_LOGONS_S", 0)
+    assert await list_priorities([("guesser", False)] * 5) == ["normal"] * 5
 
 
 def test_password_threads_start_in_a_process_of_the_lowest_priority() -> None:
     """Only root may raise a priority, so an attempt would fail every Logon of a venue that runs under `nice`."""
     program = (
-        "import os; from ordinal.gateway.sessions.credentials import Authenticator; os.nice(19); "
-        "print(Authenticator(500, 30).executor.submit(os.nice, 0).result())"
+        "import os; from ordinal.gateway.sessions.credentials import HashingPool; os.nice(19); "
+        "print(HashingPool()._background.submit(os.nice, 0).result())"
     )
     assert subprocess.check_output([sys.executable, "-c", program], text=True) == "19\n"
 
