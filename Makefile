@@ -88,10 +88,8 @@ test-long: $(INSTALLED_LONG) system-packages chromium network-tools $(JSPUREFIX)
 	$(BIN)/pytest -m "long and not soak" $(ALONE)
 
 .PHONY: long-tests long-simulations
-# A venue runs queries of its log and checks passwords at niceness 10. These tests have the same niceness, so that one
-# test's load cannot starve that work in the venue of another.
 long-tests:
-	nice -n 10 $(BIN)/pytest -m "long and not soak" $(PARALLEL) 3 $(addprefix --ignore ,$(ALONE) tests/simulation)
+	$(BIN)/pytest -m "long and not soak" $(PARALLEL) 3 $(addprefix --ignore ,$(ALONE) tests/simulation)
 
 # Simulated time has no deadlines, so these use the CPU time that the other tests leave.
 long-simulations:

@@ -9,7 +9,7 @@ An API is built from these parts. `gateway/ledger_api/run_ledger.py` shows how t
     Defences              The checks of Host and Origin, the security headers, and the limit on wrong tokens
     HttpListener          The connection limit, TLS and header limits
     build_openapi         The OpenAPI document of a list of routes
-    ChildQueries          Reads the log in a child process
+    QueryRunner           Reads the log in a child process
 
 An error code has the same HTTP status in every API.
 """

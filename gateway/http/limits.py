@@ -39,4 +39,4 @@ class HttpLimits:
     console_queries: int = 2
     """Order traces and replays that the console runs at once, each in its own process. Further ones wait."""
     console_query_timeout_ms: int = 30_000
-    """Time after which such a process is killed."""
+    """Time for such a query, including its wait."""

@@ -101,8 +101,9 @@ class ApiServer:
             relay.serve(relay.subjects.ledger(name, method), partial(self._answer, method))
 
     async def close(self) -> None:
-        """Close all sockets."""
+        """Close all sockets, and end the child processes."""
         await asyncio.gather(*(listener.close() for listener in self._listeners))
+        await self._statements.close()
 
     def _authenticate(self, request: web.Request) -> Token:
         token = request[_TOKEN] = authenticate(self._tokens, request.headers.get("Authorization", ""))

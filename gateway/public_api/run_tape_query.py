@@ -1,7 +1,6 @@
-"""The child process that reads one page of older trades or candles from the tapes, backwards."""
+"""Reads one page of older trades or candles from the tapes, backwards. It runs in a child process."""
 
 import heapq
-import sys
 from collections import defaultdict
 from collections.abc import Iterator
 from itertools import islice, takewhile
@@ -11,7 +10,6 @@ from typing import NamedTuple
 import msgspec
 
 from ordinal.api import public_messages as messages
-from ordinal.api.errors import ApiError
 from ordinal.exchange.decoding.trade_window import TradeKey
 from ordinal.exchange.hosting.engine import select_engine
 from ordinal.exchange.hosting.process_config import ProcessConfig
@@ -22,10 +20,9 @@ from ordinal.exchange.records.positions import StreamPosition
 from ordinal.exchange.records.trading import operator_commands, reference_data, scripts, trade_tape
 from ordinal.exchange.records.trading.market_data import PublicTrade
 from ordinal.exchange.records.trading.trade_tape import TapePayload, Trade, TradeAmended
-from ordinal.exchange.streams.api import History, HistoryRemovedError, LogError
+from ordinal.exchange.streams.api import History, HistoryRemovedError
 from ordinal.exchange.streams.search import find_first
 from ordinal.exchange.streams.venue_time import Timeline
-from ordinal.gateway.http.child_query import answer_query
 from ordinal.gateway.public_api.presenter import INTERVALS, present_candle, present_trade
 from ordinal.gateway.public_api.ranges import Place, TapeQuery, TapeSource
 from ordinal.times import UtcNs
@@ -193,15 +190,6 @@ def read_page(history: History, query: TapeQuery) -> messages.Trades | messages.
     return _read_trades(history, query) if interval is None else _read_candles(history, query, interval)
 
 
-def _print_page(config: ProcessConfig, query: TapeQuery) -> None:
-    try:
-        page = read_page(select_engine(config).open_history(), query)
-    except LogError as error:
-        if not error.retryable:
-            raise
-        raise ApiError("not_ready", "the log cannot be read at the moment; retry later") from error
-    sys.stdout.buffer.write(msgspec.json.encode(page))
-
-
-if __name__ == "__main__":
-    answer_query("tape-query", TapeQuery, _print_page)
+def encode_page(config: ProcessConfig, query: TapeQuery) -> bytes:
+    """Open the log, and return the JSON of a page. Raises LogError."""
+    return msgspec.json.encode(read_page(select_engine(config).open_history(), query))

@@ -7,6 +7,7 @@ from contextlib import AsyncExitStack
 
 from ordinal.api.errors import ApiError
 from ordinal.api.tasks import start_awaited
+from ordinal.api.time_limits import MEMBER_QUERY_TIMEOUT_S
 from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.market_data.feed import Listener, MarketDataFeed, MarketDataLimits
 from ordinal.exchange.market_data.updates import InstrumentUpdate
@@ -14,15 +15,13 @@ from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.streams.api import StreamClient, is_unexpected
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import kind_and_reason
-from ordinal.gateway.http.child_query import ChildQueries
+from ordinal.gateway.http.child_query import QueryRunner
 from ordinal.gateway.public_api.presenter import MarketPresenter
 from ordinal.gateway.public_api.ranges import TapeQuery
+from ordinal.gateway.public_api.run_tape_query import encode_page
 from ordinal.times import MonotonicNs
 
 log = logger()
-
-TAPE_QUERY_TIMEOUT_MS = 20_000
-"""Time after which a query of the tapes is given up. Only one runs at a time, because anyone may ask."""
 
 _FIRST_RETRY_S, _MAX_RETRY_S = 1.0, 30.0
 _LOADING = "market data is loading; retry later"
@@ -41,7 +40,8 @@ class MarketDataSource:
         self._get_state = get_state
         self._connect = connect
         self._config = config
-        self._tapes = ChildQueries("ordinal.gateway.public_api.run_tape_query", config.path, 1, TAPE_QUERY_TIMEOUT_MS)
+        remedy = "retry later, or ask for a shorter interval"
+        self.tapes = QueryRunner(config.path, MEMBER_QUERY_TIMEOUT_S, remedy, is_background=True, slots=1)
         self._feed: MarketDataFeed | None = None
         self._reason = _LOADING
         self.failure = ""
@@ -73,13 +73,7 @@ class MarketDataSource:
 
     async def query_tapes(self, holder: str, query: TapeQuery) -> bytes:
         """Return the JSON of a page that the feed does not have, once it is the holder's turn. Raises ApiError."""
-        try:
-            return await self._tapes.run(holder, query)
-        except ApiError as error:
-            if error.code != "query_timeout":
-                raise
-            problem = f"reading these older trades took over {TAPE_QUERY_TIMEOUT_MS} ms"
-            raise ApiError(error.code, f"{problem}; retry later, or ask for a shorter interval") from error
+        return await self.tapes.run(holder, encode_page, query)
 
     async def run(self) -> None:
         """Follow the market until cancelled."""

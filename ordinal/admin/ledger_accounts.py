@@ -44,7 +44,7 @@ async def read_balances(queries: LogQueries, names: Collection[str], service: st
 
 async def read_scales(queries: LogQueries) -> dict[str, int]:
     """Return the scale of each asset that the ledger has. Raises CommandError if it cannot be read."""
-    if queries.children is not None:  # otherwise a replay is as quick, and needs no running service
+    if queries.runner is not None:  # otherwise a replay is as quick, and needs no running service
         with suppress(ApiError):
             return {it.asset: it.scale for it in await _ask_service(queries, LedgerClient.list_assets)}
     return await queries.run(ReadScales())

@@ -53,7 +53,7 @@ class NotSettledError(UnreachableError):
     """The stored log does not have all the records that a query needs yet."""
 
 
-class _Query(Struct, frozen=True, tag=True):
+class _Query(Struct, frozen=True):
     pass
 
 
@@ -347,19 +347,3 @@ class FindDamage(_Query, frozen=True):
             return find_unaccepted_damage(deployment.data_dir, Path(self.file))
         except (NotApplicableError, OSError) as error:
             raise UsageError(reason_of(error)) from error
-
-
-AnyQuery = (
-    ListOrders
-    | CountOrders
-    | FindContractsInUse
-    | ListCommands
-    | ListNews
-    | ExportInstruments
-    | ReadScales
-    | ReadBalances
-    | ReadSettledRecord
-    | FindPublishedEnd
-    | FindTakeover
-    | FindDamage
-)

@@ -2,6 +2,7 @@
 
 import asyncio
 import math
+import time
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import asynccontextmanager, contextmanager, suppress
 from dataclasses import replace
@@ -111,7 +112,7 @@ class OperatorService:
     async def call(self, who: str, call: AdminCall, authorize: Callable[[], Token | None] = lambda: None) -> bytes:
         """Run a request of `who`, and return its JSON. Raises ApiError. `authorize` is that of the Context."""
         route = _ROUTES[call.method, call.path]
-        queries = replace(self._lists if call.method == "GET" else self._checks, holder=who)
+        queries = replace(self._lists if call.method == "GET" else self._checks, holder=who, since=time.monotonic())
         context = replace(
             self._context,
             who=who,
@@ -195,6 +196,8 @@ class OperatorService:
         """Stop publishing news, and close the connections that a service with a `config_path` keeps."""
         await self._context.news.close()
         await self._context.streams.close()
+        await self._lists.close()
+        await self._checks.close()
         while self._readers:
             await self._readers.popitem()[1].close()
 

@@ -62,10 +62,10 @@ class _RecordsQuery(Request, frozen=True):
 
 async def list_streams(context: Context, parameters: Request) -> Streams:
     """List the partitions, streams and projections whose records can be read."""
-    partitions, projections = [], []
+    partitions, projections, since = [], [], time.monotonic()
     for name in _list_served(context.venue):
         state = await context.streams.fetch_state(name)
-        outline = await context.streams.read_outline(context.who, OutlineQuery(_settle(name, state)))
+        outline = await context.streams.read_outline(context.who, OutlineQuery(_settle(name, state)), since)
         lost = [LostRange(*lost_range) for lost_range in outline.lost_ranges]
         partitions.append(PartitionEntry(name, state.settled, outline.streams, lost))
     for name, entry in context.venue.projections.items():
@@ -90,11 +90,13 @@ async def read_records(context: Context, parameters: _RecordsQuery) -> RecordPag
     await _check_request(context, parameters, state)
     # A projection that has only just ended may have yet to write its last records.
     had_ended = bool(await _explain_end(context, partition, stream))
-    page = await _read_page(context, parameters, state)
+    page = await _read_page(context, parameters, state, deadline)
     while not page.count and page.next < parameters.to and time.monotonic() < deadline:
         if page.next >= state.settled:
             state = await _wait_for_records(context, parameters, state, deadline)
-        page = await _read_page(context, replace(parameters, first=page.next, last_time=page.last_time or 0), state)
+        page = await _read_page(
+            context, replace(parameters, first=page.next, last_time=page.last_time or 0), state, deadline
+        )
     if not page.count and state.settled <= page.next < parameters.to:
         if had_ended and (reason := await _explain_end(context, partition, stream)):
             raise ApiError("projection_ended", reason)
@@ -141,7 +143,9 @@ async def _is_expected(context: Context, partition: str, stream: str) -> bool:
     return is_known and source in venue.symbol_partitions and stream == user_stream(source, name)
 
 
-async def _read_page(context: Context, parameters: _RecordsQuery, state: PartitionState) -> Page:
+async def _read_page(
+    context: Context, parameters: _RecordsQuery, state: PartitionState, since: MonotonicSeconds
+) -> Page:
     token = context.authorize()
     query = PageQuery(
         settled=_settle(parameters.partition, state),
@@ -154,7 +158,7 @@ async def _read_page(context: Context, parameters: _RecordsQuery, state: Partiti
         shows_private_news=token is None or token.role in _NEWS_ROLES,
         is_administrator=token is None or token.role == "administrator",
     )
-    page = await context.streams.read_page(context.who, query)
+    page = await context.streams.read_page(context.who, query, since)
     context.authorize()  # it may have waited for its turn
     return page
 

@@ -6,6 +6,7 @@ somebody reads.
 """
 
 import asyncio
+import sys
 from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 from typing import NamedTuple
@@ -15,13 +16,14 @@ import msgspec
 from ordinal.admin.operator_peer import OperatorPeer
 from ordinal.api.errors import ApiError
 from ordinal.api.tasks import spawn, start_awaited
+from ordinal.api.time_limits import PAGE_TIMEOUT_S
 from ordinal.config.deployment import Deployment
 from ordinal.exchange.streams.api import PartitionState
 from ordinal.exchange.telemetry.status import Check
-from ordinal.gateway.http.child_query import ChildWorker
-from ordinal.history import pages
-from ordinal.history.pages import Outline, OutlineQuery, Page, PageQuery
+from ordinal.gateway.http.child_query import QueryRunner
+from ordinal.history.pages import Outline, OutlineQuery, Page, PageQuery, answer_consumer
 from ordinal.remedies import format_command
+from ordinal.times import MonotonicSeconds
 
 _POLL_S = 0.05
 _IDLE_S = 60
@@ -41,24 +43,31 @@ class StreamSource:
     ) -> None:
         self.list_checks = list_checks
         self._deployment = deployment
-        self._worker = None if config_path is None else ChildWorker(pages.__name__, config_path)
+        self._runner: QueryRunner | None = None
+        if config_path is not None:  # the HTTP server bounds the unfinished reads of each token
+            self._runner = QueryRunner(config_path, PAGE_TIMEOUT_S, is_background=True, slots=1, per_holder=sys.maxsize)
         self._peer: OperatorPeer | None = None
         self._polls: dict[str, _Poll] = {}
         self._was_used = False
         self._releasing: asyncio.Task[None] | None = None
 
-    async def read_page(self, holder: str, query: PageQuery) -> Page:
-        """Return a page, once it is the holder's turn. Raises ApiError."""
-        return msgspec.json.decode(await self._ask(holder, query), type=Page)
+    async def read_page(self, holder: str, query: PageQuery, since: MonotonicSeconds) -> Page:
+        """Return a page, at most PAGE_TIMEOUT_S after `since`. Raises ApiError."""
+        return msgspec.json.decode(await self._ask(holder, query, since), type=Page)
 
-    async def read_outline(self, holder: str, query: OutlineQuery) -> Outline:
-        """Return the outline of a partition, once it is the holder's turn. Raises ApiError."""
-        return msgspec.json.decode(await self._ask(holder, query), type=Outline)
+    async def read_outline(self, holder: str, query: OutlineQuery, since: MonotonicSeconds) -> Outline:
+        """Return the outline of a partition, at most PAGE_TIMEOUT_S after `since`. Raises ApiError."""
+        return msgspec.json.decode(await self._ask(holder, query, since), type=Outline)
 
-    async def _ask(self, holder: str, query: PageQuery | OutlineQuery) -> bytes:
-        if self._worker is None:
+    async def _ask(self, holder: str, query: PageQuery | OutlineQuery, since: MonotonicSeconds) -> bytes:
+        if self._runner is None:
             raise ApiError("not_ready", f"only a monitor serves streams; see {format_command('status')}")
-        return await self._worker.run(holder, query)
+        try:
+            return await self._runner.run(holder, answer_consumer, query, since)
+        except ApiError as error:
+            if error.code != "query_timeout":
+                raise
+            raise ApiError("not_ready", error.message) from error  # which consumers retry
 
     async def fetch_state(self, partition: str, streams: Iterable[str] = ()) -> PartitionState:
         """Return the current ends of a partition and of those `streams` that exist. Raises CommandError."""
@@ -88,12 +97,7 @@ class StreamSource:
             self._was_used = False
             await asyncio.sleep(_IDLE_S)
             if not self._was_used:
-                await self._release()
-
-    async def _release(self) -> None:
-        await self._disconnect()
-        if self._worker is not None:
-            await self._worker.stop()
+                await self._disconnect()
 
     async def _disconnect(self) -> None:
         peer, self._peer = self._peer, None
@@ -106,4 +110,6 @@ class StreamSource:
             self._polls.popitem()[1].state.cancel()
         if self._releasing is not None:
             self._releasing.cancel()
-        await self._release()
+        if self._runner is not None:
+            await self._runner.close()
+        await self._disconnect()

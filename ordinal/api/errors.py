@@ -77,6 +77,10 @@ class ApiError(Exception):
         self.message = message
         self.outcome = outcome
 
+    def __reduce__(self) -> tuple[type["ApiError"], tuple[str, str, Any]]:
+        """Let the error be pickled, to pass from one process to another."""
+        return type(self), (self.code, self.message, self.outcome)
+
     @property
     def http_status(self) -> int:
         """The status of the response that carries this error."""

@@ -64,6 +64,7 @@ from ordinal.api.admin_messages import (
     VenueEntities,
 )
 from ordinal.api.errors import TEMPORARY_CODES, ApiError, Error
+from ordinal.api.time_limits import PAGE_TIMEOUT_S, QUERY_TIMEOUT_S
 from ordinal.client.http import MisconfiguredError, NotSentError, convert_client_errors, format_target
 from ordinal.client.operator_http import open_http
 from ordinal.exchange.records.tables import Table
@@ -79,8 +80,11 @@ from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.times import UtcNs
 
 _ORDERS_PER_PAGE = 10_000
-_WAIT_S, _PAGE_TIMEOUT_S = 10, 30
-"""How long the venue may wait for a record, and the time after which it counts as hung."""
+_WAIT_S = 10
+"""How long the venue may wait for a record."""
+_PAGE_TIMEOUT_S = _WAIT_S + PAGE_TIMEOUT_S + 5
+_TIMEOUT_S = QUERY_TIMEOUT_S + 60
+"""After its queries, a command must still be published and applied."""
 _FIRST_RETRY_S, _LAST_RETRY_S = 0.05, 1.0
 _PATIENCE_S = 120
 """Outlasts a restart of the venue, and a leader election."""
@@ -530,7 +534,10 @@ def _drop_unknown_keys(value: object, schema: Type) -> object:
 
 @asynccontextmanager
 async def connect_admin(
-    address: str | Path | Sequence[str], token: str = "", tls: ssl.SSLContext | None = None, timeout_s: float = 300
+    address: str | Path | Sequence[str],
+    token: str = "",
+    tls: ssl.SSLContext | None = None,
+    timeout_s: float = _TIMEOUT_S,
 ) -> AsyncIterator[AdminClient]:
     """Yield a client for a URL such as `https://host:9080`, or for the path of the service's Unix socket.
 
@@ -538,7 +545,7 @@ async def connect_admin(
             await admin.halt("ALFA", why="news pending")
 
     With the URLs of several nodes, the client turns to the next one after a request that a node could not serve.
-    `tls` replaces the system's certificate authorities.
+    `tls` replaces the system's certificate authorities. The default `timeout_s` outlasts the venue's own time limits.
     """
     addresses: deque[str | Path] = deque([address] if isinstance(address, str | Path) else address)
     if not addresses:

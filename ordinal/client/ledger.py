@@ -14,8 +14,10 @@ from typing import TYPE_CHECKING, TypeVar
 import msgspec
 
 from ordinal.api.errors import TEMPORARY_CODES, ApiError
+from ordinal.api.time_limits import QUERY_TIMEOUT_S
 from ordinal.client.http import NotSentError, convert_client_errors, format_target
 from ordinal.client.operator_http import open_http
+from ordinal.exchange.ledger.service.limits import LedgerServiceLimits
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.gateway.ledger_api.calls import LedgerCall
 from ordinal.gateway.ledger_api.operations import (
@@ -51,6 +53,11 @@ Transport = Callable[[LedgerCall], Awaitable[bytes]]
 _Response = TypeVar("_Response")
 _FIRST_DELAY_S = 0.05
 _MAX_DELAY_S = 1.0
+_READING_S = {
+    "/v1/statements/{day}": QUERY_TIMEOUT_S,
+    "/v1/accounts/{account}/history": LedgerServiceLimits().ledger_timeout_ms / 1000,
+}
+"""The time for which the service may read its log. An attempt gets it in addition to the client's timeout."""
 
 
 class LedgerClient:
@@ -186,7 +193,8 @@ async def connect(
             await ledger.submit(Transfer("ACME", "BOLT", "10.50", "USD"), reference="invoice-17")
 
     `tls` replaces the system's certificate authorities. A request is retried for up to `timeout_s` seconds while the
-    service is restarting or overloaded. If the very first connection fails, the request fails at once.
+    service is restarting or overloaded. If the very first connection fails, the request fails at once. A statement or a
+    history also gets the time for which the service may read its log.
     """
     async with open_http(address, token, tls) as (http, url):
         yield LedgerClient(HttpTransport(http, url, timeout_s).send)
@@ -205,7 +213,7 @@ class RetryingTransport(ABC):
         unknown: ApiError | None = None
         while True:
             try:
-                return await self._send_once(call, deadline - time.monotonic())
+                return await self._send_once(call, deadline - time.monotonic() + _READING_S.get(call.path, 0))
             except ApiError as error:
                 is_temporary = error.code in TEMPORARY_CODES and self._has_connected
                 if not is_temporary or time.monotonic() + delay_s >= deadline:

@@ -62,7 +62,7 @@ _SITE_REMEDY = "start the game with --public-url and the address that the player
 _TEACHERS_PATHS = ("/metrics", PIPELINE_ROUTE.path)
 _BODY_BYTES = 4_096
 _TOKEN_BYTES = 16 * 1024 * 1024
-_TIMEOUT_S = 10
+_LEDGER_TIMEOUT_S = 15
 _BOT_TIMEOUT_S = 2
 _TRADES_INTERVAL_S = 0.25
 _TRADE_UPDATES_PER_PLAYER_UPDATE = 4
@@ -90,8 +90,8 @@ class GameServer:
         record = directory.read_record() or create_record(directory.read_next_case())
         async with AsyncExitStack() as stack:
             socket_path = admin_socket(data_dir, self._config.name)
-            admin = await stack.enter_async_context(connect_admin(socket_path, timeout_s=_TIMEOUT_S))
-            ledger = LedgerConnections(self._config, [self._config.name], _TIMEOUT_S)
+            admin = await stack.enter_async_context(connect_admin(socket_path))
+            ledger = LedgerConnections(self._config, [self._config.name], _LEDGER_TIMEOUT_S)
             stack.push_async_callback(ledger.close)
             floor, observer = Floor(admin, ledger), Observer(admin, record.first_trade)
             own_origin = addresses.format_own_origin(self._host, self._port)

@@ -1,4 +1,4 @@
-"""Reads the pages of records that consumers get over HTTP. This module is also the child process that does so.
+"""Reads the pages of records that consumers get over HTTP. It runs in a child process.
 
 A consumer knows only a position, so every way in which that position can have lost its meaning must be an error
 (architecture, rule 13):
@@ -27,7 +27,6 @@ from ordinal.exchange.record_text import HIDDEN, RecordJson, json_to_line, recor
 from ordinal.exchange.records.positions import End, Epoch, Position, Record, skip_lost
 from ordinal.exchange.streams.api import History, HistoryRemovedError, LogError, StoredPartition
 from ordinal.exchange.telemetry.reasons import reason_of
-from ordinal.gateway.http.child_query import answer_queries
 from ordinal.times import UtcNs
 
 PAGE_BYTES = 256 * 1024
@@ -255,9 +254,10 @@ def _hide(fields: Mapping[str, object], names: tuple[str, ...]) -> Mapping[str, 
     return {**fields, **{name: HIDDEN for name in names if fields.get(name)}}
 
 
-def _create_reader(config: ProcessConfig) -> Callable[[PageQuery | OutlineQuery], bytes]:
-    return PageReader(select_engine(config).open_history).answer
+_readers: dict[str, PageReader] = {}
+"""By data directory. A child keeps its view, because opening the log takes longer than reading a page."""
 
 
-if __name__ == "__main__":
-    answer_queries("stream-reader", PageQuery | OutlineQuery, _create_reader)
+def answer_consumer(config: ProcessConfig, query: PageQuery | OutlineQuery) -> bytes:
+    """Return the JSON of a Page or an Outline. Raises ApiError."""
+    return _readers.setdefault(config.data_dir, PageReader(select_engine(config).open_history)).answer(query)

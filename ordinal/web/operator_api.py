@@ -26,13 +26,13 @@ from ordinal.gateway.http.application import (
     send_result,
     serve_with_context,
 )
-from ordinal.gateway.http.limits import RequestLimits
+from ordinal.gateway.http.child_query import QueryRunner
+from ordinal.gateway.http.limits import HttpLimits, RequestLimits
 from ordinal.gateway.http.routes import Route
 from ordinal.gateway.http.schemas import collect_parameters
 from ordinal.gateway.http.tokens import authenticate, name_holder
 from ordinal.monitor.monitor import Monitor
 from ordinal.web.access import identify_viewer
-from ordinal.web.console.log_queries import LogQueryRunner
 from ordinal.web.console.operator_routes import CONSOLE_ROUTES, PIPELINE_ROUTE, ConsoleContext
 from ordinal.web.sign_in import SIGN_IN_ROUTE
 from ordinal.web.valuation import Valuer
@@ -54,7 +54,10 @@ class OperatorApi:
     def __init__(self, service: OperatorService, monitor: Monitor, valuer: Valuer, timeout_ms: int) -> None:
         self._service = service
         self._monitor = monitor
-        self._console = ConsoleContext(monitor, valuer.ledger, LogQueryRunner(monitor.config))
+        limits, remedy = monitor.config.limits.select(HttpLimits), "use the command line on the venue's host"
+        timeout_s, slots = limits.console_query_timeout_ms / 1000, limits.console_queries
+        queries = QueryRunner(monitor.config.path, timeout_s, remedy, is_background=False, slots=slots)
+        self._console = ConsoleContext(monitor, valuer.ledger, queries)
         self._valuer = valuer
         self._timeout_ms = timeout_ms
 
@@ -62,6 +65,7 @@ class OperatorApi:
         """Add the routes for clients with a bearer token, and the one that redeems a sign-in link."""
         self._add_routes(application, self._identify, self._identify_viewer, "token:")
         add_open_routes(application, [SIGN_IN_ROUTE], self._serve_sign_in)
+        application.on_cleanup.append(lambda _: self._console.queries.close())
 
     def add_to_socket(self, application: web.Application) -> None:
         """Add the routes for the clients of a Unix socket."""

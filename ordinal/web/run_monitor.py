@@ -124,6 +124,7 @@ async def _serve_http(
     async with AsyncExitStack() as stack:
         stack.push_async_callback(valuer.ledger.close)
         stack.push_async_callback(operator.close)
+        stack.push_async_callback(source.tapes.close)
         for host, port, application, tls in ports:
             try:
                 listening = bind_tcp(host, port, limits)

@@ -1,7 +1,7 @@
 // What the screens know of the game, the market and the news, and whether that is current.
 // Ages are measured with Date.now(), because performance.now() may stand still while a phone sleeps.
 
-import { attempt, get, poll } from "../api.js";
+import { attempt, get, poll, STATUS_TIMEOUT_MS } from "../api.js";
 import { subscribe } from "../feed.js";
 
 const POLL_MS = 1000;
@@ -79,7 +79,8 @@ export class LiveGame {
       this.error = error;
       this.onChange();
     };
-    await attempt(async () => this.accept(await get(this.path, {}, this.signal), number), onError, this.signal);
+    const load = async () => this.accept(await get(this.path, {}, this.signal, STATUS_TIMEOUT_MS), number);
+    await attempt(load, onError, this.signal);
   }
 
   /** Take the state of a response, unless that of a later request has overtaken it. */

@@ -1,18 +1,11 @@
-"""The console's queries of the log, and the child processes that run them (decision 176)."""
+"""The console's queries of the log, which `run_log_query.py` answers."""
 
 from datetime import datetime
-from typing import Annotated, TypeVar
+from typing import Annotated
 
-import msgspec
 from msgspec import Meta
 
 from ordinal.api.schemas import Request, matching
-from ordinal.exchange.hosting.process_config import ProcessConfig
-from ordinal.gateway.http.child_query import ChildQueries
-from ordinal.gateway.http.limits import HttpLimits
-
-_ENTRY_MODULE = "ordinal.web.console.run_log_query"
-_Result = TypeVar("_Result")
 
 
 class TraceQuery(Request, frozen=True, tag="trace"):
@@ -65,16 +58,3 @@ class CalendarQuery(Request, frozen=True, tag="calendar"):
 
 
 LogQuery = TraceQuery | BookQuery | OrdersQuery | MessagesQuery | BalancesQuery | CalendarQuery
-
-
-class LogQueryRunner:
-    """Runs each query in a new process, because a replay would block the monitor's event loop for seconds."""
-
-    def __init__(self, config: ProcessConfig) -> None:
-        limits = config.limits.select(HttpLimits)
-        slots, timeout_ms = limits.console_queries, limits.console_query_timeout_ms
-        self._children = ChildQueries(_ENTRY_MODULE, config.path, slots, timeout_ms)
-
-    async def run(self, holder: str, query: LogQuery, result: type[_Result]) -> _Result:
-        """Return the result of a query, once it is the holder's turn. Raises ApiError."""
-        return msgspec.json.decode(await self._children.run(holder, query), type=result)

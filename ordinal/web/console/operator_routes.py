@@ -2,7 +2,7 @@
 
 from collections.abc import Container
 from decimal import Decimal
-from typing import NamedTuple
+from typing import NamedTuple, cast
 
 from ordinal.api.schemas import Request
 from ordinal.client.ledger import LedgerClient
@@ -19,6 +19,7 @@ from ordinal.exchange.telemetry.status import (
     select_latest_sessions,
     select_unread,
 )
+from ordinal.gateway.http.child_query import QueryRunner
 from ordinal.gateway.http.routes import ANYONE, Route
 from ordinal.gateway.http.search import Search, SearchText
 from ordinal.gateway.http.settled import Settled, select_omitted
@@ -28,7 +29,7 @@ from ordinal.monitor.market_state import list_active_switches, select_markets
 from ordinal.monitor.monitor import Monitor
 from ordinal.monitor.pipeline import Pipeline
 from ordinal.polling import group_rejected_logons, list_statuses, select_statuses
-from ordinal.web.console.log_queries import BookQuery, LogQueryRunner, MessagesQuery, OrdersQuery, TraceQuery
+from ordinal.web.console.log_queries import BookQuery, MessagesQuery, OrdersQuery, TraceQuery
 from ordinal.web.console.operator_responses import (
     AccountRow,
     InstrumentRow,
@@ -43,6 +44,7 @@ from ordinal.web.console.operator_responses import (
     Trace,
     Unready,
 )
+from ordinal.web.console.run_log_query import run_query
 from ordinal.web.valuation import MonitorLedger, read_member_balances
 
 _ACCOUNTS_PER_PAGE = 25
@@ -74,7 +76,7 @@ class ConsoleContext(NamedTuple):
 
     monitor: Monitor
     ledger: MonitorLedger
-    queries: LogQueryRunner
+    queries: QueryRunner
     holder: str = ""
 
 
@@ -126,22 +128,22 @@ def _present_session(row: SessionStatus, unread: UnreadReports | None, rejected_
 
 async def list_orders(context: ConsoleContext, parameters: OrdersQuery) -> OrderList:
     """List recently accepted orders."""
-    return await context.queries.run(context.holder, parameters, OrderList)
+    return cast(OrderList, await context.queries.run(context.holder, run_query, parameters))
 
 
 async def trace_order(context: ConsoleContext, parameters: TraceQuery) -> Trace:
     """List the records that one order caused."""
-    return await context.queries.run(context.holder, parameters, Trace)
+    return cast(Trace, await context.queries.run(context.holder, run_query, parameters))
 
 
 async def replay_book(context: ConsoleContext, parameters: BookQuery) -> PastBook:
     """Return an order book as of a time or a log position."""
-    return await context.queries.run(context.holder, parameters, PastBook)
+    return cast(PastBook, await context.queries.run(context.holder, run_query, parameters))
 
 
 async def list_messages(context: ConsoleContext, parameters: MessagesQuery) -> MessageList:
     """List a session's FIX messages, from the logs of the gateways on this node."""
-    return await context.queries.run(context.holder, parameters, MessageList)
+    return cast(MessageList, await context.queries.run(context.holder, run_query, parameters))
 
 
 async def list_phases(context: ConsoleContext, parameters: Search) -> InstrumentRows:

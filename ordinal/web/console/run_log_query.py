@@ -1,7 +1,6 @@
-"""The child process that answers one LogQuery of the console."""
+"""Answers the queries of the console, and finds past balances for statements, in a child process (decision 176)."""
 
 import asyncio
-import sys
 from collections import deque
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -9,8 +8,6 @@ from enum import Enum
 from itertools import islice
 from pathlib import Path
 from typing import cast
-
-import msgspec
 
 from ordinal.api.errors import ApiError
 from ordinal.api.public_messages import Level, Status
@@ -33,7 +30,6 @@ from ordinal.exchange.streams.api import History, HistoryRemovedError, LogError
 from ordinal.exchange.streams.search import read_last
 from ordinal.exchange.streams.venue_time import find_by_time
 from ordinal.exchange.telemetry.reasons import reason_of
-from ordinal.gateway.http.child_query import answer_query
 from ordinal.gateway.ledger_api.statements import PastBalances, find_past_balances
 from ordinal.gateway.message_log.files import (
     ChunkKind,
@@ -261,11 +257,3 @@ def run_query(
     except (CheckFailedError, LogError) as error:  # no such order, or damaged history
         is_temporary = isinstance(error, LogError) and error.retryable
         raise ApiError("not_ready" if is_temporary else "not_found", printable(reason_of(error))) from error
-
-
-def _print_result(config: ProcessConfig, query: LogQuery) -> None:
-    sys.stdout.buffer.write(msgspec.json.encode(run_query(config, query)))
-
-
-if __name__ == "__main__":
-    answer_query("log-query", LogQuery, _print_result)

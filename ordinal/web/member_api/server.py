@@ -8,15 +8,16 @@ from functools import partial
 from aiohttp import web
 
 from ordinal.api.member_messages import STREAM_PATH, Authenticate
+from ordinal.api.time_limits import MEMBER_QUERY_TIMEOUT_S
 from ordinal.exchange.fair_queue import PacedQueue
 from ordinal.exchange.records.trading.entities import Token
 from ordinal.gateway.http.application import TokenGuard, add_open_routes, list_parameters, send_result
-from ordinal.gateway.http.limits import RequestLimits
+from ordinal.gateway.http.child_query import QueryRunner
+from ordinal.gateway.http.limits import HttpLimits, RequestLimits
 from ordinal.gateway.http.routes import CsvFile, Route
 from ordinal.gateway.http.tokens import authenticate, check_role, read_secret
 from ordinal.monitor.monitor import Monitor
 from ordinal.times import MonotonicNs
-from ordinal.web.console.log_queries import LogQueryRunner
 from ordinal.web.member_api.connection import MEMBER_MESSAGE_BYTES, MemberConnection
 from ordinal.web.member_api.members import Members, TokenAccess
 from ordinal.web.member_api.news import NEWS_ROUTE, NewsContext
@@ -40,9 +41,11 @@ class MemberApi:
         self._monitor = monitor
         self._members = members
         self._valuer = valuer
+        slots = monitor.config.limits.select(HttpLimits).console_queries
+        self._replay = QueryRunner(monitor.config.path, MEMBER_QUERY_TIMEOUT_S, is_background=True, slots=slots)
         self._statements = StatementReader(
             valuer.ledger,
-            LogQueryRunner(monitor.config),
+            self._replay,
             lambda: CalendarVersion(monitor.entities.calendar, monitor.steps_back),
         )
         self._timeout_ms = timeout_ms
@@ -57,6 +60,7 @@ class MemberApi:
         add_open_routes(application, [DEMO_TOKENS_ROUTE], self._serve_demo_tokens)
         add_open_routes(application, [NEWS_ROUTE], self._serve_news)
         application.router.add_get(STREAM_PATH, self._serve_stream, allow_head=False)
+        application.on_cleanup.append(lambda _: self._replay.close())
 
     def _identify(self, request: web.Request) -> Token:
         return authenticate(self._monitor.tokens, request.headers.get("Authorization", ""))

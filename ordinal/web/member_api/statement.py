@@ -7,7 +7,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from datetime import date, datetime
 from decimal import Decimal
-from typing import Annotated, NamedTuple
+from typing import Annotated, NamedTuple, cast
 
 import msgspec
 from msgspec import Meta
@@ -15,6 +15,7 @@ from msgspec import Meta
 from ordinal.api.errors import ApiError
 from ordinal.api.member_messages import STATEMENT_TRANSACTIONS, EntryKind, Statement, StatementEntry
 from ordinal.api.schemas import Request, matching
+from ordinal.api.time_limits import MEMBER_QUERY_TIMEOUT_S
 from ordinal.exchange.fair_queue import FairQueue
 from ordinal.exchange.record_text import to_datetime
 from ordinal.exchange.records.amounts import EXACT
@@ -22,17 +23,16 @@ from ordinal.exchange.records.ledger.names import RESERVED_ACCOUNTS
 from ordinal.exchange.records.trading.reference_data import CalendarSet
 from ordinal.exchange.reference.published_calendar import PublishedCalendar
 from ordinal.exchange.telemetry.log import logger
-from ordinal.gateway.http.child_query import QUERIES_PER_HOLDER
+from ordinal.gateway.http.child_query import QUERIES_PER_HOLDER, QueryRunner
 from ordinal.gateway.ledger_api.responses import Booked, Entry, Transaction
 from ordinal.gateway.ledger_api.statements import PastBalances
-from ordinal.web.console.log_queries import BalancesQuery, CalendarQuery, LogQueryRunner
+from ordinal.web.console.log_queries import BalancesQuery, CalendarQuery
+from ordinal.web.console.run_log_query import run_query
 from ordinal.web.member_api.presenter import as_number
 from ordinal.web.valuation import MonitorLedger
 
 STATEMENT_READS = 2
 """Pages that are read from the ledger at once. The members take turns."""
-STATEMENT_TIMEOUT_S = 25
-"""Time for one page, including its waits for turns. It is below the 30 s for which the Python client waits."""
 REMEMBERED_PAGES = 256
 """The pages whose opening balances are kept, so that the next page needs no replay of the log."""
 _YEARS = range(1971, 2200)
@@ -93,9 +93,7 @@ class CalendarVersion(NamedTuple):
 class StatementReader:
     """Reads pages from the ledger. `replay` finds past balances and the trading calendar in a child process."""
 
-    def __init__(
-        self, ledger: MonitorLedger, replay: LogQueryRunner, get_version: Callable[[], CalendarVersion]
-    ) -> None:
+    def __init__(self, ledger: MonitorLedger, replay: QueryRunner, get_version: Callable[[], CalendarVersion]) -> None:
         self._get_version = get_version
         self._calendar: tuple[CalendarVersion, PublishedCalendar] | None = None
         self._calendar_lock = asyncio.Lock()
@@ -108,16 +106,16 @@ class StatementReader:
     async def read(
         self, account: str, query: StatementQuery, read_booked: Callable[[], Awaitable[Booked]]
     ) -> Statement:
-        """Return one page within STATEMENT_TIMEOUT_S. Raises ApiError."""
+        """Return one page within MEMBER_QUERY_TIMEOUT_S. Raises ApiError."""
         try:
-            async with asyncio.timeout(STATEMENT_TIMEOUT_S):
+            async with asyncio.timeout(MEMBER_QUERY_TIMEOUT_S):
                 return await self._build_statement(account, query, read_booked)
         except TimeoutError as error:
             log.warning("statement timed out", account=account)
             remedy = "retry later"
             if query.last_day is not None:
                 remedy += ", or ask for a range that ends today, which is faster"
-            raise ApiError("query_timeout", f"the statement took over {STATEMENT_TIMEOUT_S} s; {remedy}") from error
+            raise ApiError("query_timeout", f"the statement took over {MEMBER_QUERY_TIMEOUT_S} s; {remedy}") from error
 
     async def _build_statement(
         self, account: str, query: StatementQuery, read_booked: Callable[[], Awaitable[Booked]]
@@ -162,7 +160,7 @@ class StatementReader:
             # An equal record is not enough, because the operator may have changed the calendar and changed it back.
             if known.record is version.record and known == version and calendar.days.follows(version.record):
                 return calendar
-        calendar = await self._replay.run(account, CalendarQuery(), PublishedCalendar)
+        calendar = cast(PublishedCalendar, await self._replay.run(account, run_query, CalendarQuery()))
         self._calendar = version, calendar
         return calendar
 
@@ -219,7 +217,7 @@ class StatementReader:
             return False
 
     async def _find_past(self, query: BalancesQuery) -> PastBalances:
-        return await self._replay.run(query.account, query, PastBalances)
+        return cast(PastBalances, await self._replay.run(query.account, run_query, query))
 
 
 def present_entries(account: str, transaction: Transaction) -> list[StatementEntry]:

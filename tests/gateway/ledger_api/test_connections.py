@@ -1,12 +1,14 @@
 """Slow and hostile clients, TLS, and the client's retries."""
 
 import asyncio
+import os
+import pickle
 import socket
 import ssl
 from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import IO, Any
+from typing import Any
 
 import pytest
 import trustme
@@ -180,19 +182,17 @@ async def test_token_evicts_its_own_connections_before_those_of_its_neighbours(a
 
 async def test_member_cannot_keep_statements_from_the_operator(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     """The member's statements do not end until the operator has its own."""
-    run_child, may_end = child_query._run_child, asyncio.Event()
+    runner, may_end = api.server._statements._for_members, asyncio.Event()
 
-    async def run_slowly(module: str, path: Path, job: StatementJob, *arguments: Any) -> bytes:
-        if job.reader.name == "admin":
-            return await run_child(module, path, job, *arguments)
+    async def answer_slowly(_request: bytes) -> bytes:
         await may_end.wait()
-        return b""
+        return pickle.dumps(None)
 
-    monkeypatch.setattr(child_query, "_run_child", run_slowly)
+    monkeypatch.setattr(runner, "_ask_child", answer_slowly)
     day = datetime.now(UTC).date()
     members = [await api.connect(token, timeout_s=DEADLINE_S) for token in ("bob", "bob-2")]
     requests = [asyncio.create_task(member.get_statement(day, "bob")) for member in members for _ in range(4)]
-    await until(lambda: api.server._statements._children._queue.count("member bob") == 8)
+    await until(lambda: runner._queue.count("member bob") == 8)
     assert await api.fail(f"/v1/statements/{day}?account=bob", token="bob-2") == (429, "overloaded")
     assert "alice" in await (await api.connect()).get_statement(day)
     may_end.set()
@@ -200,11 +200,10 @@ async def test_member_cannot_keep_statements_from_the_operator(api: Api, monkeyp
 
 
 async def test_unread_statements_count_against_their_token(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
-    async def write_much(_module: str, _path: Path, _job: StatementJob, file: IO[bytes], _timeout_ms: int) -> bytes:
-        file.truncate(64 * 1024 * 1024)
-        return b""
+    async def write_much(_runner: object, _holder: str, write: Any, _job: StatementJob) -> None:
+        os.truncate(write.args[0], 64 * 1024 * 1024)
 
-    monkeypatch.setattr(child_query, "_run_child", write_much)
+    monkeypatch.setattr(child_query.QueryRunner, "run", write_much)
     request = b"GET /v1/statements/2026-01-01 HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer read\r\n\r\n"
     reader, _ = await api.send(request)
     await reader.readuntil(b"200 OK")

@@ -376,12 +376,9 @@ async def test_the_serving_interpreter_never_reads_the_log(
 async def test_the_monitor_lists_orders_in_a_child_process(venue: RunningVenue, desk: Desk) -> None:
     pid = (await venue.processes())[await asyncio.to_thread(venue.find, "monitor")]
 
-    def count_faults_of_children() -> int:
-        return int(Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[8])
-
-    before = count_faults_of_children()
     await desk.admin.list_orders(limit=1)
-    assert count_faults_of_children() > before
+    children = Path(f"/proc/{pid}/task/{pid}/children").read_text().split()
+    assert any("child_query" in Path(f"/proc/{child}/cmdline").read_text() for child in children)
 
 
 async def test_cancel_does_not_wait_for_a_command_that_holds_the_stream(venue: RunningVenue, desk: Desk) -> None:

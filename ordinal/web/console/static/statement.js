@@ -5,7 +5,6 @@ import { el, patch } from "./dom.js";
 import { dateAndTime, grouped, subtract, toLabel } from "./format.js";
 import { actionButton, amount, field, form, notice, onAction, profit, table } from "./widgets.js";
 
-const TIMEOUT_MS = 40_000; // longer than the venue may take to replay its log for a past day
 const ENTRY_COLUMNS = [
   ["Kind", (entry) => el("b", toLabel(entry.kind)), "title"],
   ["Amount", (entry) => [profit(entry.amount), ` ${entry.asset}`], "aside.number"],
@@ -48,7 +47,7 @@ export class Statement {
     const signal = AbortSignal.any([this.#signal, this.#request.signal]);
     const cursor = pages.length > 0 && { cursor: pages.at(-1).next };
     const read = async () => {
-      this.#loaded = { query, pages: [...pages, await get("statement", { ...query, ...cursor }, signal, TIMEOUT_MS)] };
+      this.#loaded = { query, pages: [...pages, await get("statement", { ...query, ...cursor }, signal)] };
       patch(this.#result, describePages(this.#loaded.pages));
     };
     if (!cursor) patch(this.#result, notice("Loading…"));

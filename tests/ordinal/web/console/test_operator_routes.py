@@ -1,11 +1,9 @@
 """The console's JSON endpoints, against a running venue."""
 
-import asyncio
 import json
 import subprocess
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
-from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -13,14 +11,9 @@ from typing import Any
 import aiohttp
 import pytest
 
-from ordinal.api.errors import ApiError
-from ordinal.exchange.hosting.process_config import LimitTable, ProcessConfig, load_process_config
 from ordinal.gateway.http.tokens import hash_token
-from ordinal.web.console.log_queries import LogQueryRunner, OrdersQuery
-from ordinal.web.console.operator_responses import OrderList
 from ordinal.web.console.operator_routes import CONSOLE_ROUTES
 from tests.kit.configs import write_demo
-from tests.kit.macos import needs_linux
 from tests.kit.operations import add_credentials
 from tests.kit.ports import PORT_OFFSETS, free_port_base
 from tests.kit.program import ORDINAL
@@ -193,30 +186,6 @@ async def test_wrong_token_appears_in_the_metrics_and_the_log(traded: TradedVenu
     series = 'ordinal_http_wrong_tokens_total{process="monitor"} 1.0'
     wait_until(lambda: traded.venue.http("/metrics")[1], lambda text: series in text)
     assert [(it["peer"], it["path"]) for it in traded.venue.events("wrong token")] == [("127.0.0.1", "/metrics")]
-
-
-def limited(traded: TradedVenue, **limits: int) -> ProcessConfig:
-    config = load_process_config(traded.venue.data / "run" / "monitor.json")
-    return replace(config, limits=LimitTable({**config.limits.values, **limits}))
-
-
-@pytest.mark.long
-async def test_query_beyond_the_slots_waits(traded: TradedVenue) -> None:
-    runner = LogQueryRunner(limited(traded, console_queries=1))
-    lists = await asyncio.gather(*(runner.run(holder, OrdersQuery(), OrderList) for holder in ("ana", "ben")))
-    assert [len(each.orders) for each in lists] == [5, 5]
-
-
-@pytest.mark.long
-@needs_linux
-async def test_slow_query_is_killed_and_frees_its_slot(traded: TradedVenue) -> None:
-    runner = LogQueryRunner(limited(traded, console_queries=1, console_query_timeout_ms=20))
-    children = Path("/proc/thread-self/children")
-    before = set(children.read_text().split())
-    for _ in range(2):
-        with pytest.raises(ApiError, match="query_timeout: the query took over 20 ms"):
-            await runner.run("ana", OrdersQuery(), OrderList)
-    assert set(children.read_text().split()) <= before
 
 
 @pytest.mark.long

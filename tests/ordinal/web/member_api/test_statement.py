@@ -1,6 +1,7 @@
 """A member's statement, from a log that a real sequencer and transactor wrote over several days."""
 
 import asyncio
+import pickle
 from collections.abc import AsyncIterator, Awaitable, Callable
 from datetime import UTC, date, datetime
 from decimal import Decimal
@@ -73,10 +74,10 @@ class Statements:
         context = Context(Token(name="monitor", role="administrator"), self.venue.service.open_queries("test"))
         return await request(LedgerClient(partial(answer_call, context, "GET")))
 
-    async def run(self, holder: str, query: BalancesQuery | CalendarQuery, result: type) -> Any:
+    async def run(self, holder: str, answer: object, query: BalancesQuery | CalendarQuery) -> Any:
         if isinstance(query, CalendarQuery):
             self.calendar_reads += 1
-            return msgspec.json.decode(msgspec.json.encode(PublishedCalendar(self.days)), type=result)
+            return pickle.loads(pickle.dumps(PublishedCalendar(self.days)))
         self.replays += 1
         log = open_local_history(self.venue.directory)
         with convert_ledger_errors():
@@ -228,7 +229,7 @@ async def test_replay_that_never_gets_a_turn_ends_with_advice_for_a_member(
 ) -> None:
     statements.set_day(2)
     await statements.venue.submit(Deposit("alice", "USD", 1))
-    monkeypatch.setattr("ordinal.web.member_api.statement.STATEMENT_TIMEOUT_S", 0.05)
+    monkeypatch.setattr("ordinal.web.member_api.statement.MEMBER_QUERY_TIMEOUT_S", 0.05)
     monkeypatch.setattr(statements, "run", lambda *_: asyncio.Future())
     with capture_logs() as events, pytest.raises(ApiError) as raised:
         await asyncio.wait_for(statements.get(last=1), DEADLINE_S)

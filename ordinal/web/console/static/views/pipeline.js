@@ -1,6 +1,6 @@
 // Pipeline: the venue's stages as a live diagram, with health reasons, recent events and processes.
 
-import { get, poll } from "../api.js";
+import { get, poll, STATUS_TIMEOUT_MS } from "../api.js";
 import { el, patch } from "../dom.js";
 import { compact, timeOfDay, toLabel } from "../format.js";
 import { HEALTH_SEVERITIES, healthStatus, mark, notice, panel, scroller, status, table } from "../widgets.js";
@@ -49,7 +49,7 @@ export function showPipeline(root, _query, signal) {
   signal.addEventListener("abort", () => observer.disconnect());
 
   async function refresh() {
-    const pipeline = await get("pipeline", {}, signal);
+    const pipeline = await get("pipeline", {}, signal, STATUS_TIMEOUT_MS);
     stages = place(pipeline.stages);
     patch(
       cards,
