@@ -104,7 +104,7 @@ async def test_a_logon_during_a_password_change_is_checked_against_the_new_passw
 ) -> None:
     async with venue() as running, blocked_password_checks(running) as resume:
         client = await running.logging_on(body=f"98=0|108=30|554={sent}|")
-        await until(lambda: running.fix_port().authenticator._waiting == 1)
+        await until(lambda: running.fix_port().authenticator.pool.pending == 1)
         if configured is not None:
             await running.configure("ACME-1", password_hash=hashed_password(configured))
         resume.set()

@@ -202,12 +202,12 @@ async def test_logon_above_credential_queue_is_closed_and_can_retry() -> None:
             waiting = [await running.connect(name) for name in ("ACME-1", "BOLT-1", "CRUX-1")]
             await waiting[0].log_on()
             await waiting[1].log_on()
-            await until(lambda: running.fix_port().authenticator._waiting == 2)
+            await until(lambda: running.fix_port().authenticator.pool.pending == 2)
             guesses = [await running.connect("BOLT-1") for _ in range(5)]  # these use no queue slot
             for guess in guesses:
                 await guess.log_on("98=0|108=30|554=WRONG|")
             await waiting[2].log_on()
-            await until(lambda: running.fix_port().authenticator._waiting == 3)
+            await until(lambda: running.fix_port().authenticator.pool.pending == 3)
             rejected = await running.logging_on("ACME-2")
             assert await rejected.until_closed() == []
             too_many = "more sessions are awaiting authentication than the limit `credential_queue`"
@@ -222,7 +222,7 @@ async def test_logon_above_credential_queue_is_closed_and_can_retry() -> None:
 async def test_client_that_disconnects_during_authentication_can_retry() -> None:
     async with venue() as running, blocked_password_checks(running) as resume:
         impatient = await running.logging_on()
-        await until(lambda: running.fix_port().authenticator._waiting == 1)
+        await until(lambda: running.fix_port().authenticator.pool.pending == 1)
         impatient.close()
         await until(lambda: not running.fix_port().acceptor.connections)
         client = await running.logging_on()
