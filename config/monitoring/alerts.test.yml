@@ -366,6 +366,23 @@ tests:
               summary: "The venue is in safe mode: nothing trades until the operator leaves it."
               runbook: docs/venue/monitoring.md#ordinalsafemode
 
+  - name: a result gives one alert from its announcement to its payment
+    interval: 1m
+    input_series:
+      - series: 'ordinal_unpaid_result{job="ordinal",instance="m",symbol="RAIN",price="0"}'
+        values: '1 stale'
+      - series: 'ordinal_unpaid_result{job="ordinal",instance="n",symbol="RAIN",price="0"}'
+        values: '1 stale'
+    alert_rule_test:
+      - alertname: OrdinalResultAwaitsPayment
+        eval_time: 0m
+        exp_alerts:
+          - exp_labels: {job: ordinal, severity: warning, symbol: RAIN, price: "0"}
+            exp_annotations:
+              summary: "RAIN will be paid at 0. Check the result, because the payment is final."
+              runbook: docs/venue/monitoring.md#ordinalresultawaitspayment
+      - {alertname: OrdinalResultAwaitsPayment, eval_time: 1m, exp_alerts: []}
+
   - name: an unread report gives one alert, with the session's name if the scrape has a token
     interval: 15s
     input_series:

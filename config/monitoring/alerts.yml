@@ -133,6 +133,14 @@ groups:
           summary: "A kill switch with the scope {{ $labels.scope }} is active."
           runbook: docs/venue/monitoring.md#ordinalkillswitchactive
 
+      # One alert for each result, so that a result that has been checked and silenced does not hide the next.
+      - alert: OrdinalResultAwaitsPayment
+        expr: max by (job, symbol, price) (ordinal_unpaid_result) == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.symbol }} will be paid at {{ $labels.price }}. Check the result, because the payment is final."
+          runbook: docs/venue/monitoring.md#ordinalresultawaitspayment
+
       - alert: OrdinalSafeMode
         expr: max by (job) (ordinal_safe_mode) == 1
         labels: {severity: critical}

@@ -241,6 +241,14 @@ def authorize(route: Route, request: web.Request, identify: Identify) -> Token:
     return token
 
 
+def reauthorize(route: Route, request: web.Request, identify: Identify, admitted: Token) -> Token:
+    """Repeat `authorize` after a wait. A change also needs the role of `admitted`, on which its handler has relied."""
+    token = authorize(route, request, identify)
+    if route.method != "GET":
+        check_role(token, admitted.role)
+    return token
+
+
 class TokenGuard:
     """Checks a token's role, reads the body and calls the route. `create_context` gives the handler's context."""
 

@@ -1,6 +1,6 @@
 """The routes of the ledger API. Docstrings appear in the OpenAPI document."""
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from datetime import date
 from typing import Annotated, Literal, NamedTuple, TypeVar
@@ -38,6 +38,8 @@ class Context(NamedTuple):
     token: Token
     ledger: LedgerService | LedgerQueries
     statements: StatementBuilder | None = None
+    authorize: Callable[[], object] = lambda: None
+    """Raises ApiError if the token may no longer make the request."""
 
     @property
     def service(self) -> LedgerService | None:
@@ -135,8 +137,8 @@ async def submit_batch(context: Context, parameters: _Submit, body: Batch) -> li
     if context.token.role == "onboarding":
         await _check_only_freezes_a_member(context, body)
     records = await convert_batch(body, context.token, context.service.scales, context.service.rules)
-    holder = name_holder(context.token)
-    transactions, provisional = await context.service.submit(records, WaitLevel(parameters.wait), holder)
+    holder, wait = name_holder(context.token), WaitLevel(parameters.wait)
+    transactions, provisional = await context.service.submit(records, wait, holder, context.authorize)
     return [present_outcome(transaction, provisional) for transaction in transactions]
 
 

@@ -34,6 +34,7 @@ from ordinal.gateway.http.application import (
     TokenGuard,
     create_application,
     identify_unix_user,
+    reauthorize,
     to_api_error,
 )
 from ordinal.gateway.http.disconnects import Disconnects
@@ -68,7 +69,7 @@ class ApiServer:
         timeout_ms = limits.ledger_client_timeout_ms
         self._limits = ListenerLimits(limits.ledger_connections, timeout_ms, _HEADER_BYTES, "ledger_connections")
         request_limits = RequestLimits(limits.ledger_request_bytes, limits.ledger_token_bytes, timeout_ms)
-        self._guard = TokenGuard(self._create_context, request_limits, _call_route)
+        self._guard = TokenGuard(lambda token, request: (token, request), request_limits, self._call)
         self._tokens: Tokens | None = None
         self._listeners: list[HttpListener] = []
         self.disconnects = Disconnects()
@@ -114,12 +115,18 @@ class ApiServer:
         self._guard.add_routes(application, ROUTES, identify, allow_head=False)
         return application
 
-    def _create_context(self, token: Token, request: web.Request) -> Context:
+    async def _call(
+        self, route: Route, caller: tuple[Token, web.Request], parameters: Iterable[tuple[str, str]], body: bytes
+    ) -> bytes | CsvFile:
+        token, request = caller
         if "Idempotency-Key" in request.headers:
             raise ApiError("invalid_request", "the header Idempotency-Key is not supported; use the field `reference`")
-        with convert_ledger_errors():  # the service answers nothing until it has caught up
-            self._service.check_ready()
-        return Context(token, self._service, self._statements)
+        context = Context(token, self._service, self._statements)
+        if _TOKEN in request:  # a client of the Unix socket has none to lose
+            context = context._replace(authorize=partial(reauthorize, route, request, self._authenticate, token))
+        with convert_ledger_errors():
+            self._service.check_ready()  # the service answers nothing until it has caught up
+            return await route.call(context, parameters, body)
 
     async def _answer(self, method: str, message: bytes) -> bytes:
         try:
@@ -133,13 +140,6 @@ class ApiServer:
             failure = to_api_error(error, "")
             reply = RelayedReply(error=Error(failure.code, failure.message, failure.outcome))
         return msgspec.msgpack.encode(reply)
-
-
-async def _call_route(
-    route: Route, context: Context, parameters: Iterable[tuple[str, str]], body: bytes
-) -> bytes | CsvFile:
-    with convert_ledger_errors():
-        return await route.call(context, parameters, body)
 
 
 async def _close_if_anonymous(request: web.Request, response: web.StreamResponse) -> None:

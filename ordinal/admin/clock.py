@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from ordinal.admin.attribution import Attribution, encode_checked
-from ordinal.admin.operator_peer import operator_peer
+from ordinal.admin.operator_peer import Authorize, operator_peer
 from ordinal.config.venue import Venue
 from ordinal.errors import CommandError, UnreachableError
 from ordinal.exchange.record_text import time_text
@@ -31,7 +31,9 @@ _NEXT_TICK_S = 1.5 * max(TICK_INTERVALS_MS) / 1000
 """Gateways learn venue time from clock ticks, and may reject orders until the next one has reached them."""
 
 
-async def accept_clock(venue: Venue, data_dir: Path, attribution: Attribution) -> str:
+async def accept_clock(
+    venue: Venue, data_dir: Path, attribution: Attribution, authorize: Authorize | None = None
+) -> str:
     """Publish ClockAccepted unless venue time agrees with the system clock, and return a summary.
 
     Raises UnreachableError if the venue is not running, UsageError if it has other partitions than the config, and
@@ -41,7 +43,7 @@ async def accept_clock(venue: Venue, data_dir: Path, attribution: Attribution) -
     if worst.agrees:
         return "venue time agrees with the system clock; nothing was published"
     lines = [f"venue time set from {time_text(worst.time)} to {time_text(worst.reading)}"]
-    async with operator_peer(venue, data_dir) as peer:
+    async with operator_peer(venue, data_dir, authorize=authorize) as peer:
         for partition in venue.partitions:
             await peer.open(partition, venue_time.STREAM)
         # Read again: another operator may have held the streams for the same command.

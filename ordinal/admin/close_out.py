@@ -82,7 +82,6 @@ async def close_out_participant(context: Context, parameters: ByName, body: Clos
         end = await peer.partition_end(partition)
         balances = await read_booked_balances(context, name, await_blocks=True) or Balances(name, {})
         command = build_close_out(state, BalanceReading(balances, end, time.time_ns()), body, context.who, used)
-        context.authorize()
         confirmation = await peer.publish(
             partition, _STREAM, [encode_checked(command)], await_matcher=True, is_response=_ends_order
         )

@@ -24,7 +24,7 @@ from ordinal.admin.context import (
 )
 from ordinal.admin.emergency import run_emergency_command
 from ordinal.admin.loss import check_local_engine
-from ordinal.admin.operator_peer import OperatorPeer
+from ordinal.admin.operator_peer import Authority, OperatorPeer
 from ordinal.admin.overdrafts import check_amendment
 from ordinal.admin.payments import report_held_payments, restart_delays_afterwards
 from ordinal.admin.pending import lift_command
@@ -104,7 +104,7 @@ async def halt_instrument(context: Context, parameters: BySymbol, body: Halt) ->
     who = f"{context.who} (by {body.by})" if body.by else context.who
     command = InstrumentHalted(parameters.symbol, who, body.why)
     try:
-        message = await run_emergency_command(context.deployment, command, context.names)
+        message = await run_emergency_command(context.deployment, command, context.names, context.authorize)
     except RejectedError as error:
         raise RejectedError([*error.lines, *_warn_of_payment(context, parameters.symbol)]) from error
     return Result("\n".join([message, *_warn_of_payment(context, parameters.symbol)]))
@@ -148,10 +148,13 @@ async def set_phase(context: Context, parameters: Request, body: SetPhase) -> Re
         targets: list[tuple[str, str | None]] = [(find_partition(state, it), it) for it in dict.fromkeys(body.symbols)]
         for partition, symbol in targets or [(partition, None) for partition in context.venue.symbol_partitions]:
             command = PhaseSet(symbol, phase, body.duration_s, context.who, body.why)
+            peer.authority = Authority(context.authorize)
             try:
                 location = await _send_to_matcher(peer, partition, command)
             except RejectedError as error:
                 lines += error.lines
+            except ApiError as error:
+                raise ApiError(error.code, "\n".join([*lines, error.message])) from error
             except (CheckFailedError, UnreachableError) as error:
                 raise (CheckFailedError if is_applied else type(error))([*lines, *error.lines]) from error
             else:
@@ -234,7 +237,7 @@ def _check_near_trade(trade: Trade | LogError, price: str) -> None:
 
 async def _set_kill_switch(context: Context, scope: KillScope, name: str, active: bool, body: Command) -> Result:
     command = KillSwitchSet(scope, name, active, context.who, body.why)
-    return Result(await run_emergency_command(context.deployment, command, context.names))
+    return Result(await run_emergency_command(context.deployment, command, context.names, context.authorize))
 
 
 async def kill_session(context: Context, parameters: ByCompId, body: Command) -> Result:
@@ -318,7 +321,8 @@ async def activate_version(context: Context, parameters: Request, body: Activate
 
 async def accept_system_clock(context: Context, parameters: Request, body: Command) -> Result:
     """Declare the system clock correct, and set venue time to it, forwards or backwards."""
-    return Result(await accept_clock(context.venue, context.data_dir, Attribution(context.who, body.why)))
+    attribution = Attribution(context.who, body.why)
+    return Result(await accept_clock(context.venue, context.data_dir, attribution, context.authorize))
 
 
 async def accept_damage(context: Context, parameters: Request, body: AcceptDamage) -> Result:

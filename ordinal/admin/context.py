@@ -21,7 +21,7 @@ from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError, UnknownNameError, UsageError
 from ordinal.exchange.fair_queue import FairQueue
 from ordinal.exchange.records.partitions import COMMAND
-from ordinal.exchange.records.trading.entities import Instrument, Participant, Session, Token
+from ordinal.exchange.records.trading.entities import Instrument, Participant, Session, Token, TokenRole
 from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.telemetry.status import GatewayStatus, HttpServerStatus, ProcessStatus, select_parts
 from ordinal.polling import poll_statuses
@@ -68,12 +68,9 @@ class Context:
     news: NewsPublisher
     streams: StreamSource
     authorize: Callable[[], Token | None] = lambda: None
-    """Returns the request's token, if it has one. Raises ApiError if that has been revoked or has lost its role.
-
-    Call it after a wait.
-    """
-    is_onboarding: bool = False
-    """Whether the token had the role onboarding when the request began. The handler must then enforce its limits."""
+    """Returns the request's token, if it has one. Raises ApiError if that has been revoked or has lost its role."""
+    role: TokenRole | None = None
+    """The role that the request's token had when the request began."""
     is_served_in_safe_mode: bool = False
     """Whether a token may make the request in safe mode."""
     creates_only: bool = False
@@ -95,11 +92,15 @@ class Context:
         """The data directory."""
         return self.deployment.data_dir
 
+    @property
+    def is_onboarding(self) -> bool:
+        """Whether the handler must enforce the limits of the role onboarding."""
+        return self.role == "onboarding"
+
     def require_administrator(self, privilege: str | None) -> None:
         """Raise ApiError if the request uses a privilege, and has a token that is not an administrator's."""
-        if privilege and (token := self.authorize()) is not None and token.role != "administrator":
-            problem = f"token {token.name} has the role {token.role}; this needs the role administrator"
-            raise ApiError("forbidden", f"{privilege}: {problem}")
+        if privilege and self.role not in (None, "administrator"):
+            raise ApiError("forbidden", f"{privilege}: this needs the role administrator, not {self.role}")
 
     async def read_state(self) -> VenueState:
         """Return the venue's entities as the plan log has them now. Raises CommandError."""
@@ -112,8 +113,8 @@ class Context:
             return await asyncio.to_thread(function, *arguments)
 
     def connect(self, *partitions: str) -> AbstractAsyncContextManager[OperatorPeer]:
-        """Connect as the operator. Closing the peer frees its streams and ends its subscriptions."""
-        return operator_peer(self.venue, self.data_dir, *partitions)
+        """Connect for one command. Closing the peer frees its streams and ends its subscriptions."""
+        return operator_peer(self.venue, self.data_dir, *partitions, authorize=self.authorize)
 
 
 async def wait_for_gateways(peer: OperatorPeer, location: str, has_applied: Callable[[GatewayStatus], bool]) -> None:

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from functools import partial
 
 from ordinal.admin.attribution import encode_checked
-from ordinal.admin.operator_peer import TIMEOUT_S, Confirmation, OperatorPeer
+from ordinal.admin.operator_peer import TIMEOUT_S, Authority, Authorize, Confirmation, OperatorPeer
 from ordinal.admin.pending import CommandKeeper, lift_command
 from ordinal.admin.stream_summary import StreamSummary
 from ordinal.api.tasks import start_awaited
@@ -90,10 +90,11 @@ class PartitionNames(StreamSummary[_Names]):
 class _Delivery:
     """How far one command has got. Each partition has its own connection, so that its failure affects no other."""
 
-    def __init__(self, deployment: Deployment) -> None:
+    def __init__(self, deployment: Deployment, authority: Authority) -> None:
+        self.authority = authority
         self.partitions = deployment.venue.symbol_partitions
         """Those that need the command. For a halt, that is only one, once it is known."""
-        self.peers = {name: OperatorPeer(deployment.venue, deployment.data_dir) for name in self.partitions}
+        self.peers = {name: OperatorPeer(deployment.venue, deployment.data_dir, authority) for name in self.partitions}
         self.is_name_checked = False
         self.may_be_repeat = False
         """Whether a sequencer may have taken the command from the pending ones first."""
@@ -107,7 +108,10 @@ class _Delivery:
 
 
 async def run_emergency_command(
-    deployment: Deployment, command: EmergencyCommand, names: dict[str, PartitionNames] | None = None
+    deployment: Deployment,
+    command: EmergencyCommand,
+    names: dict[str, PartitionNames] | None = None,
+    authorize: Authorize = lambda: None,
 ) -> str:
     """Send a kill switch to every partition, or a halt to the instrument's, and return a summary.
 
@@ -119,18 +123,21 @@ async def run_emergency_command(
     if not venue.symbol_partitions:
         raise UsageError(f"{venue.file}: has no symbol partition, and so no orders to block")
     encode_checked(command)  # an invalid command must neither become pending nor remove one that is
-    delivery = _Delivery(deployment)
+    delivery = _Delivery(deployment, Authority(authorize))
     names = {} if names is None else names
     names |= {name: PartitionNames(name) for name in venue.symbol_partitions if name not in names}
     deliver = partial(_deliver, deployment, command, names, delivery)
     if isinstance(command, KillSwitchSet) and not command.active:
+        authorize()  # removing a pending command needs no peer
         return await lift_command(deployment, command, deliver)
     return await _deliver_or_keep(start_awaited(deliver()), delivery, CommandKeeper(deployment, command))
 
 
 async def _deliver_or_keep(delivering: asyncio.Future[str], delivery: _Delivery, keeper: CommandKeeper) -> str:
     async def keep(partitions: list[str]) -> None:
-        delivery.may_be_repeat |= bool(partitions) and keeper.has_store
+        if partitions and keeper.has_store:
+            delivery.authority.exercise()
+            delivery.may_be_repeat = True
         await keeper.keep(partitions)
 
     try:
@@ -149,7 +156,7 @@ async def _deliver_or_keep(delivering: asyncio.Future[str], delivery: _Delivery,
     except (CheckFailedError, UnreachableError) as error:
         if not (unsettled := delivery.list_unsettled()):
             raise type(error)([*error.lines, *await keeper.discard()]) from error
-        await keeper.keep(unsettled)
+        await keep(unsettled)
         raise type(error)([*error.lines, *await keeper.explain(delivery.is_name_checked)]) from error
     finally:
         delivering.cancel()

@@ -24,7 +24,7 @@ from ordinal.admin.context import (
 )
 from ordinal.admin.halts import lock_halts
 from ordinal.admin.narrowing import find_narrowed
-from ordinal.admin.operator_peer import OperatorPeer
+from ordinal.admin.operator_peer import Authority, OperatorPeer
 from ordinal.admin.overdrafts import (
     find_checks_in_use,
     find_early_moves,
@@ -89,7 +89,7 @@ from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.streams.api import LogError
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.gateway.http.routes import Route
-from ordinal.gateway.http.tokens import DEMO, generate_token, hash_token
+from ordinal.gateway.http.tokens import DEMO, check_role, generate_token, hash_token
 from ordinal.gateway.sessions.credentials import find_hash_problem, hashed_password, verify_password
 
 _Table = TypeVar("_Table", bound=Table)
@@ -127,20 +127,20 @@ async def claim_venue(context: Context) -> AsyncIterator[OperatorPeer]:
     async with context.changing.take_turn(context.who), context.connect() as peer:
         await claim_log(context, peer)
         await context.writer.reconcile(peer)
+        peer.authority = Authority(context.authorize)  # any records so far were those of the earlier plan
         yield peer
 
 
 async def claim_log(context: Context, peer: OperatorPeer) -> VenueState:
-    """Become the writer of the plan log. Reject a token that was revoked, or stopped by safe mode, while it waited."""
+    """Become the writer of the plan log. Check the token against it, because this process's tokens can be behind."""
     state = await context.writer.claim(peer)
-    context.authorize()
     author = Author.decode(context.who)
     if author.origin is not Origin.TOKEN:
         return state
-    if author.name not in state.tokens:  # this process's tokens can be behind the log
+    if author.name not in state.tokens:
         raise ApiError("unauthorized", f"token {author.name} was revoked; nothing was changed")
-    if state.tokens[author.name].token.role == "onboarding" and not context.is_onboarding:
-        raise ApiError("forbidden", f"token {author.name} now has the role onboarding; nothing was changed")
+    if context.role is not None:
+        check_role(state.tokens[author.name].token, context.role)
     if state.safe_mode is not None and not context.is_served_in_safe_mode:
         raise ApiError("safe_mode", "the venue has entered safe mode; nothing was changed")
     return state

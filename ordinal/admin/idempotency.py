@@ -6,6 +6,7 @@ import re
 from collections import defaultdict, deque
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from dataclasses import replace
 
 import msgspec
 
@@ -132,6 +133,7 @@ class RequestJournal:
                 del self._requests[who, keys[who].popleft()]
 
     async def _store(self, context: Context, outcome: RequestEnded, timeout_s: float) -> None:
+        context = replace(context, authorize=lambda: None)  # a token that has lost its role may get it back, and retry
         with suppress(CommandError, TimeoutError):  # the client still gets the outcome; only a retry will not
             async with asyncio.timeout(timeout_s), self._queue.take_turn(context.who), context.connect(COMMAND) as peer:
                 await peer.claim(COMMAND, REQUESTS)

@@ -9,9 +9,17 @@ import hashlib
 import secrets
 from collections import OrderedDict, defaultdict, deque
 from contextlib import suppress
+from functools import partial
 from typing import NamedTuple
 
-from ordinal.admin.operator_peer import TIMEOUT_S, OperatorPeer, operator_peer, repeat_until_timeout
+from ordinal.admin.operator_peer import (
+    TIMEOUT_S,
+    Authority,
+    Authorize,
+    OperatorPeer,
+    operator_peer,
+    repeat_until_timeout,
+)
 from ordinal.admin.writer import VenueWriter
 from ordinal.api.admin_messages import KEY_HEADER, PublishNews
 from ordinal.api.errors import ApiError
@@ -42,6 +50,7 @@ class _Waiting(NamedTuple):
     body: PublishNews
     who: str
     key: str
+    authorize: Authorize
     outcome: asyncio.Future[str]
 
 
@@ -78,12 +87,12 @@ class NewsPublisher:
         self._keys: OrderedDict[tuple[str, str], tuple[bytes, str]] = OrderedDict()
         """The digest and the ID of each item before `_end`, by author and key."""
 
-    async def publish(self, body: PublishNews, who: str, key: str) -> str:
+    async def publish(self, body: PublishNews, who: str, key: str, authorize: Authorize) -> str:
         """Return an item's ID once its recipients can read it. Raises ApiError, CommandError or LogError."""
         if not self._deployment.venue.symbol_partitions:
             raise UsageError("news: the venue has no market")
         outcome: asyncio.Future[str] = asyncio.get_running_loop().create_future()
-        self._waiting.append(_Waiting(body, who, key, outcome))
+        self._waiting.append(_Waiting(body, who, key, authorize, outcome))
         if self._task is None or self._task.done():
             self._task = spawn(self._publish_waiting(), log_failure)
         return await outcome
@@ -99,6 +108,7 @@ class NewsPublisher:
             batch = [self._waiting.popleft()]
             try:
                 async with operator_peer(self._deployment.venue, self._deployment.data_dir) as peer:
+                    peer.authority = Authority(partial(_authorize_all, batch))
                     await self._publish_batch(peer, batch)
             except Exception as error:  # each request reports it
                 for request in batch:
@@ -126,7 +136,7 @@ class NewsPublisher:
         public_partition = select_news_partition(peer.venue.user_partitions)
         records, ids, new_keys = [], [], dict[tuple[str, str], tuple[bytes, str]]()
         for request in batch:
-            body, who, key, _ = request
+            body, who, key, *_ = request
             participants = None if body.participants is None else tuple(sorted(set(body.participants)))
             item_id = secrets.token_hex(8)
             record = NewsPublished(item_id, body.headline, body.text, participants, public_partition, who, key)
@@ -182,6 +192,15 @@ async def _deliver(peer: OperatorPeer, partition: str, state: VenueState, record
             return
     problem = f"published, but no user partitioner delivered it in {TIMEOUT_S:g} s"
     raise CheckFailedError(f"{confirmation.location}: {problem}. It will be delivered when one runs. Do not repeat it")
+
+
+def _authorize_all(batch: list[_Waiting]) -> None:
+    for request in batch:
+        try:
+            request.authorize()
+        except ApiError as error:
+            _settle(request, error)
+            raise ApiError("not_ready", "news: another item of its batch has lost its authority; retry") from error
 
 
 def _count_copies(request: _Waiting, state: VenueState) -> int:

@@ -31,7 +31,7 @@ class _NewsQuery(Request, frozen=True):
 
 async def publish_news(context: Context, parameters: Request, body: PublishNews) -> NewsResult:
     """Send a news item to some participants, or to all and to the public. It cannot be changed or withdrawn."""
-    item_id = await context.news.publish(body, context.who, context.idempotency_key)
+    item_id = await context.news.publish(body, context.who, context.idempotency_key, context.authorize)
     count = len(set(body.participants or ()))
     noun = "participant" if count == 1 else "participants"
     recipients = f"{count} {noun}" if count else "all"

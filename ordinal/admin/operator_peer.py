@@ -2,6 +2,10 @@
 
 Operator streams have a single writer, so concurrent commands are serialized. Publishing waits until the records are
 settled and, for a matcher command, until the matcher's response is settled too.
+
+A token can be revoked while its command waits for a lock, a query or a stream. The peer therefore checks the authority
+of a command just before it sends the first record. The remaining records follow in any case, because half a command,
+such as a decoder that is suspended but not activated, could stop the venue (decision 251).
 """
 
 import asyncio
@@ -59,6 +63,21 @@ def _is_response(record: trade_tape.TapePayload) -> bool:
 
 
 _ResponseTest = Callable[[trade_tape.TapePayload], bool]
+Authorize = Callable[[], object]
+"""Raises ApiError if a command's author may no longer give it."""
+
+
+class Authority:
+    """The permission for one command. Without `authorize`, it is that of the venue itself."""
+
+    def __init__(self, authorize: Authorize | None = None) -> None:
+        self._authorize = authorize
+
+    def exercise(self) -> None:
+        """Raise ApiError if the permission has ended, unless an earlier call has let the command begin."""
+        if self._authorize is not None:
+            self._authorize()
+            self._authorize = None
 
 
 class Confirmation:
@@ -157,7 +176,9 @@ class OperatorPeer:
     statuses: StatusClient
     """Set by `operator_peer`. An emergency command does not wait for this connection."""
 
-    def __init__(self, venue: Venue, data_dir: Path) -> None:
+    def __init__(self, venue: Venue, data_dir: Path, authority: Authority | None = None) -> None:
+        self.authority = authority or Authority()
+        """Replace it before the peer publishes another command."""
         self.venue = venue
         self.data_dir = data_dir
         self.config = peer_config(venue, data_dir, OPERATOR)
@@ -317,7 +338,8 @@ class OperatorPeer:
 
         With `await_matcher`, also wait for the matcher's response to the first record. Raises CheckFailedError on
         timeout; its message states how far the records got, so that the operator does not publish them twice unless
-        they are `repeatable`. Raises UnreachableError if the sequencer stops responding before anything is sent.
+        they are `repeatable`. Raises UnreachableError if the sequencer stops responding before anything is sent,
+        and ApiError if the command has lost its authority by then.
         """
         client, writer = self._clients[partition], self._writers[partition, stream]
         confirmation = Confirmation(writer, len(payloads), await_matcher, is_response)
@@ -329,6 +351,7 @@ class OperatorPeer:
             # After a reconnection, opening the stream again shows whether another command has written to it. If records
             # were staged before that, those of the other command would be mistaken for them.
             await _wait_until(lambda: confirmation.reading and (writer.is_open or writer.lost), client)
+        self.authority.exercise()
         try:
             for first in range(0, len(payloads), _BATCH_RECORDS):
                 writer.stage(list(payloads[first : first + _BATCH_RECORDS]))
@@ -370,9 +393,11 @@ class OperatorPeer:
 
 
 @asynccontextmanager
-async def operator_peer(venue: Venue, data_dir: Path, *partitions: str) -> AsyncIterator[OperatorPeer]:
+async def operator_peer(
+    venue: Venue, data_dir: Path, *partitions: str, authorize: Authorize | None = None
+) -> AsyncIterator[OperatorPeer]:
     """Connect as the operator, by default to all partitions. Raise UnreachableError if a sequencer is silent."""
-    peer = OperatorPeer(venue, data_dir)
+    peer = OperatorPeer(venue, data_dir, Authority(authorize))
     async with open_status_client(peer.config) as peer.statuses:
         try:
             with peer.convert_errors(name_venue(venue, data_dir)):

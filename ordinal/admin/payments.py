@@ -15,6 +15,7 @@ from ordinal.admin.entity_routes import claim_venue
 from ordinal.admin.halts import is_venue_killed
 from ordinal.admin.operator_peer import OperatorPeer
 from ordinal.admin.result_rules import describe_payment, list_due, plan_due_results, restart_delay
+from ordinal.api.errors import ApiError
 from ordinal.errors import CommandError
 from ordinal.exchange.hosting.safe_mode_request import has_request
 from ordinal.exchange.records.trading.reference_data import RefdataRecord
@@ -26,7 +27,7 @@ from ordinal.times import UtcNs
 _CLAIM_S = 2.0
 """How long the venue's kill switch waits for the plan log. It is set and lifted without it too."""
 _LISTED_RESULTS = 20
-_FAILURES = (CommandError, ForeignRecordsError, LogError, ConnectionError, TimeoutError)
+_FAILURES = (ApiError, CommandError, ForeignRecordsError, LogError, ConnectionError, TimeoutError)
 
 
 async def find_hold(context: Context, peer: OperatorPeer) -> str:

@@ -66,7 +66,7 @@ async def settle_instrument(context: Context, parameters: BySymbol, body: Settle
     if can_trade:
         with suppress(RejectedError):  # it is halted already
             halt = InstrumentHalted(symbol, context.who, _HALT_REASON)
-            await run_emergency_command(context.deployment, halt, context.names)
+            await run_emergency_command(context.deployment, halt, context.names, context.authorize)
     try:
         return await _settle_after_preview(context, symbol, body, settlement.delay_s)
     except ApiError as error:
@@ -149,7 +149,7 @@ async def withdraw_result(context: Context, parameters: BySymbol, body: Command)
             await context.writer.claim(peer)
             await context.writer.reconcile(peer)
         now = await estimate_venue_time(context.venue, context.data_dir)
-    except (CommandError, ConnectionError, TimeoutError) as error:
+    except (ApiError, CommandError, ConnectionError, TimeoutError) as error:
         market = f"members may still see it: {reason_of(error)}. {WILL_COMPLETE}"
     else:
         is_closed = _has_ended(context.writer.log.state, symbol, now)

@@ -118,7 +118,7 @@ class OperatorService:
             who=who,
             queries=queries,
             authorize=authorize,
-            is_onboarding=(token := authorize()) is not None and token.role == "onboarding",
+            role=None if (token := authorize()) is None else token.role,
             is_served_in_safe_mode=route.is_served_in_safe_mode,
             creates_only=call.creates_only,
             is_from_old_client=call.is_from_old_client,

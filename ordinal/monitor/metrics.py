@@ -26,6 +26,7 @@ from ordinal.exchange.telemetry.status import (
     FAILED,
     OK,
     OVERDUE_MS,
+    AnnouncedResult,
     ClientEvent,
     DecoderHostStatus,
     GatewayStatus,
@@ -136,6 +137,7 @@ class VenueCollector(Collector):
         self.config = config
         self.is_in_safe_mode: bool | None = None
         """None until the monitor has read the plan log."""
+        self.results: list[AnnouncedResult] = []
         self.settled: Set[str] = frozenset()
         """The settled contracts, which have no series."""
         self._polled: Mapping[str, PollResult] = {}
@@ -172,6 +174,8 @@ class VenueCollector(Collector):
         yield from _trading_metrics(self._trading, self._labels)
         yield from _market_metrics(self._trading, self._faults, self._labels)
         yield _gauge("safe_mode", "1 while the venue is in safe mode.", (), [((), self.is_in_safe_mode)])
+        results = (((it.symbol, it.price), 1) for it in self.results)
+        yield _gauge("unpaid_result", "1 while an announced result awaits payment.", ("symbol", "price"), results)
         gateways = select_statuses(self._polled, GatewayStatus)
         yield from _gateway_metrics(gateways)
         yield from _delivery_metrics(gateways)

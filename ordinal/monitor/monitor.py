@@ -189,6 +189,7 @@ class Monitor:
         self._observed_time = self.venue_time
         self._evaluated = self._evaluator.evaluate(self._poller.latest, now, self._without_participants)
         self._overdue = _describe_overdue(self.entities, self.venue_time, self.are_payments_held())
+        self._collector.results = safe_mode.list_announced_results(self.entities)
         self._collector.is_in_safe_mode = None if self.tokens is None else self.is_in_safe_mode()
         health = self.health
         supervisors = select_statuses(self.polled, NodeStatus)

@@ -20,9 +20,9 @@ from ordinal.gateway.http.application import (
     TokenGuard,
     add_open_routes,
     attempt_secret,
-    authorize,
     identify_unix_user,
     list_parameters,
+    reauthorize,
     send_result,
     serve_with_context,
 )
@@ -91,7 +91,9 @@ class OperatorApi:
         _create_admin_guard(self._service, self._timeout_ms, identify, who_prefix).add_routes(
             application, ADMIN_ROUTES, identify
         )
-        console = self._create_query_guard(lambda token, _: self._console._replace(holder=name_holder(token)))
+        console = self._create_query_guard(
+            lambda token, _: self._console._replace(holder=name_holder(token), role=token.role)
+        )
         console.add_routes(application, CONSOLE_ROUTES, identify_console)
         self._create_query_guard(lambda *_: self._valuer).add_routes(application, VALUATION_ROUTES, identify_console)
         add_open_routes(application, [PIPELINE_ROUTE], serve_with_context(self._console, self._timeout_ms))
@@ -117,7 +119,8 @@ def _create_admin_guard(service: OperatorService, timeout_ms: int, identify: Ide
     limits = RequestLimits(_BODY_BYTES, _TOKEN_BYTES, timeout_ms)
 
     async def call(route: Route, context: Any, parameters: Iterable[tuple[str, str]], body: bytes) -> bytes:
-        who, request = context
+        token, request = context
+        who = who_prefix + token.name
         is_news = route.handler is publish_news
         # Each kind of request is counted apart, so that a token's waiting readers cannot keep it from halting.
         share = who, route.handler in URGENT_HANDLERS, is_news, route.handler is read_records
@@ -130,8 +133,8 @@ def _create_admin_guard(service: OperatorService, timeout_ms: int, identify: Ide
             admin_call = AdminCall(
                 route.method, route.path, values, body, key, creates_only, is_old_client(request.headers)
             )
-            return await service.call(who, admin_call, partial(authorize, route, request, identify))
+            return await service.call(who, admin_call, partial(reauthorize, route, request, identify, token))
         finally:
             running[share] -= 1
 
-    return TokenGuard(lambda token, request: (who_prefix + token.name, request), limits, call)
+    return TokenGuard(lambda token, request: (token, request), limits, call)

@@ -185,24 +185,32 @@ class LedgerService:
     # --- submitting
 
     async def submit(
-        self, submissions: Sequence[Submission], wait: WaitLevel = WaitLevel.READABLE, holder: str = _SOLE_HOLDER
+        self,
+        submissions: Sequence[Submission],
+        wait: WaitLevel = WaitLevel.READABLE,
+        holder: str = _SOLE_HOLDER,
+        authorize: Callable[[], object] = lambda: None,
     ) -> Receipt:
         """Submit operations in order, and return their transactions once all have reached `wait`.
 
         Each operation succeeds or is rejected on its own. Waits while the pipeline is full. After OutcomeUnknownError
         or a cancellation, any part of the batch may be executed. After any other LedgerError, none of it is.
+        `authorize` is called just before the operations are published, and prevents that by raising an exception.
         """
         try:
-            return Receipt(await self._submit(submissions, wait, holder), wait is WaitLevel.COMPUTED)
+            return Receipt(await self._submit(submissions, wait, holder, authorize), wait is WaitLevel.COMPUTED)
         except LedgerError as error:
             self._failures[error.code] += 1
             raise
 
-    async def _submit(self, submissions: Sequence[Submission], wait: WaitLevel, holder: str) -> list[Transaction]:
+    async def _submit(
+        self, submissions: Sequence[Submission], wait: WaitLevel, holder: str, authorize: Callable[[], object]
+    ) -> list[Transaction]:
         answer, count = None, _count_operations(submissions)
         try:
             async with asyncio.timeout(self._limits.ledger_timeout_ms / 1000):
                 payloads = await self._admit(submissions, count, holder)
+                authorize()
                 answer = self._pipeline.publish(payloads, wait, self._clock(), count)
                 asyncio.get_running_loop().call_later(_CATCH_UP_DELAY_S, self._view.catch_up)
                 return await answer

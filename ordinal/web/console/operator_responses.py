@@ -6,7 +6,7 @@ Text from members has its non-printable characters escaped. Docstrings appear in
 from msgspec import Struct
 
 from ordinal.api.public_messages import Level, Status
-from ordinal.exchange.records.trading.entities import InstrumentDefaults
+from ordinal.exchange.records.trading.entities import InstrumentDefaults, TokenRole
 from ordinal.exchange.telemetry.status import KillSwitchStatus
 from ordinal.gateway.ledger_api.responses import Balance
 
@@ -56,6 +56,7 @@ class InstrumentRow(Struct, frozen=True):
     """A listed instrument. `status` is its trading phase, or `unknown` while no matcher reports one.
 
     `announced_price` is a contract's result that will be paid at `settles_at`. That is null while the payment is held.
+    `settling_role` is the role that a new result needs.
     """
 
     symbol: str
@@ -70,6 +71,7 @@ class InstrumentRow(Struct, frozen=True):
     min_settlement_delay_s: int
     announced_price: str | None
     settles_at: str | None
+    settling_role: TokenRole
 
 
 class InstrumentRows(Struct, frozen=True):
@@ -86,6 +88,12 @@ class Unready(Struct, frozen=True):
     members: int
     unchecked: list[str]
     without_cash: list[str]
+
+
+class OwnRole(Struct, frozen=True):
+    """The role of the request's token."""
+
+    role: TokenRole
 
 
 class KillSwitches(Struct, frozen=True):

@@ -4,9 +4,11 @@ from collections.abc import Container
 from decimal import Decimal
 from typing import NamedTuple, cast
 
+from ordinal.admin.roles import find_result_privilege
 from ordinal.api.schemas import Request
 from ordinal.client.ledger import LedgerClient
 from ordinal.exchange.record_text import printable, time_text
+from ordinal.exchange.records.trading.entities import TokenRole
 from ordinal.exchange.records.trading.reference_data import PaymentHeld
 from ordinal.exchange.telemetry.status import (
     OVERDUE_MS,
@@ -37,6 +39,7 @@ from ordinal.web.console.operator_responses import (
     KillSwitches,
     MessageList,
     OrderList,
+    OwnRole,
     PastBook,
     RejectedLogonRow,
     SessionList,
@@ -78,11 +81,17 @@ class ConsoleContext(NamedTuple):
     ledger: MonitorLedger
     queries: QueryRunner
     holder: str = ""
+    role: TokenRole = "viewer"
 
 
 async def get_pipeline(context: ConsoleContext, parameters: Request) -> Pipeline:
     """Return the venue's stages with their rates, lag and health, and its recent events."""
     return context.monitor.pipeline
+
+
+async def get_role(context: ConsoleContext, parameters: Request) -> OwnRole:
+    """Return the token's role, so that the console offers only the commands that it may give."""
+    return OwnRole(context.role)
 
 
 async def list_sessions(context: ConsoleContext, parameters: Search) -> SessionList:
@@ -161,7 +170,8 @@ async def list_phases(context: ConsoleContext, parameters: Search) -> Instrument
         result = None if found is None else found.price, settles_at
         terms = it.quote_asset, it.max_price, closes_at, it.min_settlement_delay_s or 0
         listing = it.symbol, it.name, it.description, it.partition, it.cash_settled, phase.lower()
-        rows.append(InstrumentRow(*(*listing, *terms, *result)))
+        privilege = find_result_privilege(context.monitor.entities, it.symbol)
+        rows.append(InstrumentRow(*(*listing, *terms, *result), "administrator" if privilege else "market_operator"))
     return InstrumentRows(rows, total, context.monitor.entities.instrument_defaults)
 
 
@@ -219,6 +229,7 @@ async def _read_account(ledger: LedgerClient, account: str, assets: Search, omit
 
 PIPELINE_ROUTE = Route("GET", "/api/v1/pipeline", get_pipeline, ANYONE)
 CONSOLE_ROUTES = (
+    Route("GET", "/api/v1/operator/role", get_role, "viewer"),
     Route("GET", "/api/v1/operator/sessions", list_sessions, "viewer"),
     Route("GET", "/api/v1/operator/orders", list_orders, "viewer"),
     Route("GET", "/api/v1/operator/trace", trace_order, "viewer"),

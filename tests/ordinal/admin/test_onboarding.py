@@ -169,7 +169,7 @@ async def test_it_needs_a_current_ledger_and_its_role_of_the_start(
 
     await admin.add_participant("cy", {"credit_check": True})
     demoted = connect_as("administrator").send(AdminCall("POST", f"{PREFIX}/tokens/{{name}}/revoke", {"name": "demo"}))
-    assert await refuse(demoted) == "forbidden: token page now has the role onboarding"
+    assert await refuse(demoted) == "forbidden: token page has the role onboarding"
 
     monkeypatch.setattr(overdrafts, "LEDGER_WAIT_S", 0.1)
     monkeypatch.setattr(overdrafts, "poll_statuses", poll_silence)

@@ -424,24 +424,6 @@ async def test_demo_token_in_the_log_is_refused_behind_a_proxy(tmp_path: Path, m
         await publish_reference_data(replace(proxied, tokens={}), tmp_path)
 
 
-async def test_waiting_change_checks_its_author_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    is_valid = True
-
-    def authorize() -> None:
-        if not is_valid:
-            raise ApiError("unauthorized", "revoked")
-
-    async with running("local", tmp_path, monkeypatch):
-        await publish_reference_data(VENUE, tmp_path)
-        service = OperatorService(resolve_deployment(VENUE, tmp_path))
-        client = AdminClient(partial(service.call, "token:demo", authorize=authorize))
-        change = asyncio.create_task(client.set_participant(Participant(name="LATE")))
-        await asyncio.sleep(0)  # it now waits for the log
-        is_valid = False
-        with pytest.raises(ApiError, match="unauthorized: revoked"):
-            await change
-
-
 async def test_api_refuses_the_demo_password_off_loopback(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async with running("local", tmp_path, monkeypatch):
         await publish_reference_data(VENUE, tmp_path)

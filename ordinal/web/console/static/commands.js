@@ -3,6 +3,7 @@
 import { ApiError, randomId } from "./api.js";
 import { el } from "./dom.js";
 import { grouped, localTime } from "./format.js";
+import { restrict } from "./roles.js";
 import { field, select, textInput } from "./widgets.js";
 
 const PHASES = {
@@ -13,7 +14,7 @@ const PHASES = {
   closed: "Closed",
 };
 const ACCESS = { trade: "Trading token", read: "Read-only token", fix: "FIX session" };
-const OVERDRAFT = { "": "Stop, and name the members", allow: "Allow the overdraft (administrators only)" };
+const OVERDRAFT = { "": "Stop, and name the members", allow: "Allow the overdraft" };
 const CREDIT_CHECK = { "": "Off, unless the venue requires it", yes: "On: limited to its balances" };
 const SETTLEMENTS = { "": "Delivery", yes: "In cash" };
 const FEE_BASES = { value: "Value", symmetric: "Symmetric" };
@@ -30,7 +31,8 @@ const post = (path, body) => async (values, call) => summarize(await call("POST"
 const input = (name, label, attributes) => field(label, textInput({ name, ...attributes }));
 const required = (name, label, attributes) => input(name, label, { required: "", ...attributes });
 const omitEmpty = (values) => Object.fromEntries(Object.entries(values).filter(([, value]) => value));
-const overdraftField = () => field("If this overdraws a checked member", select("overdraft", OVERDRAFT), "wide");
+const overdraftField = () =>
+  restrict("administrator", field("If this overdraws a checked member", select("overdraft", OVERDRAFT), "wide"));
 const allowOverdraft = ({ overdraft }) => omitEmpty({ allow_overdraft: Boolean(overdraft) });
 
 /** Return a command's result without its list of log positions. */
@@ -88,7 +90,7 @@ export function settle({ symbol, description, max_price, min_settlement_delay_s,
       : `This replaces the result ${grouped(announced_price)}, which ${describePayment(settles_at)}.`;
   return {
     title: announced_price == null ? `Settle ${symbol}` : `Replace the result of ${symbol}`,
-    effect: `${first} Members see the price at once, and you can replace or withdraw it until it is paid. The payment is final.`,
+    effect: `${first} Members see the price at once, and it can be withdrawn until it is paid. A second result needs an administrator. The payment is final.`,
     verb: "Settle",
     isDangerous: true,
     confirmation: `Pay ${symbol} at once all the same`,
@@ -146,9 +148,7 @@ export const bust = (id, description = "a trade") => ({
 
 export const closeOut = (name) => ({
   title: `Close out ${name}`,
-  effect:
-    "An IOC order sells its long position, or buys its short position back. The member gets the reports. " +
-    "Only an administrator can do this.",
+  effect: "An IOC order sells its long position, or buys its short position back. The member gets the reports.",
   verb: "Close out",
   isDangerous: true,
   fields: [
@@ -164,7 +164,7 @@ const killPath = (scope, name) => (scope === "venue" ? "venue" : `${scope}s/${es
 export const kill = (scope, name) => ({
   title: `Kill switch for ${name || "the whole venue"}`,
   effect:
-    "All its orders are canceled, and new ones are rejected until you lift the switch." +
+    "All its orders are canceled, and new ones are rejected until an administrator lifts the switch." +
     (scope === "venue" ? " No announced result is paid meanwhile." : ""),
   verb: "Cancel all orders",
   isDangerous: true,

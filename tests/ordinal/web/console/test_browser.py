@@ -1012,6 +1012,48 @@ async def test_older_settled_contracts_are_listed_only_on_request(page: Page, tm
         await page.close()
 
 
+async def test_each_role_is_offered_only_what_it_may_do(page: Page, tmp_path: Path) -> None:
+    terms = {"tick": "1", "lot": "1", "largest_order": "9", "cash_settled": True, "max_price": "9"}
+    offered = page.locator("main button[data-action]:visible")
+
+    async def expect_commands(subject: str, *texts: str) -> None:
+        await expect(offered.and_(page.locator(f'[value="{subject}"]'))).to_have_text(list(texts))
+
+    with running_venue(
+        tmp_path / "data", write_demo(tmp_path, clearing=True, market_data=True, layout="single")
+    ) as venue:
+        url = f"http://{venue.host}:{venue.http_port}"
+        async with connect_admin(url, "demo") as staff:
+            await staff.set_instrument(Instrument(symbol="RAIN", min_settlement_delay_s=600, **terms))
+            await staff.set_instrument(Instrument(symbol="SNOW", **terms))
+            await staff.set_kill_switch("participant", "CRUX")
+            token = await staff.set_token(Token(name="desk", role="market_operator"))
+            await page.goto(f"{url}/#/operator")
+            await page.locator("main input").fill(token.secret)
+            await page.keyboard.press("Enter")
+            await expect_commands("RAIN", "Settle", "Halt", "Set phase")
+            await expect_commands("SNOW", "Halt", "Set phase")
+            await expect(page.locator(".kill-switches tbody")).to_contain_text("CRUX")
+            await expect_commands("participant CRUX")
+            await confirm(page, "Settle RAIN", **{"Settlement price": "1"})
+            await expect_commands("RAIN", "Withdraw result", "Halt", "Set phase")
+            await confirm(page, "Withdraw result RAIN")
+            await expect_commands("RAIN", "Resume", "Set phase")
+            for tab, panel in (("Trades", ".past-trades"), ("Ranking", ".ranking"), ("Members", ".members")):
+                await page.locator("nav.tabs").get_by_role("link", name=tab).click()
+                await expect(page.locator(panel)).to_be_visible()
+                await expect_commands("", "Kill all trading")
+            await expect_commands("ACME", "Kill")
+
+            await staff.set_token(Token(name="desk", role="viewer"))
+            await expect(offered).to_have_count(0)
+            await expect(page.locator("nav.tabs").get_by_role("link", name="News")).to_be_hidden()
+            await staff.set_token(Token(name="desk", role="administrator"))
+            await expect_commands("ACME", "New access", "Kill")
+            await expect_commands("participant CRUX", "Lift")
+        await page.close()  # before the venue stops
+
+
 async def test_operator_allows_an_overdraft_and_sees_the_member_blocked(
     page: Page, tmp_path: Path, failed_requests: list[str]
 ) -> None:

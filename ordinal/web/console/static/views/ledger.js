@@ -6,8 +6,8 @@ import { confirmCommand } from "../dialog.js";
 import { el, patch } from "../dom.js";
 import { grouped, listAmounts, toLabel } from "../format.js";
 import { pagedList, pager } from "../list.js";
+import { adminButton, followRole } from "../roles.js";
 import {
-  actionButton,
   amount,
   errorNotice,
   notice,
@@ -43,7 +43,7 @@ const OVERDRAWN_COLUMNS = [
   ["Member", linkAccount, "title"],
   ["Beyond its credit line by", ({ overdrawn }) => listAmounts(overdrawn), "text"],
   ["Since transaction", ({ since }) => String(since), "number"],
-  ["Action", ({ account }) => actionButton("closeOut", "Close out", account), "aside.number"],
+  ["Action", ({ account }) => adminButton("closeOut", "Close out", account), "aside.number"],
 ];
 
 export function showLedger(root, query, signal) {
@@ -69,6 +69,7 @@ function showOverdrawn(signal) {
     patch(footer, OVERDRAWN_EXPLANATION, next !== null && " There are more; `ordinal ledger overdrawn --all` lists all.");
   }
 
+  followRole(signal);
   const onDone = () => attempt(refresh, () => {}, signal);
   onAction(node, { closeOut: (name) => document.querySelector("dialog") ?? confirmCommand(closeOut(name), onDone) });
   poll(refresh, () => {}, REFRESH_MS, signal); // the list of balances reports the same error

@@ -7,6 +7,7 @@ import { confirmCommand } from "../dialog.js";
 import { el, patch } from "../dom.js";
 import { dateAndTime, grouped, toLabel } from "../format.js";
 import { pagedList } from "../list.js";
+import { adminButton, followRole, operatorButton, restrict } from "../roles.js";
 import { symbolInput } from "../symbols.js";
 import {
   actionButton,
@@ -40,6 +41,8 @@ export function showOperator(root, query, signal) {
   const links = [...TABS.keys()].map((name) =>
     el("a", { href: `#/operator?tab=${name}`, "aria-current": name === tab && "page" }, toLabel(name)),
   );
+  restrict("market_operator", links.find((link) => link.hash.endsWith("=news")));
+  followRole(signal);
   const { node, refresh, actions } = TABS.get(tab)(signal);
   root.append(showKillSwitches(signal), el("nav.tabs", { "aria-label": "Operator" }, links), node);
   onCommand(node, actions, refresh);
@@ -58,14 +61,14 @@ function buttons(...children) {
 
 function showKillSwitches(signal) {
   const [active, state] = [scroller(), el("span")];
-  const killAll = actionButton("kill", "Kill all trading");
+  const killAll = operatorButton("kill", "Kill all trading");
   killAll.classList.add("danger");
   const node = panel("kill-switches", "Kill switches", active, el("div.tools", state, killAll));
   const columns = [
     ["Scope", ({ scope, name }) => status("error", el("b", `${toLabel(scope)} ${name}`)), "title"],
     ["By", (row) => row.who],
     ["Reason", (row) => row.why, "text"],
-    ["Action", ({ scope, name }) => actionButton("lift", "Lift", `${scope} ${name}`.trim()), "aside.number"],
+    ["Action", ({ scope, name }) => adminButton("lift", "Lift", `${scope} ${name}`.trim()), "aside.number"],
   ];
 
   async function refresh() {
@@ -81,13 +84,13 @@ function showKillSwitches(signal) {
 }
 
 function showInstruments(signal) {
-  const rowButtons = ({ symbol, status: phase, cash_settled, announced_price }) =>
+  const rowButtons = ({ symbol, status: phase, cash_settled, announced_price, settling_role }) =>
     buttons(
-      cash_settled && actionButton("settle", announced_price == null ? "Settle" : "Replace result", symbol),
-      announced_price != null && actionButton("withdraw", "Withdraw result", symbol),
-      phase === "halted" ? actionButton("resume", "Resume", symbol) : actionButton("halt", "Halt", symbol),
-      actionButton("phase", "Set phase", symbol),
-      cash_settled && actionButton("reword", "Reword", symbol),
+      cash_settled && restrict(settling_role, actionButton("settle", announced_price == null ? "Settle" : "Replace result", symbol)),
+      announced_price != null && operatorButton("withdraw", "Withdraw result", symbol),
+      phase === "halted" ? operatorButton("resume", "Resume", symbol) : operatorButton("halt", "Halt", symbol),
+      operatorButton("phase", "Set phase", symbol),
+      cash_settled && adminButton("reword", "Reword", symbol),
     );
   const columns = [
     ["Symbol", ({ symbol }) => viewLink("market", { symbol }, el("b", symbol)), "title"],
@@ -107,7 +110,7 @@ function showInstruments(signal) {
     return { total, content: table(columns, instruments, "cards.even", (row) => row.symbol) };
   }
 
-  const extras = [actionButton("phase", "Set phase of all"), actionButton("add", "Add instrument")];
+  const extras = [operatorButton("phase", "Set phase of all"), operatorButton("add", "Add instrument")];
   const options = { name: "listing", title: "Instruments", searchLabel: "Search instruments", intervalMs: 1000 };
   const { resume, setPhase: phase } = commands;
   const find = (symbol) => shown.find((row) => row.symbol === symbol);
@@ -144,7 +147,7 @@ function showMembers(signal) {
     ],
     [
       "Actions",
-      ({ name }) => buttons(actionButton("access", "New access", name), actionButton("kill", "Kill", name)),
+      ({ name }) => buttons(adminButton("access", "New access", name), operatorButton("kill", "Kill", name)),
       "actions",
     ],
   ];
@@ -156,7 +159,7 @@ function showMembers(signal) {
 
   const options = { name: "members", title: "Members", searchLabel: "Search members", load };
   return {
-    ...pagedList({ ...options, extras: actionButton("add", "Add member") }, signal),
+    ...pagedList({ ...options, extras: adminButton("add", "Add member") }, signal),
     actions: {
       add: commands.addMember,
       access: commands.giveAccess,
@@ -176,7 +179,7 @@ function showTrades(signal) {
     ["Quantity", (trade) => grouped(trade.quantity), "number"],
     ["Price", (trade) => grouped(trade.price), "number"],
     ["Taker", (trade) => toLabel(trade.aggressor ?? "auction")],
-    ["Action", (trade) => actionButton("bust", "Bust", trade.id), "aside.number"],
+    ["Action", (trade) => adminButton("bust", "Bust", trade.id), "aside.number"],
   ];
   let shown = { trades: [] };
 
@@ -195,7 +198,7 @@ function showTrades(signal) {
   }
 
   const choice = form(refresh, field("Symbol", symbol), symbols, el("button.primary", "Show"));
-  const node = panel("list.past-trades", "Latest trades", [choice, result], actionButton("bust", "Bust by ID"));
+  const node = panel("list.past-trades", "Latest trades", [choice, result], adminButton("bust", "Bust by ID"));
   // Market data follows the matcher by a moment.
   return { node, refresh: () => setTimeout(refresh, 500), actions: { bust } };
 }
@@ -226,7 +229,7 @@ function showRanking(signal) {
     return { total, content: table(columns, members, "cards.even") };
   }
 
-  const extras = [state, actionButton("publish", "Publish"), actionButton("hide", "Hide")];
+  const extras = [state, adminButton("publish", "Publish"), adminButton("hide", "Hide")];
   const options = { name: "ranking", title: "Members by PnL", searchLabel: "Search members", intervalMs: 2000 };
   return {
     ...pagedList({ ...options, extras, empty: notice("No members"), load }, signal),
@@ -240,7 +243,7 @@ function showSentNews(signal) {
   const load = async () => patch(result, newsList((await get("admin/news", {}, signal)).news, describe));
   const refresh = () => attempt(load, (error) => patch(result, errorNotice(error)), signal);
   refresh();
-  const node = panel("sent-news", "Latest news", result, actionButton("send", "Send news"));
+  const node = panel("sent-news", "Latest news", result, operatorButton("send", "Send news"));
   return { node, refresh, actions: { send: commands.publishNews } };
 }
 
