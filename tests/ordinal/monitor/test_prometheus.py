@@ -332,7 +332,8 @@ def check_rules(prometheus: Prometheus) -> None:
     rules = prometheus.list_rules()
     assert sorted((rule["name"], rule["health"]) for rule in rules) == sorted((name, "ok") for name in ALERTS)
     # The demo has no auditor (test_metrics.py) and no NATS servers (tests/cluster/test_stores.py).
-    absent = {"ordinal_audit_difference", "ordinal_server_store_fault"}
+    # Nor does it have a contract (tests/ordinal/admin/test_authority.py).
+    absent = {"ordinal_audit_difference", "ordinal_server_store_fault", "ordinal_unpaid_result"}
     selectors = {it for rule in rules for it in re.findall(r"\b(?:up|ordinal_\w+)\b(?:{[^}]*})?", rule["query"])}
     for selector in selectors - absent:
         prometheus.wait_for_data(f"last_over_time({selector}[1h])")
