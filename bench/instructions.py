@@ -1,132 +1,58 @@
-"""Part `instructions`: the machine instructions per order, which depend little on the machine's speed and load.
+"""Part `instructions`: the machine instructions per order, which repeat so closely that they show a slow drift.
 
-perf reads the CPU's counter. Most virtual machines have none, so valgrind counts there, at a fraction of the speed.
-Neither count includes the kernel.
+valgrind counts them while bench/simulated_orders.py sends a fixed program to a venue in simulated time.
 """
 
-import asyncio
+import os
 import re
 import shutil
-import signal
 import subprocess
-from collections import Counter
-from collections.abc import AsyncIterator, Callable, Mapping
-from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
+import sys
 from pathlib import Path
-from typing import NamedTuple
 
-import uvloop
-
-from bench.latency import SESSIONS, tabulate
 from bench.machine import ROOT
 from bench.options import LAYOUTS, STANDARD, Options
-from bench.targets import Target, start_target
-from bench.venues import check_out, plan_members, read_limits, write_config
-from docs.generators.figures import Cell, Table
-from ordinal.exchange.hosting.status_client import NODE
-from tests.kit.load.order_program import OrderProgram, alternating_program, seeded_program
+from bench.venues import check_out
+from docs.generators.figures import Table
+from tests.kit.releases import RELEASE_1_1_0, RELEASE_1_2_0
 
-LONE_ORDERS, SATURATED_ORDERS, WINDOW = 100, 4_000, 500
-_PATIENT_LIMITS = {"hang_timeout_s": 600}
-"""Under valgrind, a burst can keep a process from answering the supervisor for longer than the default."""
-_PERF = ("perf", "stat", "--field-separator=,", "--event=instructions:u")
-_PERF_START_S = 0.5
-_VALGRIND = (
-    "valgrind", "--quiet", "--tool=callgrind", "--instr-atstart=no", "--trace-children=yes",
-    "--callgrind-out-file=/dev/null",
-)  # fmt: skip
-
-
-class Tool(NamedTuple):
-    """A venue runs below the command `wrapper`. When `count` is left, it has the instructions of each process."""
-
-    name: str
-    wrapper: tuple[str, ...]
-    count: Callable[[Mapping[str, int]], AbstractAsyncContextManager[Counter[str]]]
+RELEASES = {"1.1.0": RELEASE_1_1_0, "1.2.0": RELEASE_1_2_0}
+"""The commits that are compared with this tree, unless the run has a baseline."""
+_LOADS = (("One order at a time", "lone", 50), ("Batches of 40 orders", "batched", 250))
+"""Each row's label, and the load and the number of rounds for simulated_orders.py."""
+_PROGRAM = Path(__file__).with_name("simulated_orders.py")
+_VALGRIND = ("valgrind", "--quiet", "--tool=callgrind", "--instr-atstart=no", "--toggle-collect=ffi_call")
 
 
 def measure(options: Options, scratch: Path) -> list[Table]:
     """Return a table for each layout, by default only for `standard`."""
-    if (tool := find_tool()) is None:
-        return [Table("Not measured: perf cannot count instructions here, and valgrind is missing", ["Measure"], [])]
-    trees = {"": ROOT}
-    if options.baseline:
-        trees[f" at {options.baseline}"] = check_out(options.baseline, scratch / "baseline")
+    if not shutil.which("valgrind"):
+        return [Table("Not measured: valgrind is missing", ["Measure"], [])]
+    commits = {options.baseline: options.baseline} if options.baseline else RELEASES
+    trees = [check_out(commit, scratch / str(number)) for number, commit in enumerate(commits.values())]
+    columns = ["Measure", *commits, "This commit", f"Change since {[*commits][-1]}"]
     tables = []
     for layout in filter(LAYOUTS.__contains__, options.targets or (STANDARD,)):
-        columns = {
-            layout + suffix: uvloop.run(_measure(options, tool, layout + suffix, layout, tree, scratch))
-            for suffix, tree in trees.items()
-        }
-        tables.append(tabulate(options, f"Thousands of instructions per order, counted by {tool.name}", columns))
+        rows = []
+        for label, load, rounds in _LOADS:
+            counts = [count_per_order(tree, layout, load, options.resize(rounds), scratch) for tree in (*trees, ROOT)]
+            rows.append([label, *counts, f"{100 * (counts[-1] / counts[-2] - 1):+.1f} %"])
+        tables.append(Table(f"Instructions per order in the layout `{layout}`", columns, rows))
     return tables
 
 
-def find_tool() -> Tool | None:
-    """Return perf if it can count instructions here, or else valgrind if it is installed."""
-    if shutil.which("perf"):
-        trial = subprocess.run([*_PERF, "true"], capture_output=True, text=True, check=False)
-        if _parse_perf(trial.stderr):
-            return Tool("perf", (), _count_with_perf)
-    return Tool("valgrind", _VALGRIND, _count_with_valgrind) if shutil.which("valgrind") else None
-
-
-async def _measure(options: Options, tool: Tool, name: str, layout: str, tree: Path, scratch: Path) -> dict[str, Cell]:
-    members, limits = plan_members(SESSIONS), read_limits(tree) | _PATIENT_LIMITS
-    config = write_config(scratch / "".join(filter(str.isalnum, name)), members, layout, limits, tree)
-    async with AsyncExitStack() as stack:
-        target = await start_target(stack, name, config, members, tree, tool.wrapper)
-        # Python specializes the code that it has run a few times.
-        await target.run(seeded_program(options.resize(SATURATED_ORDERS) // 4, SESSIONS, prefix="w"), window=WINDOW)
-        await target.run(alternating_program(options.resize(LONE_ORDERS // 4), 0, SESSIONS, "v"), window=1)
-        lone = await _count(tool, target, alternating_program(options.resize(LONE_ORDERS), 0, SESSIONS, "l"), 1)
-        saturated = await _count(tool, target, seeded_program(options.resize(SATURATED_ORDERS), SESSIONS), WINDOW)
-    totals = {"One order at a time": sum(lone.values()), "Saturated": sum(saturated.values())}
-    return {**totals, **{f"Saturated, `{process}`": count for process, count in saturated.items()}}
-
-
-async def _count(tool: Tool, target: Target, program: OrderProgram, window: int) -> dict[str, float]:
-    """Return the thousands of instructions per order, by process. The supervisor sees no order."""
-    async with tool.count(target.pids) as counts:
-        await target.run(program, window=window)
-    return {name: count / len(program) / 1000 for name, count in counts.items() if name != NODE}
-
-
-@asynccontextmanager
-async def _count_with_perf(pids: Mapping[str, int]) -> AsyncIterator[Counter[str]]:
-    counts: Counter[str] = Counter()
-    started = {
-        name: await asyncio.create_subprocess_exec(*_PERF, f"--pid={pid}", stderr=subprocess.PIPE)
-        for name, pid in pids.items()
-    }
-    try:
-        await asyncio.sleep(_PERF_START_S)
-        yield counts
-    finally:
-        for name, perf in started.items():
-            perf.send_signal(signal.SIGINT)
-            counts[name] = _parse_perf((await perf.communicate())[1].decode())
-
-
-def _parse_perf(output: str) -> int:
-    """Return the count, which has a line for each kind of core."""
-    return sum(map(int, re.findall(r"^(\d+),", output, re.MULTILINE)))
-
-
-@asynccontextmanager
-async def _count_with_valgrind(pids: Mapping[str, int]) -> AsyncIterator[Counter[str]]:
-    counts: Counter[str] = Counter()
-    await _ask_valgrind(pids, "instrumentation on")
-    await _ask_valgrind(pids, "zero")
-    yield counts
-    for name, status in zip(pids, await _ask_valgrind(pids, "status internal"), strict=True):
-        counts[name] = sum(map(int, re.findall(r"^events-\d+: (\d+)", status, re.MULTILINE)))  # one for each thread
-
-
-async def _ask_valgrind(pids: Mapping[str, int], command: str) -> list[str]:
-    """Return each process's answer to one of callgrind's monitor commands."""
-
-    def ask(pid: int) -> str:
-        return subprocess.run(["vgdb", f"--pid={pid}", command], capture_output=True, text=True, check=True).stdout
-
-    return await asyncio.gather(*(asyncio.to_thread(ask, pid) for pid in pids.values()))
+def count_per_order(tree: Path, layout: str, load: str, rounds: int, scratch: Path) -> int:
+    """Return the instructions per order of a source tree. Raises RuntimeError if the program fails."""
+    profile, pipe = scratch / "callgrind.out", subprocess.PIPE
+    command = [*_VALGRIND, f"--callgrind-out-file={profile}", sys.executable, "-P", _PROGRAM, layout, load, str(rounds)]
+    variables = os.environ | {"PYTHONPATH": str(tree), "PYTHONHASHSEED": "0"}
+    with subprocess.Popen(command, stdin=pipe, stdout=pipe, text=True, cwd=tree, env=variables) as program:
+        if orders := program.stdout.readline():
+            subprocess.run(["vgdb", f"--pid={program.pid}", "instrumentation on"], capture_output=True, check=True)
+            program.communicate("\n")
+    if program.returncode:
+        raise RuntimeError(f"{_PROGRAM.name} failed in {tree}, which must be release 1.1.0 or later")
+    (total,) = map(int, re.findall(r"^totals: (\d+)", profile.read_text(), re.MULTILINE))
+    if not total:
+        raise RuntimeError(f"valgrind counted nothing; use a Python whose ctypes loads libffi, unlike {sys.executable}")
+    return total // int(orders)

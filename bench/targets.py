@@ -6,7 +6,7 @@ import subprocess
 import sys
 import time
 from collections import Counter
-from collections.abc import Awaitable, Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterator
 from contextlib import AsyncExitStack, contextmanager
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -125,14 +125,9 @@ def paused_collector() -> Iterator[None]:
         gc.unfreeze()
 
 
-async def start_venue(
-    stack: AsyncExitStack, config: Path, tree: Path = ROOT, wrapper: Sequence[str] = ()
-) -> RunningVenue:
-    """Start a venue with its data beside its config, and wait until it is open. It stops when `stack` is closed.
-
-    `wrapper` is a command that runs the venue, such as valgrind.
-    """
-    venue = RunningVenue(config.with_name("data"), config, program=[*wrapper, *ordinal_command(tree)], detached=True)
+async def start_venue(stack: AsyncExitStack, config: Path, tree: Path = ROOT) -> RunningVenue:
+    """Start a venue with its data beside its config, and wait until it is open. It stops when `stack` is closed."""
+    venue = RunningVenue(config.with_name("data"), config, program=ordinal_command(tree), detached=True)
     await stack.enter_context(venue).wait_until_open()
     return venue
 
@@ -147,10 +142,10 @@ async def start_ordinal(
 
 
 async def start_target(
-    stack: AsyncExitStack, name: str, config: Path, members: VenueLayout, tree: Path = ROOT, wrapper: Sequence[str] = ()
+    stack: AsyncExitStack, name: str, config: Path, members: VenueLayout, tree: Path = ROOT
 ) -> Target:
     """Start the venue of a config, and log on its members."""
-    venue = await start_venue(stack, config, tree, wrapper)
+    venue = await start_venue(stack, config, tree)
     connected = await log_on(stack, members, venue.order_entry_port, venue.drop_copy_port)
     log = LogCursor(venue.data)
     stack.callback(log.close)

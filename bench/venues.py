@@ -19,8 +19,8 @@ def check_out(commit: str, directory: Path) -> Path:
     if archive.returncode:
         raise SystemExit(f"BASELINE={commit} cannot be checked out; name a commit of this repository")
     directory.mkdir()
-    subprocess.run(["tar", "-x", "--exclude=tests", "-C", directory], input=archive.stdout, check=True)
-    compileall.compile_dir(directory, quiet=1)
+    subprocess.run(["tar", "-x", "-C", directory], input=archive.stdout, check=True)
+    compileall.compile_dir(directory, quiet=1, rx=re.compile(r"/test_\w+\.py$"))
     return directory
 
 

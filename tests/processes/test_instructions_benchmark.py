@@ -1,5 +1,7 @@
-"""The instruction benchmark's counters, on a process that is cheaper than a venue."""
+"""The count of instructions per order, and its program."""
 
+import os
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -7,30 +9,27 @@ from pathlib import Path
 import pytest
 
 from bench import instructions
+from bench.machine import ROOT
 from bench.options import Options
-
-COUNTER = "import sys\nfor line in sys.stdin: print(sum(range(int(line))), flush=True)"
+from tests.kit.waiting import DEADLINE_S
 
 
 @pytest.mark.long
-async def test_count_grows_with_the_work_between_its_start_and_end() -> None:
-    if (tool := instructions.find_tool()) is None:
-        pytest.skip("perf cannot count instructions, and valgrind is missing")
-    command, pipe = [*tool.wrapper, sys.executable, "-S", "-c", COUNTER], subprocess.PIPE
-    with subprocess.Popen(command, stdin=pipe, stdout=pipe, text=True, bufsize=1) as child:  # noqa: ASYNC220
-        assert child.stdin is not None and child.stdout is not None
-        child.stdin.write("1\n")
-        child.stdout.readline()
-        totals = []
-        for numbers in (200_000, 100_000):
-            async with tool.count({"child": child.pid}) as counts:
-                child.stdin.write(f"{numbers}\n")
-                child.stdout.readline()
-            totals.append(counts["child"])
-    assert totals[0] / totals[1] == pytest.approx(2, rel=0.05)
+def test_the_program_gets_its_reports() -> None:
+    command = [sys.executable, "-P", "bench/simulated_orders.py", "standard", "batched", "10"]
+    variables = os.environ | {"PYTHONPATH": str(ROOT)}
+    assert subprocess.check_output(command, input=b"\n", cwd=ROOT, env=variables, timeout=DEADLINE_S) == b"80\n"
 
 
-def test_without_a_tool_the_table_says_so(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.soak
+@pytest.mark.skipif(not shutil.which("valgrind"), reason="valgrind is missing")
+@pytest.mark.parametrize("load", ["lone", "batched"])
+def test_the_count_repeats_within_one_percent(tmp_path: Path, load: str) -> None:
+    first, second = (instructions.count_per_order(ROOT, "standard", load, 20, tmp_path) for _ in range(2))
+    assert first == pytest.approx(second, rel=0.01)
+
+
+def test_without_valgrind_the_table_says_so(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", str(tmp_path))
     (table,) = instructions.measure(Options(), tmp_path)
-    assert table.title == "Not measured: perf cannot count instructions here, and valgrind is missing"
+    assert table.title == "Not measured: valgrind is missing"
