@@ -82,9 +82,20 @@ async def export_day(trial: QueryTrial) -> None:
         trial.run("export", "--day", str(trial.first_day), "--out", str(trial.venue.data.with_name("export")))
 
 
+async def look_up_orders(trial: QueryTrial) -> None:
+    """Look up the first order of the last day, and an ID that was never used."""
+    fill = trial.traded.fills[-1]
+    trial.get("orders", "acme")  # a token's first request logs on, and loads a fixed number of reports
+    async with trial.measure("Orders by `client_order_id`"):
+        found = [trial.get(f"orders?client_order_id={name}", "acme")["orders"] for name in (fill.cl_ord_id, "unused")]
+    if [[order["order_id"] for order in orders] for orders in found] != [[fill.order_id], []]:
+        raise VenueError(f"the lookups found {found}")
+
+
 Query = Callable[[QueryTrial], Awaitable[None]]
 QUERIES: tuple[Query, ...] = (
     export_day,
+    look_up_orders,
     # Those that trade come last, because every command reads the unsealed segment.
 )
 

@@ -32,7 +32,7 @@ from ordinal.exchange.records.trading.trade_tape import (
 )
 
 REMEMBERED_ORDERS = 100_000
-"""The minimum number of ClOrdIDs remembered per participant (limit `remembered_orders`)."""
+"""The minimum number of recent ClOrdIDs remembered per participant (limit `remembered_orders`)."""
 
 MOVED_ORDER = -2
 """The order position of a ClOrdID whose order was entered in another partition, before its instrument moved."""
@@ -155,7 +155,7 @@ class ClOrdIds:
 
     The history has two generations. When the younger reaches the limit N, it replaces the older, which is evicted. This
     keeps N to 2N IDs at the cost of one insertion each. An evicted generation is freed one entry at a time, because
-    freeing it at once would stall the matcher for tens of milliseconds.
+    freeing it at once would stall the matcher for tens of milliseconds. `id_aging.py` also evicts by age.
     """
 
     __slots__ = ("_evicted", "_groups", "live", "live_positions", "older", "parked_replaces", "younger")
@@ -234,7 +234,7 @@ class ClOrdIds:
     def adopt(self, cl_ord_ids: Iterable[str], order_position: int) -> None:
         """Add ClOrdIDs from another partition with MOVED_ORDER or NO_ORDER. This evicts nothing.
 
-        Each is remembered for at least N further IDs. One that identifies an order here continues to do so.
+        Each is remembered for as long as a new ID. One that identifies an order here continues to do so.
         """
         younger = self.younger
         for cl_ord_id in cl_ord_ids:
@@ -254,6 +254,34 @@ class ClOrdIds:
             self._evicted = self.older
             self.older = self.younger
             self.younger = Generation(self.older.number + 1)
+
+    def evict_older(self, kept: int) -> tuple[Generation, Generation]:
+        """Start a generation before the younger is full, and forget the older except for the latest `kept` IDs of both.
+
+        Return the generations that are no longer needed, for the caller to free in steps.
+        """
+        unneeded = self._evicted, self.older
+        remaining = self.younger if len(self.younger.positions) >= kept else self._copy_latest(kept)
+        remaining.close_page()
+        self._evicted, self.older, self.younger = Generation(0), remaining, Generation(remaining.number + 1)
+        return unneeded
+
+    def _copy_latest(self, count: int) -> Generation:
+        """Return the younger generation, preceded by as many of the older one's latest IDs as make `count`."""
+        latest = Generation(self.younger.number + 1)  # a page's name must never get other content
+        latest.positions.update(_last(self.older.positions.items(), count - len(self.younger.positions)))
+        latest.positions.update(self.younger.positions)
+        for position in latest.positions.values():
+            if record := self.find_terminal_record(position):
+                latest.terminal_records[position] = record
+            if totals := self.find_amended_totals(position):
+                latest.amended[position] = totals
+        return latest
+
+    @property
+    def has_forgotten(self) -> bool:
+        """Whether any ClOrdID was evicted. The first ones are in generation 1."""
+        return self.older.number > 1
 
     def position_of(self, cl_ord_id: str) -> int:
         """Return the position of the order that a remembered ClOrdID refers to, MOVED_ORDER or NO_ORDER."""

@@ -4,6 +4,7 @@ from dataclasses import dataclass
 
 from ordinal.exchange.decoding.trade_window import REMEMBERED_TRADES
 from ordinal.exchange.matching.cl_ord_ids import REMEMBERED_ORDERS
+from ordinal.exchange.matching.id_aging import REMEMBERED_ORDER_DAYS
 
 
 @dataclass(frozen=True, slots=True)
@@ -12,6 +13,8 @@ class MatcherLimits:
 
     remembered_orders: int = REMEMBERED_ORDERS
     """Minimum number of used ClOrdIDs kept for duplicate detection, per participant and symbol partition."""
+    remembered_order_days: int = REMEMBERED_ORDER_DAYS
+    """Trading days after which those ClOrdIDs may be forgotten, except for a participant's latest ones."""
     remembered_trades: int = REMEMBERED_TRADES
     """Number of latest trades that can be busted or corrected, per symbol partition. The ledger gets it too."""
     max_open_orders: int = 2_000

@@ -12,6 +12,7 @@ from ordinal.exchange.matching.cl_ord_ids import REMEMBERED_ORDERS, ClOrdIds
 from ordinal.exchange.matching.connection_tracker import ConnectionTracker
 from ordinal.exchange.matching.fee_rates import FeeRates
 from ordinal.exchange.matching.funds import Funds
+from ordinal.exchange.matching.id_aging import IdAging
 from ordinal.exchange.matching.instrument import TradedInstrument
 from ordinal.exchange.matching.order_book import BookLevel, Order, OrderQueue
 from ordinal.exchange.matching.order_validation import ParticipantLimits
@@ -168,6 +169,7 @@ class Market:
         self.max_open_orders = MAX_INT
         """For a participant whose `limits` have none."""
         self.remembered_orders = REMEMBERED_ORDERS
+        self.id_aging = IdAging(self.participants)
         self.stall_timeout_ns = MAX_INT
         self.next_deadline: UtcNs = 0
         """Nothing is due before this time. An earlier value is only slower: snapshots omit it."""
@@ -193,6 +195,8 @@ class Market:
                 self.rules = record.value
             case LimitSet(name=reference_data.REMEMBERED_ORDERS):
                 self.remembered_orders = record.value
+            case LimitSet(name=reference_data.REMEMBERED_ORDER_DAYS):
+                self.id_aging.set_limit(record.value)
             case LimitSet(name=reference_data.MAX_OPEN_ORDERS):
                 self.max_open_orders = record.value
             case LimitSet(name=reference_data.RECORDS_PER_S):

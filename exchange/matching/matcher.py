@@ -90,7 +90,7 @@ from ordinal.exchange.records.trading.reject_reasons import Reject, RejectReason
 from ordinal.exchange.records.trading.rules import Rules
 from ordinal.times import UtcNs
 
-VERSION = 13
+VERSION = 14
 """Increment when the output or snapshot bytes of the matcher change (docs/internals/decoder-versions.md)."""
 
 _IGNORED_STREAMS = (trade_tape.STREAM, clock.HEARTBEAT_STREAM, market_data.STREAM, "streams")
@@ -190,7 +190,7 @@ class Matcher:
         source = self._sources.get(stream) or self._find_source(stream)
         if source is None:
             if stream == clock.STREAM and payload == clock.TICK_PAYLOAD:
-                self._on_tick(now)
+                self._on_tick(stream_position, now)
                 outputs.append(self._acknowledge_tick(stream_position, now))
             else:
                 self._on_venue_record(stream, payload, now)
@@ -237,7 +237,7 @@ class Matcher:
         """Restore the state from a snapshot. Raises ValueError if its format is unsupported."""
         restore_market(self._market, parts)
 
-    def _on_tick(self, now: UtcNs) -> None:
+    def _on_tick(self, tick: int, now: UtcNs) -> None:
         self._market.is_large = self.count_resting_orders() >= LARGE_ORDERS
         self._phases.apply_deadlines()
         self._connections.on_tick(now)
@@ -252,6 +252,8 @@ class Matcher:
                 indicate(instrument, self._tape)
         self._credit.on_tick()
         self._listings.on_tick()
+        if self._market.scheduled_phase is not trade_tape.TradingPhase.CLOSED:
+            self._market.id_aging.on_tick(tick, self._market.day.find_date(now), self._market.remembered_orders)
 
     def _on_rare_record(self, source: OrderSource, record: _RareRecord, event_time: UtcNs) -> None:
         """Dispatch a session's status requests, mass requests, invalid requests and connection states."""

@@ -10,6 +10,7 @@ from ordinal.exchange.matching.budgets import Credit, CreditSnapshot
 from ordinal.exchange.matching.cl_ord_ids import AmendedTotals, ClOrdIds, GenerationSnapshot
 from ordinal.exchange.matching.connection_tracker import ConnectionTracker
 from ordinal.exchange.matching.fee_rates import FeeRates
+from ordinal.exchange.matching.id_aging import AgingState
 from ordinal.exchange.matching.instrument import Auction, AuctionPrice, Starter, TradedInstrument
 from ordinal.exchange.matching.market import Market
 from ordinal.exchange.matching.order_book import Order
@@ -129,6 +130,7 @@ class MarketSnapshot(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=T
     latest_released: int = NO_ORDER
     is_in_safe_mode: bool = False
     missed_transitions: list[str] = []
+    id_aging: AgingState | None = None
 
 
 def snapshot_market(market: Market) -> Iterator[Part]:
@@ -159,6 +161,7 @@ def _restore_state(market: Market, state: MarketSnapshot, parts: Mapping[str, by
     market.kill_switches = {switch.target: switch for switch in state.kill_switches}
     market.schedule, market.rules, market.announced = state.schedule, state.rules, state.announced
     market.latest_released = state.latest_released
+    market.id_aging.state = state.id_aging
     market.is_in_safe_mode, market.missed_transitions = state.is_in_safe_mode, dict.fromkeys(state.missed_transitions)
     market.limits, market.fees.overrides = state.limits, state.fees.overrides
     market.fees.carried = state.fees.carried
@@ -190,6 +193,7 @@ def _encode_state(market: Market) -> bytes:
         account_owners=market.accounts.owners,
         day=market.day,
         remembered_orders=market.remembered_orders,
+        id_aging=market.id_aging.state,
         stall_timeout_ns=market.stall_timeout_ns,
         max_open_orders=market.max_open_orders,
         quotas=market.quotas,

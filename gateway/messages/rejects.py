@@ -363,6 +363,12 @@ REJECT_MAPPINGS: Final[dict[int, RejectMapping]] = {
         "the participant has no such Account(1)",
         "Use one of the participant's accounts, or ask the operator to add this one.",
     ),
+    RejectReason.UNUSED_CL_ORD_ID: RejectMapping(
+        None,
+        None,
+        "no request has had this ID",
+        "None. It answers only the member API's own lookups of an order.",
+    ),
     RejectReason.ORDER_MOVED: RejectMapping(
         None,
         None,
@@ -372,7 +378,7 @@ REJECT_MAPPINGS: Final[dict[int, RejectMapping]] = {
     RejectReason.UNKNOWN_ORDER: RejectMapping(
         None,
         1,
-        "order not found",
+        "order not found, or no longer remembered",
         "Check OrderID(37), OrigClOrdID(41) or ClOrdID(11). The venue does not retain terminal orders indefinitely.",
     ),
     RejectReason.ORDER_MISMATCH: RejectMapping(

@@ -38,6 +38,7 @@ from ordinal.exchange.records.trading.entities import (
 )
 from ordinal.exchange.records.trading.reference_data import (
     CONFIG,
+    REMEMBERED_ORDER_DAYS,
     REMEMBERED_TRADES,
     AccountSet,
     AssetSet,
@@ -600,7 +601,9 @@ def find_missing_records(
     sessions = {name: it for name, it in select(venue.sessions).items() if it.session.home_partition == partition}
     # Safe mode begins first and ends last, because a calendar or a participant can make a matcher uncross an auction.
     records: list[RefdataRecord] = [venue.safe_mode] if venue.safe_mode and not held.safe_mode else []
-    records += _find_missing_limits(venue, held, _MATCHER_LIMITS)
+    # An older matcher would ignore this limit, so its checkpoint would disagree with a later replay.
+    withheld = {REMEMBERED_ORDER_DAYS} if venue.rules < Rules.RELEASE_1_3 else set()
+    records += _find_missing_limits(venue, held, _MATCHER_LIMITS - withheld)
     if (venue.calendar.calendar, venue.calendar.zone) != (held.calendar.calendar, held.calendar.zone):
         is_initial = held.calendar is DEFAULT_CALENDAR and not held.last_settings
         records.append(structs.replace(venue.calendar, initial=is_initial))

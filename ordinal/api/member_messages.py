@@ -207,11 +207,17 @@ class Order(Response, frozen=True):
     short_sale: ShortSale = "no"
 
 
-class Orders(Response, frozen=True):
-    """Orders, and the cursor from which the event stream reports every later change."""
+class Orders(Response, frozen=True, omit_defaults=True):
+    """Orders, and the cursor from which the event stream reports every later change.
+
+    `incomplete` is set if ended orders may be missing, because they are no longer remembered. `id_used` is set if
+    a request is known to have used the `client_order_id` that was asked for, even if no order is listed.
+    """
 
     orders: list[Order]
     cursor: str
+    incomplete: bool = False
+    id_used: bool = False
 
 
 class CanceledOrders(Response, frozen=True):
@@ -269,15 +275,17 @@ class Fills(Response, frozen=True):
     settlements: list[Settlement] = []
 
 
-class NewsList(Response, frozen=True):
+class NewsList(Response, frozen=True, omit_defaults=True):
     """News items, newest first. For a member token, the event stream has every later item from `cursor`.
 
     `data_loss` is present once the venue has lost data. It is the news item about the latest loss.
+    `incomplete` is set if `limit` or retention has left out older items.
     """
 
     news: list[News]
     cursor: str | None
     data_loss: News | UnsetType = UNSET
+    incomplete: bool = False
 
 
 class StatementEntry(Response, frozen=True):

@@ -280,8 +280,17 @@ class AsyncClient:
         return await self._call("GET", "orders/{order_id}", Order, order_id=order_id)
 
     async def find_order(self, client_order_id: str) -> Order | None:
-        """Return the open or recent order with this ID, if there is one."""
+        """Return the order that has or had this ID, or None if the venue remembers none.
+
+        Logs a warning, once per client, if None may stand for an order that the venue has forgotten. Raises ApiError
+        `history_removed` if the venue knows that the ID was used, but no longer has the outcome.
+        """
         found = await self._call("GET", "orders", messages.Orders, client_order_id=client_order_id)
+        if found.incomplete and found.id_used:
+            problem = f"client_order_id {client_order_id} was used, but its outcome is no longer remembered"
+            raise ApiError("history_removed", f"{problem}; list_fills has any fills")
+        if found.incomplete:
+            self._warn_once("find_order: None does not rule out an old order, because the venue has forgotten some")
         return next(iter(found.orders), None)
 
     async def list_orders(self, symbol: str | None = None) -> list[Order]:
@@ -451,8 +460,14 @@ class AsyncClient:
         return (await self._call("GET", "member", messages.MemberState)).cursor
 
     async def list_news(self, limit: int = 100) -> list[News]:
-        """List the latest news items for all and for this participant, newest first."""
-        return make_rows(News, (await self._call("GET", "news", messages.NewsList, limit=str(limit))).news)
+        """List the latest news items for all and for this participant, newest first.
+
+        Logs a warning, once per client, if there are fewer than `limit` because retention has removed older ones.
+        """
+        found = await self._call("GET", "news", messages.NewsList, limit=str(limit))
+        if found.incomplete and len(found.news) < limit:
+            self._warn_once("list_news: older items are missing, because the venue no longer has that history")
+        return make_rows(News, found.news)
 
     def follow_news(self, cursor: str | None = None, timeout_s: float | None = None) -> AsyncGenerator[NewsEvent, None]:
         """Yield the news items after `cursor`, or from the first iteration on, each exactly once.

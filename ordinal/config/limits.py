@@ -45,6 +45,7 @@ KEYS: dict[type, tuple[str, ...]] = {
     MessageLogLimits: ("message_log_bytes",),
     MatcherLimits: (
         "remembered_orders",
+        "remembered_order_days",
         "remembered_trades",
         "max_open_orders",
         "records_per_s",
@@ -75,6 +76,8 @@ KEYS: dict[type, tuple[str, ...]] = {
 DEFAULTS: dict[str, int] = {key: getattr(group(), key) for group, keys in KEYS.items() for key in keys}
 """The default of each `[limits]` key."""
 
+_CENTURY_DAYS = 36_500
+
 _TICKS_PER_TIMEOUT = {"stall_timeout_ms": 3, "stale_after_ms": 2, "market_data_stale_ms": 2}
 """The tick intervals that each timeout must cover, so that it cannot expire in a healthy venue."""
 
@@ -96,6 +99,8 @@ def read_limits(table: object, errors: ConfigErrors) -> LimitTable:
             values[key] = value
     if "tick_interval_ms" not in table:
         values["tick_interval_ms"] = _longest_interval(values)
+    if "remembered_orders" in table and "remembered_order_days" not in table:
+        values["remembered_order_days"] = _CENTURY_DAYS  # the operator may have promised that number to the members
     return LimitTable(values)
 
 

@@ -44,6 +44,6 @@ def check_memory(resident_bytes: Mapping[str, int], host_bytes: int) -> Iterator
         largest = max(resident_bytes, key=resident_bytes.__getitem__)
         reason = (
             f"the venue uses {used_bytes >> 20} of this host's {host_bytes >> 20} MiB, and process {largest} the most; "
-            "add memory, or lower limits.remembered_orders (docs/venue/capacity.md)"
+            "add memory, or lower limits.remembered_order_days (docs/venue/capacity.md)"
         )
         yield Check("memory", True, True, False, 0.0, reason)

@@ -121,18 +121,18 @@ REQUESTS = [
      f"35=9|37=sym-1-7|11=X1|41=A1|39=1|434=2|102=99|{AT}"
      "58=QUANTITY_TOO_LARGE: OrderQty(38) exceeds the maximum size (1001; allowed: 1 to 1000)|"),
     ("F", f"11=X1|41=A9|55=ABC|54=1|{TIME}",
-     f"35=9|37=NONE|11=X1|41=A9|39=8|434=1|102=1|{AT}58=UNKNOWN_ORDER: order not found|"),
+     f"35=9|37=NONE|11=X1|41=A9|39=8|434=1|102=1|{AT}58=UNKNOWN_ORDER: order not found, or no longer remembered|"),
     ("F", f"11=X1|37=sym-1-999|55=ABC|54=1|{TIME}",
-     f"35=9|37=NONE|11=X1|41=NONE|39=8|434=1|102=1|{AT}58=UNKNOWN_ORDER: order not found|"),
+     f"35=9|37=NONE|11=X1|41=NONE|39=8|434=1|102=1|{AT}58=UNKNOWN_ORDER: order not found, or no longer remembered|"),
     ("F", f"11=X1|37=sym-1-999|55=XYZ|54=1|{TIME}",  # which trades in sym-2, as below
-     f"35=9|37=NONE|11=X1|41=NONE|39=8|434=1|102=1|{AT}58=UNKNOWN_ORDER: order not found|"),
+     f"35=9|37=NONE|11=X1|41=NONE|39=8|434=1|102=1|{AT}58=UNKNOWN_ORDER: order not found, or no longer remembered|"),
     ("F", f"11=X1|37=sym-1-7|55=XYZ|54=1|{TIME}",
      f"35=9|37=sym-1-7|11=X1|41=NONE|39=1|434=1|102=99|{AT}58={MISMATCH}|"),
     ("G", f"11=X1|37=sym-1-7|55=XYZ|54=1|{TIME}40=2|38=10|44=9.90|",
      f"35=9|37=sym-1-7|11=X1|41=NONE|39=1|434=2|102=99|{AT}58={MISMATCH}|"),
     ("H", "11=X1|37=sym-1-999|55=XYZ|54=1|",
-     unknown_status("UNKNOWN_ORDER: order not found", "XYZ", "X1")),
-    ("H", "11=A9|55=ABC|54=1|", unknown_status("UNKNOWN_ORDER: order not found")),
+     unknown_status("UNKNOWN_ORDER: order not found, or no longer remembered", "XYZ", "X1")),
+    ("H", "11=A9|55=ABC|54=1|", unknown_status("UNKNOWN_ORDER: order not found, or no longer remembered")),
     ("F", f"11=X1|41=A1|55=ABC|54=2|{TIME}",
      f"35=9|37=sym-1-7|11=X1|41=A1|39=1|434=1|102=99|{AT}58={MISMATCH}|"),
     ("G", f"11=X1|41=A1|1=other|{A}38=10|44=9.90|",
@@ -343,6 +343,7 @@ def test_every_reject_reason_is_tested() -> None:
     assert {code_of(it) for it in reject_texts} == {reason.name for reason in RejectReason} - {
         "UNKNOWN_PARTICIPANT", "UNKNOWN_ACCOUNT", "NOTHING_TO_DO", "TRADE_TOO_OLD", "UNKNOWN_TRADE", "TRADE_BUSTED",
         "KILL_SWITCH",  # tests/gateway/order_entry/test_kill_switch.py
+        "UNUSED_CL_ORD_ID",  # tests/ordinal/web/member_api/test_lookups.py
         "INSTRUMENT_DELISTED", "UNITS_CHANGED", "ORDER_MOVED",  # tests/gateway/order_entry/test_instrument_changes.py
         "SAFE_MODE",  # tests/gateway/sessions/test_safe_mode.py
         "SCRIPTED",  # tests/ordinal/sandbox

@@ -20,6 +20,7 @@ from tests.laws.credit_programs import credit_program
 from tests.laws.function_programs import function_program
 from tests.laws.partitions import SequencedPartition
 from tests.laws.programs import (
+    aging_program,
     amendment_program,
     listing_program,
     news_program,
@@ -58,6 +59,7 @@ def generate_inputs() -> Inputs:
         "rewording": rewording_program(),
         "results": result_program(),
         "full-page": orders,
+        "aging": aging_program(SEED, 120),
         "listings": listing_program(SEED, 120),
         "rulebook": rulebook_program(RULEBOOK_SEED, 56),
         "safe-mode": rulebook_program(RULEBOOK_SEED, 180),

@@ -30,6 +30,8 @@ class SequencedPartition:
         self.accepted: list[OrderAccepted] = []
         """Orders that later requests can refer to."""
         self.trades: list[Trade] = []
+        self.skipped_ns = 0
+        """Added to the time of each further record."""
         self._stream_ends: dict[str, int] = {}
         self._matcher = Matcher("sym-1")
         if rules > Rules.RELEASE_1_0:  # which has no such record
@@ -51,7 +53,7 @@ class SequencedPartition:
         position = len(self.records)
         stream_position = self._stream_ends.get(stream, 0)
         self._stream_ends[stream] = stream_position + 1
-        now = LogTimeNs(1_750_000_000_000_000_000 + position * FIVE_MINUTES)
+        now = LogTimeNs(1_750_000_000_000_000_000 + position * FIVE_MINUTES + self.skipped_ns)
         record = Record(Position(position), stream, StreamPosition(stream_position), now, now, payload)
         self.records.append(record)
         return record

@@ -50,11 +50,13 @@ from ordinal.exchange.records.trading.order_entry import (
     SelfTradeMode,
     SessionConnected,
     SessionDisconnected,
+    StatusRequest,
 )
 from ordinal.exchange.records.trading.phases import Schedule, TradingPhase, ZoneOffsets
 from ordinal.exchange.records.trading.reference_data import InstrumentDelisted, LimitSet, SafeModeSet
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.exchange.records.trading.rules import LATEST_RULES, RULES, Rules
+from ordinal.times import DAY_NS
 from tests.kit.clearing_partition import TRADES, funded
 from tests.kit.records import UNITS, amend, calendar_set, day_end_at, instrument_set, participant_set, session_set
 from tests.laws.clearing_programs import clearing_program
@@ -178,6 +180,25 @@ def listing_program(seed: int, length: int, rules: Rules = LATEST_RULES) -> list
             if isinstance(request, NewOrder | ReplaceOrder) and choice.random() < 0.9:
                 request = amend(request, units=units)
             sequence.put("orders/ACME/ACME-1", encode(request))
+    return sequence.records
+
+
+def aging_program(seed: int, length: int) -> list[Record]:
+    """Generate orders and lookups over many days, so that ClOrdIDs are forgotten both by number and by age."""
+    choice = random.Random(seed)
+    sequence = SequencedPartition()
+    limits = LimitSet("remembered_orders", 9), LimitSet("remembered_order_days", 1)
+    for record in (instrument_set("ALFA", (1, 2, 1, 0), 50), participant_set("ACME"), *limits):
+        sequence.put("refdata", encode(record))
+    for number in range(1, length + 1):
+        name = f"C{choice.randrange(30)}"
+        attributes = OrderAttributes(None, "ALFA", choice.choice((1, 2)), 2, 1, 1, 100)
+        order = NewOrder(1, number, b"", name, attributes, (1, 2, 1, 0))
+        lookup = StatusRequest(1, number, b"", None, name, -1, "*", 1)
+        sequence.put("orders/ACME/ACME-1", encode(choice.choice((order, order, lookup))))
+        if choice.randrange(6) == 0:
+            sequence.skipped_ns += DAY_NS
+            sequence.put("clock", b"")
     return sequence.records
 
 
@@ -411,6 +432,7 @@ CASES = (
         lambda: Projection("acme", ProjectionEntry("user-1", "user-1", "fills_of", "ACME")),
         user_program,
     ),
+    Case("matcher", lambda: Matcher("sym-1"), aging_program),
     # The log of an upgraded venue starts under the first rules.
     Case("matcher", lambda: Matcher("sym-1"), partial(rulebook_program, rules=Rules.RELEASE_1_0)),
     Case("marketdata", lambda: MarketDataDecoder("sym-1"), partial(rulebook_program, rules=Rules.RELEASE_1_0)),

@@ -80,18 +80,6 @@ def release_1_2(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
     yield from provide_release(RELEASE_1_2_0, 13, tmp_path_factory.mktemp("release"))
 
 
-@pytest.fixture(scope="module")
-def lower_versions(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
-    """Return release 1.2.0 with lower decoder versions, so that its upgrade needs activations."""
-    directory = tmp_path_factory.mktemp("release")
-    extract_release(RELEASE_1_2_0, directory)
-    for module in ("matching/matcher.py", "ledger/transactor/transactor.py"):
-        path = directory / "exchange" / module
-        path.write_text(replace_once(path.read_text(), ("\nVERSION = ", "\nVERSION = -1 + ")))
-    with forked_commands(directory):
-        yield directory
-
-
 def write_config(old_release: Path, directory: Path, shipped: Path = CLEARING_DEMO, append: str = "") -> Path:
     """Write a config of the old release with fees, which the upgrade leaves as it is."""
     text = replace_once(
@@ -378,7 +366,7 @@ async def test_upgrade_during_trading(release_1_0: Path, release_1_2: Path, tmp_
             restart_process(venue, "services")
             wait_until(lambda: "restart gateway-1" in read_missing_steps(venue))
 
-            install(tmp_path, release_1_2)  # until the new rules apply, the operator can go back
+            install(tmp_path, release_1_2)  # until the activation, the operator can go back
             restart_process(venue, "services")
             venue.wait_until_healthy()
             install(tmp_path, ROOT)
@@ -386,6 +374,9 @@ async def test_upgrade_during_trading(release_1_0: Path, release_1_2: Path, tmp_
             wait_until(lambda: "restart gateway-1" in read_missing_steps(venue))
             flow.wait_for_trades()
 
+            follow(venue, ACTIVATE)
+            wait_until(lambda: read_missing_steps(venue).startswith("restart "))
+            wait_until_only_rules_are_missing(venue)
             for name in re.findall(r"restart ([\w-]+)", read_missing_steps(venue)):
                 if name != "gateway-1":
                     restart_process(venue, name)
@@ -401,23 +392,18 @@ async def test_upgrade_during_trading(release_1_0: Path, release_1_2: Path, tmp_
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("release", ["release_1_2", "lower_versions"])
-async def test_cluster_is_upgraded_node_by_node_while_it_trades(
-    request: pytest.FixtureRequest, tmp_path: Path, release: str
-) -> None:
-    old_release = request.getfixturevalue(release)
-    config = write_config(old_release, tmp_path, CLUSTER, FLOW_INSTRUMENTS)
-    with running_venue(tmp_path / "data", config, install(tmp_path, old_release)) as venue:
-        history, nodes = await write_history(venue, old_release), list_nodes(venue)
-        with trading(venue, old_release, nodes=3) as flow:
+async def test_cluster_is_upgraded_node_by_node_while_it_trades(release_1_2: Path, tmp_path: Path) -> None:
+    config = write_config(release_1_2, tmp_path, CLUSTER, FLOW_INSTRUMENTS)
+    with running_venue(tmp_path / "data", config, install(tmp_path, release_1_2)) as venue:
+        history, nodes = await write_history(venue, release_1_2), list_nodes(venue)
+        with trading(venue, release_1_2, nodes=3) as flow:
             flow.wait_for_trades()
             install(tmp_path, ROOT)
             restart_node(venue, nodes["n1"])
             wait_until(lambda: "restart gateway-2" in read_missing_steps(venue))
             flow.wait_for_trades()
 
-            if release == "lower_versions":
-                follow(venue, ACTIVATE)
+            follow(venue, ACTIVATE)
             wait_until(lambda: read_missing_steps(venue).startswith("restart "))
             flow.wait_for_trades()
 
@@ -438,10 +424,10 @@ async def test_cluster_is_upgraded_node_by_node_while_it_trades(
 
 
 @pytest.mark.soak
-async def test_upgrade_goes_on_after_the_only_running_matcher_is_lost(lower_versions: Path, tmp_path: Path) -> None:
-    config = write_config(lower_versions, tmp_path, CLUSTER)
-    with running_venue(tmp_path / "data", config, install(tmp_path, lower_versions)) as venue:
-        history, nodes = await write_history(venue, lower_versions), list_nodes(venue)
+async def test_upgrade_goes_on_after_the_only_running_matcher_is_lost(release_1_2: Path, tmp_path: Path) -> None:
+    config = write_config(release_1_2, tmp_path, CLUSTER)
+    with running_venue(tmp_path / "data", config, install(tmp_path, release_1_2)) as venue:
+        history, nodes = await write_history(venue, release_1_2), list_nodes(venue)
         install(tmp_path, ROOT)
         restart_node(venue, nodes["n1"])
         wait_until(lambda: "activate matcher sym-1" in read_missing_steps(venue))

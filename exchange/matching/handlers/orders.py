@@ -8,7 +8,7 @@ from typing import NamedTuple
 from msgspec import structs
 
 from ordinal.exchange.matching.budgets import Credit, ParkedRequest
-from ordinal.exchange.matching.cl_ord_ids import ResolvedOrder, is_moved_order, resolve_order
+from ordinal.exchange.matching.cl_ord_ids import ClOrdIds, ResolvedOrder, is_moved_order, resolve_order
 from ordinal.exchange.matching.executor import Executor
 from ordinal.exchange.matching.handlers.credit import MUST_WAIT, CreditHandler, Wait
 from ordinal.exchange.matching.handlers.stops import StopHandler
@@ -50,6 +50,8 @@ from ordinal.exchange.matching.tape_writer import TapeWriter
 from ordinal.exchange.records.platform.venue_time import MAX_CLOCK_STEP_NS
 from ordinal.exchange.records.trading.credit import BlockOrders
 from ordinal.exchange.records.trading.order_entry import (
+    ANY_SYMBOL,
+    NO_ORDER,
     CancelOrder,
     ChangeRequest,
     InvalidCancel,
@@ -65,6 +67,7 @@ from ordinal.exchange.records.trading.order_entry import (
 )
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.reject_reasons import ADMISSION_REJECTS, UNIT_REJECTS, Reject, RejectReason
+from ordinal.exchange.records.trading.rules import Rules
 from ordinal.exchange.records.trading.trade_tape import CancelReason, Requester
 from ordinal.times import MILLISECOND_NS, UtcNs
 
@@ -246,8 +249,11 @@ class OrderHandler:
         """Report an order's status, without consuming a ClOrdID. An order outside `scope` is reported as unknown."""
         target = resolve_order(source.ids, request.cl_ord_id, request.order_position)
         by_order_id = request.order_position is not None  # OrderID is sufficient: symbol and side are ignored
+        is_lookup = request.order_position == NO_ORDER and request.symbol == ANY_SYMBOL
         if source.ids is None:
             self._tape.write_status_unknown(source, request, RejectReason.UNKNOWN_PARTICIPANT)
+        elif is_lookup and scope is None and self._market.rules >= Rules.RELEASE_1_3:
+            self._look_up(source, source.ids, request)
         elif not by_order_id and request.symbol not in self._market.instruments:
             self._tape.write_status_unknown(source, request, RejectReason.UNKNOWN_SYMBOL)
         elif target is None and not by_order_id and scope is None and is_moved_order(source.ids, request.cl_ord_id):
@@ -258,6 +264,17 @@ class OrderHandler:
             self._tape.write_status_unknown(source, request, RejectReason.ORDER_MISMATCH)
         else:
             self._tape.write_status(source, request, target)
+
+    def _look_up(self, source: OrderSource, ids: ClOrdIds, request: StatusRequest) -> None:
+        """Report the order that has a ClOrdID, or else whether that is used, unused or unknown (decision 250)."""
+        if (target := resolve_order(ids, request.cl_ord_id, None)) is not None:
+            self._tape.write_status(source, request, target)
+        elif ids.is_used(request.cl_ord_id):
+            self._tape.write_status_unknown(source, request, RejectReason.DUPLICATE_CL_ORD_ID)
+        elif ids.has_forgotten:
+            self._tape.write_status_unknown(source, request, RejectReason.UNKNOWN_ORDER)
+        else:
+            self._tape.write_status_unknown(source, request, RejectReason.UNUSED_CL_ORD_ID)
 
     def on_poss_dup(self, source: OrderSource, poss_dup: PossDupRequest, delay_ns: int) -> None:
         """Execute a resent order or replace at most once, and only if it is not stale."""

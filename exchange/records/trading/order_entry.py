@@ -225,11 +225,18 @@ class ReplaceOrder(ChangeRequest, frozen=True, tag=Kind.REPLACE_ORDER.value):
     options: OrderOptions | None = None
 
 
+ANY_SYMBOL = "*"
+"""The symbol of a StatusRequest that is a lookup. No instrument can have it."""
+
+
 class StatusRequest(Request, frozen=True, tag=Kind.STATUS_REQUEST.value):
     """OrderStatusRequest(H). Identifies the order by `order_position` (from OrderID(37)) or by `cl_ord_id`.
 
     `request_id` is OrdStatusReqID(790), echoed in the response. A request with an unroutable symbol goes to the
     session's home partition, where the symbol is also unknown.
+
+    Under the rules of release 1.3, a request with the symbol `*` and the `order_position` -1 is a lookup: it finds the
+    order by `cl_ord_id` alone. The member API sends these.
     """
 
     request_id: str | None

@@ -34,6 +34,9 @@ STREAM = "refdata"
 REMEMBERED_ORDERS = "remembered_orders"
 """The name of the LimitSet that sizes each participant's history of ClOrdIDs."""
 
+REMEMBERED_ORDER_DAYS = "remembered_order_days"
+"""The name of the LimitSet that bounds the age of that history. A partition gets it only under the rules of 1.3."""
+
 STALL_TIMEOUT_MS = "stall_timeout_ms"
 """The name of the LimitSet that bounds how long an order may wait for a stalled partition."""
 

@@ -75,6 +75,8 @@ class RejectReason(IntEnum):
     """Price(44), StopPx(99) or the price of a correction is above the most that the contract can pay."""
     UNKNOWN_ACCOUNT = 14
     """Account(1) belongs to another participant, or is not one of this participant's registered accounts."""
+    UNUSED_CL_ORD_ID = 63
+    """A lookup has found that the participant has never used the ClOrdID in this partition."""
     ORDER_MOVED = 62
     """A status request by ClOrdID is for an order that was entered before the instrument moved to this partition."""
     UNKNOWN_ORDER = 20

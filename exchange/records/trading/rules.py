@@ -19,7 +19,7 @@ class Rules(IntEnum):
     RELEASE_1_2 = 3
     """docs/reference/formats.md lists what decoders do differently, and the settings that release 1.1 cannot read."""
     RELEASE_1_3 = 4
-    """Checkpoints have a format that release 1.2 cannot read."""
+    """Checkpoints have a format that release 1.2 cannot read. Matchers look up ClOrdIDs, and forget old ones."""
 
     @property
     def release(self) -> str:

@@ -42,6 +42,11 @@ class PublicNews:
         """The venue's data losses as of the last `read`, oldest first."""
         return [] if self._reader is None else self._reader.losses
 
+    @property
+    def total(self) -> int:
+        """The number of items that were ever sent to all, as of the last `read`."""
+        return self._end
+
     async def read(self) -> deque[NewsDelivered]:
         """Return the items, oldest first. Raises ApiError."""
         if not self._venue.symbol_partitions:
@@ -95,19 +100,20 @@ class _NewsQuery(Request, frozen=True):
 async def list_news(context: NewsContext, parameters: _NewsQuery) -> NewsList:
     """List the latest news items for all and, with a member token, the participant's own. The newest is first."""
     items = {item.symbol_position: item for item in [*await context.public.read()][-parameters.limit :]}
-    cursor = None
+    cursor, is_incomplete = None, len(items) < context.public.total
     if (reports := context.reports) is not None:
         # The member's own stream also has the items for all, but only those since it became a participant.
         cursor, end, reader = format_cursor(reports.ends), reports.news.end, reports.reader
         first = max(0, end - parameters.limit)
-        async for _, payload in read_retained(reader.client, reader.partition, reports.news.name, first, end):
-            if payload is not None:
-                item = decode_delivered(payload)
-                items[item.symbol_position] = item
+        records = read_retained(reader.client, reader.partition, reports.news.name, first, end)
+        own = [decode_delivered(payload) async for _, payload in records if payload is not None]
+        items |= {item.symbol_position: item for item in own}
+        is_incomplete |= len(own) < end
     latest = sorted(items, reverse=True)[: parameters.limit]
     losses = [present_loss(it) for it in reversed(context.public.losses if reports is None else reports.reader.losses)]
     news = heapq.merge((present_news(items[it]) for it in latest), losses, key=lambda item: item.time, reverse=True)
-    return NewsList(list(news)[: parameters.limit], cursor, losses[0] if losses else UNSET)
+    is_incomplete |= len(items) + len(losses) > parameters.limit
+    return NewsList(list(news)[: parameters.limit], cursor, losses[0] if losses else UNSET, incomplete=is_incomplete)
 
 
 NEWS_ROUTE = Route("GET", "/api/v1/news", list_news, ANYONE)

@@ -24,7 +24,7 @@ from ordinal.web.member_api.order_terms import (
     list_terms,
 )
 from ordinal.web.member_api.presenter import OrderState, derive_status, explain_reject, present_order
-from ordinal.web.member_api.reports import MEMBER_HISTORY, FoundOrder, MemberReports, is_pending
+from ordinal.web.member_api.reports import MEMBER_HISTORY, FoundOrder, MemberReports, ReportStream, is_pending
 from ordinal.web.member_api.token_session import Responses, TokenSession
 
 MEMBER_REQUEST_TIMEOUT_S = 10
@@ -43,6 +43,14 @@ class Attempt(NamedTuple):
     responses: asyncio.Future[Responses]
     is_resend: bool
     """Whether it follows an attempt whose connection was lost, and which may have been executed."""
+
+
+class Lookup(NamedTuple):
+    """The orders with a ClOrdID, whether any request is known to have used it, and whether one may be forgotten."""
+
+    orders: list[FoundOrder]
+    is_used: bool
+    is_incomplete: bool = False
 
 
 class _Outcome(NamedTuple):
@@ -170,17 +178,38 @@ class OrderDesk:
             responses = await self._send(requests.encode_status_request(order_id)) if is_possible else []
             if responses and isinstance(status := responses[0][1], tape.OrderStatus):
                 return self.reports.find_order(order_id) or FoundOrder(partition, status)
+            if responses and not self.reports.streams[partition].has_all_orders:
+                problem = f"order {order_id} does not exist, or has ended and is no longer remembered"
+                raise ApiError("unknown_order", f"{problem}; GET /api/v1/fills lists any fills")
             if responses or not is_possible:
                 raise ApiError("unknown_order", f"no order {order_id}; GET /api/v1/orders lists the open ones")
         return found
 
-    def list_by_client_order_id(self, cl_ord_id: str) -> list[FoundOrder]:
-        """Return the order of each partition that has, or recently had, a ClOrdID. Call `complete_list` first."""
-        return [
-            FoundOrder(partition, stream.find_order(outcome.order_position) or outcome)
-            for partition, stream in self.reports.streams.items()
-            if isinstance(outcome := stream.find_outcome(cl_ord_id), OrderState)
-        ]
+    async def look_up(self, cl_ord_id: str) -> Lookup:
+        """Find the order of each partition that has or had a ClOrdID. The matcher is asked for an older one."""
+        results = [await self._look_up_in(stream, cl_ord_id) for stream in self.reports.streams.values()]
+        orders = [order for result in results for order in result.orders]
+        return Lookup(orders, any(it.is_used for it in results), any(it.is_incomplete for it in results))
+
+    async def _look_up_in(self, stream: ReportStream, cl_ord_id: str) -> Lookup:
+        outcome = stream.find_outcome(cl_ord_id)
+        if isinstance(outcome, OrderState) and (latest := stream.find_order(outcome.order_position)) is not None:
+            return Lookup([FoundOrder(stream.partition, latest)], is_used=True)
+        if stream.has_all_requests or isinstance(outcome, tape.ReplaceRejected):
+            return Lookup([], is_used=outcome is not None)
+        while not (responses := await self._send(requests.encode_lookup(stream.partition, cl_ord_id))):
+            pass  # the connection was lost
+        status = responses[0][1]
+        if is_pending(status):
+            return Lookup([], is_used=False)  # it has no outcome yet
+        if isinstance(status, tape.OrderStatus):
+            latest = stream.find_order(status.order_position) or status
+            return Lookup([FoundOrder(stream.partition, latest)], is_used=True)
+        if isinstance(rejected := stream.find_outcome(cl_ord_id), tape.OrderRejected):  # it may have just arrived
+            return Lookup([FoundOrder(stream.partition, rejected)], is_used=True)
+        assert isinstance(status, tape.StatusUnknown)
+        is_used = outcome is not None or status.reject_reason is RejectReason.DUPLICATE_CL_ORD_ID
+        return Lookup([], is_used, is_incomplete=status.reject_reason is not RejectReason.UNUSED_CL_ORD_ID)
 
     async def complete_list(self) -> None:
         """Make sure that `reports` has every open order."""
@@ -280,7 +309,8 @@ class OrderDesk:
         """Return an order as its request has left it or, for a retry, as it is now."""
         stream = self.reports.streams[partition]
         if not is_own:
-            return present_order(partition, stream.find_order(record.order_position) or record)
+            # `record` may say that the order is open, although it has ended and has left `stream` since.
+            return present_order(*await self.find(format_order_id(partition, record.order_position)))
         assert isinstance(record, tape.OrderChange)
         if record.ends_event:
             return present_order(partition, record)

@@ -109,6 +109,7 @@ class ReportStream:
         self.is_listed = False
         """Whether `open` also has the orders that have not changed since the records that were loaded."""
         self.latest: deque[bytes] = deque(maxlen=BATCH_RECORDS)
+        self._has_skipped = False
         self._open_ids: dict[str, int] = {}
         self._ended: OrderedDict[int, bytes] = OrderedDict()
         self._requests: OrderedDict[str, _Request] = OrderedDict()
@@ -120,6 +121,16 @@ class ReportStream:
         self._fill: Fill | None = None
         self._amendments: tuple[TradeAmendment, ...] = ()
         self._settled: str | None = None
+
+    @property
+    def has_all_orders(self) -> bool:
+        """Whether it is certain that no ended order is missing."""
+        return not self._has_skipped and len(self._ended) < MEMBER_HISTORY
+
+    @property
+    def has_all_requests(self) -> bool:
+        """Whether it is certain that no order is missing, nor the outcome of any order or replace."""
+        return self.has_all_orders and len(self._requests) < MEMBER_HISTORY
 
     @property
     def trades(self) -> ReportedTrades:
@@ -160,7 +171,8 @@ class ReportStream:
         return record
 
     def skip_to(self, position: int) -> None:
-        """Continue after removed records. Forget the open orders, which those may have changed."""
+        """Continue after old or removed records. Forget the open orders, which those may have changed."""
+        self._has_skipped |= position > self.end
         self.end = position
         self.latest.clear()
         self.open.clear()
@@ -313,7 +325,7 @@ class MemberReports:
             self.news.skip_to(self.reader.ends.get(self.news.name, 0))
             for stream in self.streams.values():
                 if not stream.end:
-                    stream.end = max(0, self.reader.ends.get(stream.name, 0) - _LOADED_RECORDS)
+                    stream.skip_to(max(0, self.reader.ends.get(stream.name, 0) - _LOADED_RECORDS))
                 while stream.end < (end := self.reader.ends.get(stream.name, 0)):
                     first = stream.end
                     try:

@@ -4,7 +4,7 @@ import secrets
 from datetime import UTC
 
 from ordinal.api.member_messages import Amendment, NewOrder
-from ordinal.exchange.records.trading.order_entry import OrderAttributes, Side
+from ordinal.exchange.records.trading.order_entry import ANY_SYMBOL, OrderAttributes, Side
 from ordinal.gateway.fix.codec.fields import timestamp_text
 from ordinal.gateway.fix.codec.messages import Message
 from ordinal.gateway.fix.dictionary import tags
@@ -95,6 +95,14 @@ def encode_status_request(order_id: str) -> Message:
     """Encode an OrderStatusRequest(H). Beside an OrderID, the other required fields are ignored."""
     return _encode(
         tags.ORDER_STATUS_REQUEST, {Tag.ORDER_ID: order_id, Tag.CL_ORD_ID: "-", Tag.SYMBOL: "-", Tag.SIDE: "1"}
+    )
+
+
+def encode_lookup(partition: str, cl_ord_id: str) -> Message:
+    """Encode an OrderStatusRequest(H) by ClOrdID alone. Its OrderID names no order, and only selects the partition."""
+    return _encode(
+        tags.ORDER_STATUS_REQUEST,
+        {Tag.ORDER_ID: f"{partition}-", Tag.CL_ORD_ID: cl_ord_id, Tag.SYMBOL: ANY_SYMBOL, Tag.SIDE: "1"},
     )
 
 

@@ -117,7 +117,8 @@ async def enter_order(context: Context, parameters: Request, body: NewOrder) -> 
 async def list_own_orders(context: Context, parameters: _OrdersQuery) -> Orders:
     """List the participant's open orders, including those of its FIX sessions.
 
-    With `client_order_id`, list the order that has or had that ID, whatever its status.
+    With `client_order_id`, list the order that has or had that ID, whatever its status, for as long as the venue
+    remembers it. `incomplete` is set if older orders may be missing.
     """
     desk, orders = context.desk, list[Order]()
     await desk.complete_list()
@@ -128,8 +129,10 @@ async def list_own_orders(context: Context, parameters: _OrdersQuery) -> Orders:
         return encode_slice([it for it in presented if parameters.symbol in (None, it.symbol)])
 
     found: list[tuple[str, list[OrderState]]]
+    lookup = None
     if parameters.client_order_id is not None:
-        found = [(it.partition, [it.record]) for it in desk.list_by_client_order_id(parameters.client_order_id)]
+        lookup = await desk.look_up(parameters.client_order_id)
+        found = [(it.partition, [it.record]) for it in lookup.orders]
     else:
         found = [
             (partition, [*stream.open.values(), *(stream.list_ended() if parameters.status == "all" else ())])
@@ -138,7 +141,10 @@ async def list_own_orders(context: Context, parameters: _OrdersQuery) -> Orders:
     for partition, records in found:
         slices = await context.turns.map_slices(context.holder, partial(present, partition), records, BATCH_RECORDS)
         orders += chain.from_iterable(slices)
-    return Orders(orders, cursor)
+    if lookup is not None:
+        return Orders(orders, cursor, incomplete=lookup.is_incomplete and not orders, id_used=lookup.is_used)
+    has_all = parameters.status == "open" or all(stream.has_all_orders for stream in desk.reports.streams.values())
+    return Orders(orders, cursor, incomplete=not has_all)
 
 
 async def get_order(context: Context, parameters: _ById) -> Order:

@@ -376,6 +376,8 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
                 self.accounts.append((added.account.name, added.account.participant))
             case LimitSet(name="remembered_orders"):
                 self.remembered_orders = added.value
+            case LimitSet(name="remembered_order_days"):
+                self.remembered_order_days = added.value
             case LimitSet(name="stall_timeout_ms"):
                 self.stall_timeout_ms = added.value
             case LimitSet(name="tick_interval_ms", value=100 | 200 | 500 | 1000):
@@ -431,6 +433,8 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
             tape += self.release(participant)
         for instrument in self.instruments.values():
             tape += self.execute_stops(instrument)
+        if self.remembered_order_days and self.scheduled_phase != TradingPhase.CLOSED:
+            self.forget_old_ids(self.trade_date())
         return tape + self.publish_indications()
 
     def has_expired(self, order: SlowOrder) -> bool:
@@ -661,7 +665,7 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
             known = [order for order in known if order.position == self.released.order_position]
         if order_position is None:
             for order in known:
-                if order.cl_ord_id == cl_ord_id:
+                if order.leaves and order.cl_ord_id == cl_ord_id:
                     return order
             order_position = (dict(self.used[participant].all()) | self.parked_replaces(participant)).get(cl_ord_id)
         return next((order for order in known if order.position == order_position), None)

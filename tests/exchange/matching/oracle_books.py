@@ -262,6 +262,10 @@ class UsedIds:
     """The entries that came from another partition. They keep no order in memory."""
     moved_in: int = 0
     """The number of those in `younger`."""
+    copied: set[int] = field(default_factory=set)
+    """The positions of the ended orders that have stayed in `older` when old ids were forgotten."""
+    first_day: int | None = None
+    """The counted day on which a tick first saw `younger`."""
 
     def all(self) -> list[tuple[str, int | None]]:
         return self.older + self.younger
@@ -275,6 +279,8 @@ class SlowBooks:
         self.used: dict[str, UsedIds] = {}
         self.orders: list[SlowOrder] = []
         self.remembered_orders = 100_000
+        self.remembered_order_days: int | None = None
+        self.counted_dates: list[int] = []
         self.position = self.event_time = self.now = 0
         self.last_priority = 0
         self.trade_number = 0
@@ -301,10 +307,34 @@ class SlowBooks:
         used = self.used[participant]
         used.younger.append((cl_ord_id, order_position))
         if len(used.younger) - used.moved_in >= self.remembered_orders:
-            used.older, used.younger, used.moved_in = used.younger, [], 0
+            used.older, used.younger, used.moved_in, used.first_day = used.younger, [], 0, None
+            used.copied = set()
+
+    def forget_old_ids(self, date: int) -> None:
+        """Apply `remembered_order_days`. The programs have so few participants that each tick examines them all."""
+        if self.counted_dates[-1:] != [date]:
+            self.counted_dates.append(date)
+        today, kept = len(self.counted_dates), min(1_000, self.remembered_orders)
+        for used in self.used.values():
+            if len(used.all()) <= kept:
+                used.first_day = None
+            elif used.first_day is None:
+                used.first_day = today
+            elif today - used.first_day > self.remembered_order_days:
+                if len(used.younger) >= kept:
+                    used.older, used.copied = used.younger, set()
+                else:
+                    latest = dict(used.all()[-kept:])
+                    ended = {it.position for it in self.orders if not it.leaves and self.is_remembered(it)}
+                    used.older, used.copied = list(latest.items()), ended & set(latest.values())
+                    used.moved += used.older  # only `copied` says which of their orders are kept
+                used.younger, used.moved_in, used.first_day = [], 0, today
+                self.reached["old ids forgotten"] += 1
 
     def is_remembered(self, order: SlowOrder) -> bool:
         used = self.used[order.participant]
+        if order.position in used.copied:
+            return True
         return order.leaves > 0 or any(
             entry == (order.cl_ord_id, order.position) and not any(entry is moved for moved in used.moved)
             for entry in used.all()

@@ -178,6 +178,7 @@ class RandomProgram:
             participant_set("BOLT", "user-2", credit_check=self.draw_credit_check()),
             LimitSet("remembered_orders", self.choice.choice((1, 2, 5, 30, 1000))),
             day_end_at(self.choice.choice((0, 54_500, 86_399))),
+            LimitSet("remembered_order_days", 1),
         ]
         records += [participant_set("CRUX", credit_check=bool(self.max_prices))] * self.choice.randrange(2)
         records += [LimitSet("remembered_trades", 20)] * self.choice.randrange(2)

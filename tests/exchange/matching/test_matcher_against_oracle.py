@@ -69,7 +69,7 @@ EXPECTED_OUTCOMES = (
     "market order joins", "bounded order joins", "released order", "released replace", "parked order ends",
     "too many parked", "uncovered", "funds used up", "unfunded in an auction", "carried fee", "carried rebate",
     "released stop", "collateralized fill", "collateralized auction", "collateralized self-trade",
-    "order that needs no cash", "uncovered in a contract", "a seller's funds used up",
+    "order that needs no cash", "uncovered in a contract", "a seller's funds used up", "old ids forgotten",
 )  # fmt: skip
 
 

@@ -212,13 +212,13 @@ BODIES = [
      f"37=sym-1-41|17=0|150=I|39=1|11=A1|584=Q1|{ORDER}151=6|14=4|6=9.8925|{AT}"),
     (STATUS_UNKNOWN, "CL1", "8",
      f"37=NONE|17=0|150=I|39=8|103=5|11=A9|790=Q1|55=ABC|54=2|151=0|14=0|6=0|{AT}"
-     "58=UNKNOWN_ORDER: order not found|"),
+     "58=UNKNOWN_ORDER: order not found, or no longer remembered|"),
     (CANCEL_REJECTED, "CL1", "9",
      f"37=sym-1-41|11=C1|41=A1|39=2|1=acc|434=1|102=0|{AT}58=ORDER_ENDED: the order is no longer open|"),
     (amend(CANCEL_REJECTED, order_position=0, ord_status=0), "CL1", "9",
      f"37=sym-1-0|11=C1|41=A1|39=0|1=acc|434=1|102=0|{AT}58=ORDER_ENDED: the order is no longer open|"),
     (UNKNOWN, "CL1", "9",
-     f"37=NONE|11=C1|41=A1|39=8|434=1|102=1|{AT}58=UNKNOWN_ORDER: order not found|"),
+     f"37=NONE|11=C1|41=A1|39=8|434=1|102=1|{AT}58=UNKNOWN_ORDER: order not found, or no longer remembered|"),
     (REPLACE_REJECTED, "CL1", "9",
      f"37=sym-1-41|11=C1|41=A1|39=1|434=2|102=99|{AT}"
      "58=PRICE_OFF_TICK: Price(44) is not a multiple of the tick (9.901)|"),

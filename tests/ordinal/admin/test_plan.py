@@ -18,6 +18,7 @@ from ordinal.exchange.records.trading.entities import Account, Asset, Calendar, 
 from ordinal.exchange.records.trading.reference_data import (
     InstrumentDelisted,
     LimitSet,
+    RulesSet,
     SessionDisabled,
     SessionRemoved,
     decode_reference_data,
@@ -228,6 +229,12 @@ def test_assets_get_the_scale_of_the_ledger_or_of_their_finest_lot(log: Log) -> 
     assert find_missing_ledger_records(log.state, held) == expected
     log.facts = replace(log.facts, ledger_assets=len(log.state.assets))
     assert log.problems(instruments=(instrument("ZINC"),))[0].startswith("limits.ledger_assets: ")
+
+
+def test_matchers_get_the_age_limit_only_once_all_of_them_can_apply_it() -> None:
+    limit = LimitSet("remembered_order_days", 4)
+    states = [VenueState([limit, RulesSet(rules)]) for rules in (Rules.RELEASE_1_2, Rules.RELEASE_1_3)]
+    assert [limit in find_missing_records(state, "sym-1", VenueState()) for state in states] == [False, True]
 
 
 def test_limits_go_to_the_partitions_whose_decoders_need_them(log: Log) -> None:

@@ -228,7 +228,11 @@ async def test_existing_venue_adopts_the_latest_rules_once_every_reader_knows_th
                 assert [await adopt(), await adopt()] == ["", ""]
         published = [*map(decode_reference_data, (await peer.read("sym-1", "refdata"))[before:])]
     why = "rules of release 1.3"
-    assert published == [LimitSet("rules", 4, why=why), ParticipantSet(dune, why=why)]
+    assert published == [
+        LimitSet("remembered_order_days", 4),
+        LimitSet("rules", 4, why=why),
+        ParticipantSet(dune, why=why),
+    ]
 
 
 async def test_token_option_of_a_later_release_waits_for_its_rules(

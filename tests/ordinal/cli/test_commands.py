@@ -237,7 +237,7 @@ def test_tail_shows_the_requested_records(venue: RunningVenue) -> None:
     refdata = venue.run("tail", "sym-1", "--stream", "refdata", "--json").stdout.splitlines()
     kinds = [json.loads(line)["kind"] for line in refdata]
     assert kinds == [
-        *["limit_set"] * 7,
+        *["limit_set"] * 8,
         "calendar_set",
         *["participant_set"] * 3,
         *["instrument_set"] * 2,

@@ -561,3 +561,11 @@ def test_timeouts_must_cover_several_clock_ticks(tmp_path: Path) -> None:
 def test_a_conflation_interval_that_would_make_the_feed_stale_is_rejected(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match=r"limits\.conflation_ms: 3000 is too large; allowed: at most 2500"):
         load_venue(write_demo(tmp_path, append="\n[limits]\nconflation_ms = 3000\n"))
+
+
+@pytest.mark.parametrize(
+    ("table", "days"),
+    [({}, 4), ({"remembered_orders": 100_000}, 36_500), ({"remembered_orders": 5, "remembered_order_days": 2}, 2)],
+)
+def test_an_explicit_number_of_remembered_orders_ages_only_on_request(table: dict[str, int], days: int) -> None:
+    assert read_limits(table, ConfigErrors(Path("venue.toml"))).values["remembered_order_days"] == days

@@ -496,5 +496,5 @@ def test_health_warns_before_the_processes_have_used_up_the_memory(monkeypatch: 
     assert health.status == "degraded"
     assert [check.reason for check in unhealthy(health)] == [
         "the venue uses 6144 of this host's 8192 MiB, and process matcher-a the most; "
-        "add memory, or lower limits.remembered_orders (docs/venue/capacity.md)"
+        "add memory, or lower limits.remembered_order_days (docs/venue/capacity.md)"
     ]

@@ -29,8 +29,8 @@ import {
 
 const SHOWN_ROWS = 100;
 const OLDER = {
-  fills: `Only the latest ${KEPT_FILLS} fills are shown`,
-  settlements: `Settlements before the latest ${KEPT_FILLS} fills may be missing`,
+  fills: "Older fills may be missing",
+  settlements: "Older settlements may be missing",
 };
 const SYMBOL_COLUMN = ["Symbol", ({ symbol }) => viewLink("market", { symbol }, el("b", symbol)), "title"];
 const TIME_COLUMN = ["Time", (row) => el("time", { title: row.time }, timeOfDay(row.time)), "aside.muted"];
@@ -147,7 +147,7 @@ function invite(member) {
   return node;
 }
 
-function listRows({ orders, fills, settlements, valuation, mayTrade }, filter) {
+function listRows({ orders, fills, settlements, valuation, mayTrade, mayHaveOlderFills }, filter) {
   if (tab === "positions" && !valuation?.positions)
     return notice(valuation ? "No positions available" : "Loading…", valuation?.message);
   const buttons = ({ order_id }) =>
@@ -162,10 +162,12 @@ function listRows({ orders, fills, settlements, valuation, mayTrade }, filter) {
     settlements: () => [SETTLEMENT_COLUMNS, settlements],
   }[tab]();
   const rows = all.filter((row) => (row.symbol ?? row.asset).toLowerCase().includes(filter));
+  const isPartial = tab in OLDER && (mayHaveOlderFills || fills.length >= KEPT_FILLS);
   const older =
     tab === "positions"
       ? settledOffer(valuation.omitted)
-      : tab in OLDER && fills.length >= KEPT_FILLS && notice(OLDER[tab], "The member API lists older ones.");
+      : isPartial && notice(OLDER[tab], "The member API lists all that the venue still has.");
+  if (isPartial && !all.length) return [notice(`No recent ${tab}`), older];
   if (!rows.length) return [notice(all.length ? "No matches" : `No ${tab === "orders" ? "open orders" : tab}`), older];
   const rest =
     rows.length > SHOWN_ROWS && notice(`${grouped(rows.length - SHOWN_ROWS)} more`, "Filter by symbol to see them.");

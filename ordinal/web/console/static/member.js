@@ -21,6 +21,8 @@ export class Member extends EventTarget {
   orders = new Map();
   /** Newest first. */
   fills = [];
+  /** Whether the search for `fills` ended before the first report. */
+  mayHaveOlderFills = false;
   /** The positions that were paid out, newest first. */
   settlements = [];
   /** The positions and PnL, or the ApiError of the request for them. */
@@ -104,8 +106,9 @@ export class Member extends EventTarget {
     if (data_loss?.id !== this.#latestLoss) [this.#latestLoss, this.#latestFill] = [data_loss?.id, undefined];
     [this.participant, this.mayTrade, this.displayName] = [participant, may_trade, display_name];
     const { orders, cursor } = await get("orders", {}, signal);
-    const { fills, settlements } = await get("fills", { cursor, limit: KEPT_FILLS }, signal);
+    const { fills, settlements, next, history_removed } = await get("fills", { cursor, limit: KEPT_FILLS }, signal);
     [this.fills, this.settlements] = [fills, settlements];
+    this.mayHaveOlderFills = Boolean(next || history_removed);
     const known = fills.findIndex((fill) => fill.exec_id === this.#latestFill);
     const isNew = (fill, index) =>
       this.#latestFill === undefined ? fill.client_order_id === this.sentOrder : known < 0 || index < known;

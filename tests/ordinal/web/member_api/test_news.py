@@ -51,6 +51,8 @@ async def test_private_news_reaches_only_its_recipients(
     assert (summarize(public["news"]), public["cursor"]) == ([("Close", False), ("Open", False)], None)
     assert await MemberClient(acme.session, "demo").expect("GET", "news", limit=2) == public
     assert await MemberClient(acme.session, "wrong").fail("GET", "news") == (401, "unauthorized")
+    assert "incomplete" in await acme.expect("GET", "news", limit=2)
+    assert "incomplete" not in await acme.expect("GET", "news", limit=1_000)
     past = (await operator.list_news(2)).news
     assert [(it.headline, it.who, it.participants) for it in past] == [
         ("Close", "token:demo", None), ("Подсказка", "token:demo", ("ACME",)),

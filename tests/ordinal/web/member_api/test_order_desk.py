@@ -9,12 +9,14 @@ import pytest
 
 from ordinal.api.errors import ApiError
 from ordinal.api.member_messages import Amendment, NewOrder
+from ordinal.exchange.records.codec import encode
 from ordinal.gateway.fix.codec.messages import Message
 from ordinal.gateway.http.tokens import hash_token
 from ordinal.web.member_api.order_desk import OrderDesk
 from ordinal.web.member_api.reports import MemberReports, ReportStream, UserPartitionReader
 from ordinal.web.member_api.token_session import Responses, TokenSession
 from tests.kit.in_process_venue import SYMBOL_PARTITIONS, Venue, venue
+from tests.kit.records import rules_set
 from tests.kit.waiting import DEADLINE_S
 from tests.ordinal.web.member_api.token_sessions import SECRET, SESSION, add_token_session
 
@@ -96,3 +98,15 @@ async def test_throttled_resend_does_not_decide_a_lost_attempt() -> None:
         session.loses_next = True
         with pytest.raises(ApiError, match=r"^outcome_unknown: .* got THROTTLED"):
             await desk.run(partial(desk.replace, order.order_id, Amendment("R2", "5")))
+
+
+async def test_order_that_ended_long_ago_is_not_shown_as_it_was_accepted(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("ordinal.web.member_api.reports.MEMBER_HISTORY", 2)
+    async with venue() as running, open_desk(running) as (desk, session):
+        await running.command("sym-1", "refdata", [encode(rules_set())])
+        orders = [NewOrder(name, "ALFA", "buy", "10", "10.00") for name in "ABCD"]
+        for entered in reversed([await desk.enter(order) for order in orders]):
+            await desk.cancel(entered.order_id)
+        session.loses_next = True
+        assert [it.record.leaves_qty for it in (await desk.look_up("D")).orders] == [0]
+        assert (await desk.enter(orders[2])).status == "canceled"

@@ -32,7 +32,11 @@ function follow(load, onError, signal) {
 export function showNews(root, _query, signal) {
   const list = el("div", notice("Loading…"));
   const describe = (item) => item.private && status("warning", "Private");
-  const load = async () => patch(list, newsList((await get("news", {}, signal)).news, describe));
+  const load = async () => {
+    const { news, incomplete } = await get("news", {}, signal);
+    const older = incomplete && notice("Older news is not shown");
+    patch(list, (news.length > 0 || !incomplete) && newsList(news, describe), older);
+  };
   root.append(panel("news", "Latest news", list));
   follow(load, (error) => patch(list, errorNotice(error)), signal);
 }
