@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.kit.configs import DISTANT_DAY_END, write_cluster, write_demo
+from tests.kit.guide import Guide
 from tests.kit.operations import admin, administer
 from tests.kit.running_venue import RunningVenue, call, read_totals, running_venue
 from tests.kit.waiting import until_equal
@@ -31,6 +32,15 @@ async def check_members(venue: RunningVenue) -> None:
     acme.close()
 
 
+def book_what_was_lost(venue: RunningVenue) -> None:
+    """Follow the guide. Each command fails unless the earlier ones have funded it."""
+    for command in "".join(Guide("docs/venue/backup.md").take("Book lost trades and operations")).splitlines():
+        venue.output(*command.split()[1:])
+    for account, expected in (("ACME", {"ALFA": "0", "USD": "0.00"}), ("BOLT", {"ALFA": "10", "USD": "0.00"})):
+        _, reply = call(f"{venue.ledger_url}/v1/accounts/{account}/balances", "demo")
+        assert {asset: it["total"] for asset, it in reply["balances"].items()} == expected
+
+
 async def test_restore_brings_back_a_stolen_token_and_a_wrong_result_and_neither_does_harm(tmp_path: Path) -> None:
     config = write_demo(tmp_path, DISTANT_DAY_END, append=RAIN, clearing=True, layout="single")
     data, backup = tmp_path / "venue", tmp_path / "backup"
@@ -50,6 +60,7 @@ async def test_restore_brings_back_a_stolen_token_and_a_wrong_result_and_neither
         assert withdraw(venue, stolen) == (409, "safe_mode")
         administer(venue, "instrument", "resume", "ALFA")
         await check_members(venue)
+        book_what_was_lost(venue)
     with running_venue(data, config) as venue:  # it survives a restart
         await until_equal(lambda: [name for name, reason in venue.reasons().items() if reason], ["safe mode"])
         assert (venue.http("/health/ready")[0], venue.health()["status"]) == (200, "degraded")
