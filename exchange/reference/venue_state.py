@@ -3,7 +3,14 @@
 from collections.abc import Iterable
 
 from ordinal.exchange.records.ledger.operations import DefineAsset
-from ordinal.exchange.records.trading.entities import NO_INSTRUMENT_DEFAULTS, Asset, Calendar, Instrument, Token
+from ordinal.exchange.records.trading.entities import (
+    NO_INSTRUMENT_DEFAULTS,
+    Asset,
+    Calendar,
+    Instrument,
+    Session,
+    Token,
+)
 from ordinal.exchange.records.trading.phases import UTC
 from ordinal.exchange.records.trading.plans import NoticesSent, PlanCommitted, PlanRecord
 from ordinal.exchange.records.trading.reference_data import (
@@ -82,6 +89,8 @@ class VenueState:
         """Every hash that a CompID has had, oldest first."""
         self.password_owners: dict[tuple[str, str], str] = {}
         """The participant that last had each of those, by CompID and hash."""
+        self.last_sessions: dict[str, Session] = {}
+        """The last settings of each CompID, even if the session was removed."""
         self.session_owners: dict[str, str] = {}
         """The participant that last had each CompID, even if the session was removed."""
         self.submitters: set[str] = set()
@@ -144,6 +153,7 @@ class VenueState:
                 self.assets.setdefault(record.asset, AssetSet(Asset(name=record.asset, scale=record.scale)))
             case SessionSet():
                 self.sessions[record.session.comp_id] = record
+                self.last_sessions[record.session.comp_id] = record.session
                 self.session_owners[record.session.comp_id] = record.session.participant
                 hashes = self.password_hashes.setdefault(record.session.comp_id, [])
                 if record.password_hash not in hashes:

@@ -39,6 +39,7 @@ from ordinal.admin.taken_names import (
     find_doubtful_names,
     find_existing,
     find_replaced_passwords,
+    find_revived,
     find_takeovers,
 )
 from ordinal.admin.token_references import shares_by_default, warn_of_own_references
@@ -631,7 +632,7 @@ async def apply_entities(context: Context, parameters: Request, body: Apply) -> 
     """Add and change many entities: all of them or none.
 
     A delisted instrument stays delisted. `prune` removes the sessions and delists the halted instruments that are not
-    given. `dry_run` only validates and describes the changes. Loosening a risk control by omission needs `confirm`.
+    given. `dry_run` only validates and describes the changes. Loosening a risk control needs `confirm`.
     So do a new description or name of a contract in use, and a change that takes reports away from a drop copy.
     With `only_new`, a name that is taken is a conflict.
     """
@@ -675,7 +676,9 @@ async def _plan_apply(context: Context, peer: OperatorPeer, body: Apply, wanted:
     """Return the plan of an apply, unless it has effects that the request has excluded or must confirm."""
     unconfirmed: list[Problem] = []
     if not body.confirm:
-        unconfirmed += reader.loosened + await _check_rewordings(context, peer, wanted.entities.instruments)
+        unconfirmed += reader.loosened + reader.loosened_by_value
+        unconfirmed += find_revived(context.writer.log.state, wanted.entities)
+        unconfirmed += await _check_rewordings(context, peer, wanted.entities.instruments)
     unconfirmed += await _check_names(context, wanted.entities, body.only_new, body.confirm)
     if body.merge and not body.confirm:
         unconfirmed += find_replaced_passwords(context.writer.log.state, wanted)

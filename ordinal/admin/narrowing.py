@@ -20,7 +20,8 @@ def find_narrowed(state: VenueState, records: Sequence[RefdataRecord]) -> Iterat
     """Yield a problem for each drop copy that gets fewer reports after a plan's records. It names what is dropped."""
     changed = {it.session.comp_id: it for it in records if isinstance(it, SessionSet)}
     removed = {it.session for it in records if isinstance(it, SessionRemoved)}
-    updates = [(state.sessions[name].session, it.session) for name, it in changed.items() if name in state.sessions]
+    # A session that is added again is compared with its last settings, so that two steps cannot avoid the check.
+    updates = [(old, it.session) for name, it in changed.items() if (old := state.last_sessions.get(name))]
     if not updates and not removed:
         return
     new_defaults = [(old, new) for old, new in updates if old.default_account != new.default_account]

@@ -62,6 +62,13 @@ def _is_response(record: trade_tape.TapePayload) -> bool:
     return not (isinstance(record, trade_tape.OrderCanceled) and record.reason is CancelReason.KILL_SWITCH)
 
 
+def explain_rejection(record: trade_tape.TapePayload | None) -> str:
+    """Return why the matcher has rejected a command, or "" if this record is no reject."""
+    if isinstance(record, trade_tape.CommandRejected):
+        return f"{record.reject_reason.name} ({record.detail})"
+    return "the matcher cannot decode the command" if isinstance(record, trade_tape.InputRejected) else ""
+
+
 _ResponseTest = Callable[[trade_tape.TapePayload], bool]
 Authorize = Callable[[], object]
 """Raises ApiError if a command's author may no longer give it."""
@@ -116,11 +123,7 @@ class Confirmation:
     @property
     def rejection(self) -> str | None:
         """Why and where the matcher has rejected the command, if it has."""
-        if isinstance(self.response, trade_tape.CommandRejected):
-            return f"rejected: {self.response.reject_reason.name} ({self.response.detail}): {self.location}"
-        if isinstance(self.response, trade_tape.InputRejected):
-            return f"rejected: the matcher cannot decode the command: {self.location}"
-        return None
+        return f"rejected: {reason}: {self.location}" if (reason := explain_rejection(self.response)) else None
 
     def has_reached(self, end: int) -> bool:
         """Return whether the records are settled up to a stream position."""

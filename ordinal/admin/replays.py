@@ -8,7 +8,15 @@ from pathlib import Path
 
 from msgspec import Struct, structs
 
-from ordinal.api.admin_messages import OpenOrder, OpenOrders, PastCommand, PastCommands, PastNews, PastNewsItem
+from ordinal.admin.outcomes import find_outcomes
+from ordinal.api.admin_messages import (
+    OpenOrder,
+    OpenOrders,
+    PastCommand,
+    PastCommands,
+    PastNews,
+    PastNewsItem,
+)
 from ordinal.config.deployment import Deployment
 from ordinal.errors import CheckFailedError, UnreachableError, UsageError
 from ordinal.exchange.decoding.checkpoints.restore import checkpoints_from
@@ -167,8 +175,21 @@ class ListCommands(_Query, frozen=True):
             kind, details = describe_payload(record.payload)
             if "who" in details:
                 who, why, time = str(details.pop("who")), str(details.pop("why", "")), time_text(record.sequencing_time)
-                commands.append(PastCommand(time, partition, record.position, kind, who, why, details))
-        return PastCommands(commands[: self.limit], len(commands) > self.limit)
+                commands.append(PastCommand(time, partition, record.position, kind, who, why, details, "accepted"))
+        return PastCommands(_add_outcomes(log, commands[: self.limit]), len(commands) > self.limit)
+
+
+def _add_outcomes(log: History, commands: list[PastCommand]) -> list[PastCommand]:
+    """Look up the commands for the matchers. All others were checked before they were recorded."""
+    indexes: dict[str, dict[int, int]] = {}
+    for index, command in enumerate(commands):
+        if command.partition != COMMAND and command.kind != "session_reset":
+            indexes.setdefault(command.partition, {})[command.position] = index
+    for partition, by_position in indexes.items():
+        for position, (outcome, reason) in find_outcomes(log, partition, map(Position, by_position)).items():
+            index = by_position[position]
+            commands[index] = structs.replace(commands[index], outcome=outcome, reject_reason=reason)
+    return commands
 
 
 def _read_committed(log: History, limit: int) -> Iterator[Record]:

@@ -1,10 +1,16 @@
 """The keys of entities that are risk controls, and when a change loosens one.
 
+The comparison takes an entity before and after a change, so it does not depend on the request. An apply must confirm
+every result, because its file can be older than a command. A PUT must confirm only the keys that it omits.
+
 A test fails for a key of an entity that is neither in CONTROLS nor in its own list of the keys that limit nothing.
 """
 
 from collections.abc import Callable, Iterator, Mapping
-from typing import Any
+from datetime import datetime, time
+from fractions import Fraction
+from ipaddress import ip_network
+from typing import Any, NamedTuple
 
 from ordinal.exchange.matching.limits import MatcherLimits
 from ordinal.exchange.records.tables import Table, list_keys
@@ -22,21 +28,44 @@ from ordinal.exchange.records.trading.entities import (
 from ordinal.exchange.records.trading.reference_data import MAX_OPEN_ORDERS
 from ordinal.exchange.reference.venue_state import VenueState
 
-_IsLooser = Callable[[Any, VenueState], bool]
-"""Given a key's old value, which is not its default, returns whether the default is looser."""
+_IsLooser = Callable[[Any, Any], bool]
+"""Given the old and the new value of a key, which differ, returns whether the new one is looser."""
 
 
-def _always(old: object, state: VenueState) -> bool:
-    return True
+def _is_removed(old: object, new: object) -> bool:
+    return not new
 
 
-def _is_positive(old: int, state: VenueState) -> bool:
-    return old > 0
+def _is_set(old: bool, new: bool) -> bool:
+    return new
 
 
-def _is_charge(old: str, state: VenueState) -> bool:
-    """A fee that falls to zero loses money. A rebate that ends does not."""
-    return parse_rate(old) > 0
+def _is_raised(old: str | int | None, new: str | int | None) -> bool:
+    """For a maximum, which None or the number 0 turns off. A percentage and a distance cannot be compared."""
+    if not old or not new or str(old).endswith("%") != str(new).endswith("%"):
+        return bool(old)
+    return Fraction(str(new).rstrip("%")) > Fraction(str(old).rstrip("%"))
+
+
+def _is_lowered(old: str | int | None, new: str | int | None) -> bool:
+    """For a minimum or a fee. A rebate that ends is not lower."""
+    return Fraction(new or 0) < Fraction(old or 0)
+
+
+def _is_later(old: str | None, new: str | None) -> bool:
+    return old is not None and (
+        new is None or datetime.fromisoformat(new.upper()) > datetime.fromisoformat(old.upper())
+    )
+
+
+def _allows_more(old: tuple[str, ...], new: tuple[str, ...]) -> bool:
+    """For a list of what is allowed, which allows everything if it is empty or None."""
+    return bool(old) and not (new and set(new) <= set(old))
+
+
+def _allows_more_addresses(old: tuple[str, ...], new: tuple[str, ...]) -> bool:
+    before, after = ([ip_network(it) for it in addresses] for addresses in (old, new))
+    return bool(old) and not (new and all(any(it[0] in wide and it[-1] in wide for wide in before) for it in after))
 
 
 def find_open_order_limit(state: VenueState) -> int:
@@ -45,120 +74,120 @@ def find_open_order_limit(state: VenueState) -> int:
     return MatcherLimits().max_open_orders if limit is None else limit.value
 
 
-def _is_below_venue_limit(old: int, state: VenueState) -> bool:
-    return old < find_open_order_limit(state)
-
-
-def _is_below_default_age(old: int, state: VenueState) -> bool:
-    default = list_keys(Session)["stale_after_s"].default
-    return isinstance(default, int) and 0 < old < default
-
-
-def _lacks_a_weekday(old: tuple[str, ...], state: VenueState) -> bool:
-    default = list_keys(TradingHours)["weekdays"].default
-    return isinstance(default, tuple) and not set(default) <= set(old)
-
-
-def _sets_hours(old: str, state: VenueState) -> bool:
-    """In another time zone, the market would open and orders would expire at other times."""
-    calendar = state.calendar.calendar
-    return calendar.schedule is not None or calendar.day_end is not None
-
-
+_DEFAULTED: Mapping[str, _IsLooser] = {
+    "price_protection": _is_raised,
+    "max_position": _is_raised,
+    "min_settlement_delay_s": _is_lowered,
+    "maker_fee": _is_lowered,
+    "taker_fee": _is_lowered,
+    "fee_basis": lambda old, new: new != "value",  # a symmetric fee is lower
+}
 CONTROLS: Mapping[type[Table], Mapping[str, _IsLooser]] = {
     Instrument: {
-        "price_band": _always,
-        "price_protection": _always,
-        "reference_price": _always,
-        "volatility_auction_s": _always,
-        "min_notional": _always,
-        "max_position": _always,
-        "closes_at": _always,
-        "min_settlement_delay_s": _is_positive,
-        "maker_fee": _is_charge,
-        "taker_fee": _is_charge,
-        "fee_basis": _always,  # members would pay other fees than they were told
+        **_DEFAULTED,
+        "largest_order": _is_raised,
+        "price_band": _is_raised,
+        "reference_price": _is_removed,
+        "volatility_auction_s": _is_lowered,
+        "min_notional": _is_lowered,
+        "closes_at": _is_later,
     },
-    InstrumentDefaults: {
-        "price_protection": _always,
-        "maker_fee": _is_charge,
-        "taker_fee": _is_charge,
-        "fee_basis": _always,
-        "max_position": _always,
-        "min_settlement_delay_s": _is_positive,
-    },
+    InstrumentDefaults: _DEFAULTED,
     Participant: {
-        "credit_check": _always,
-        "max_notional": _always,
-        "max_open_orders": _is_below_venue_limit,
-        "self_trade_prevention": _always,
+        "credit_check": _is_removed,
+        "max_notional": _is_raised,
+        "self_trade_prevention": _is_removed,
     },
     Session: {
-        "committed": _always,
-        "cancel_on_disconnect": _always,
-        "cancel_good_till_cancel": _always,
-        "cancel_on_logout": _always,
-        "mass_cancel": _always,  # it would leave the orders of the member's other sessions in the book
-        "throttle": _always,
-        "default_account": _always,  # a drop copy of that account would miss the orders
-        "stale_after_s": _is_below_default_age,
-        "self_trade_prevention": _always,
-        "scope_participants": _always,  # a drop copy would miss trades, or see its own participant's in their place
-        "scope_accounts": _always,
-        "scope_sessions": _always,
-        "feed_heartbeat_s": _always,
-        "addresses": _always,
-        "versions": _always,
-        "sequence_reset": _always,
-        "read_only": _always,
+        "committed": _is_lowered,
+        "cancel_on_disconnect": _is_removed,
+        "disconnect_grace_s": lambda old, new: new > old,
+        "cancel_good_till_cancel": _is_removed,
+        "cancel_on_logout": _is_removed,
+        "mass_cancel": lambda old, new: new == "session",  # it would leave the orders of the member's other sessions
+        "throttle": _is_removed,
+        "default_account": _is_removed,  # a drop copy of that account would miss the orders
+        "stale_after_s": _is_raised,
+        "self_trade_prevention": _is_removed,
+        "scope_participants": _is_removed,  # a drop copy would miss trades, or see its own participant's in their place
+        "scope_accounts": _is_removed,
+        "scope_sessions": _is_removed,
+        "feed_heartbeat_s": _is_raised,
+        "addresses": _allows_more_addresses,
+        "versions": _allows_more,
+        "sequence_reset": _is_set,
+        "password_change": _is_set,
+        "read_only": _is_removed,
+        "occasional_reader": _is_set,  # it turns an alert off
     },
     Token: {
-        "accounts": _always,
-        "shared_references": _always,  # a retry of an operation that another token has submitted would pay twice
+        "accounts": _allows_more,
+        "shared_references": _is_removed,  # a retry of an operation that another token has submitted would pay twice
     },
-    Calendar: {"day_end": _always, "time_zone": _sets_hours, "schedule": _always},
+    Calendar: {"day_end": _is_removed, "time_zone": lambda old, new: True, "schedule": _is_removed},
     TradingHours: {
-        "opening_auction": _always,
-        "closing_auction": _always,
-        "weekdays": _lacks_a_weekday,
-        "holidays": _always,
+        "opening_auction": _is_removed,
+        "continuous": lambda old, new: time.fromisoformat(new) < time.fromisoformat(old),
+        "closing_auction": _is_removed,
+        "close": lambda old, new: time.fromisoformat(new) > time.fromisoformat(old),
+        "weekdays": _allows_more,
+        "holidays": lambda old, new: not set(old) <= set(new),
     },
 }
-OWN_RATES = ("maker_fees", "taker_fees")
-"""The controls of a participant that are compared entry by entry."""
+OWN_TERMS = ("max_open_orders", "credit_lines", "maker_fees", "taker_fees")
+"""The controls of a participant that depend on the venue's settings, or are compared entry by entry."""
 
 
-def find_loosened(
-    old: Table, new: Table, stated: Mapping[str, Any], state: VenueState
-) -> Iterator[tuple[str, object, object]]:
-    """Yield each risk control that `new` loosens only because the request omits its key.
+class Loosening(NamedTuple):
+    """A control's old and new value. `path` is its key, and then any key within that table or map."""
 
-    `stated` has the keys of the request. Each result is the key, the old value and the new value.
-    """
+    path: tuple[str, ...]
+    before: object
+    after: object
+
+
+def find_loosened(old: Table, new: Table, state: VenueState) -> Iterator[Loosening]:
+    """Yield each risk control that is looser in `new` than in `old`."""
     controls = CONTROLS.get(type(old), {})
-    for name, key in list_keys(type(old)).items():
+    for name in list_keys(type(old)):
         before, after = getattr(old, name), getattr(new, name)
-        if before == after:
+        if before == after or _is_unused(old, name):
             continue
         if isinstance(before, Table) and isinstance(after, Table):
-            nested = find_loosened(before, after, stated.get(name) or {}, state)
-            yield from ((f"{name}.{inner}", was, becomes) for inner, was, becomes in nested)
-        elif name in OWN_RATES:
-            lowered = () if stated.get(name) == {} else _find_lowered_rates(name, before, after, state)
-            yield from ((f"{name}.{symbol}", before[symbol], None) for symbol in lowered)
-        elif name in controls and name not in stated and after == key.default and controls[name](before, state):
-            yield name, before, after
+            yield from (it._replace(path=(name, *it.path)) for it in find_loosened(before, after, state))
+        elif name in OWN_TERMS:
+            yield from _compare_own_terms(name, before, after, state)
+        elif name in controls and controls[name](before, after):
+            yield Loosening((name,), before, after)
 
 
-def _find_lowered_rates(name: str, old: Mapping[str, str], new: Mapping[str, str], state: VenueState) -> Iterator[str]:
-    """Yield each symbol that was dropped from a participant's table of rates, if its fee is lower as a result."""
-    side = OWN_RATES.index(name)
-    for symbol in (symbol for symbol in old if symbol not in new):
-        if ALL_SYMBOLS in new:
-            rates = [parse_rate(new[ALL_SYMBOLS])]
-        elif symbol == ALL_SYMBOLS:
-            rates = [it.instrument.fee_rates[side] for each, it in state.instruments.items() if each not in new]
+def _is_unused(old: Table, name: str) -> bool:
+    """Return whether a key has limited nothing, because the control that it belongs to was off."""
+    if isinstance(old, Calendar):
+        return old.schedule is None and old.day_end is None
+    if isinstance(old, Session):
+        return name == "disconnect_grace_s" and not old.cancel_on_disconnect
+    return isinstance(old, Participant) and name == "credit_lines" and not old.credit_check
+
+
+def _compare_own_terms(name: str, old: Any, new: Any, state: VenueState) -> Iterator[Loosening]:
+    if name == "max_open_orders":
+        if (new or find_open_order_limit(state)) > (old or find_open_order_limit(state)):
+            yield Loosening((name,), old, new)
+        return
+    for key in (key for key in old | new if old.get(key) != new.get(key)):
+        if name == "credit_lines":
+            is_looser = Fraction(new.get(key, 0)) > Fraction(old.get(key, 0))
         else:
-            rates = [state.last_settings[symbol].fee_rates[side]]
-        if min(rates, default=0) < parse_rate(old[symbol]):
-            yield symbol
+            symbols = [key] if key != ALL_SYMBOLS else state.instruments.keys() - new.keys() or [key]
+            is_looser = any(_find_rate(name, new, it, state) < _find_rate(name, old, it, state) for it in symbols)
+        if is_looser:
+            yield Loosening((name, key), old.get(key), new.get(key))
+
+
+def _find_rate(name: str, rates: Mapping[str, str], symbol: str, state: VenueState) -> int:
+    """Return the rate that a participant pays in an instrument if its table `name` has `rates`."""
+    if (own := rates.get(symbol, rates.get(ALL_SYMBOLS))) is not None:
+        return parse_rate(own)
+    maker, taker = state.last_settings[symbol].fee_rates if symbol in state.last_settings else (0, 0)
+    return maker if name == "maker_fees" else taker

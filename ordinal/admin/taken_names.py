@@ -36,6 +36,14 @@ def find_doubtful_names(state: VenueState, given: Entities, can_confirm: bool) -
             yield Problem(f"session[{session.comp_id}]", f"{effect}; {remedy}", is_conflict=True)
 
 
+def find_revived(state: VenueState, given: Entities) -> Iterator[Problem]:
+    """Yield a problem for each removed session that a file would give back to its participant."""
+    message = "was removed, and could log on again; leave it out, or repeat the command with `confirm` (--confirm)"
+    for session in given.sessions:
+        if session.comp_id not in state.sessions and state.session_owners.get(session.comp_id) == session.participant:
+            yield Problem(f"session[{session.comp_id}]", message, is_conflict=True)
+
+
 def find_existing(state: VenueState, given: Entities) -> Iterator[Problem]:
     """Yield a problem for each given instrument, participant, account and session that the venue has."""
     tables = (

@@ -30,6 +30,7 @@ from ordinal.exchange.reference.venue_state import VenueState
 
 _Table = TypeVar("_Table", bound=Table)
 _REMEDY = "state its value, or repeat the command with `confirm` (--confirm)"
+_VALUE_REMEDY = "keep the venue's value, or repeat the command with `confirm` (--confirm)"
 
 NAME_KEYS: Mapping[type[Table], str] = {
     Instrument: "symbol",
@@ -57,6 +58,7 @@ class UpdateReader:
     """Turns tables into entities. Use it while holding the claim, so that no other change comes between.
 
     `problems` collects what is invalid, and `loosened` the risk controls that the tables loosen without naming them.
+    `loosened_by_value` has those that they loosen with a stated value.
     `dropped_lines` has the assets of the credit lines that checked participants lose in that way, by participant.
     `notes` tell which defaults new instruments have got, and which keys were kept because `is_from_old_client`.
     """
@@ -69,6 +71,7 @@ class UpdateReader:
         self.notes: list[str] = []
         self.problems: list[Problem] = []
         self.loosened: list[Problem] = []
+        self.loosened_by_value: list[Problem] = []
         self.dropped_lines: dict[str, list[str]] = {}
 
     def read(self, model: type[_Table], tables: Iterable[Keys], merges: bool = False) -> tuple[_Table, ...]:
@@ -95,12 +98,9 @@ class UpdateReader:
 
     def read_calendar(self, table: Keys, merges: bool) -> Calendar | None:
         """Return the calendar if it is valid. Problems have the keys of a config file, in [venue] and [schedule]."""
-        first, calendar = len(self.loosened), None
-        try:
-            calendar = self._read(Calendar, "venue", self._state.calendar.calendar, table, merges)
-        except InvalidKeysError as error:
-            self.problems += _move_schedule(Problem(f"venue.{each.key}", each.message) for each in error.problems)
-        self.loosened[first:] = _move_schedule(self.loosened[first:])
+        calendar = self.read_one(Calendar, "venue", self._state.calendar.calendar, table, merges)
+        for problems in (self.problems, self.loosened, self.loosened_by_value):
+            problems[:] = [it._replace(key=it.key.replace("venue.schedule", "schedule", 1)) for it in problems]
         return calendar
 
     def read_instrument_defaults(self, table: Keys, merges: bool) -> InstrumentDefaults | None:
@@ -130,14 +130,18 @@ class UpdateReader:
         if model is Participant:
             facts = self._facts
             values = add_participant_defaults(values, facts.requires_credit_check, facts.self_trade_prevention)
-        new = read_table(model, values)
+        new, first = read_table(model, values), len(self.loosened)
         if isinstance(new, Instrument) and isinstance(old, Instrument | None):
             new = cast(_Table, self._add_defaults(key, old, new, table))
         if old is not None and old != new:
             stated = _omit_nulls(table) if merges else table
-            for name, before, after in find_loosened(old, new, stated, self._state):
-                change = f"omitted, which would loosen it from {format_setting(before)} to {format_setting(after)}"
-                self.loosened.append(Problem(f"{key}.{name}", f"{change}; {_REMEDY}", is_conflict=True))
+            for path, before, after in find_loosened(old, new, self._state):
+                name = ".".join((key, *path))
+                change = f"would loosen it from {format_setting(before)} to {format_setting(after)}"
+                if _is_stated(stated, path):
+                    self.loosened_by_value.append(Problem(name, f"this {change}; {_VALUE_REMEDY}", is_conflict=True))
+                elif all(it.key != name for it in self.loosened[first:]):  # else the venue's default has replaced it
+                    self.loosened.append(Problem(name, f"omitted, which {change}; {_REMEDY}", is_conflict=True))
             if isinstance(old, Participant) and isinstance(new, Participant) and stated.get("credit_lines") != {}:
                 dropped = [asset for asset in old.credit_lines if asset not in new.credit_lines]
                 if dropped and new.credit_check:
@@ -147,7 +151,8 @@ class UpdateReader:
     def ignore_loosened(self, symbols: Collection[str]) -> None:
         """Forget what the tables of these instruments loosen, because they will not be applied."""
         keys = tuple(f"instrument[{symbol}]." for symbol in symbols)
-        self.loosened = [problem for problem in self.loosened if not problem.key.startswith(keys)]
+        for problems in (self.loosened, self.loosened_by_value):
+            problems[:] = [it for it in problems if not it.key.startswith(keys)]
 
 
 def _omit_nulls(patch: Mapping[str, Any]) -> Keys:
@@ -156,5 +161,9 @@ def _omit_nulls(patch: Mapping[str, Any]) -> Keys:
     return given | ({"schedule": _omit_nulls(given["schedule"])} if "schedule" in given else {})
 
 
-def _move_schedule(problems: Iterable[Problem]) -> list[Problem]:
-    return [each._replace(key=each.key.replace("venue.schedule", "schedule", 1)) for each in problems]
+def _is_stated(table: Keys, path: tuple[str, ...]) -> bool:
+    """Return whether a table gives a value for a key, or for a key within it. An empty map states all its entries."""
+    name, *inner = path
+    if name not in table or not inner:
+        return name in table
+    return inner[0] in table[name] if table[name] else name != "schedule"

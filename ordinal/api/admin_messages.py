@@ -205,7 +205,7 @@ class Apply(Command, frozen=True, kw_only=True):
     One that its session has had before is ignored.
 
     A table replaces all settings of its entity. With `merge`, it is a JSON merge patch, and the keys that it lacks
-    stay. `confirm` allows loosening a risk control by omitting its key or, with `merge`, by a null. It also allows
+    stay. `confirm` allows loosening a risk control, whether by a value, an omitted key or a null. It also allows
     dropping a credit line that is in use in that way, and `allow_overdraft` allows only that.
 
     With `only_new`, nothing is applied if a name is taken, or if anything that exists would change.
@@ -396,8 +396,14 @@ class RecordPage(Struct, frozen=True, omit_defaults=True):
     lines: list[str] = []
 
 
+CommandOutcome = Literal["accepted", "rejected", "waiting", "unknown"]
+
+
 class PastCommand(Struct, frozen=True):
-    """A recorded command, which the matcher may have rejected. `details` has the fields of its record."""
+    """A recorded command. `details` has the fields of its record.
+
+    `outcome` is `waiting` until a matcher has answered, and `unknown` once retention has removed the answer.
+    """
 
     time: str
     partition: str
@@ -406,6 +412,8 @@ class PastCommand(Struct, frozen=True):
     who: str
     why: str
     details: Keys
+    outcome: CommandOutcome = "unknown"
+    reject_reason: str = ""
 
 
 class InstrumentList(Struct, frozen=True):

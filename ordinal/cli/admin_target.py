@@ -62,7 +62,7 @@ Confirm = Annotated[
     bool,
     typer.Option(
         "--confirm",
-        help="Proceed although this omits a risk control, narrows a drop copy, reuses a name or rewords a contract.",
+        help="Proceed although this loosens a risk control, narrows a drop copy, reuses a name or rewords a contract.",
     ),
 ]
 AllowOverdraft = Annotated[

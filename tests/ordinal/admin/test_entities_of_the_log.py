@@ -124,7 +124,7 @@ async def test_the_files_and_the_bots_may_name_them(stopped: RunningVenue, tmp_p
         await until(lambda: all(read_book(venue, "ECHO")), interval_s=0.2)
         credentials = tmp_path / "demo.credentials.toml"
         credentials.write_text(credentials.read_text().replace(hashes["DUNE-1"], PASSWORD_HASH))
-        code, printed = apply(venue)
+        code, printed = apply(venue, "--confirm")
         assert (code, "session[DUNE-1].password changed" in printed, "DUNE-DC] added" in printed) == (0, True, True)
 
 

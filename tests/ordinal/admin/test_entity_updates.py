@@ -121,6 +121,41 @@ async def test_new_member_of_the_guide_trades_over_fix_and_http(request: pytest.
     assert (participant["credit_check"], participant["credit_lines"]) == (True, {"EPSI": "50"})
 
 
+async def test_unchanged_file_does_not_undo_a_cut_line_or_a_removed_session(demo: Api) -> None:
+    file = {
+        "participant": [{"name": "CUT", "credit_check": True, "credit_lines": {"USD": 50_000}}],
+        "session": [{"comp_id": "CUT-1", "participant": "CUT", "password": "secret"}],
+    }
+    await demo.expect("POST apply", file)
+    await demo.expect("PATCH participants/CUT", {"credit_lines": {"USD": 0}})
+    await demo.expect("POST sessions/CUT-1/remove")
+    assert (await demo.fail("POST apply", file)).splitlines() == [
+        '409 confirmation_required participant[CUT].credit_lines.USD: this would loosen it from "0" to "50000"; '
+        "keep the venue's value, or repeat the command with `confirm` (--confirm)",
+        "session[CUT-1]: was removed, and could log on again; "
+        "leave it out, or repeat the command with `confirm` (--confirm)",
+    ]
+    await demo.expect("POST apply", file | {"confirm": True})
+    assert (await demo.expect("GET participants/CUT"))["credit_lines"] == {"USD": "50000"}
+
+
+async def test_list_of_commands_has_their_outcomes(demo: Api) -> None:
+    await demo.expect("PUT instruments/DONE", TERMS)
+    for request in (
+        "instruments/DONE/halt",
+        "trades/sym-1-1-T1/bust",
+        "orders/sym-1-1/cancel",
+        "sessions/CRUX-1/reset",
+    ):
+        await demo.send(f"POST {request}")
+    commands = (await demo.expect("GET commands?limit=5"))["commands"]
+    assert [(it["outcome"], it["reject_reason"]) for it in reversed(commands)] == [
+        ("accepted", ""), ("accepted", ""), ("rejected", "UNKNOWN_TRADE (no trade has the ID sym-1-1-T1)"),
+        ("rejected", "UNKNOWN_ORDER (1)"), ("accepted", ""),
+    ]  # fmt: skip
+    assert 'outcome="rejected" reject_reason="UNKNOWN_TRADE' in admin(demo.venue, "commands", "--limit", "3")[1]
+
+
 async def test_put_that_omits_a_control_needs_confirm(demo: Api) -> None:
     await demo.expect("PUT participants/PUT", {"credit_check": True, "max_notional": 5})
     body = {"credit_lines": {"ALFA": 50}}

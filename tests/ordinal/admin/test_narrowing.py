@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from ordinal.admin.narrowing import find_narrowed
-from ordinal.exchange.records.trading.reference_data import SessionSet
+from ordinal.exchange.records.trading.reference_data import SessionRemoved, SessionSet
 from ordinal.exchange.reference.venue_state import VenueState
 from tests.kit.records import session_set
 
@@ -14,7 +14,7 @@ def copy(**scope: Any) -> SessionSet:
     return session_set("ACME-DC", "hash", purpose="drop_copy", **{f"scope_{key}": it for key, it in scope.items()})
 
 
-def list_dropped(before: list[SessionSet], after: SessionSet) -> list[str]:
+def list_dropped(before: list[SessionSet | SessionRemoved], after: SessionSet) -> list[str]:
     state = VenueState()
     for record in before:
         state.apply(record)
@@ -51,3 +51,6 @@ def test_new_default_account_can_leave_a_scope(drop_copy: SessionSet, account: s
     before, after = (session_set("ACME-1", "hash", default_account=it) for it in ("ACME-A", account))
     dropped = ["the orders of ACME-1 without Account(1), whose default_account was ACME-A"]
     assert list_dropped([drop_copy, before], after) == (dropped if is_narrowed else [])
+    assert list_dropped([drop_copy, before, SessionRemoved("ACME-1", "ada", "")], after) == (
+        dropped if is_narrowed else []
+    )

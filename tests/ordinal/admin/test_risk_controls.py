@@ -1,11 +1,11 @@
-"""Which omissions loosen a risk control."""
+"""Which changes loosen a risk control."""
 
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from ordinal.admin.risk_controls import CONTROLS, OWN_RATES
+from ordinal.admin.risk_controls import CONTROLS, OWN_TERMS
 from ordinal.admin.updates import NAME_KEYS, UpdateReader
 from ordinal.exchange.records.tables import Table, list_keys, read_table
 from ordinal.exchange.records.trading.entities import (
@@ -53,26 +53,31 @@ STRICT_INSTRUMENT = {
 }  # fmt: skip
 OTHER_KEYS = {
     Instrument: (
-        "symbol", "name", "identifiers", "partition", "tick", "lot", "largest_order", "base", "quote", "cash_settled",
+        "symbol", "name", "identifiers", "partition", "tick", "lot", "base", "quote", "cash_settled",
         "max_price", "description",
     ),
     InstrumentDefaults: (),
-    Participant: ("name", "user_partition", "credit_lines", "opening_balances", "leaderboard", "display_name"),
+    Participant: ("name", "user_partition", "opening_balances", "leaderboard", "display_name"),
     Session: (
-        "comp_id", "participant", "purpose", "home_partition", "disconnect_grace_s", "orders_at_logon", "dialect",
-        "time_decimals", "ignored_tags", "echo_tags", "reset_notice_s", "password_change", "occasional_reader",
+        "comp_id", "participant", "purpose", "home_partition", "orders_at_logon", "dialect",
+        "time_decimals", "ignored_tags", "echo_tags", "reset_notice_s",
     ),
     Token: ("name", "role", "participant"),
     Calendar: ("session_reset",),
-    TradingHours: ("continuous", "close"),
+    TradingHours: (),
     Account: ("name", "participant"),
     Asset: ("name", "scale"),
 }  # fmt: skip
-"""The keys that are required, cannot change, have the strictest value as their default, or limit nothing."""
+"""The keys that cannot change, or limit nothing."""
 
 
 def find_loosened(model: type[Table], old: dict[str, Any], new: dict[str, Any], merges: bool = False) -> list[str]:
-    """Return the keys that need confirmation, on a venue whose instrument ALFA has a taker rate of 0.1 %."""
+    """Return the keys that are loosened by omission."""
+    return [problem.key.rpartition("].")[2] for problem in read(model, old, new, merges).loosened]
+
+
+def read(model: type[Table], old: dict[str, Any], new: dict[str, Any], merges: bool = False) -> UpdateReader:
+    """Read a change on a venue whose instrument ALFA has a taker rate of 0.1 %."""
     state = VenueState([InstrumentSet(read_table(Instrument, {"symbol": "ALFA", "taker_fee": "0.1", **TERMS}))])
     match read_table(model, REQUIRED[model] | old):
         case Instrument() as instrument:
@@ -91,12 +96,49 @@ def find_loosened(model: type[Table], old: dict[str, Any], new: dict[str, Any], 
     else:
         reader.read(model, [REQUIRED[model] | new], merges)
     assert reader.problems == []
-    return [problem.key.rpartition("].")[2] for problem in reader.loosened]
+    return reader
+
+
+STRICT_AND_LOOSE: list[tuple[type[Table], dict[str, Any], list[tuple[str, Any, Any]]]] = [
+    (Instrument, {"cash_settled": True, "max_price": "1", "price_band": "5"}, [
+        ("largest_order", 9, 10), ("price_band", "9.5", "10"), ("price_protection", "9%", "10%"),
+        ("price_protection", "0.05", None), ("max_position", 9, 10), ("min_notional", 10, 9),
+        ("volatility_auction_s", 10, 9), ("min_settlement_delay_s", 60, 0), ("taker_fee", "0.2", "0.1"),
+        ("maker_fee", "0.1", "0"), ("fee_basis", "value", "symmetric"),
+        ("closes_at", "2199-01-01T02:00:00+02:00", "2199-01-01T01:00:00Z"),
+    ]),
+    (Participant, {"credit_check": True}, [
+        ("credit_check", True, False), ("max_notional", 9, 10), ("max_open_orders", None, 2_001),
+        ("credit_lines", {"USD": 0}, {"USD": 50_000}), ("credit_lines", {}, {"ALFA": 1}),
+        ("taker_fees", {}, {"ALFA": "0.05"}), ("taker_fees", {}, {"*": "0"}), ("maker_fees", {"*": "1"}, {"*": "0.5"}),
+    ]),
+    (Session, {"cancel_on_disconnect": True}, [
+        ("committed", 2, 1), ("cancel_on_disconnect", True, False), ("disconnect_grace_s", 0, 5),
+        ("mass_cancel", "participant", "session"), ("throttle", True, False), ("stale_after_s", 60, 0),
+        ("stale_after_s", 30, 31), ("addresses", ["10.1.0.0/16"], ["10.0.0.0/8"]), ("addresses", ["::1"], []),
+        ("addresses", ["10.0.0.1"], ["::1", "10.0.0.1"]), ("versions", ["FIX.4.4"], ["FIX.4.2", "FIX.4.4"]),
+        ("sequence_reset", False, True), ("password_change", False, True), ("read_only", True, False),
+    ]),
+    (Session, DROP_COPY, [("feed_heartbeat_s", 9, 10), ("occasional_reader", False, True)]),
+    (Calendar, {"day_end": "18:00"}, [
+        ("schedule", HOURS, HOURS | {"close": "17:00:01"}), ("schedule", HOURS, HOURS | {"continuous": "08:00"}),
+        ("schedule", HOURS | {"weekdays": ["Mon"]}, HOURS | {"weekdays": ["Mon", "Sun"]}),
+        ("schedule", HOURS | {"holidays": ["2027-01-01"]}, HOURS | {"holidays": []}),
+    ]),
+]  # fmt: skip
+
+
+@pytest.mark.parametrize(("model", "others", "cases"), STRICT_AND_LOOSE)
+def test_stated_value_loosens_in_one_direction(model: type[Table], others: dict[str, Any], cases: list[Any]) -> None:
+    for key, *values in cases:
+        strict, loose = (others | {key: value} for value in values)
+        assert [key in it.key for it in read(model, strict, loose).loosened_by_value] == [True], key
+        assert read(model, loose, strict).loosened_by_value == [], key
 
 
 @pytest.mark.parametrize("model", [*NAME_KEYS, Calendar, TradingHours, InstrumentDefaults])
 def test_every_key_is_classified_and_every_control_is_documented(model: type[Table]) -> None:
-    controls = [*CONTROLS.get(model, ()), *(OWN_RATES if model is Participant else ())]
+    controls = [*CONTROLS.get(model, ()), *(OWN_TERMS if model is Participant else ())]
     assert sorted([*controls, *OTHER_KEYS[model]]) == sorted(list_keys(model))
     page = (Path(__file__).parents[3] / "docs/venue/reference-data.md").read_text()
     section = page.partition("## Risk controls")[2].partition("\n## ")[0]

@@ -262,6 +262,7 @@ function showCommands(signal) {
   const columns = [
     ["Command", (row) => el("b", toLabel(row.kind)), "title"],
     ["Time (UTC)", (row) => dateAndTime(row.time), "aside.muted"],
+    ["Outcome", (row) => [toLabel(row.outcome), row.reject_reason].filter(Boolean).join(": "), "wraps"],
     ["By", (row) => row.who],
     ["Reason", (row) => row.why || null, "wraps"],
     ["Details", (row) => el("div.pairs", describe(row)), "text"],
