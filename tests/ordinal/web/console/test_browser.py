@@ -344,7 +344,9 @@ async def test_member_trades_and_operator_halts_and_busts(
     assert (await confirm(page, "Halt ALFA", Reason="drill (by request)")).startswith("ALFA halted")
     await expect(page.get_by_role("button", name="Resume ALFA")).to_be_visible()
     await page.get_by_role("link", name="Commands").click()
-    await expect_rows(page, "tr:has-text('drill')", "Instrument halted * token:demo drill (by request) Symbol ALFA")
+    await expect_rows(
+        page, "tr:has-text('drill')", "Instrument halted * Accepted token:demo drill (by request) Symbol ALFA"
+    )
     await page.get_by_role("link", name="Trades").click()
     await page.get_by_label("Symbol").fill("ALFA")
     await page.get_by_role("button", name="Show").click()
