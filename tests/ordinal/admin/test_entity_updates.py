@@ -282,7 +282,8 @@ async def test_csv_keeps_the_columns_that_it_lacks(demo: Api, tmp_path: Path) ->
     members, instruments = tmp_path / "members.csv", tmp_path / "instruments.csv"
     members.write_text("name,credit_lines.ALFA,credit_lines.BETA\nCSV,50,\n")
     instruments.write_text("symbol,name\nDLTA,Delta\n")
-    assert json.loads(apply(demo.venue, "--csv", str(members), "--csv", str(instruments), "--json")[1])["changes"] == [
+    files = "--csv", str(members), "--csv", str(instruments)
+    assert json.loads(apply(demo.venue, *files, "--confirm", "--json")[1])["changes"] == [
         'instrument[DLTA].name: none -> "Delta"',
         'participant[CSV].credit_lines.BETA: "3" -> none',
         'participant[CSV].credit_lines.ALFA: none -> "50"',
@@ -365,7 +366,7 @@ async def test_old_password_does_not_open_the_session_of_another_participant(dem
     await demo.expect("POST apply", build("ACME"))
     await demo.expect("POST sessions/DESK/remove")
     assert (await demo.fail("POST apply", build("BOLT"))).startswith("409 conflict session[DESK].password: is that of")
-    await demo.expect("POST apply", build("ACME"))
+    await demo.expect("POST apply", build("ACME") | {"confirm": True})
 
 
 async def test_comp_id_goes_to_another_participant_only_if_confirmed(demo: Api) -> None:
@@ -388,7 +389,7 @@ async def test_sign_up_from_csv_files_does_not_take_over_a_member(demo: Api, tmp
         return code, re.findall(r"\w+\[.*?][^;,\n]*", text)
 
     assert sign_up("BOB,5", "BOB-1,BOB,bob", "--only-new") == (0, ["participant[BOB] added", "session[BOB-1] added"])
-    files = "BOB,9\nEVE,9", "BOB-1,BOB,newbob\nEVE-1,EVE,eve"
+    files = "BOB,4\nEVE,9", "BOB-1,BOB,newbob\nEVE-1,EVE,eve"
     taken = ["participant[BOB]: already exists", "session[BOB-1]: already exists"]
     assert sign_up(*files, "--only-new") == sign_up(*files, "--only-new", "--confirm") == (2, taken)
     assert sign_up(*files) == (2, ["session[BOB-1].password: would replace that of an existing session"])
