@@ -40,7 +40,16 @@ PARTS = {
     "book": "bench.book:measure",
 }
 """Each function takes the options and a scratch directory, and returns tables. It raises if a result is wrong."""
-BASELINE_PARTS = ("latency", "sessions", "instructions", "quiet_market", "member_api", "ledger", "ingestion")
+BASELINE_PARTS = (
+    "latency",
+    "sessions",
+    "instructions",
+    "fairness",
+    "quiet_market",
+    "member_api",
+    "ledger",
+    "ingestion",
+)
 DEADLINE_S = 2_400
 """For a part with the default number and size of rounds."""
 _PRODUCT = ("exchange", "gateway", "ordinal", "config", "constraints.txt")

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from bench import fairness, floods, runaway
+from bench import fairness, floods, runaway, waits
 from bench.options import Options
 
 
@@ -22,6 +22,13 @@ def test_halt_cancel_order_and_health_succeed_beside_http_floods(tmp_path: Path)
     (table,) = floods.measure(Options(scale=0.5), tmp_path, forms, [("single", False)])
     assert [row[0] for row in table.rows] == forms
     assert '"event": "busy peer slowed down", "peer": "127.0.0.1"' in (tmp_path / "flood-0" / "data.log").read_text()
+
+
+@pytest.mark.long
+@pytest.mark.soak
+def test_lists_and_logons_succeed_under_full_order_flow(tmp_path: Path) -> None:
+    (table,) = waits.measure(Options(scale=0.2), tmp_path)
+    assert [row[0] for row in table.rows] == ["None", "Full"]
 
 
 @pytest.mark.long
