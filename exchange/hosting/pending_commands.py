@@ -95,13 +95,6 @@ class PendingCommands:
                 sync_file(descriptor)
                 sync_directory(self.path.parent)
 
-    def is_reserved(self) -> bool:
-        """Return False if no release that reads pending commands has started in the data directory."""
-        try:
-            return self.path.stat().st_size >= _RESERVED_SLOTS * _SLOT_BYTES
-        except OSError as error:
-            return not isinstance(error, FileNotFoundError)
-
     def read_stamp(self) -> bytes:
         """Return a value that changes whenever a command is added. Raises OSError."""
         return self._read(self.path, _STAMP_BYTES) + self._read(self.spare_path, _STAMP_BYTES)

@@ -369,8 +369,7 @@ def select_unread(rows: Iterable[SessionStatus]) -> dict[str, UnreadReports]:
     """Return the unread reports of each drop copy, by name.
 
     Every gateway measures every drop copy. The gateway to which the client is connected decides. If there is none,
-    the greatest age does. A session that is connected to a gateway of release 1.1 is left out: that gateway measures
-    nothing, and journals acknowledgements too late for the others to measure.
+    the greatest age does. A session is left out while its own gateway has no measurement.
     """
     ranked = sorted(rows, key=lambda row: (row.connected, -1 if row.unread is None else row.unread.age_ms))
     return {name: unread for name, unread in {row.name: row.unread for row in ranked}.items() if unread is not None}

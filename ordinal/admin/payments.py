@@ -19,7 +19,6 @@ from ordinal.api.errors import ApiError
 from ordinal.errors import CommandError
 from ordinal.exchange.hosting.safe_mode_request import has_request
 from ordinal.exchange.records.trading.reference_data import RefdataRecord
-from ordinal.exchange.records.trading.rules import Rules
 from ordinal.exchange.streams.api import ForeignRecordsError, LogError
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.times import UtcNs
@@ -73,10 +72,7 @@ async def report_held_payments(context: Context) -> list[str]:
             return []
         if peer is None:
             return ["timed payments are held, but the plan log is busy, so one that was due just now may be under way"]
-        lines = _shorten([f"{it.symbol}: the payment at {it.price} is held" for it in state.announced.values()])
-    if state.rules < Rules.RELEASE_1_2:
-        lines.append("WARNING: a monitor of release 1.1 pays all the same; announce each result with a longer delay")
-    return lines
+        return _shorten([f"{it.symbol}: the payment at {it.price} is held" for it in state.announced.values()])
 
 
 @asynccontextmanager

@@ -106,8 +106,6 @@ class CommandKeeper:
             *await self._describe_name(is_name_checked),
             f"`{format_command('status')}` shows it, and `{self._format_undo()}` removes it",
         ]
-        if not self._store.is_reserved():
-            lines.append("WARNING: only a sequencer of release 1.2 or later applies it, and none has started here yet")
         if self._spare_reasons:
             lines += [
                 f"WARNING: it is kept only in {self._store.spare_path}, because of {self._spare_reasons[0]}",

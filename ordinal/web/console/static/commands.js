@@ -47,7 +47,7 @@ export const halt = (symbol, hasResult) => ({
     : "New orders are rejected until you resume it. Resting orders stay, and can be canceled. Everyone sees the reason.",
   verb: "Halt",
   isDangerous: true,
-  run: post(`instruments/${escape(symbol)}/halt`, () => ({ by: "" })), // without `by`, release 1.1 looks for a name
+  run: post(`instruments/${escape(symbol)}/halt`),
 });
 
 export const resume = (symbol) => ({
