@@ -75,8 +75,6 @@ class Context:
     """Whether a token may make the request in safe mode."""
     creates_only: bool = False
     """Whether the request has the header `If-None-Match: *`."""
-    is_from_old_client: bool = False
-    """Whether the client cannot read what release 1.2 adds to entities (ordinal.admin.old_clients)."""
     idempotency_key: str = ""
     """Only news needs it. The service handles the keys of other requests."""
     names: dict[str, PartitionNames] = field(default_factory=dict)

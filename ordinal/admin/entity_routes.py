@@ -245,7 +245,7 @@ def _split_body(model: type[Table], name: str, body: Keys) -> _Body:
 
 
 def _create_reader(context: Context) -> UpdateReader:
-    return UpdateReader(context.writer.log.state, context.venue.facts, context.is_from_old_client)
+    return UpdateReader(context.writer.log.state, context.venue.facts)
 
 
 def _read_entity(

@@ -1,11 +1,10 @@
 """The routes of the operator API that only read. Docstrings appear in the OpenAPI document."""
 
 import asyncio
-from collections.abc import Iterable
-from typing import Annotated, TypeVar
+from typing import Annotated
 
-from msgspec import UNSET, Meta
-from msgspec.structs import asdict, force_setattr, replace
+from msgspec import Meta
+from msgspec.structs import asdict
 
 from ordinal.admin.cleared_trades import list_cleared_trades
 from ordinal.admin.context import (
@@ -18,9 +17,7 @@ from ordinal.admin.context import (
     find_partition,
     find_session,
 )
-from ordinal.admin.old_clients import hide_new_keys
 from ordinal.admin.operator_peer import TIMEOUT_S
-from ordinal.admin.plan import RELEASE_1_1_KEYS
 from ordinal.admin.replays import ListCommands, ListOrders
 from ordinal.api.admin_messages import (
     PREFIX,
@@ -39,16 +36,10 @@ from ordinal.api.admin_messages import (
 from ordinal.api.schemas import Request
 from ordinal.config.entity_checks import Entities
 from ordinal.exchange.records.partitions import SESSION
-from ordinal.exchange.records.trading.entities import NO_INSTRUMENT_DEFAULTS, Instrument, Participant, Session
+from ordinal.exchange.records.trading.entities import NO_INSTRUMENT_DEFAULTS
 from ordinal.gateway.http.routes import Route
 from ordinal.gateway.http.search import Search
 from ordinal.gateway.sessions.journal_reader import read_numbers
-
-_Entry = TypeVar("_Entry", InstrumentEntry, ParticipantEntry)
-_Entity = TypeVar("_Entity", Instrument, Session)
-_SessionEntry = TypeVar("_SessionEntry", SessionSettings, SessionEntry)
-_RELEASE_1_2_KEYS = ("min_settlement_delay_s", "fee_basis")
-"""The keys of an instrument that clients of release 1.1 reject even if null. old_clients.py hides only the values."""
 
 
 class _OrdersQuery(Request, frozen=True):
@@ -68,35 +59,9 @@ async def dump_config(context: Context, parameters: Request) -> VenueEntities:
     """Return the venue's entities, without passwords and tokens. Applying them changes nothing."""
     state = await context.read_state()
     held = Entities.of(state)
-    instruments = tuple(_adapt_to_client(context, it) for it in held.instruments)
-    sessions = tuple(_adapt_to_client(context, it) for it in held.sessions)
-    tables = instruments, held.participants, held.accounts, sessions, held.assets
+    tables = held.instruments, held.participants, held.accounts, held.sessions, held.assets
     defaults = None if state.instrument_defaults == NO_INSTRUMENT_DEFAULTS else state.instrument_defaults
     return VenueEntities(*tables, state.calendar.calendar, defaults)
-
-
-def _adapt_to_client(context: Context, entity: _Entity) -> _Entity:
-    return hide_new_keys(entity) if context.is_from_old_client else entity
-
-
-def _create_entry(model: type[_Entry], entity: Instrument | Participant) -> _Entry:
-    """Return the entry of a list. Its JSON omits the new keys that are unused, because clients of 1.0 reject them."""
-    entry = model(**asdict(entity))
-    return _omit_nulls(entry, (*RELEASE_1_1_KEYS[type(entity)], *_RELEASE_1_2_KEYS))
-
-
-def _omit_nulls(entry: _Entry, names: Iterable[str]) -> _Entry:
-    for name in names:
-        if getattr(entry, name, UNSET) is None:
-            force_setattr(entry, name, UNSET)  # only now, because the entry's own checks expect None
-    return entry
-
-
-def _omit_unused_key(entry: _SessionEntry) -> _SessionEntry:
-    """Leave `occasional_reader` out of the JSON unless it is set, because clients before 1.2 reject it."""
-    if not entry.occasional_reader:
-        force_setattr(entry, "occasional_reader", UNSET)
-    return entry
 
 
 async def list_instrument_settings(context: Context, parameters: Search) -> InstrumentList:
@@ -104,7 +69,7 @@ async def list_instrument_settings(context: Context, parameters: Search) -> Inst
     state = await context.read_state()
     instruments = (record.instrument for record in state.instruments.values())
     page, total = parameters.select(instruments, lambda it: (it.symbol, it.name or ""))
-    entries = [_create_entry(InstrumentEntry, _adapt_to_client(context, it)) for it in page]
+    entries = [InstrumentEntry(**asdict(it)) for it in page]
     return InstrumentList(entries, [*state.delisted], total)
 
 
@@ -112,13 +77,12 @@ async def list_participants(context: Context, parameters: Search) -> Participant
     """List the participants. `search` matches a name or a display name."""
     participants = (record.participant for record in (await context.read_state()).participants.values())
     page, total = parameters.select(participants, lambda it: (it.name, it.display_name or ""))
-    return Participants([_create_entry(ParticipantEntry, it) for it in page], total)
+    return Participants([ParticipantEntry(**asdict(it)) for it in page], total)
 
 
 async def get_instrument_settings(context: Context, parameters: BySymbol) -> InstrumentEntry:
     """Return all settings of a listed instrument, as a PUT takes them."""
-    instrument = _adapt_to_client(context, find_instrument(await context.read_state(), parameters.symbol))
-    return _omit_nulls(InstrumentEntry(**asdict(instrument)), _RELEASE_1_2_KEYS)
+    return InstrumentEntry(**asdict(find_instrument(await context.read_state(), parameters.symbol)))
 
 
 async def get_participant(context: Context, parameters: ByName) -> ParticipantEntry:
@@ -128,17 +92,13 @@ async def get_participant(context: Context, parameters: ByName) -> ParticipantEn
 
 async def get_session(context: Context, parameters: ByCompId) -> SessionSettings:
     """Return all settings of a FIX session, as a PUT takes them."""
-    session = _adapt_to_client(context, find_session(await context.read_state(), parameters.comp_id))
-    return _omit_unused_key(SessionSettings(**asdict(session)))
+    return SessionSettings(**asdict(find_session(await context.read_state(), parameters.comp_id)))
 
 
 async def list_tokens(context: Context, parameters: Request) -> Tokens:
     """List the tokens that are not revoked, without their secrets."""
     tokens = [record.token for record in (await context.read_state()).tokens.values()]
-    if context.is_from_old_client:  # no role that it knows would be true
-        tokens = [token for token in tokens if token.role != "onboarding"]
-    sharing = [token.name for token in tokens if token.shared_references]
-    return Tokens([replace(token, shared_references=False) for token in tokens], sharing)
+    return Tokens(tokens, [token.name for token in tokens if token.shared_references])
 
 
 async def list_stored_sessions(context: Context, parameters: Search) -> Sessions:
@@ -151,9 +111,9 @@ async def list_stored_sessions(context: Context, parameters: Search) -> Sessions
         for name, record in page:
             async with asyncio.timeout(TIMEOUT_S):
                 next_in, next_out = await read_numbers(client, record.session, ends.get(name, 0))
-            values = asdict(_adapt_to_client(context, record.session))
+            values = asdict(record.session)
             entry = SessionEntry(**values, disabled=name in state.disabled, next_in=next_in, next_out=next_out)
-            entries.append(_omit_unused_key(entry))
+            entries.append(entry)
     return Sessions(entries, total)
 
 

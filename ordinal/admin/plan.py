@@ -64,7 +64,7 @@ from ordinal.exchange.reference.venue_state import DEFAULT_CALENDAR, SUBMITTER_R
 from ordinal.gateway.sessions.credentials import TOKEN_HASH_PREFIX
 from ordinal.times import SECOND_NS, UtcNs, UtcSeconds
 
-RELEASE_1_1_KEYS: Mapping[type, tuple[str, ...]] = {
+_RELEASE_1_1_KEYS: Mapping[type, tuple[str, ...]] = {
     Instrument: ("max_price", "max_position", "description", "closes_at"),
     Participant: ("self_trade_prevention", "display_name"),
 }
@@ -78,7 +78,7 @@ _LEDGER_LIMITS = frozenset((RULES, REMEMBERED_TRADES, *(each.name for each in fi
 _Record = TypeVar("_Record", bound=RefdataRecord)
 
 
-def list_release_1_2_keys(entity: Table) -> list[str]:
+def _list_release_1_2_keys(entity: Table) -> list[str]:
     """Return the keys of an instrument or a session that have a value which release 1.1 cannot read."""
     is_new = {}
     if isinstance(entity, Instrument):
@@ -295,10 +295,10 @@ class _Planner:
     def _set_instrument(self, new: Instrument, now: UtcSeconds) -> None:
         key, old = f"instrument[{new.symbol}]", self._state.last_settings.get(new.symbol)
         record = InstrumentSet(new, quote_scale=self._scales[new.quote_asset])
-        for name in RELEASE_1_1_KEYS[Instrument]:
+        for name in _RELEASE_1_1_KEYS[Instrument]:
             if getattr(new, name) is not None:
                 self._require_rules(Rules.RELEASE_1_1, f"{key}.{name}")
-        for name in list_release_1_2_keys(new):
+        for name in _list_release_1_2_keys(new):
             self._require_rules(Rules.RELEASE_1_2, f"{key}.{name}")
         self._plan.notes += _describe_closing(old, new, now)
         if old is None:
@@ -394,7 +394,7 @@ class _Planner:
     def _set_participant(self, new: Participant) -> None:
         key, record = f"participant[{new.name}]", self._state.participants.get(new.name)
         old = None if record is None else record.participant
-        for name in RELEASE_1_1_KEYS[Participant]:
+        for name in _RELEASE_1_1_KEYS[Participant]:
             if getattr(new, name) is not None:
                 self._require_rules(Rules.RELEASE_1_1, f"{key}.{name}")
         if old is not None:
@@ -417,7 +417,7 @@ class _Planner:
         password_hash = self._wanted.password_hashes.get(new.comp_id)
         changes = _describe(key, None if record is None else record.session, new)
         earlier_hashes = self._state.password_hashes.get(new.comp_id, [])
-        for name in list_release_1_2_keys(new):
+        for name in _list_release_1_2_keys(new):
             self._require_rules(Rules.RELEASE_1_2, f"{key}.{name}")
         if record is not None:
             for name in ("participant", "purpose", "home_partition"):

@@ -121,7 +121,6 @@ class OperatorService:
             role=None if (token := authorize()) is None else token.role,
             is_served_in_safe_mode=route.is_served_in_safe_mode,
             creates_only=call.creates_only,
-            is_from_old_client=call.is_from_old_client,
             idempotency_key=call.idempotency_key,
         )
         body = call.body or (b"" if route.body is None else b"{}")

@@ -9,7 +9,6 @@ from typing import Any, TypeVar, cast
 
 import msgspec
 
-from ordinal.admin.old_clients import select_kept_keys
 from ordinal.admin.plan import format_setting
 from ordinal.admin.risk_controls import find_loosened
 from ordinal.api.admin_messages import Keys
@@ -60,13 +59,12 @@ class UpdateReader:
     `problems` collects what is invalid, and `loosened` the risk controls that the tables loosen without naming them.
     `loosened_by_value` has those that they loosen with a stated value.
     `dropped_lines` has the assets of the credit lines that checked participants lose in that way, by participant.
-    `notes` tell which defaults new instruments have got, and which keys were kept because `is_from_old_client`.
+    `notes` tell which defaults new instruments have got.
     """
 
-    def __init__(self, state: VenueState, facts: VenueFacts, is_from_old_client: bool = False) -> None:
+    def __init__(self, state: VenueState, facts: VenueFacts) -> None:
         self._state = state
         self._facts = facts
-        self._is_from_old_client = is_from_old_client
         self._instrument_defaults = state.instrument_defaults
         self.notes: list[str] = []
         self.problems: list[Problem] = []
@@ -123,9 +121,6 @@ class UpdateReader:
         return add_defaults(new, selected)
 
     def _read(self, model: type[_Table], key: str, old: Table | None, table: Keys, merges: bool) -> _Table:
-        if self._is_from_old_client and old is not None and not merges and (kept := select_kept_keys(old, table)):
-            self.notes.append(f"{key} keeps {', '.join(kept)}, which clients before release 1.2 change only by PATCH")
-            table = table | kept
         values = merge_patch(model, {} if old is None else msgspec.to_builtins(old), table) if merges else table
         if model is Participant:
             facts = self._facts

@@ -39,7 +39,6 @@ class AdminCall(NamedTuple):
     """A request. `path` is that of its route, and `parameters` has the values of the path and the query.
 
     The server sets `creates_only` for the header `If-None-Match: *`. AdminClient sends `only_new` instead.
-    The server also sets `is_from_old_client`, for the Python clients before release 1.2.
     """
 
     method: str
@@ -48,7 +47,6 @@ class AdminCall(NamedTuple):
     body: bytes = b""
     idempotency_key: str = ""
     creates_only: bool = False
-    is_from_old_client: bool = False
 
 
 class Command(Request, frozen=True, kw_only=True):
@@ -439,10 +437,7 @@ class Sessions(Struct, frozen=True):
 
 
 class Tokens(Struct, frozen=True):
-    """The tokens that are not revoked. `shared_references` has the names of those that have this key.
-
-    A response omits the key from `tokens`, because clients of release 1.0 reject it there. AdminClient restores it.
-    """
+    """The tokens that are not revoked. `shared_references` has the names of those that have this key."""
 
     tokens: list[Token]
     shared_references: list[str] = field(default_factory=list)

@@ -282,7 +282,7 @@ class AdminClient:
 
     async def halt(self, symbol: str, why: str = "", by: str = "") -> Result:
         """Halt an instrument. Members and the public see `why`, but not the name `by`."""
-        body = Halt(why=why, by=by)  # without `by`, a monitor of release 1.1 would look for a name in `why`
+        body = Halt(why=why, by=by)
         return await self._post("/instruments/{symbol}/halt", body, symbol=symbol)
 
     async def resume(self, symbol: str, why: str = "") -> Result:
@@ -391,7 +391,7 @@ class AdminClient:
 
     async def list_tokens(self) -> Tokens:
         """Return the tokens that are not revoked."""
-        listed = await self._get(Tokens, "/tokens")
+        listed = await self._get(Tokens, "/tokens")  # a monitor of release 1.2 omits the key from each token
         sharing = set(listed.shared_references)
         tokens = [msgspec.structs.replace(it, shared_references=it.name in sharing) for it in listed.tokens]
         return Tokens(tokens, listed.shared_references)

@@ -9,7 +9,6 @@ from aiohttp import web
 
 from ordinal.admin.command_routes import URGENT_HANDLERS
 from ordinal.admin.news_routes import publish_news
-from ordinal.admin.old_clients import is_old_client
 from ordinal.admin.service import ADMIN_ROUTES, OperatorService
 from ordinal.admin.stream_routes import read_records
 from ordinal.api.admin_messages import CREATE_HEADER, KEY_HEADER, AdminCall
@@ -130,9 +129,7 @@ def _create_admin_guard(service: OperatorService, timeout_ms: int, identify: Ide
         try:
             key = request.headers.get(KEY_HEADER, "")
             values, creates_only = collect_parameters(parameters), _is_create_only(route, request)
-            admin_call = AdminCall(
-                route.method, route.path, values, body, key, creates_only, is_old_client(request.headers)
-            )
+            admin_call = AdminCall(route.method, route.path, values, body, key, creates_only)
             return await service.call(who, admin_call, partial(reauthorize, route, request, identify, token))
         finally:
             running[share] -= 1

@@ -520,7 +520,7 @@ def test_ingestion_books_each_fill_once_across_both_upgrades(release_1_0: Path, 
             check_books(member, exec_ids, fills, positions=["ALFA 29 0", "RAIN 0 60"])
 
 
-@pytest.mark.parametrize("release", soak_after(1, ["release_1_0", "release_1_1"]))
+@pytest.mark.parametrize("release", soak_after(1, ["release_1_0", "release_1_1", "release_1_2"]))
 def test_old_clients_work_with_this_release(request: pytest.FixtureRequest, tmp_path: Path, release: str) -> None:
     old_release = request.getfixturevalue(release)
     with running_venue(tmp_path / "data", write_config(old_release, tmp_path)) as venue:

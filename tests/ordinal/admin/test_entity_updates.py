@@ -42,7 +42,7 @@ class Api:
 
     async def send(self, request: str, body: Any = None, headers: dict[str, str] | None = None) -> tuple[int, Any]:
         method, path = request.split()
-        headers = {"Authorization": f"Bearer {self.token}", "User-Agent": "test", **(headers or {})}
+        headers = {"Authorization": f"Bearer {self.token}", **(headers or {})}
         async with aiohttp.request(method, f"{self.url}/api/v1/admin/{path}", json=body, headers=headers) as response:
             return response.status, await response.json()
 
@@ -53,7 +53,6 @@ class Api:
 
     async def fail(self, request: str, body: Any = None, headers: dict[str, str] | None = None) -> str:
         """Return the status, the code and the message of a request that must change nothing."""
-        # The monitor would start an interpreter for each list.
         list_latest = partial(ListCommands(1).run, load_deployment(self.venue.data))
         before = list_latest()
         status, response = await self.send(request, body, headers)
@@ -444,11 +443,22 @@ async def test_credit_line_in_use_is_not_dropped_by_omission(demo: Api, tmp_path
     assert ".credit_check: omitted" in await demo.fail("PUT participants/SHORT", {"allow_overdraft": True})
 
 
-async def test_list_of_tokens_has_only_the_keys_that_release_1_0_reads(own: Api) -> None:
+async def test_list_of_tokens_shows_which_share_references(own: Api) -> None:
     listed, sharing = await own.expect("GET tokens"), ["console", "ops"]
-    assert (listed["tokens"][0], listed["shared_references"]) == ({"name": "console", "role": "viewer"}, sharing)
+    first = {"name": "console", "role": "viewer", "shared_references": True}
+    assert (listed["tokens"][0], listed["shared_references"]) == (first, sharing)
     async with connect_admin(own.url, own.token) as client:
         assert [it.name for it in (await client.list_tokens()).tokens if it.shared_references] == sharing
+
+
+async def test_ordinary_aiohttp_script_sees_every_token_and_key(demo: Api) -> None:
+    await demo.expect("PUT tokens/signup", {"role": "onboarding"})
+    await demo.expect("PUT instruments/SLEET", TERMS | {"cash_settled": True, "min_settlement_delay_s": 600})
+    read = partial(demo.expect, headers={"Content-Type": "application/json"})
+    assert {"name": "signup", "role": "onboarding"} in (await read("GET tokens"))["tokens"]
+    listed = [*(await read("GET config"))["instrument"], *(await read("GET instruments"))["instruments"]]
+    listed.append(await read("GET instruments/SLEET"))
+    assert [it["min_settlement_delay_s"] for it in listed if it["symbol"] == "SLEET"] == [600] * 3
 
 
 async def test_deposit_that_a_new_token_repeats_is_booked_once_unless_one_has_opted_out(demo: Api) -> None:
