@@ -148,7 +148,7 @@ def process(
         command = command_line(BOTS_MODULE, write_plan(plan_bots(venue, data_dir)))
     else:
         process_config = plan_processes(venue, data_dir)[name]
-        write_deployment(venue, data_dir, starts_sequencer=name in process_config.sequencers)
+        write_deployment(venue, data_dir)
         command = command_line(HOST_MODULE, write_process_config(process_config))
     os.execv(command[0], command)
 

@@ -143,16 +143,15 @@ def _check_file_system(data_dir: Path) -> None:
         sync_directory(data_dir)
 
 
-def write_deployment(venue: Venue, data_dir: Path, starts_sequencer: bool = True) -> None:
+def write_deployment(venue: Venue, data_dir: Path) -> None:
     """Store the deployment that is being started, and reserve room for pending commands: an emergency needs both.
 
-    The deployment's file is private, because it has a cluster's passwords. Only a sequencer's start reserves room,
-    because a command takes that as a sign that the sequencer is of a release that reads pending commands.
+    The deployment's file is private, because it has a cluster's passwords.
     """
     deployment = resolve_deployment(replace(venue, file=Path(printable(str(venue.file.absolute())))), data_dir)
     make_directory(data_dir)
     write_private_file(deployment_path(data_dir), encode_deployment(deployment))
-    if starts_sequencer and not venue.nodes:
+    if not venue.nodes:
         PendingCommands(data_dir).reserve()
 
 

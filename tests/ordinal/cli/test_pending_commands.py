@@ -143,14 +143,11 @@ async def test_hung_venue_gets_one_instruction_for_each_command(
     )
 
 
-def test_only_the_start_of_a_sequencer_reserves_room_for_commands(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_start_of_a_process_reserves_room_for_commands(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(os, "execv", lambda *_: None)
     config, data_dir = write_demo(tmp_path), tmp_path / "data"
-    for name, expected in (("gateway-1", False), ("sequencer", True)):
-        assert run_command(["process", str(config), name, "--data", str(data_dir)]) == 0
-        assert PendingCommands(data_dir).path.exists() is expected
+    assert run_command(["process", str(config), "sequencer", "--data", str(data_dir)]) == 0
+    assert PendingCommands(data_dir).path.stat().st_size > 0
 
 
 def test_cluster_says_that_it_keeps_nothing(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
