@@ -222,7 +222,7 @@ class VenueWriter:
         """
         left, listed = (await self.folds[source].update(peer)).delisted, (await self.log.update(peer)).instruments
         by_target: dict[str, list[str]] = {}
-        for symbol in left if only is None else left.keys() & {only}:
+        for symbol in (it for it in left if only in (None, it)):
             if symbol in listed and (target := listed[symbol].instrument.partition) != source:
                 by_target.setdefault(target, []).append(symbol)
         for target, symbols in by_target.items():
