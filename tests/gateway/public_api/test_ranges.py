@@ -1,5 +1,6 @@
 """Trades and candles of a time range, from the feed and from the tapes of real matchers."""
 
+import pickle
 from collections import Counter, defaultdict
 from collections.abc import Iterator
 from datetime import datetime, timedelta
@@ -109,7 +110,7 @@ class Market:
             )
         except ranges.NotInFeedError as error:
             self.tape_queries += 1
-            page = run_tape_query.read_page(self, error.query)
+            page = run_tape_query.read_page(self, pickle.loads(pickle.dumps(error.query)))
         return msgspec.json.decode(msgspec.json.encode(page))
 
     def read(self, name: str, start: int = 0, end: int | None = None, **parameters: object) -> list[str]:
