@@ -1,11 +1,13 @@
 """A table of part `fairness`: how long an operator's lists and a Logon take, without orders and under full order flow.
 
 Each row gets a new venue, so that its first list must start a child process. Each Logon is the first of its session,
-so that its password is hashed. The flow, `python -m bench.waits HOST PORT`, prints a line once it has begun.
+so that its password is hashed. The flow, `python -m bench.waits HOST PORT`, prints a line once it has begun, and
+exits when its input ends.
 """
 
 import asyncio
 import itertools
+import os
 import sys
 import time
 from collections.abc import Awaitable
@@ -73,6 +75,7 @@ async def _time(work: Awaitable[object]) -> float:
 
 
 async def _send_orders(host: str, port: int) -> None:
+    asyncio.get_running_loop().add_reader(sys.stdin.fileno(), os._exit, 0)
     client = await LoadClient.connect(host, port, _TRADERS, allows_stalls=True)
     for number in itertools.count():
         client.load(seeded_program(_ORDERS, len(_TRADERS), prefix=f"r{number}-"), _WINDOW)
