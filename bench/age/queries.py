@@ -6,7 +6,7 @@ To measure another query, write a function like `export_day` and add it to QUERI
 import resource
 import shutil
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, closing
 from datetime import date, timedelta
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -15,11 +15,12 @@ import uvloop
 
 from bench.age import probe
 from bench.age.generator import wait_until_healthy
-from bench.age.trading import TradedVenue, generate_trading
+from bench.age.trading import BUYER, FIRST_DAY_SESSION, SYMBOL, TradedVenue, generate_trading
 from bench.age.usage import read_usage
 from bench.options import Options
 from docs.generators.figures import Cell, Table, format_cell
 from tests.kit.configs import DISTANT_DAY_END
+from tests.kit.fix_client import FixClient
 from tests.kit.running_venue import RunningVenue, VenueError, call
 
 DIMENSION = "orders"
@@ -76,10 +77,62 @@ class QueryTrial:
         return body
 
 
+async def trace_orders(trial: QueryTrial) -> None:
+    """Trace the oldest order by each of its IDs, an order that has rested since then, and one of the last day."""
+    oldest, latest = trial.traded.fills[0], trial.traded.fills[-1]
+    for name, arguments in {
+        "Trace by OrderID": [oldest.order_id],
+        "Trace by ExecID": [oldest.exec_id],
+        "Trace by ClOrdID and date": [oldest.cl_ord_id, "--until", str(oldest.time.date())],
+        "Trace by a ClOrdID of the last day": [latest.cl_ord_id],
+        "Trace of a resting order": [trial.traded.resting_order_id],
+    }.items():
+        async with trial.measure(name):
+            trial.run("trace", *arguments)
+
+
+async def query_as_operator(trial: QueryTrial) -> None:
+    """Use the console's and the operator's routes, and the commands that show streams and messages."""
+    oldest = trial.traded.fills[0]
+    for name, path in {
+        "Latest orders": "operator/orders",
+        "Trace in the console": f"operator/trace?order_id={oldest.order_id}",
+        "Book on the first day": f"operator/book?symbol={SYMBOL}&time={oldest.time:%Y-%m-%dT%H:%M:%SZ}",
+        "List of commands": "admin/commands",
+        "List of open orders": "admin/orders",
+        "First page of cleared trades": "admin/trades",
+        "First page of the tape": "admin/streams/sym-1/records?stream=tape",
+        "Latest FIX messages": f"operator/messages?session={BUYER}",
+    }.items():
+        async with trial.measure(name):
+            trial.get(path)
+    async with trial.measure("Tail of a quiet stream"):
+        trial.run("tail", "sym-1", "--stream", f"orders/BOLT/{FIRST_DAY_SESSION}", "--from", "1")
+
+
+async def query_as_member(trial: QueryTrial) -> None:
+    """Get the first day's statement, the latest fills, and a resend of the first day's messages."""
+    async with trial.measure("Statement of the first day"):
+        trial.get(f"statement?first_day={trial.first_day}&last_day={trial.first_day}", "acme")
+    async with trial.measure("Latest fills"):
+        trial.get("fills", "acme")
+    with closing(await FixClient.connect(trial.venue.order_entry_port, FIRST_DAY_SESSION, number=1_000)) as client:
+        async with trial.measure("Resend of the first day"):
+            await client.log_on()
+            await client.until("35=A|")
+            await client.send(client.frame("2", "7=2|16=0|"))
+            await client.until("|43=Y|")
+
+
 async def export_day(trial: QueryTrial) -> None:
-    """Export the first day."""
+    """Export the first day, and report on it."""
+    day, out = ("--day", str(trial.first_day)), ("--out", str(trial.venue.data.with_name("export")))
     async with trial.measure("Export of the first day"):
-        trial.run("export", "--day", str(trial.first_day), "--out", str(trial.venue.data.with_name("export")))
+        trial.run("export", *day, *out)
+    async with trial.measure("A member's trades of the first day"):
+        trial.run("export", *day, *out, "--participant", "ACME")
+    async with trial.measure("Surveillance of the first day"):
+        trial.run("surveillance", *day)
 
 
 async def look_up_orders(trial: QueryTrial) -> None:
@@ -94,6 +147,9 @@ async def look_up_orders(trial: QueryTrial) -> None:
 
 Query = Callable[[QueryTrial], Awaitable[None]]
 QUERIES: tuple[Query, ...] = (
+    trace_orders,
+    query_as_operator,
+    query_as_member,
     export_day,
     look_up_orders,
     # Those that trade come last, because every command reads the unsealed segment.

@@ -48,6 +48,21 @@ def find_first(end: int, is_reached: Callable[[int], bool]) -> int:
     return search.found
 
 
+def seek_stream(history: History, partition: str, stream: str, first: int) -> Iterator[Record]:
+    """Iterate over a stream's records from the partition position `first`, without reading other streams.
+
+    Raises HistoryRemovedError if retention may have removed the first of them.
+    """
+
+    def is_reached(position: int) -> bool:
+        return next(history.stream_records(partition, stream, StreamPosition(position))).position >= first
+
+    found = find_first(history.partitions[partition].stream_ends.get(stream, 0), is_reached)
+    if found:
+        is_reached(found - 1)  # raises if the search has only skipped it
+    return history.stream_records(partition, stream, StreamPosition(found))
+
+
 def read_last(history: History, partition: str, stream: str, count: int) -> list[Record]:
     """Return the last `count` records of a stream, or those after the last one that retention has removed."""
 

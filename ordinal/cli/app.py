@@ -65,7 +65,7 @@ from ordinal.files import make_output_private
 from ordinal.fix_tools.bots.plan import BOTS_MODULE, plan_bots, write_plan
 from ordinal.gateway.sessions.credentials import hashed_password
 from ordinal.history.book import ask_matchers, print_book, view_book
-from ordinal.history.order_search import find_orders
+from ordinal.history.order_search import SEARCH_S, Reach, find_orders, parse_until, start_timer
 from ordinal.history.tail import TailQuery, tail_partition
 from ordinal.history.trace import print_trace, trace_order
 from ordinal.history.venue_log import read_settled_log
@@ -263,6 +263,12 @@ def book(
 def trace(
     config: Config,
     identifier: Annotated[str, typer.Argument(metavar="ID", help="An OrderID(37), ClOrdID(11) or ExecID(17).")],
+    until: Annotated[
+        str, typer.Option(metavar="TIME", help="Search for a ClOrdID backwards from this date or time. Default: now.")
+    ] = "",
+    is_all: Annotated[
+        bool, typer.Option("--all", help="Skip nothing, however long that takes. Also finds late status requests.")
+    ] = False,
     as_json: Json = False,
     data: Data = None,
     port_base: PortBase = None,
@@ -277,10 +283,13 @@ def trace(
     log, settled = uvloop.run(read_settled_log(venue, data_dir))
     notices: list[str] = []
     with progress_bars() as progress:
-        matches = find_orders(venue, log, settled, identifier, progress, notices.append)
+        reach = Reach(is_exhaustive=is_all, until=parse_until(until))
+        timed = reach._replace(is_overdue=start_timer(SEARCH_S))
+        matches = find_orders(venue, log, settled, identifier, progress, notices.append, timed)
         shown = matches if len(matches) <= _MAX_TRACES else []
         traces = [
-            (match, *trace_order(venue, log, settled, match.order_id, progress, notices.append)) for match in shown
+            (match, *trace_order(venue, log, settled, match.order_id, progress, notices.append, reach, match.cause))
+            for match in shown
         ]
     for notice in dict.fromkeys(notices):
         print_notice(notice)

@@ -1,13 +1,22 @@
-"""Finds the orders that an OrderID, an ExecID or a ClOrdID refers to."""
+"""Finds the orders that an OrderID, an ExecID or a ClOrdID refers to.
+
+An OrderID and an ExecID state a position. A ClOrdID states nothing, so the tapes are searched backwards, all at the
+same pace. That search ends once it has covered the date of its first match, or when its time is up. Unless it has read
+everything, it says how far it has looked.
+"""
 
 import re
-from collections.abc import Iterator, Mapping
-from typing import NamedTuple
+import time
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from datetime import datetime
+from typing import Annotated, NamedTuple
 
-from ordinal.errors import CheckFailedError
+import msgspec
+
+from ordinal.errors import CheckFailedError, UsageError
 from ordinal.exchange.partitioners.user_partitioner import split_tape_record
-from ordinal.exchange.record_text import time_text
-from ordinal.exchange.records.codec import Payload, encode, try_decode
+from ordinal.exchange.record_text import time_text, to_nanoseconds
+from ordinal.exchange.records.codec import MAX_INT, Payload, try_decode
 from ordinal.exchange.records.positions import End, Position, Record, skip_lost
 from ordinal.exchange.records.registry import decode_record
 from ordinal.exchange.records.trading import trade_tape
@@ -24,20 +33,64 @@ from ordinal.exchange.records.trading.trade_tape import (
     decode_tape,
 )
 from ordinal.exchange.streams.api import History, HistoryRemovedError
+from ordinal.exchange.streams.venue_time import Timeline, find_by_time
 from ordinal.history.audit.workers import Progress
+from ordinal.history.effects import MIN_WINDOW, NEAR_POSITIONS, encode_needle, read_effects
 from ordinal.history.venue_log import Notify, VenueLayout, ignore_notice
-from ordinal.times import UtcNs
+from ordinal.times import DAY_NS, MICROSECOND_NS, UtcNs
 
 _VENUE_ID = re.compile(r"-(0|[1-9][0-9]{0,18})(?:-(0|[1-9][0-9]{0,18}))?")
 """What follows the partition in an OrderID or an ExecID."""
 
 
+SEARCH_S = 10.0
+"""How long the search for a ClOrdID may take, unless it is exhaustive."""
+
+
+class Reach(NamedTuple):
+    """How much of the log a search or a trace reads."""
+
+    is_exhaustive: bool = False
+    until: UtcNs | None = None
+    """The search for a ClOrdID goes back from the end of this microsecond, and not from the end of the log."""
+    is_overdue: Callable[[], bool] = lambda: False
+    """Whether to stop, and say what has not been read."""
+
+
+USUAL_REACH = Reach()
+
+
+def start_timer(seconds: float) -> Callable[[], bool]:
+    """Return a `Reach.is_overdue` that is true after this time."""
+    deadline = time.monotonic() + seconds
+    return lambda: time.monotonic() > deadline
+
+
+def parse_until(text: str) -> UtcNs | None:
+    """Return `Reach.until` for a time with its zone, for a date in UTC, or for "". Raises UsageError."""
+    if not text:
+        return None
+    complete = f"{text}T23:59:59.999999Z" if len(text) == len("YYYY-MM-DD") else text
+    try:
+        until = to_nanoseconds(msgspec.convert(complete, Annotated[datetime, msgspec.Meta(tz=True)]))
+    except (msgspec.ValidationError, UnicodeError) as error:
+        allowed = "a date in UTC, or a time with its zone, such as 2026-06-30 or 2026-06-30T12:00:00Z"
+        raise UsageError(f"until: {text!a} is not allowed; allowed: {allowed}") from error
+    return min(max(until, 0), MAX_INT)
+
+
+def _describe_rest(since: UtcNs) -> str:
+    text = time_text(since)
+    return f"the search went back to {text}; to search older records, set `until` to that time or to the order's date"
+
+
 class OrderMatch(NamedTuple):
-    """An order, and the time and session of the first record about it that has the identifier."""
+    """An order, and the time, session and cause of the first record about it that has the identifier."""
 
     time: UtcNs
     order_id: str
     session: str
+    cause: int
 
     def __str__(self) -> str:
         return f"OrderID {self.order_id}, session {self.session}, {time_text(self.time)}"
@@ -50,11 +103,12 @@ def find_orders(
     identifier: str,
     progress: Progress,
     notify: Notify = ignore_notice,
+    reach: Reach = USUAL_REACH,
 ) -> list[OrderMatch]:
     """Return the orders with an OrderID(37), an ExecID(17) or else a ClOrdID(11), oldest first.
 
-    A ClOrdID may also be that of a cancel or replace, and takes a scan of every tape. Raises CheckFailedError if no
-    order matches.
+    A ClOrdID may also be that of a cancel or replace. Raises CheckFailedError if no order matches, and UsageError if
+    none has matched when the search is overdue.
     """
     ends = {
         name: settled.get(name, log.partitions[name].end) for name in venue.symbol_partitions if name in log.partitions
@@ -72,26 +126,70 @@ def find_orders(
                 match = _find_by_cause(log, partition, position, int(parts[2]), end)
             if match is not None:
                 return [match]
-    matches: dict[str, OrderMatch] = {}
-    removed = ""
-    for done, (partition, end) in enumerate(ends.items()):
-        progress("searching", done, len(ends))
-        first, reports = _search_retained_tape(log, partition, end, identifier)
-        removed += f"; {partition} has removed records, and was searched from position {first}" if first else ""
-        for report in reports:
-            if identifier in _list_cl_ord_ids(report) and (match := _match_order(partition, report)):
-                matches.setdefault(match.order_id, match)
+    searches = [_TapeSearch(log, partition, end, reach.until) for partition, end in ends.items()]
+    matches, since = _search_backwards(searches, identifier, progress, reach)
+    removed = "".join(
+        f"; {it.partition} has removed records, and was searched from position {it.first}"
+        for it in searches
+        if it.has_met_removed
+    )
     if not matches:
+        if since is not None:
+            raise UsageError(f"{identifier}: not found yet{removed}; {_describe_rest(since)}")
+        period = "" if reach.until is None else f" until {time_text(reach.until)}"
         hint = "`ordinal messages --grep` also finds messages that never became an order"
-        raise CheckFailedError(f"{identifier}: no order has this OrderID, ExecID or ClOrdID{removed}; {hint}")
+        raise CheckFailedError(f"{identifier}: no order has this OrderID, ExecID or ClOrdID{period}{removed}; {hint}")
     if removed:
         notify(f"{identifier}: older orders may have had this ClOrdID{removed}; pass a backup to --data")
-    return sorted(matches.values())
+    if since is not None:
+        notify(f"{identifier}: older orders may have had this ClOrdID; {_describe_rest(since)}")
+    return matches
 
 
-def encode_needle(identifier: int | str) -> bytes:
-    """Return the bytes with which a value appears inside a payload."""
-    return encode((identifier,))[1:]
+class _TapeSearch:
+    """Searches one tape backwards in growing steps. It has covered the positions from `first`, which has `time`."""
+
+    def __init__(self, log: History, partition: str, end: End, until: UtcNs | None) -> None:
+        self.partition = partition
+        self.first: int = end if until is None else find_by_time(log, partition, until + MICROSECOND_NS, end)
+        self.time: UtcNs = MAX_INT
+        self.has_met_removed = False
+        self._log = log
+        self._timeline = Timeline(log, partition)
+        self._size = MIN_WINDOW
+
+    def step(self, cl_ord_id: str) -> list[OrderMatch]:
+        """Search the next older records, and return their matches in the order of the tape."""
+        log, partition, end = self._log, self.partition, self.first
+        for intact_end, resumed in reversed(log.partitions[partition].lost_ranges):
+            if intact_end < end <= resumed:
+                end = intact_end
+        wanted = max(0, end - self._size)
+        self.first, reports = _search_retained_tape(log, partition, wanted, End(end), cl_ord_id)
+        self.has_met_removed = self.first > wanted
+        self._size = min(2 * self._size, NEAR_POSITIONS)
+        if not self.has_met_removed and (oldest := next(log.records(partition, Position(wanted)), None)):
+            self.time = self._timeline.correct(oldest.position, oldest.sequencing_time)
+        matches = (_match_order(partition, report) for report in reports if cl_ord_id in _list_cl_ord_ids(report))
+        return [match for match in matches if match is not None]
+
+
+def _search_backwards(
+    searches: list[_TapeSearch], cl_ord_id: str, progress: Progress, reach: Reach
+) -> tuple[list[OrderMatch], UtcNs | None]:
+    """Return the matches, oldest first, and the time back to which all tapes were searched, or None if completely."""
+    matches: dict[str, OrderMatch] = {}
+    total, midnight = sum(it.first for it in searches), 0
+    while unfinished := [it for it in searches if it.first and not it.has_met_removed]:
+        search = max(unfinished, key=lambda it: it.time)
+        has_advanced = search.time < (MAX_INT if reach.until is None else reach.until)
+        if not reach.is_exhaustive and has_advanced and (search.time < midnight or reach.is_overdue()):
+            return sorted(matches.values()), search.time
+        progress("searching", total - sum(it.first for it in searches), total)
+        for match in reversed(search.step(cl_ord_id)):
+            matches[match.order_id] = match
+            midnight = max(midnight, match.time // DAY_NS * DAY_NS)
+    return sorted(matches.values()), None
 
 
 def unwrap_request(payload: Payload | None) -> Payload | None:
@@ -113,31 +211,33 @@ def _find_by_position(log: History, partition: str, position: Position) -> Order
         payload = try_decode(decode_record, record.payload)
         if isinstance(unwrap_request(payload), NewOrder | InvalidOrder | CloseOut):
             order_id = format_order_id(partition, position)
-            return OrderMatch(record.sequencing_time, order_id, find_sender(record, payload)[1])
+            return OrderMatch(record.sequencing_time, order_id, find_sender(record, payload)[1], position)
     return None
 
 
 def _find_by_cause(log: History, partition: str, cause: Position, ordinal: int, end: End) -> OrderMatch | None:
     """Return the order of the report with an ExecID's cause and ordinal."""
-    for report in _search_tape(log, partition, cause, end, cause):
-        if report.cause > cause:
-            break
+    next(log.records(partition, cause, End(cause + 1)), None)  # raises if retention has removed it
+    for report in _split_records(read_effects(log, partition, trade_tape.STREAM, {cause}, end)):
         if (report.cause, report.ordinal) == (cause, ordinal):
             return _match_order(partition, report)
     return None
 
 
-def _search_retained_tape(log: History, partition: str, end: End, value: str) -> tuple[int, list[TapeRecord]]:
-    """Search the tape after the last removed record. Return the first position searched, and the result.
+def _search_retained_tape(
+    log: History, partition: str, first: int, end: End, value: str
+) -> tuple[int, list[TapeRecord]]:
+    """Search a range after its last removed record. Return the first position searched, and the result.
 
     An archive keeps some chunks between the removed ones, so one readable record says nothing about the later ones.
     This therefore bisects with the searches themselves.
     """
     found: list[TapeRecord] = []
-    low, first, searched_from = 0, 0, int(end)
+    needles = [encode_needle(value.encode(errors="replace").decode())]  # a command line may have invalid bytes
+    low, searched_from = first, int(end)
     while low < searched_from:
         try:
-            found[:0] = list(_search_tape(log, partition, Position(first), End(searched_from), value))
+            found[:0] = list(_split_records(log.search(partition, Position(first), End(searched_from), needles)))
             searched_from = first
         except HistoryRemovedError:
             low = first + 1
@@ -145,11 +245,9 @@ def _search_retained_tape(log: History, partition: str, end: End, value: str) ->
     return searched_from, found
 
 
-def _search_tape(log: History, partition: str, first: Position, end: End, value: int | str) -> Iterator[TapeRecord]:
-    """Yield the tape records that may contain a value, with two reports in place of a trade or an amendment."""
-    if isinstance(value, str):
-        value = value.encode(errors="replace").decode()  # a command line may have invalid bytes
-    for record in log.search(partition, first, end, [encode_needle(value)]):
+def _split_records(records: Iterable[Record]) -> Iterator[TapeRecord]:
+    """Yield those of the tape, with two reports in place of a trade or an amendment."""
+    for record in records:
         if record.stream == trade_tape.STREAM and (payload := try_decode(decode_tape, record.payload)):
             yield from split_tape_record(payload) or (payload,)
 
@@ -162,5 +260,7 @@ def _list_cl_ord_ids(report: TapeRecord) -> tuple[str, ...]:
 
 def _match_order(partition: str, report: TapeRecord) -> OrderMatch | None:
     if isinstance(report, OrderReport | OrderRejected | RequestRejected) and report.order_position is not None:
-        return OrderMatch(report.transact_time, format_order_id(partition, report.order_position), report.session)
+        return OrderMatch(
+            report.transact_time, format_order_id(partition, report.order_position), report.session, report.cause
+        )
     return None

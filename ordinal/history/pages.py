@@ -26,6 +26,7 @@ from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.record_text import HIDDEN, RecordJson, json_to_line, record_to_json
 from ordinal.exchange.records.positions import End, Epoch, Position, Record, skip_lost
 from ordinal.exchange.streams.api import History, HistoryRemovedError, LogError, StoredPartition
+from ordinal.exchange.streams.search import seek_stream
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.times import UtcNs
 
@@ -167,6 +168,11 @@ def _read_page(log: History, query: PageQuery) -> Page:
         if last is None:
             raise
         end = End(last.position + 1)  # the next page begins with the error
+    limit = min(query.end, query.settled.end, stored.end)
+    if last is None and query.stream is not None and end < limit:
+        with suppress(LogError):  # a quiet stream must not cost a page for each part of the history
+            following = next(seek_stream(log, partition, query.stream, end), None)
+            end = End(limit if following is None else min(following.position, limit))
     if _is_lost(stored, end):
         end = End(_pass_lost(stored, end))
     if last is not None and last.position + 1 == end:

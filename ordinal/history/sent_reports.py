@@ -1,7 +1,13 @@
-"""Finds the FIX messages in which reports were sent, from the sessions' journals."""
+"""Finds the FIX messages in which reports were sent, from the sessions' journals.
 
-from collections.abc import Collection, Iterator
+Most reports are sent at once, so the journals are searched at the time of each report. A session that was not logged on
+gets it at any later time. Its journal states at regular intervals how far it has read each user stream, and how far the
+client has acknowledged it. Binary searches for these find the first delivery, and a repeated one after a reset.
+"""
+
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
+from functools import cache, partial
 from itertools import islice
 from typing import NamedTuple
 
@@ -14,15 +20,14 @@ from ordinal.exchange.records.platform.session_journal import (
     SessionState,
     decode_journal_record,
 )
-from ordinal.exchange.records.positions import End, Record, StreamPosition
+from ordinal.exchange.records.positions import End, Position, Record, StreamPosition
+from ordinal.exchange.records.trading import reference_data
+from ordinal.exchange.reference.drop_copy_scope import Scope
 from ordinal.exchange.streams.api import History, HistoryRemovedError
+from ordinal.exchange.streams.search import find_first
 from ordinal.exchange.streams.venue_time import find_by_time
-from ordinal.history.order_search import encode_needle
-from ordinal.history.venue_log import Notify
+from ordinal.history.effects import MIN_WINDOW, encode_needle, find_window_end
 from ordinal.times import UtcNs
-
-Location = tuple[str, int]
-"""A report's user stream and stream position."""
 
 
 class SentReport(NamedTuple):
@@ -34,32 +39,103 @@ class SentReport(NamedTuple):
     sending_time: UtcNs
 
 
-def find_sent_reports(
-    log: History, locations: Collection[Location], since: UtcNs, end: End, notify: Notify
-) -> Iterator[tuple[Location, SentReport]]:
-    """Yield each message with one of the reports, which were not sent before the time `since`.
+def list_drop_copies(log: History, partitions: Iterable[str], stream: str) -> set[str]:
+    """Return the drop-copy sessions of these symbol partitions whose scope has ever included part of a user stream."""
+    records = (record for name in partitions for record in log.stream_records(name, reference_data.STREAM))
+    return {
+        entry.session.comp_id
+        for record in records
+        if isinstance(entry := reference_data.decode_reference_data(record.payload), reference_data.SessionSet)
+        and entry.session.purpose == "drop_copy"
+        and Scope.of(entry).reads(stream)
+    }
 
-    A report has a message for each session, and another whenever it is replayed or sent under a new MsgSeqNum.
+
+class JournalSearch:
+    """Collects the messages with some reports of a user stream, from the session partition below `end`.
+
+    `times` has the corrected time of each report, by its stream position. The searches raise LogError.
     """
-    first = find_by_time(log, SESSION, since, end)
-    streams = {encode_needle(stream) for stream, _ in locations}
-    try:
-        for record in log.search(SESSION, first, end, {encode_needle(position) for _, position in locations}):
-            is_candidate = any(stream in record.payload for stream in streams)
+
+    def __init__(self, log: History, stream: str, times: Mapping[int, UtcNs], end: End) -> None:
+        self._log = log
+        self._stream = stream
+        self._times = times
+        self._end = end
+        self._needles = {encode_needle(position) for position in times}
+        self._found: dict[tuple[int, int], tuple[int, SentReport]] = {}
+        """By the position of the journal record, and the MsgSeqNum."""
+
+    def list_messages(self) -> list[tuple[int, SentReport]]:
+        """Return the messages found so far, in the order of sending, each with the stream position of its report."""
+        return [self._found[key] for key in sorted(self._found)]
+
+    def search_since(self, time: UtcNs) -> None:
+        """Search all journals from a time on."""
+        first = find_by_time(self._log, SESSION, time, self._end)
+        self._add(self._log.search(SESSION, first, self._end, self._needles))
+
+    def search_near_reports(self) -> bool:
+        """Search all journals around the time of each report. Return whether that left no later record out."""
+        log, searched, searched_time, has_gap = self._log, 0, 0, False
+        for time in sorted(self._times.values()):
+            if time < searched_time:
+                continue
+            first = find_by_time(log, SESSION, time, self._end)
+            has_gap = has_gap or 0 < searched < first - MIN_WINDOW
+            with suppress(HistoryRemovedError):  # the journals' clock may be behind that of the reports
+                self._add(log.search(SESSION, Position(max(searched, first - MIN_WINDOW)), End(first), self._needles))
+            searched = find_window_end(log, SESSION, first, self._end)
+            self._add(log.search(SESSION, first, searched, self._needles))
+            if searched == self._end:
+                return not has_gap
+            middle = next(log.records(SESSION, Position((first + searched) // 2)), None)
+            searched_time = 0 if middle is None else middle.sequencing_time
+        return False
+
+    def search_session(self, session: str) -> None:
+        """Search a journal where its session has read each report, and where the client has acknowledged it."""
+        journal_end = self._log.partitions[SESSION].stream_ends.get(session, 0)
+        intervals = len(range(0, journal_end, STATE_EVERY))
+
+        def read_interval(number: int) -> Iterator[Record]:
+            return islice(self._log.stream_records(SESSION, session, StreamPosition(number * STATE_EVERY)), STATE_EVERY)
+
+        @cache
+        def read_state(number: int) -> object:
+            return try_decode(decode_journal_record, next(read_interval(number)).payload)
+
+        def has_passed(position: int, number: int, *, is_acked: bool) -> bool:
+            if not isinstance(state := read_state(number), SessionState):
+                return False
+            return (state.acked_read if is_acked else state.read).get(self._stream, 0) > position
+
+        following = {
+            find_first(intervals, partial(has_passed, position, is_acked=is_acked))
+            for position in self._times
+            for is_acked in (False, True)
+        }
+        for number in sorted(following - {0}, reverse=True):  # retention removes the oldest
+            self._add(read_interval(number - 1))
+
+    def _add(self, records: Iterable[Record]) -> None:
+        needle = encode_needle(self._stream)
+        for record in records:
+            is_candidate = record.position < self._end and needle in record.payload
             if is_candidate and isinstance(sent := try_decode(decode_journal_record, record.payload), MessagesSent):
-                for location, number in _number_reports(sent):
-                    if location in locations:
-                        index = _read_sequence_index(log, record)
-                        yield location, SentReport(record.stream, index, number, sent.sending_time)
-    except HistoryRemovedError:  # the rest of a trace is still useful
-        notify("some reports may lack their MsgSeqNums, because retention has removed part of the sessions' journals")
+                for number, position in _number_reports(sent, self._stream):
+                    if position in self._times and (record.position, number) not in self._found:
+                        index = _read_sequence_index(self._log, record)
+                        message = SentReport(record.stream, index, number, sent.sending_time)
+                        self._found[record.position, number] = position, message
 
 
-def _number_reports(sent: MessagesSent) -> Iterator[tuple[Location, int]]:
+def _number_reports(sent: MessagesSent, stream: str) -> Iterator[tuple[int, int]]:
+    """Yield the MsgSeqNum and the stream position of each report of a user stream."""
     first = sent.first_seq_num
     for run in sent.runs:
-        if isinstance(run, ReportRun):
-            yield from (((run.stream, position), number) for number, position in enumerate(run.positions, first))
+        if isinstance(run, ReportRun) and run.stream == stream:
+            yield from enumerate(run.positions, first)
         first += run.count
 
 

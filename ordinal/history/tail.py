@@ -3,6 +3,7 @@
 import asyncio
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from itertools import takewhile
 from pathlib import Path
@@ -21,7 +22,7 @@ from ordinal.exchange.streams.api import (
     level_name,
     parse_level,
 )
-from ordinal.exchange.streams.search import find_first, read_last
+from ordinal.exchange.streams.search import find_first, read_last, seek_stream
 from ordinal.history.venue_log import (
     Notify,
     check_partition,
@@ -177,6 +178,9 @@ def _read_selected(log: History, query: TailQuery, end: End) -> Iterator[Record]
     # Retention keeps some streams, such as `refdata`, while it removes the records around them.
     if query.stream is not None and not query.first:
         return takewhile(lambda record: record.position < end, log.stream_records(query.partition, query.stream))
+    if query.stream is not None:
+        with suppress(HistoryRemovedError):  # the range itself may be complete
+            return takewhile(lambda it: it.position < end, seek_stream(log, query.partition, query.stream, query.first))
     runs = log.runs(query.partition, Position(query.first), end, lambda name: query.stream in (None, name))
     return (record for run in runs for record in run.records())
 

@@ -1,11 +1,19 @@
 """`ordinal trace`: every record that one order caused, in sequencing order.
 
-An OrderID is the position of the order's record. Its effects follow it in the symbol partition, the participant's user
-stream and the ledger. Few records are decoded: a relevant one contains the order's position, one of its ClOrdIDs, the
-position of a request that refers to it or the time of one of its trades, and each of these has exactly one encoding.
+An OrderID is the position of the order's record. The symbol partition is searched from there until soon after the
+order has ended, except for the days on which it only rested. Few records are decoded: a relevant one contains the
+order's position, one of its ClOrdIDs or the position of a request about it, and each of these has exactly one encoding.
+
+After its end, only a bust or a correction can change an order, and the operator's commands list those. Everything else
+is found by its cause: the reports in the participant's user stream, and the transactions of the ledger.
+
+So a trace has every change of the order, at a cost that does not depend on its age. It can miss records that change
+nothing, such as a status request a week later, and says so. An exhaustive trace reads all later history (decision 245).
 """
 
 from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from functools import cached_property
 from typing import NamedTuple
 
 from msgspec.structs import asdict
@@ -14,6 +22,7 @@ from rich.table import Table
 from rich.text import Text
 
 from ordinal.errors import CheckFailedError
+from ordinal.exchange.matching.order_types import OVERNIGHT
 from ordinal.exchange.partitioners.user_partitioner import split_tape_record
 from ordinal.exchange.record_text import (
     RecordJson,
@@ -25,15 +34,12 @@ from ordinal.exchange.record_text import (
     value_text,
 )
 from ordinal.exchange.records.codec import Payload, try_decode
-from ordinal.exchange.records.ledger.names import TRANSACTIONS, trades_stream
-from ordinal.exchange.records.ledger.trades import TradeExecuted
-from ordinal.exchange.records.ledger.transactions import decode_transaction
-from ordinal.exchange.records.partitions import CLEARING, SESSION
-from ordinal.exchange.records.positions import End, Position, Record, StreamPosition
+from ordinal.exchange.records.partitions import CLEARING, SESSION, PartitionKind
+from ordinal.exchange.records.positions import End, Position, Record, skip_lost
 from ordinal.exchange.records.registry import decode_record
 from ordinal.exchange.records.trading import operator_commands, scripts, trade_tape
-from ordinal.exchange.records.trading.entities import Units
-from ordinal.exchange.records.trading.ids import format_exec_id
+from ordinal.exchange.records.trading.entities import Units, find_recipient
+from ordinal.exchange.records.trading.ids import format_exec_id, format_order_id
 from ordinal.exchange.records.trading.order_entry import (
     CancelOrder,
     ChangeRequest,
@@ -57,17 +63,31 @@ from ordinal.exchange.records.trading.trade_tape import (
     Trade,
     TradeAmended,
 )
-from ordinal.exchange.records.trading.user_feed import Fill, FillAmended, cause_of, decode_user_feed, user_stream
-from ordinal.exchange.streams.api import History, RecordsLostError
-from ordinal.exchange.streams.search import find_first
-from ordinal.exchange.streams.venue_time import Timeline, find_by_time
+from ordinal.exchange.records.trading.user_feed import Fill, FillAmended, user_stream
+from ordinal.exchange.reference.amendments import read_amendment_index
+from ordinal.exchange.reference.published_calendar import PublishedCalendar, read_calendar
+from ordinal.exchange.streams.api import History, HistoryRemovedError
+from ordinal.exchange.streams.venue_time import Timeline
 from ordinal.history.audit.workers import Progress
-from ordinal.history.order_search import encode_needle, find_sender, unwrap_request
-from ordinal.history.sent_reports import Location, SentReport, find_sent_reports
+from ordinal.history.effects import (
+    MIN_WINDOW,
+    NEAR_POSITIONS,
+    encode_needle,
+    find_window_end,
+    read_bookings,
+    read_effects,
+)
+from ordinal.history.order_search import USUAL_REACH, Reach, find_sender, unwrap_request
+from ordinal.history.resting_days import find_last_unchanged
+from ordinal.history.sent_reports import JournalSearch, SentReport, list_drop_copies
 from ordinal.history.venue_log import Notify, VenueLayout, ignore_notice, parse_order_id
+from ordinal.remedies import format_command
 from ordinal.times import UtcNs
 
 _AboutOrder = OrderReport | OrderRejected | RequestRejected
+
+_Refusal = trade_tape.CommandRejected | trade_tape.InputRejected | trade_tape.StatusUnknown
+"""The answers other than OrderRejected to a record that enters no order."""
 
 _HEADINGS = (
     "partition",
@@ -86,7 +106,6 @@ _MIN_DETAILS_WIDTH = 40
 _GAP = 2
 _WIDTH = 1_000
 """Console width for piped output, so that each record stays on one line."""
-_REPORT_EVERY = 10_000
 
 _REQUEST_FIELDS = (
     "kind", "id", "cl_ord_id", "side", "symbol", "order_type", "time_in_force", "quantity", "price",
@@ -167,9 +186,12 @@ def trace_order(
     order_id: str,
     progress: Progress,
     notify: Notify = ignore_notice,
+    reach: Reach = USUAL_REACH,
+    cause: int | None = None,
 ) -> tuple[list[TraceEntry], Units | None]:
     """Return the settled records about an order, and the order's units (None if the gateway could not convert it).
 
+    `cause` is that of an OrderMatch: the record by which the order was found is included, however late it is.
     For `settled`, see `read_settled_log`. Raises UsageError for a malformed OrderID(37), and CheckFailedError if no
     order has it.
     """
@@ -182,7 +204,7 @@ def trace_order(
         payload = try_decode(decode_record, record.payload)
         order = unwrap_request(payload)
         if isinstance(order, NewOrder | InvalidOrder | operator_commands.CloseOut) and (
-            traced := _Search(log, partition, record, find_sender(record, payload)[0]).run(ends, progress, notify)
+            traced := _Search(log, partition, record, ends, notify, reach).run(cause, progress)
         ):
             subjects = (entry.subject for entry in traced)
             return traced, next((it.units for it in subjects if isinstance(it, NewOrder | OrderAccepted)), None)
@@ -192,7 +214,15 @@ def trace_order(
 class _Search:
     """Scans the log forward from the order, collecting the byte patterns that identify related records."""
 
-    def __init__(self, log: History, partition: str, order: Record, participant: str) -> None:
+    def __init__(
+        self, log: History, partition: str, order: Record, ends: Mapping[str, End], notify: Notify, reach: Reach
+    ) -> None:
+        participant, _ = find_sender(order, decode_record(order.payload))
+        self._ends = ends
+        self._notify = notify
+        # A sandbox's step can reopen an order that has ended.
+        self._is_exhaustive = reach.is_exhaustive or order.stream == scripts.STREAM
+        self._is_overdue = reach.is_overdue
         self._log = log
         self._partition = partition
         self._order = order
@@ -209,32 +239,104 @@ class _Search:
         self._trades: set[tuple[int, int]] = set()
         self._needles: dict[bytes, None] = {}
         self._found: dict[tuple[str, int], TraceEntry] = {}
-        self._locations: dict[Location, tuple[str, int]] = {}
-        """The key in `_found` of each user stream record."""
+        self._latest = order
+        """The last record about the order that the scan has found."""
+        self._state: OrderReport | None = None
+        self._has_ended = False
+        self._may_skip_days = True
+        """Cleared by an attempt, and set again by the next restatement, so that there is one attempt a day."""
+        self._omitted: list[str] = []
 
-    def run(self, ends: Mapping[str, End], progress: Progress, notify: Notify) -> list[TraceEntry]:
+    def run(self, cause: int | None, progress: Progress) -> list[TraceEntry]:
         self._on_request(self._order, decode_record(self._order.payload))
-        self._scan(self._partition, self._order.position, ends[self._partition], progress)
+        self._scan(progress)
         if self._order.stream == scripts.STREAM:
             self._add_steps()
-        for partition, end in ends.items():
-            first = _find_by_cause(self._log, partition, self._user_stream, self._order.position)
-            report = next(self._log.stream_records(partition, self._user_stream, StreamPosition(first)), None)
-            if report is not None:
-                self._scan(partition, report.position, end, progress)
-        if CLEARING in ends:
-            self._scan_ledger(ends[CLEARING])
-        if self._locations and SESSION in ends:
-            self._scan_journals(ends[SESSION], notify)
-        timelines = {partition: Timeline(self._log, partition) for partition in ends}
-        return sorted(
-            self._found.values(),
-            key=lambda it: (-timelines[it.partition].count_later_steps(it.record.position), it.record.sequencing_time),
-        )
+        if self._omitted:
+            self._add_distant_causes(cause)
+        self._add_reports()
+        if CLEARING in self._ends and self._trades:
+            self._add_transactions()
+        timelines = {partition: Timeline(self._log, partition) for partition in self._ends}
+        if SESSION in self._ends:
+            self._add_messages(timelines)
+        if self._omitted and self._found:
+            order_id = format_order_id(self._partition, self._order.position)
+            command = format_command("trace", f"{order_id} --all")
+            self._notify(f"{order_id}: not searched for {'; '.join(self._omitted)}; to include them, run: {command}")
+
+        def rank(entry: TraceEntry) -> tuple[int, ...]:
+            steps = timelines[entry.partition].count_later_steps(entry.record.position)
+            stage = (entry.partition != self._partition) + (entry.partition == CLEARING)
+            return -steps, entry.record.sequencing_time, stage, entry.record.position
+
+        return sorted(self._found.values(), key=rank)
+
+    def _scan(self, progress: Progress) -> None:
+        """Search the symbol partition in growing steps, for as long as the order can change."""
+        log, partition, end = self._log, self._partition, self._ends[self._partition]
+        first, size, limit = self._order.position, MIN_WINDOW, end
+        while first < limit:
+            progress(partition, first, end)
+            stop = End(min(first + size, limit))
+            for record in log.search(partition, first, stop, self._needles):
+                self._on_record(partition, record)
+                if (partition, record.position) in self._found:
+                    self._latest = record
+            first, size = skip_lost(log.partitions[partition].lost_ranges, stop), min(2 * size, NEAR_POSITIONS)
+            if self._is_exhaustive or first >= end:
+                continue
+            if self._has_ended:
+                limit = find_window_end(log, partition, self._latest.position, end)
+            elif self._is_overdue():
+                self._omitted.append(f"fills or any other events after {self._format_time(first)}, for lack of time")
+                return
+            elif stop - self._latest.position >= MIN_WINDOW and (resumed := self._skip_resting_days(first)) > first:
+                first, size = resumed, MIN_WINDOW
+        if first < end:
+            self._omitted.append(f"status requests and rejected requests after {self._format_time(first)}")
+
+    def _format_time(self, position: Position) -> str:
+        record = next(self._log.records(self._partition, position), self._latest)
+        return time_text(record.sequencing_time)
+
+    @cached_property
+    def _calendar(self) -> PublishedCalendar:
+        return read_calendar(self._log)
+
+    def _skip_resting_days(self, first: Position) -> Position:
+        """Return the position from `first` on before which the order is known not to change."""
+        state, partition, since = self._state, self._partition, self._latest.sequencing_time
+        if not self._may_skip_days or state is None or state.attributes.time_in_force not in OVERNIGHT:
+            return first
+        self._may_skip_days = False
+        restated = find_last_unchanged(self._log, partition, self._calendar, state, since, self._ends[partition])
+        if restated is None or restated.position <= first:
+            return first
+        period = f"from {self._format_time(first)} to {time_text(restated.sequencing_time)}"
+        self._omitted.append(f"restatements, status requests and rejected requests {period}")
+        return restated.position
+
+    def _list_responses(self) -> list[TapeRecord]:
+        return [entry.subject for entry in self._found.values() if isinstance(entry.subject, TapeRecord)]
+
+    def _add_distant_causes(self, known_cause: int | None) -> None:
+        """Add what lies outside the scanned ranges: busts, corrections, and answers of a matcher that was behind."""
+        log, partition, end = self._log, self._partition, self._ends[self._partition]
+        commands = read_amendment_index(log, partition).commands if self._trades else {}
+        causes = self._causes.union(*(commands.get(trade, ()) for trade in self._trades))
+        if known_cause is not None:
+            causes.add(known_cause)
+        causes -= {response.cause for response in self._list_responses()}
+        for cause in sorted(causes - self._causes):
+            for record in log.records(partition, Position(cause), End(min(cause + 1, end))):
+                self._on_record(partition, record)
+        for record in read_effects(log, partition, trade_tape.STREAM, causes, end):
+            self._on_record(partition, record)
 
     def _add_steps(self) -> None:
         """Add the steps of a sandbox that have caused reports, but were published before the order had a position."""
-        causes = {entry.subject.cause for entry in self._found.values() if isinstance(entry.subject, TapeRecord)}
+        causes = {response.cause for response in self._list_responses()}
         for cause in sorted(causes - self._causes):
             for record in self._log.records(self._partition, Position(cause), End(cause + 1)):
                 step = try_decode(decode_record, record.payload)
@@ -243,43 +345,58 @@ class _Search:
                 ):
                     self._on_request(record, step)
 
-    def _find_earliest_time(self) -> UtcNs:
-        """Return a time before all the order's records, whichever partition's clock has stamped them."""
-        order = self._order
-        return Timeline(self._log, self._partition).correct(order.position, order.sequencing_time) - CLOCK_MARGIN_NS
+    @contextmanager
+    def _tolerating_removal(self, missing: str) -> Iterator[None]:
+        """Continue if retention has removed records of another partition, because the rest is still useful."""
+        try:
+            yield
+        except HistoryRemovedError:
+            self._notify(f"some {missing} may be missing, because retention has removed part of the log")
 
-    def _scan_journals(self, end: End, notify: Notify) -> None:
-        """Add the outbound messages to the order's reports."""
-        since = self._find_earliest_time()
-        for location, message in find_sent_reports(self._log, self._locations, since, end, notify):
-            entry = self._found[key := self._locations[location]]
-            self._found[key] = entry._replace(sent=(*entry.sent, message))
+    def _add_reports(self) -> None:
+        causes = {response.cause for response in self._list_responses()}
+        for partition, end in self._ends.items():
+            with self._tolerating_removal("reports"):
+                for record in read_effects(self._log, partition, self._user_stream, causes, end):
+                    self._on_record(partition, record)
 
-    def _scan_ledger(self, end: End) -> None:
-        """Find the transactions that booked the order's trades, and their busts and corrections."""
-        reports = [entry.subject for entry in self._found.values() if entry.partition == self._partition]
-        fills = [report for report in reports if isinstance(report, Fill)]
-        remaining = sum(isinstance(report, Fill | FillAmended) for report in reports)
-        if not remaining:
-            return
-        first = find_by_time(self._log, CLEARING, self._find_earliest_time(), self._log.partitions[CLEARING].end)
-        for record in self._log.search(CLEARING, first, end, {encode_needle(fill.transact_time) for fill in fills}):
-            if record.stream != TRANSACTIONS:
-                continue
-            transaction = decode_transaction(record.payload)
-            trade = transaction.operation if transaction.source == trades_stream(self._partition) else None
-            if isinstance(trade, TradeExecuted) and (trade.cause, trade.number) in self._trades:
-                entry = TraceEntry(CLEARING, record, transaction.kind.name.lower(), None, None, transaction)
+    def _add_transactions(self) -> None:
+        """Add the transactions that booked the order's trades, and their busts and corrections."""
+        causes = {response.cause for response in self._list_responses() if isinstance(response, Fill | FillAmended)}
+        with self._tolerating_removal("ledger transactions"):
+            for record, booked in read_bookings(self._log, self._partition, self._trades, causes, self._ends[CLEARING]):
+                entry = TraceEntry(CLEARING, record, booked.kind.name.lower(), None, None, booked)
                 self._found[CLEARING, record.position] = entry
-                remaining -= 1
-                if not remaining:
-                    return
 
-    def _scan(self, partition: str, first: Position, end: End, progress: Progress) -> None:
-        for start, stop in self._log.partitions[partition].split(first, end, _REPORT_EVERY):
-            progress(partition, start, end)
-            for record in self._log.search(partition, start, stop, self._needles):
-                self._on_record(partition, record)
+    def _add_messages(self, timelines: Mapping[str, Timeline]) -> None:
+        """Add the outbound messages to the order's reports."""
+        keys: dict[int, tuple[str, int]] = {}
+        times: dict[int, UtcNs] = {}
+        for key, (partition, record, *_) in self._found.items():
+            if record.stream == self._user_stream:
+                keys[record.stream_position] = key
+                times[record.stream_position] = timelines[partition].correct(record.position, record.sequencing_time)
+        if not keys:
+            return
+        search, is_complete = JournalSearch(self._log, self._user_stream, times, self._ends[SESSION]), False
+        with self._tolerating_removal("MsgSeqNums"):
+            if self._is_exhaustive:
+                search.search_since(min(times.values()) - CLOCK_MARGIN_NS)
+            is_complete = self._is_exhaustive or search.search_near_reports()
+        if not is_complete and not self._is_exhaustive:
+            self._omitted.append("later replays of its reports")
+        for session in self._list_recipients():
+            with self._tolerating_removal("MsgSeqNums"):
+                search.search_session(session)
+        for position, message in search.list_messages():
+            entry = self._found[keys[position]]
+            self._found[keys[position]] = entry._replace(sent=(*entry.sent, message))
+
+    def _list_recipients(self) -> set[str]:
+        sessions = {it.session for it in self._list_responses() if isinstance(it, trade_tape.Report)}
+        sessions |= {entry.request.session for entry in self._found.values() if entry.request is not None}
+        copies = list_drop_copies(self._log, PartitionKind.SYMBOL.select(self._ends), self._user_stream)
+        return copies.union(sessions, map(find_recipient, sessions))
 
     def _add_needle(self, identifier: int | str) -> None:
         self._needles[encode_needle(identifier)] = None
@@ -353,15 +470,24 @@ class _Search:
         has_exec_id = isinstance(response, OrderReport | OrderRejected) and not isinstance(response, StatusReport)
         exec_id = format_exec_id(self._partition, response.cause, response.ordinal) if has_exec_id else None
         entry = TraceEntry(partition, record, kind, exec_id, request, response)
-        self._found[key := (partition, record.position)] = entry
-        if record.stream == self._user_stream:
-            self._locations[record.stream, record.stream_position] = key
+        self._found[partition, record.position] = entry
+        self._follow_state(response)
+
+    def _follow_state(self, response: TapeRecord) -> None:
+        if isinstance(response, OrderReport) and not isinstance(response, StatusReport):
+            self._state, self._has_ended = response, not response.leaves_qty
+            self._may_skip_days |= isinstance(response, trade_tape.OrderRestated)
+        elif isinstance(response, OrderRejected) or (
+            isinstance(response, _Refusal) and response.cause == self._order.position
+        ):
+            self._has_ended = True
 
     def _forget_request(self, position: int, answered: TracedRequest | None) -> None:
         """Drop a request that was answered for another order, which reused the ClOrdID after this one was evicted."""
         entry = self._found.get((self._partition, position))
         if entry is not None and answered is not None and entry.request == answered:
             del self._found[self._partition, position]
+            self._has_ended |= position == self._order.position  # it was the duplicate of another order
 
 
 def _originating_request(response: TapeRecord) -> TracedRequest | None:
@@ -413,18 +539,3 @@ def _text(name: str, value: object, units: Units | None) -> str:
     if units is not None and isinstance(value, int) and name in _QUANTITIES:
         return quantity_text(value, units)
     return value_text(name, value)
-
-
-def _find_by_cause(log: History, partition: str, user_stream: str, position: int) -> int:
-    """Return the first position in a user stream whose cause is at or after the symbol partition's `position`."""
-    end = log.partitions[partition].stream_ends.get(user_stream, 0)
-
-    def cause(index: int) -> int:
-        try:
-            record = next(log.stream_records(partition, user_stream, StreamPosition(index)))
-        except RecordsLostError as lost:
-            # Use the next intact record, less one, so that a search for its cause skips the lost range.
-            return cause(lost.end) - 1 if lost.end < end else position
-        return cause_of(decode_user_feed(record.payload))
-
-    return find_first(end, lambda index: cause(index) >= position)

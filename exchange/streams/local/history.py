@@ -10,6 +10,8 @@ from pathlib import Path
 from ordinal.exchange.records.positions import End, Position, Record, StreamPosition
 from ordinal.exchange.streams.api import LogError, ReadRun, StoredPartition
 from ordinal.exchange.streams.local.protocol.block import HEADER_SIZE, BlockHeader, parse_runs
+from ordinal.exchange.streams.local.storage.catalog import Catalog
+from ordinal.exchange.streams.local.storage.catalog_keeper import CATALOG_FILE, load_catalog
 from ordinal.exchange.streams.local.storage.log_reader import LoadedLog, LogReader, load_log, load_more, records_of
 
 
@@ -18,6 +20,7 @@ class LocalHistory:
 
     def __init__(self, directories: Iterable[Path]) -> None:
         self._logs = {directory: load_log(directory) for directory in directories}
+        self._catalogs: dict[Path, Catalog] = {}
         self._capture()
 
     def refresh(self) -> None:
@@ -27,11 +30,18 @@ class LocalHistory:
                 load_more(directory, loaded)
             except LogError:  # a partly written block can look damaged, so retry with a full load
                 self._logs[directory] = load_log(directory)
+                self._catalogs.pop(directory, None)
         self._capture()
 
     def _capture(self) -> None:
         self.partitions = _describe_partitions(self._logs.values())
-        self._readers = {name: reader for reader in map(LogReader, self._logs.values()) for name in reader.partitions}
+        self._readers: dict[str, LogReader] = {}
+        for directory, loaded in self._logs.items():
+            reader = LogReader(loaded)
+            if directory not in self._catalogs:
+                self._catalogs[directory] = load_catalog(reader, directory / CATALOG_FILE) or Catalog()
+            reader.catalog = self._catalogs[directory]
+            self._readers |= dict.fromkeys(reader.partitions, reader)
 
     def records(self, partition: str, first: Position = Position(0), end: End | None = None) -> Iterator[Record]:
         """Iterate over a partition's records from `first` to `end`."""

@@ -21,14 +21,14 @@ from ordinal.exchange.records.ledger.names import TRANSACTIONS, trades_stream
 from ordinal.exchange.records.ledger.trades import TradeExecuted
 from ordinal.exchange.records.ledger.transactions import Status, Transaction, decode_transaction
 from ordinal.exchange.records.partitions import CLEARING, PartitionKind
-from ordinal.exchange.records.positions import End, Position
-from ordinal.exchange.records.trading import trade_tape
+from ordinal.exchange.records.positions import End
 from ordinal.exchange.records.trading.trade_tape import ContractSettled, Fee, Trade, TradeAmended
+from ordinal.exchange.reference.amendments import AmendmentIndex, find_amendment, read_amendment_index
 from ordinal.exchange.streams.api import History, HistoryRemovedError
 from ordinal.exchange.streams.venue_time import Timeline, find_by_time
 from ordinal.history.audit.workers import Progress
-from ordinal.history.order_search import encode_needle
-from ordinal.history.reporting.merged_tape import Coverage, MergedTape, TapeEvent, decode_tape_at
+from ordinal.history.effects import encode_needle, read_bookings
+from ordinal.history.reporting.merged_tape import Coverage, MergedTape, TapeEvent
 from ordinal.history.reporting.rows import MemberTradeRow, build_member_row, build_settlement_row
 from ordinal.history.trace import CLOCK_MARGIN_NS
 from ordinal.history.venue_log import read_state
@@ -110,6 +110,7 @@ class _LedgerFees:
         self._end = end
         self._participant = participant
         self._scales = scales
+        self._amendments: dict[str, AmendmentIndex] = {}
         self._readers: dict[str, tuple[_Booking | None, Iterator[_Booking]]] = {}
         """By symbol partition: the next trade in the ledger, and those after it. They have the order of the tape."""
 
@@ -157,32 +158,25 @@ class _LedgerFees:
     def _find_history(self, event: TapeEvent, amendment: TradeAmended) -> list[_Booking]:
         """Return the bookings of a trade up to that of an amendment, or none if one is missing."""
         wanted = amendment.trade_cause, amendment.trade_number
+        history, partition = self._history, event.partition
+        if partition not in self._amendments:
+            self._amendments[partition] = read_amendment_index(history, partition)
+        earlier = (it for it in self._amendments[partition].commands.get(wanted, ()) if it < amendment.cause)
         try:
-            count = 1 + self._count_amendments(event, amendment)
-            candidates = self._search(
-                event.partition, amendment.trade_cause, amendment.trade_time, amendment.trade_time
-            )
-            bookings = list(islice((it for it in candidates if (it.trade.cause, it.trade.number) == wanted), count))
+            causes = {amendment.trade_cause, amendment.cause}
+            causes.update(command for command in earlier if find_amendment(history, partition, command))
+            bookings = [
+                _Booking(transaction, transaction.operation)
+                for _, transaction in islice(
+                    read_bookings(history, partition, {wanted}, causes, self._end), len(causes)
+                )
+                if isinstance(transaction.operation, TradeExecuted)
+            ]
         except HistoryRemovedError:
             return []
-        return bookings if len(bookings) == count else []
+        return bookings if len(bookings) == len(causes) and type(bookings[0].trade) is TradeExecuted else []
 
-    def _count_amendments(self, event: TapeEvent, last: TradeAmended) -> int:
-        """Count the busts and corrections of a trade, up to and including `last`."""
-        needles = [encode_needle(last.trade_time)]
-        count = 0
-        for record in self._history.search(
-            event.partition, Position(last.trade_cause), End(event.position + 1), needles
-        ):
-            if record.stream == trade_tape.STREAM:
-                other = decode_tape_at(event.partition, record.position, record.payload)
-                if not isinstance(other, TradeAmended):
-                    continue
-                if (other.trade_cause, other.trade_number) == (last.trade_cause, last.trade_number):
-                    count += 1
-        return count
-
-    def _search(self, partition: str, cause: int, time: UtcNs, value: int | str) -> Iterator[_Booking]:
+    def _search(self, partition: str, cause: int, time: UtcNs, value: str) -> Iterator[_Booking]:
         """Yield a symbol partition's bookings that may contain `value`, from before the trade at `cause` and `time`."""
         since = Timeline(self._history, partition).correct(cause, time) - CLOCK_MARGIN_NS
         first = find_by_time(self._history, CLEARING, since, self._end)

@@ -9,10 +9,14 @@ from ordinal.api.schemas import Request, matching
 
 
 class TraceQuery(Request, frozen=True, tag="trace"):
-    """Asks for the records that one order caused. `search` is an OrderID, an ExecID or a ClOrdID."""
+    """Asks for the records that one order caused. `search` is an OrderID, an ExecID or a ClOrdID.
+
+    A ClOrdID is searched for backwards from `until`, which is a date in UTC or a time, and by default now.
+    """
 
     order_id: str = ""
     search: Annotated[str, Meta(max_length=256)] = ""
+    until: Annotated[str, Meta(max_length=64)] = ""
 
     def __post_init__(self) -> None:
         if bool(self.order_id) == bool(self.search):

@@ -30,6 +30,7 @@ from ordinal.exchange.streams.api import History, HistoryRemovedError, LogError
 from ordinal.exchange.streams.search import read_last
 from ordinal.exchange.streams.venue_time import find_by_time
 from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.gateway.http.limits import HttpLimits
 from ordinal.gateway.ledger_api.statements import PastBalances, find_past_balances
 from ordinal.gateway.message_log.files import (
     ChunkKind,
@@ -40,7 +41,7 @@ from ordinal.gateway.message_log.files import (
 )
 from ordinal.history.book import view_book
 from ordinal.history.messages import DELETED_NOTICE, describe_entry, search_messages
-from ordinal.history.order_search import find_orders
+from ordinal.history.order_search import Reach, find_orders, parse_until, start_timer
 from ordinal.history.trace import trace_order
 from ordinal.history.venue_log import find_partitions, read_log_with_ends
 from ordinal.polling import PartitionPoller
@@ -76,10 +77,14 @@ class _SettledLog:
     def name(self) -> str:
         return self.file
 
-    def trace(self, query: TraceQuery) -> Trace:
+    def trace(self, query: TraceQuery, timeout_s: float) -> Trace:
+        # The search and the scan each get a third of the time, so that the answer can say how far they have come.
+        reach = Reach(until=parse_until(query.until), is_overdue=start_timer(timeout_s / 3))
         notes: list[str] = []
         found = (
-            find_orders(self, self.log, self.ends, query.search, _ignore_progress, notes.append) if query.search else []
+            find_orders(self, self.log, self.ends, query.search, _ignore_progress, notes.append, reach)
+            if query.search
+            else []
         )
         if len(found) > _LISTED_MATCHES:
             notes.append(
@@ -87,7 +92,8 @@ class _SettledLog:
             )
         matches = [MatchRow(it.order_id, it.session, time_text(it.time)) for it in found[::-1][:_LISTED_MATCHES]]
         order_id = query.order_id or matches[0].order_id
-        entries, units = trace_order(self, self.log, self.ends, order_id, _ignore_progress, notes.append)
+        reach, cause = Reach(is_overdue=start_timer(timeout_s / 3)), found[-1].cause if found else None
+        entries, units = trace_order(self, self.log, self.ends, order_id, _ignore_progress, notes.append, reach, cause)
         rows = [
             TraceRow(
                 partition=entry.partition,
@@ -102,7 +108,7 @@ class _SettledLog:
             )
             for entry in entries[:_TRACED_RECORDS]
         ]
-        return Trace(order_id, rows, len(entries) - len(rows), matches, notes)
+        return Trace(order_id, rows, len(entries) - len(rows), matches, list(dict.fromkeys(notes)))
 
     def replay_book(self, query: BookQuery) -> PastBook:
         partition = find_partitions(self, self.log).get(query.symbol)
@@ -242,7 +248,7 @@ def run_query(
             return read_calendar(select_engine(config).open_history())
         log = _open_log(config)
         if isinstance(query, TraceQuery):
-            return log.trace(query)
+            return log.trace(query, config.limits.select(HttpLimits).console_query_timeout_ms / 1_000)
         if isinstance(query, BalancesQuery):
             return log.replay_balances(query)
         return log.replay_book(query) if isinstance(query, BookQuery) else log.list_orders()

@@ -37,10 +37,11 @@ async def test_pages_are_bounded_and_advance_through_a_sparse_stream(
         reader, history = PageReader(engine.history), engine.history()
         first = next(history.stream_records("sym-1", "tape")).position
         end = history.partitions["sym-1"].end
-        assert Consumer(reader, 1, end).read_all(first, "tape", 2) == [[first, first + 1], [first + 2], [], []]
+        assert Consumer(reader, 1, end).read_all(first, "tape", 2) == [[first, first + 1], [first + 2], []]
         tape.stage([b"", b""])
         await tape.wait_settled()
         assert Consumer(reader, 1, end + 1).read_all(end, "tape") == [[end]], "the last record is not settled"
+        assert Consumer(reader, 1, end + 1).read_all(first + 3, "tape") == [[], [end]]
         monkeypatch.setattr(pages, "PAGE_BYTES", 1)
         assert Consumer(reader, 1, end + 2).read_all(0) == [[position] for position in range(end + 2)]
 

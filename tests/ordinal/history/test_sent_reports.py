@@ -1,6 +1,10 @@
 """A trace shows the MsgSeqNum under which each session received a report."""
 
+import pytest
+
 from ordinal.exchange.hosting.engine import open_local_history
+from ordinal.exchange.records.platform.session_journal import STATE_EVERY
+from ordinal.history.sent_reports import JournalSearch
 from ordinal.history.trace import trace_order
 from tests.gateway.drop_copy.copies import set_desk_scope
 from tests.kit.configs import demo_venue
@@ -9,7 +13,7 @@ from tests.kit.in_process_venue import venue
 from tests.kit.waiting import until
 
 
-async def test_trace_has_the_numbers_of_reports_and_of_drop_copies() -> None:
+async def test_trace_has_the_numbers_of_reports_and_of_drop_copies(monkeypatch: pytest.MonkeyPatch) -> None:
     async with venue() as running:
         await running.configure("ACME-DC", scope_participants=("ACME",))
         await set_desk_scope(running)
@@ -35,3 +39,7 @@ async def test_trace_has_the_numbers_of_reports_and_of_drop_copies() -> None:
         await until(lambda: len(trace()) == 3)
         assert trace() == [("ACME-1", 3, 4), ("ACME-DC", 2, 3), ("ALL-DC", 2, 2)]
         assert described == [None, None, "ACME-1:4,ACME-DC:3,ALL-DC:2"]
+        for number in range(2 * STATE_EVERY):
+            await acme.heartbeat(str(number))
+        monkeypatch.setattr(JournalSearch, "search_near_reports", lambda _: False)  # as if all were sent much later
+        assert trace() == [("ACME-1", 3, 4), ("ACME-DC", 2, 3), ("ALL-DC", 2, 2)]

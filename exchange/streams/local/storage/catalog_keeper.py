@@ -36,7 +36,7 @@ def _identify(reader: LogReader, segments: int) -> _Prefix:
     return _Prefix(end, [start for start in reader.table.starts if start.offset < end])
 
 
-def _load(reader: LogReader, path: Path) -> Catalog | None:
+def load_catalog(reader: LogReader, path: Path) -> Catalog | None:
     """Return the catalog at `path`, unless it is missing, damaged or that of another log."""
     saved = load_hint(reader.disk, path, _SavedCatalog)
     if saved is None or not 0 < saved.catalog.segments <= reader.last_written:
@@ -49,7 +49,7 @@ def is_catalog_misleading(reader: LogReader, path: Path) -> bool:
 
     This replaces the catalog of `reader`. Raises LogError or OSError.
     """
-    if (saved := _load(reader, path)) is None:
+    if (saved := load_catalog(reader, path)) is None:
         return False
     reader.catalog = Catalog(saved.patterns)
     for _ in reader.extend_catalog(saved.segments):
@@ -67,7 +67,7 @@ class CatalogKeeper:
         self._reader = source.reader
         self._path = source.directory / CATALOG_FILE
         self._failure = ""
-        saved = _load(self._reader, self._path)
+        saved = load_catalog(self._reader, self._path)
         self._reader.catalog = saved if saved is not None and saved.patterns == patterns else Catalog(patterns)
         self._saved_segments = self._reader.catalog.segments
 

@@ -173,7 +173,7 @@ class LogReader:
         self._indexes: OrderedDict[int, SegmentIndex] = OrderedDict()
         self._cached_ends: OrderedDict[int, SegmentEnds] = OrderedDict()
         self.catalog = Catalog()
-        """Empty, unless a CatalogKeeper provides one."""
+        """Empty, unless a CatalogKeeper or a LocalHistory provides one."""
         self.indexes_loaded = 0
         self.read_cost = 0
         """The work of all reads so far: the bytes of blocks and indexes, and a fixed amount for each file opened."""

@@ -13,6 +13,7 @@ from ordinal.exchange.records.positions import Position, StreamPosition
 from ordinal.exchange.streams.api import SETTLED, LogError
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.local.appender import Appender
+from ordinal.exchange.streams.local.history import LocalHistory
 from ordinal.exchange.streams.local.protocol.block import Run
 from ordinal.exchange.streams.local.sequencer import Sequencer
 from ordinal.exchange.streams.local.storage.catalog_keeper import CatalogKeeper
@@ -120,6 +121,10 @@ async def test_a_start_loads_a_few_indexes_although_every_day_has_commands(tmp_p
         assert await observer.read_stream("sym-1", "refdata", StreamPosition(58)) == ([b"day 58", b"day 59"], True)
     assert disk.count(".index") < 15
     assert reader.of("streams") == []
+    tool = LocalHistory([tmp_path / "log"])
+    tool.refresh()
+    assert [(record.stream_position, record.payload) for record in tool.stream_records("sym-1", "refdata")] == DAILY
+    assert tool._readers["sym-1"].indexes_loaded < 15
 
 
 async def test_a_reader_that_has_skipped_old_bindings_continues_after_a_restart(tmp_path: Path) -> None:

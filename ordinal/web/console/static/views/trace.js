@@ -45,18 +45,22 @@ export function showTrace(root, query, signal) {
   const key = query.get("order_id") ? "order_id" : "search";
   const wanted = query.get(key);
   const input = textInput({ value: wanted, required: "", maxlength: 256 });
+  const until = query.get("until") ?? "";
+  const untilInput = textInput({ value: until, placeholder: "YYYY-MM-DD", maxlength: 64 });
   const result = scroller(notice("Reading the log…"));
   const matches = el("div", { hidden: "" });
   const title = wanted ? `Order ${wanted}` : "Latest orders";
   const records = panel("records", title, result, wanted && el("a", { href: "#/trace" }, "Latest orders"));
   const load = () => attempt(wanted ? loadTrace : loadOrders, (error) => patch(result, errorNotice(error)), signal);
   const hint = el("p.hint", "Shows every record that the order caused, from its request to the ledger.");
-  const search = form(submit, field("OrderID, ClOrdID or ExecID", input), el("button.primary", "Trace"), hint);
+  const fields = [field("OrderID, ClOrdID or ExecID", input), field("Until (UTC, optional)", untilInput)];
+  const search = form(submit, ...fields, el("button.primary", "Trace"), hint);
   root.append(el("section.panel.query", search), records, matches);
 
   function submit() {
-    if (input.value.trim() === wanted) load();
-    else location.hash = `#/trace?${new URLSearchParams({ search: input.value.trim() })}`;
+    const [id, time] = [input.value.trim(), untilInput.value.trim()];
+    if (id === wanted && time === until) load();
+    else location.hash = `#/trace?${new URLSearchParams({ search: id, ...(time && { until: time }) })}`;
   }
 
   async function loadOrders() {
@@ -70,7 +74,7 @@ export function showTrace(root, query, signal) {
   }
 
   async function loadTrace() {
-    const trace = await get("operator/trace", { [key]: wanted }, signal);
+    const trace = await get("operator/trace", { [key]: wanted, ...(until && { until }) }, signal);
     const [first] = trace.records;
     const rest =
       trace.omitted > 0 &&

@@ -1,0 +1,112 @@
+"""Finds the effects of given input records, without reading the history between or after them.
+
+The tape, the user streams and the trades that the ledger receives are all in the order of their causes. A binary search
+therefore finds an effect, however late its decoder wrote it, and the first effect of a later cause ends the search.
+"""
+
+from collections.abc import Collection, Iterable, Iterator
+
+from ordinal.exchange.records.codec import encode, try_decode
+from ordinal.exchange.records.ledger.names import TRANSACTIONS, trades_stream
+from ordinal.exchange.records.ledger.trades import TradeExecuted, decode_market_record
+from ordinal.exchange.records.ledger.transactions import Transaction, decode_transaction
+from ordinal.exchange.records.partitions import CLEARING
+from ordinal.exchange.records.positions import End, Position, Record, StreamPosition
+from ordinal.exchange.records.registry import decode_record
+from ordinal.exchange.records.trading.trade_tape import TapeRecord
+from ordinal.exchange.streams.api import History, RecordsLostError
+from ordinal.exchange.streams.search import find_first
+from ordinal.times import SECOND_NS
+
+NEAR_POSITIONS = 16_000
+"""Up to this distance, it is cheaper to read on than to search again."""
+MIN_WINDOW = 1_000
+_WINDOW_NS = 60 * SECOND_NS
+
+
+def encode_needle(identifier: int | str) -> bytes:
+    """Return the bytes with which a value appears inside a payload."""
+    return encode((identifier,))[1:]
+
+
+def find_window_end(log: History, partition: str, first: int, end: End) -> End:
+    """Return the end of the records soon after `first`: those of a minute, but from MIN_WINDOW to NEAR_POSITIONS."""
+
+    def read_time(position: int) -> int:
+        record = next(log.records(partition, Position(position)), None)
+        return 0 if record is None else record.sequencing_time
+
+    size, until = MIN_WINDOW, read_time(first) + _WINDOW_NS
+    while size < NEAR_POSITIONS and first + size < end and read_time(first + size) < until:
+        size *= 2
+    return End(min(first + size, end))
+
+
+def read_effects(log: History, partition: str, stream: str, causes: Collection[int], end: End) -> Iterator[Record]:
+    """Yield the records below `end` that have one of `causes`, from a tape or a user stream. Raises LogError."""
+    for record, cause in _read_around(log, partition, stream, causes):
+        if cause in causes and record.position < end:
+            yield record
+
+
+def read_bookings(
+    log: History, partition: str, trades: Collection[tuple[int, int]], causes: Collection[int], end: End
+) -> Iterator[tuple[Record, Transaction]]:
+    """Yield the ledger's transactions below `end` of a symbol partition's trades, in order. Raises LogError.
+
+    `trades` has the cause and the number of each. `causes` are those of the trades, and of their busts and corrections.
+    """
+    source = trades_stream(partition)
+    inputs: dict[int, tuple[int, bytes]] = {}
+    for record, _ in _read_around(log, CLEARING, source, causes):
+        trade = try_decode(decode_market_record, record.payload)
+        if isinstance(trade, TradeExecuted) and (trade.cause, trade.number) in trades:
+            inputs[record.position] = record.stream_position, encode_needle(trade.transact_time)
+    for group in _group_near(inputs):
+        needles = dict(inputs[position] for position in group)
+        last = max(needles)
+        for record in log.search(CLEARING, Position(group[0]), end, set(needles.values())):
+            if record.stream == TRANSACTIONS and (transaction := decode_transaction(record.payload)).source == source:
+                if transaction.source_position in needles:
+                    yield record, transaction
+                if transaction.source_position >= last:
+                    break
+
+
+def _group_near(positions: Iterable[int]) -> list[list[int]]:
+    groups: list[list[int]] = []
+    for position in sorted(positions):
+        if not groups or position - groups[-1][-1] > NEAR_POSITIONS:
+            groups.append([])
+        groups[-1].append(position)
+    return groups
+
+
+def _read_around(
+    log: History, partition: str, stream: str, causes: Iterable[int]
+) -> Iterator[tuple[Record, int | None]]:
+    """Yield the parts of a stream in which the effects of `causes` must be, as `_read_with_causes` does."""
+
+    def find_start(wanted: int) -> int:
+        def is_reached(position: int) -> bool:
+            later = _read_with_causes(log, partition, stream, position)
+            return next((cause >= wanted for _, cause in later if cause is not None), True)
+
+        return find_first(log.partitions[partition].stream_ends.get(stream, 0), is_reached)
+
+    for group in _group_near(causes):
+        for record, cause in _read_with_causes(log, partition, stream, find_start(group[0])):
+            if cause is not None and cause > group[-1]:
+                break
+            yield record, cause
+
+
+def _read_with_causes(log: History, partition: str, stream: str, first: int) -> Iterator[tuple[Record, int | None]]:
+    """Yield a stream's records with their causes, or None for one that states none. Accepted damage is skipped."""
+    try:
+        for record in log.stream_records(partition, stream, StreamPosition(first)):
+            payload = try_decode(decode_record, record.payload)
+            # A bust or correction for the ledger is a subclass, and has the cause of its trade.
+            yield record, payload.cause if isinstance(payload, TapeRecord) or type(payload) is TradeExecuted else None
+    except RecordsLostError as lost:
+        yield from _read_with_causes(log, partition, stream, lost.end)

@@ -1,0 +1,61 @@
+"""Finds the days on which a resting order did not change, without reading them.
+
+The matcher restates each open order at the end of every trading day. A fill, a replace, a trigger or a reduction
+changes the order's state for good. So if a restatement shows the same state as an earlier report, the order has not
+changed between them, and a binary search among the days finds the last such restatement.
+"""
+
+from bisect import bisect_left
+from datetime import timedelta
+from functools import cache
+
+from ordinal.exchange.records.codec import try_decode
+from ordinal.exchange.records.positions import End, Record
+from ordinal.exchange.records.trading import trade_tape
+from ordinal.exchange.records.trading.trade_tape import OrderReport, OrderRestated
+from ordinal.exchange.reference.published_calendar import PublishedCalendar
+from ordinal.exchange.streams.api import History, HistoryRemovedError
+from ordinal.exchange.streams.venue_time import find_by_time
+from ordinal.history.effects import encode_needle
+from ordinal.times import SECOND_NS, UtcNs
+
+_RESTATED_WITHIN_NS = 60 * SECOND_NS
+"""After a day's first record. If a matcher was later than that, the day is read in full."""
+
+
+def find_last_unchanged(
+    log: History, partition: str, calendar: PublishedCalendar, report: OrderReport, since: UtcNs, end: End
+) -> Record | None:
+    """Return the order's last restatement after the time `since` that has the state of `report`, if there is one."""
+    first_day = calendar.find_day(since)
+
+    @cache
+    def find_unchanged(days: int) -> Record | None:
+        _, day_end = calendar.find_span(first_day + timedelta(days))
+        try:
+            return _find_restatement(log, partition, report, day_end, end)
+        except HistoryRemovedError:
+            return None
+
+    if find_unchanged(0) is None:
+        return None
+    high = 1
+    while find_unchanged(high) is not None:
+        high *= 2
+    return find_unchanged(bisect_left(range(high), True, high // 2, key=lambda days: not find_unchanged(days)) - 1)
+
+
+def _find_restatement(log: History, partition: str, report: OrderReport, day_end: UtcNs, end: End) -> Record | None:
+    first = next(log.records(partition, find_by_time(log, partition, day_end, end), end), None)
+    if first is None:
+        return None
+    stop = End(find_by_time(log, partition, first.sequencing_time + _RESTATED_WITHIN_NS, end))
+    for record in log.search(partition, first.position, stop, [encode_needle(report.order_position)]):
+        found = try_decode(trade_tape.decode_tape, record.payload) if record.stream == trade_tape.STREAM else None
+        if isinstance(found, OrderRestated) and found.order_position == report.order_position:
+            return record if _describe(found) == _describe(report) else None
+    return None
+
+
+def _describe(report: OrderReport) -> object:
+    return report.cl_ord_id, report.attributes, report.cum_qty, report.leaves_qty, report.notional
