@@ -20,7 +20,7 @@ from tests.kit.running_venue import RunningVenue
 BUYER, SELLER, SYMBOL = "ACME-1", "CRUX-1", "ALFA"
 FIRST_DAY_SESSION = "BOLT-1"
 """Enters an order on the first day, which rests from then on, and never logs on again."""
-_BATCH = 10
+_BATCH = 4
 _LIMITS = "\n[limits]\ntick_interval_ms = 1000\nscrub_bytes_per_s = 1\n"
 """The scrubber's reads would count as those of a query."""
 
@@ -80,9 +80,14 @@ async def trade_day(venue: RunningVenue, prefix: str, orders: int) -> Fill:
         await enter(seller, "sell", range(first, first + _BATCH), status=0)
         reports = await enter(buyer, "buy", range(first, first + _BATCH), status=2)
         first_report = first_report or reports[:1]
-    await seller.heartbeat("done")
-    await asyncio.gather(seller.log_off(), buyer.log_off())
+    for client in (seller, buyer):
+        await client.heartbeat("done")
+        # This acknowledges the reports. The venue would otherwise send them again on the next day.
+        await client.send(client.frame("2", f"7={client.last_received()}|16=0|"))
+        await client.until("|43=Y|")
+        await client.log_off()
     await wait_until_healthy(venue)
     cl_ord_id, order_id, exec_id, trade_id = (values(first_report, tag)[0] for tag in (11, 37, 17, 527))
+    assert cl_ord_id == f"{prefix}-B0"
     now = datetime.strptime(f"{fix_client.utc_now()[:17]}Z", "%Y%m%d-%H:%M:%S%z")  # the clock that is set back
     return Fill(cl_ord_id, order_id, exec_id, trade_id, now)

@@ -81,7 +81,6 @@ from ordinal.history.order_search import USUAL_REACH, Reach, find_sender, unwrap
 from ordinal.history.resting_days import find_last_unchanged
 from ordinal.history.sent_reports import JournalSearch, SentReport, list_drop_copies
 from ordinal.history.venue_log import Notify, VenueLayout, ignore_notice, parse_order_id
-from ordinal.remedies import format_command
 from ordinal.times import UtcNs
 
 _AboutOrder = OrderReport | OrderRejected | RequestRejected
@@ -262,8 +261,7 @@ class _Search:
             self._add_messages(timelines)
         if self._omitted and self._found:
             order_id = format_order_id(self._partition, self._order.position)
-            command = format_command("trace", f"{order_id} --all")
-            self._notify(f"{order_id}: not searched for {'; '.join(self._omitted)}; to include them, run: {command}")
+            self._notify(f"{order_id}: not searched for {'; '.join(self._omitted)}; `ordinal trace --all` shows them")
 
         def rank(entry: TraceEntry) -> tuple[int, ...]:
             steps = timelines[entry.partition].count_later_steps(entry.record.position)

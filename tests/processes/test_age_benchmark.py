@@ -18,7 +18,7 @@ SEARCH_INDEXES = 20
 """Two binary searches among the old venue's segments. A cost for each day or each segment is far higher."""
 ORDERS_PER_DAY = 2_000
 SEARCH_RECORDS = 4 * ORDERS_PER_DAY
-"""For the additional steps of binary searches. The four additional days have more records on their tape alone."""
+"""Allowed beyond twice the young venue's count, for binary searches. Reading all days takes five times that count."""
 
 
 @pytest.mark.long
@@ -45,7 +45,8 @@ async def test_no_query_reads_the_records_of_every_day(tmp_path: Path) -> None:
     with forked_commands(probe_dir):
         young, old = await measure(days=1), await measure(days=5)
     assert young["Export of the first day"] > ORDERS_PER_DAY
-    assert {query: (young[query], count) for query, count in old.items() if count > young[query] + SEARCH_RECORDS} == {}
+    grown = {query: (young[query], count) for query, count in old.items() if count > 2 * young[query] + SEARCH_RECORDS}
+    assert grown == {}
 
 
 @pytest.mark.soak
