@@ -29,6 +29,8 @@ from ordinal.exchange.telemetry.reasons import reason_of
 
 _CURSORS, _NEAR_RECORDS = 4, 2048
 """The ends of recent reads that are kept per partition, and how far before the next read one may be to be reused."""
+_CACHED_BATCHES = 4
+"""The first batches of recent reads that are kept, because the last ten steps of a binary search need the same one."""
 _UNAVAILABLE_S = 15.0
 """How long a read is retried. It outlasts a leader election."""
 _RETRY_S, _CONNECTING_S = 0.1, 0.002
@@ -135,6 +137,7 @@ class JetStreamHistory(FoldedHistory):
     def __init__(self, address: JetStreamAddress, process: str, partitions: Iterable[str]) -> None:
         super().__init__(partitions)
         self._venue = address.venue
+        self._batches = deque[tuple[tuple[str, int], list[NatsLogEntry]]](maxlen=_CACHED_BATCHES)
         self._thread = ReaderThread(address, process)
         try:
             self.refresh()
@@ -144,6 +147,7 @@ class JetStreamHistory(FoldedHistory):
 
     def refresh(self) -> None:
         """Extend the view to the current ends of the logs. Raises LogNotFoundError or another LogError."""
+        self._batches.clear()
         calls = {name: self._thread.submit(name, partial(_capture, self._folds.get(name))) for name in self._cursors}
         try:
             found = {name: captured for name, call in calls.items() if (captured := call.result()) is not None}
@@ -182,7 +186,9 @@ class JetStreamHistory(FoldedHistory):
         def submit(after: int) -> PendingRead[list[NatsLogEntry]]:
             return self._thread.submit(partition, lambda log: log.fetch_next(after, last))
 
-        entries = submit(sequence).result()
+        if (entries := dict(self._batches).get((partition, sequence))) is None:
+            entries = submit(sequence).result()
+            self._batches.append(((partition, sequence), entries))
         yield entries
         ahead = submit(entries[-1].sequence) if entries[-1].sequence < last else None
         try:
