@@ -20,7 +20,7 @@ from ordinal.exchange.records.platform.session_journal import (
     SessionState,
     decode_journal_record,
 )
-from ordinal.exchange.records.positions import End, Position, Record, StreamPosition
+from ordinal.exchange.records.positions import End, Position, Record, StreamPosition, skip_lost
 from ordinal.exchange.records.trading import reference_data
 from ordinal.exchange.reference.drop_copy_scope import Scope
 from ordinal.exchange.streams.api import History, HistoryRemovedError
@@ -81,7 +81,7 @@ class JournalSearch:
         for time in sorted(self._times.values()):
             if time < searched_time:
                 continue
-            first = find_by_time(log, SESSION, time, self._end)
+            first = skip_lost(log.partitions[SESSION].lost_ranges, find_by_time(log, SESSION, time, self._end))
             has_gap = has_gap or 0 < searched < first - MIN_WINDOW
             with suppress(HistoryRemovedError):  # the journals' clock may be behind that of the reports
                 self._add(log.search(SESSION, Position(max(searched, first - MIN_WINDOW)), End(first), self._needles))

@@ -474,7 +474,8 @@ class _Search:
     def _follow_state(self, response: TapeRecord) -> None:
         if isinstance(response, OrderReport) and not isinstance(response, StatusReport):
             self._state, self._has_ended = response, not response.leaves_qty
-            self._may_skip_days |= isinstance(response, trade_tape.OrderRestated)
+            if isinstance(response, trade_tape.OrderRestated):
+                self._may_skip_days = True
         elif isinstance(response, OrderRejected) or (
             isinstance(response, _Refusal) and response.cause == self._order.position
         ):
@@ -485,7 +486,8 @@ class _Search:
         entry = self._found.get((self._partition, position))
         if entry is not None and answered is not None and entry.request == answered:
             del self._found[self._partition, position]
-            self._has_ended |= position == self._order.position  # it was the duplicate of another order
+            if position == self._order.position:  # it was the duplicate of another order
+                self._has_ended = True
 
 
 def _originating_request(response: TapeRecord) -> TracedRequest | None:
