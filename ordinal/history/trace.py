@@ -265,7 +265,7 @@ class _Search:
 
         def rank(entry: TraceEntry) -> tuple[int, ...]:
             steps = timelines[entry.partition].count_later_steps(entry.record.position)
-            stage = (entry.partition != self._partition) + (entry.partition == CLEARING)
+            stage = {self._partition: 0, CLEARING: 2}.get(entry.partition, 1)
             return -steps, entry.record.sequencing_time, stage, entry.record.position
 
         return sorted(self._found.values(), key=rank)
