@@ -11,6 +11,7 @@ A checkpoint only shortens the next start, so its failure degrades health and ne
 import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from functools import partial
 from hashlib import sha256
 from itertools import islice
 from pathlib import Path
@@ -46,7 +47,7 @@ from ordinal.exchange.records.platform.checkpoints import (
     snapshot_stream,
 )
 from ordinal.exchange.records.positions import End
-from ordinal.exchange.streams.api import StreamClient
+from ordinal.exchange.streams.api import StreamClient, retry_until_connected
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import kind_and_reason, reason_of
@@ -355,7 +356,8 @@ class Checkpointer:
     async def _settled_end(self, partition: str, minimum: End, ends: Mapping[str, int]) -> End:
         """Wait for a settled partition end that is at least `minimum` and covers all the stream `ends`. Return it."""
         while True:
-            state = await self._clients[partition].state(partition, tuple(ends))
+            # A checkpoint for many members makes dozens of requests, and one timeout must not discard its snapshot.
+            state = await retry_until_connected(partial(self._clients[partition].state, partition, tuple(ends)))
             reached = state.settled_stream_ends
             if state.settled >= minimum and all(reached.get(name, 0) >= end for name, end in ends.items()):
                 return state.settled

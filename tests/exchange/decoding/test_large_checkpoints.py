@@ -176,6 +176,23 @@ async def test_replica_continues_if_the_engine_rejects_a_request_for_its_checkpo
         await until(lambda: driver.status().emitted == 13)
 
 
+async def test_checkpoint_outlasts_requests_that_time_out(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with echo_venue(tmp_path) as venue, echo_replica(venue, encode=encode_in_process) as driver:
+        client_type, slow = type(venue.operator), {"sym-1", "user-1"}
+        read_state = client_type.state
+
+        async def time_out_once(client: Any, partition: str, streams: tuple[str, ...]) -> object:
+            if partition in slow:
+                slow.remove(partition)
+                raise ConnectionError(f"{partition} has no reachable leader")
+            return await read_state(client, partition, streams)
+
+        monkeypatch.setattr(client_type, "state", time_out_once)
+        await venue.publish(12)
+        await until(lambda: driver.status().checkpoint.end == 10)
+        assert slow == set()
+
+
 async def test_checkpoint_that_does_not_settle_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(checkpointer, "_OVERDUE_S", 0)
     disk = HeldDisk()
