@@ -18,7 +18,7 @@ from msgspec.structs import replace
 
 from ordinal.api import public_messages as messages
 from ordinal.api.errors import ApiError
-from ordinal.api.public_messages import Depth, Interval, Symbol
+from ordinal.api.public_messages import Depth, Interval, Settled, Symbol
 from ordinal.api.schemas import Request
 from ordinal.exchange.market_data.summary import find_period
 from ordinal.exchange.market_data.updates import InstrumentUpdate
@@ -31,7 +31,7 @@ from ordinal.gateway.http.limits import HttpLimits
 from ordinal.gateway.http.routes import ANYONE, Route
 from ordinal.gateway.http.schemas import decode_parameters
 from ordinal.gateway.http.search import Search
-from ordinal.gateway.http.settled import Settled, select_omitted
+from ordinal.gateway.http.settled import select_omitted
 from ordinal.gateway.http.tokens import Tokens, authenticate, read_handshake_secret
 from ordinal.gateway.public_api.connection import WebSocketConnection
 from ordinal.gateway.public_api.places import WebSocketPlaces

@@ -10,6 +10,11 @@ Decimal = Annotated[str, Meta(pattern=r"^-?[0-9]+(\.[0-9]+)?$", description="An 
 Time = Annotated[str, Meta(description="UTC, with microseconds.", extra_json_schema={"format": "date-time"})]
 Depth = Annotated[int, Meta(ge=0, le=1_000, description="The number of price levels per side, or 0 for all.")]
 Symbol = Annotated[str, Meta(max_length=64, description="An instrument's symbol.")]
+RECENT_SETTLEMENTS = 10
+Settled = Annotated[
+    Literal["all", "recent", "none"],
+    Meta(description=f"The settled contracts to include. `recent` means the {RECENT_SETTLEMENTS} latest to be paid."),
+]
 Status = Literal[
     "continuous",
     "halted",

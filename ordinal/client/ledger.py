@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import asynccontextmanager
 from datetime import UTC, date, datetime
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING, Literal, TypeVar
 
 import msgspec
 
@@ -97,9 +97,10 @@ class LedgerClient:
         submissions = add_time(add_references(batch, generate_reference()), created_at or datetime.now(UTC))
         return await self._post(list[Outcome], "/v1/batches", wait, submissions)
 
-    async def get_balances(self, account: str) -> Balances:
-        """Return an account's balances."""
-        return await self._get(Balances, "/v1/accounts/{account}/balances", account=account)
+    async def get_balances(self, account: str, *, settled: Literal["all", "none"] = "all") -> Balances:
+        """Return an account's balances. `settled="none"` leaves out the empty ones of settled contracts."""
+        query = {} if settled == "all" else {"settled": settled}  # releases before 1.3 do not know the parameter
+        return await self._get(Balances, "/v1/accounts/{account}/balances", account=account, **query)
 
     async def get_booked(self, account: str) -> Booked:
         """Return an account's balances with the latest trades that they include."""

@@ -40,7 +40,7 @@ from ordinal.api.member_messages import (
     StatementEntry,
     TimeInForce,
 )
-from ordinal.api.public_messages import PAGE_ROWS, Interval, Side
+from ordinal.api.public_messages import PAGE_ROWS, Interval, Settled, Side
 from ordinal.api.schemas import Response
 from ordinal.client.disconnect_watch import DisconnectWatch
 from ordinal.client.frames import make_rows, to_frame
@@ -329,13 +329,19 @@ class AsyncClient:
             self._warnings.add(text)
             logging.getLogger("ordinal").warning(text)
 
-    async def get_balances(self) -> dict[str, Balance]:
-        """Return the participant's balances, by asset. They include every fill that has been reported."""
-        return (await self._call("GET", "balances", _Balances)).balances
+    async def get_balances(self, *, settled: Settled | None = None) -> dict[str, Balance]:
+        """Return the participant's balances, by asset. They include every fill that has been reported.
 
-    async def get_positions(self) -> Positions:
-        """Return the participant's positions at the current marks, with its equity and PnL."""
-        found = await self._call("GET", "positions", Positions)
+        `settled` selects the settled contracts, as in `list_instruments`.
+        """
+        return (await self._call("GET", "balances", _Balances, settled=settled)).balances
+
+    async def get_positions(self, *, settled: Settled | None = None) -> Positions:
+        """Return the participant's positions at the current marks, with its equity and PnL.
+
+        `settled` selects the settled contracts, as in `list_instruments`. The totals always include all of them.
+        """
+        found = await self._call("GET", "positions", Positions, settled=settled)
         held, closed = make_rows(Position, found.positions), make_rows(Position, found.closed_positions)
         return msgspec.structs.replace(found, positions=held, closed_positions=closed)
 
@@ -360,9 +366,13 @@ class AsyncClient:
         """Return the token's participant, and whether the token may trade."""
         return await self._call("GET", "member", MemberIdentity)
 
-    async def list_instruments(self) -> list[Instrument]:
-        """List all instruments, including those whose `status` is delisted."""
-        return make_rows(Instrument, (await self._call("GET", "instruments", _Instruments)).instruments)
+    async def list_instruments(self, *, settled: Settled | None = None) -> list[Instrument]:
+        """List all instruments, including those whose `status` is delisted.
+
+        `settled="none"` leaves out the settled contracts, and `"recent"` keeps only the 10 that were paid last.
+        """
+        found = await self._call("GET", "instruments", _Instruments, settled=settled)
+        return make_rows(Instrument, found.instruments)
 
     async def get_instrument(self, symbol: str) -> Instrument:
         """Return an instrument's terms."""

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from ordinal.api.admin_messages import Position, Standing, Valuation
 from ordinal.api.errors import ApiError
+from ordinal.api.public_messages import Settled
 from ordinal.api.tasks import start_awaited
 from ordinal.client.ledger import LedgerClient
 from ordinal.client.ledger_operator import LedgerConnections
@@ -22,7 +23,7 @@ from ordinal.exchange.records.trading.entities import DEFAULT_QUOTE_ASSET, DEFAU
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.rules import Rules
 from ordinal.exchange.reference.venue_state import VenueState
-from ordinal.gateway.http.settled import Settled, select_omitted
+from ordinal.gateway.http.settled import select_omitted
 from ordinal.gateway.ledger_api.responses import Balance, Balances, Booked, Holding
 from ordinal.gateway.messages.value_texts import AVG_PX_DECIMALS
 from ordinal.gateway.public_api.source import MarketDataSource

@@ -5,6 +5,7 @@ from decimal import Decimal
 from typing import NamedTuple, cast
 
 from ordinal.admin.roles import find_result_privilege
+from ordinal.api.public_messages import Settled
 from ordinal.api.schemas import Request
 from ordinal.client.ledger import LedgerClient
 from ordinal.exchange.record_text import printable, time_text
@@ -24,7 +25,7 @@ from ordinal.exchange.telemetry.status import (
 from ordinal.gateway.http.child_query import QueryRunner
 from ordinal.gateway.http.routes import ANYONE, Route
 from ordinal.gateway.http.search import Search, SearchText
-from ordinal.gateway.http.settled import Settled, select_omitted
+from ordinal.gateway.http.settled import select_omitted
 from ordinal.gateway.ledger_api.responses import OverdrawnAccount, Page
 from ordinal.monitor.idle_sessions import list_all_sessions
 from ordinal.monitor.market_state import list_active_switches, select_markets

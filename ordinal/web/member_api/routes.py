@@ -25,12 +25,11 @@ from ordinal.api.member_messages import (
     Statement,
     SymbolText,
 )
-from ordinal.api.public_messages import Side
+from ordinal.api.public_messages import Settled, Side
 from ordinal.api.schemas import Request
 from ordinal.exchange.fair_queue import PacedQueue
 from ordinal.exchange.records.trading.entities import Token
 from ordinal.gateway.http.routes import ANYONE, Route, encode_slice
-from ordinal.gateway.http.settled import Settled
 from ordinal.gateway.http.tokens import DEMO, DEMO_MEMBERS, Tokens, hash_token, name_holder
 from ordinal.gateway.ledger_api.responses import Balances, Booked
 from ordinal.web.member_api.booking import is_booked

@@ -18,6 +18,7 @@ import pytest
 
 from ordinal import ApiError, AsyncClient, Client, RejectError, to_frame
 from ordinal.client import Instrument, connect_admin
+from ordinal.client.ledger import connect
 from tests.kit.configs import CONFIGS
 from tests.kit.operations import admin
 from tests.kit.running_venue import RunningVenue
@@ -79,6 +80,27 @@ def test_a_trade_appears_in_events_fills_book_and_positions(url: str, bolt_clien
     assert bolt_client.get_balances()["GAMA"].held == 0
     assert bolt_client.cancel_all("GAMA") == 2
     wait_for(lambda: bolt_client.get_book("GAMA").asks, [])
+
+
+@pytest.mark.long
+async def test_lists_can_leave_out_a_settled_contract(url: str, venue: RunningVenue) -> None:
+    async with connect_admin(url, "demo") as staff, AsyncClient(url, "acme") as acme, AsyncClient(url, "bolt") as bolt:
+        await staff.set_instrument(Instrument(symbol="PAID", tick="1", lot="1", largest_order="9", cash_settled=True))
+        await acme.sell("PAID", 1, 1)
+        await bolt.buy("PAID", 1, 1)
+        await staff.settle("PAID", "1", "the result", confirm=True)
+
+    def find_contract(**options: Any) -> list[bool]:
+        symbols = [it.symbol for it in client.list_instruments(**options)]
+        closed = [it.asset for it in client.get_positions(**options).closed_positions]
+        return ["PAID" in names for names in (symbols, closed, client.get_balances(**options))]
+
+    with Client(url, "bolt") as client:
+        wait_for(find_contract, [True, True, True])
+        wait_for(lambda: find_contract(settled="none"), [False, False, False])
+    async with connect(venue.ledger_url, "demo") as ledger:
+        assert "PAID" in (await ledger.get_balances("BOLT")).balances
+        assert "PAID" not in (await ledger.get_balances("BOLT", settled="none")).balances
 
 
 @pytest.mark.long
