@@ -57,6 +57,7 @@ from ordinal.times import MonotonicSeconds
 _MAX_UNSETTLED_BYTES = 512 * 1024
 """Publishing waits when more snapshot bytes than this are unsettled, because orders share the disk."""
 _POLL_INTERVAL_S = 0.02
+_RETRY_S = 0.25
 _MAX_REUSE = 64
 """The most checkpoints that share a part or its base. Until it is written again, it pins all later history."""
 _STREAMS_PER_REQUEST = 256
@@ -170,6 +171,8 @@ class Checkpointer:
             except ConnectionError as error:
                 # A checkpoint references only settled records, so the next epoch has them too.
                 self._log.warning("checkpoint read failed, retrying", reason=reason_of(error))
+                # On JetStream, the streams stay open and a read fails at once, so nothing else would let the loop run.
+                await asyncio.sleep(_RETRY_S)
 
     async def _resume_from_best(self, version: str, since: End, resume: Callable[[ResumePoint], None]) -> None:
         own = await self._read_recent(self._checkpoints.name, self._checkpoints.next)

@@ -1,5 +1,6 @@
 """Checkpoints of many output streams and of a large state, and checkpoints that cannot be written."""
 
+import asyncio
 import random
 from collections.abc import Iterator, Mapping
 from pathlib import Path
@@ -191,6 +192,22 @@ async def test_checkpoint_outlasts_requests_that_time_out(tmp_path: Path, monkey
         await venue.publish(12)
         await until(lambda: driver.status().checkpoint.end == 10)
         assert slow == set()
+
+
+async def test_replica_that_is_disconnected_at_its_start_lets_its_client_reconnect(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with echo_venue(tmp_path) as venue:
+        attempts = []
+
+        async def fail_at_once(*_: object) -> None:
+            attempts.append(asyncio.get_running_loop().call_soon(monkeypatch.undo))  # reconnecting needs the loop
+            assert len(attempts) == 1
+            raise ConnectionError("connection lost")
+
+        monkeypatch.setattr(checkpointer, "read_recent_checkpoints", fail_at_once)
+        async with echo_replica(venue) as driver:
+            assert (driver.status().stopped, len(attempts)) == ("", 1)
 
 
 async def test_checkpoint_that_does_not_settle_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
