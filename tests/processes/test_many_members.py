@@ -80,11 +80,13 @@ def test_venue_with_the_most_members_trades_and_restarts(tmp_path: Path, engine:
     assert venue.list_role_failures() == []
 
 
-def test_venue_that_release_1_2_cannot_checkpoint_opens(tmp_path: Path) -> None:
+@pytest.mark.parametrize("engine", ["local", "jetstream"])
+def test_venue_that_release_1_2_cannot_checkpoint_opens(tmp_path: Path, engine: str) -> None:
     (old_release := tmp_path / "release").mkdir()
     extract_release(RELEASE_1_2_0, old_release)
-    config, data = write_config(tmp_path, "local", 3_000), tmp_path / "data"
+    config, data = write_config(tmp_path, engine, 3_000), tmp_path / "data"
     with running_venue(data, config, old_release) as venue:
         write_to_all_members(venue, old_release)
-        wait_until(lambda: "exceeds record_bytes" in venue.log.read_text())
+        # A cluster may flood NATS with resends first, so that the checkpoint fails before its record is written.
+        wait_until(lambda: "exceeds record_bytes" in venue.log.read_text() or venue.events("checkpoint failed"))
     check_restart(data, config, 3_000)

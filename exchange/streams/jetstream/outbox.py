@@ -2,6 +2,11 @@
 
 Messages are not acknowledged individually. Records go out in rounds, in the order in which their streams were staged.
 While the window is full they accumulate, so messages grow with the load and their number does not.
+
+The exception is a broadcast, such as news for all members: the same record for thousands of streams, each of which
+needs a message of its own. Reports and heartbeats must not wait behind these, or the gateways would reject orders
+meanwhile. A broadcast therefore moves to a backlog, which shares each round with the other streams. A stream that gets
+a record of its own no longer waits for its turn in the backlog (decision 241).
 """
 
 import asyncio
@@ -9,6 +14,7 @@ import time
 from collections import deque
 from collections.abc import Sequence
 from contextlib import suppress
+from itertools import islice
 from typing import NamedTuple
 
 from nats.aio.msg import Msg
@@ -35,6 +41,9 @@ A shorter delay elapses under saturation too, and the duplicates then add to the
 """
 _RESENDS_UNTIL_UNAVAILABLE = 4
 log = logger()
+
+_Waiting = dict[JetStreamPublication, MonotonicSeconds]
+"""Publications in the order of their turns, each with the time at which its oldest unsent record was staged."""
 
 
 class _Round(NamedTuple):
@@ -63,6 +72,7 @@ class Outbox:
         self._tailer = tailer
         self._loop = asyncio.get_running_loop()
         self._unsent: dict[JetStreamPublication, None] = {}
+        self._backlog: dict[JetStreamPublication, None] = {}
         self._progressed: dict[JetStreamPublication, None] = {}
         self._rounds: deque[_Round] = deque()
         self._progressed_at: MonotonicSeconds = 0.0
@@ -139,7 +149,7 @@ class Outbox:
             if not self._rounds[0].ends:
                 self._rounds.popleft()
             self._progressed_at, self._resends = time.monotonic(), 0
-        if self._unsent:
+        if self._unsent or self._backlog:
             self.flush()
 
     # --- sending
@@ -148,8 +158,12 @@ class Outbox:
         """Send as many rounds as the window allows. A standby replica's records go out only if they are overdue."""
         self._is_flush_due = False
         while len(self._rounds) < _WINDOW_ROUNDS and not self._connection.is_stopped:
+            if len(self._unsent) > ROUND_STREAMS:
+                self._defer_broadcasts()
             waiting = {each: since for each in self._unsent if (since := each.unsent_since) is not None}
             self._unsent = dict.fromkeys(waiting)
+            if self._backlog:
+                waiting = self._add_from_backlog(waiting)
             if not waiting:
                 return
             now = time.monotonic()
@@ -161,11 +175,38 @@ class Outbox:
             if not self._rounds:
                 self._progressed_at = now
                 self._has_rounds.set()
-            self._rounds.append(self._send_round())
+            self._rounds.append(self._send_round(waiting))
 
-    def _send_round(self) -> _Round:
+    def _defer_broadcasts(self) -> None:
+        """Move the replicas' streams that wait with the same records to the backlog, if they exceed one round."""
+        groups: dict[object, list[JetStreamPublication]] = {}
+        for publication in self._unsent:
+            if publication.tag is not None:
+                groups.setdefault(publication.summarize_unsent(), []).append(publication)
+        for group in groups.values():
+            if len(group) > ROUND_STREAMS:
+                for publication in group:
+                    self._backlog[publication] = self._unsent.pop(publication)
+
+    def _add_from_backlog(self, waiting: _Waiting) -> _Waiting:
+        """Return the streams of the next round. The backlog gets at least half of it, so that it ends at any load."""
+        room = max(ROUND_STREAMS - len(waiting), ROUND_STREAMS // 2)
+        oldest: _Waiting = {}
+        finished = []
+        for publication in self._backlog:
+            if len(oldest) == room:
+                break
+            if (since := publication.unsent_since) is None:
+                finished.append(publication)
+            else:
+                oldest[publication] = since
+        for publication in finished:
+            del self._backlog[publication]
+        return oldest | waiting
+
+    def _send_round(self, waiting: _Waiting) -> _Round:
         ends, size = {}, 0
-        for publication in list(self._unsent)[:ROUND_STREAMS]:
+        for publication in islice(waiting, ROUND_STREAMS):
             subject = self._tailer.log.subject_of(publication.name)
             while size < _ROUND_BYTES and publication.unsent_since is not None:
                 message = publication.take_message()
@@ -174,7 +215,9 @@ class Outbox:
                 self._connection.publish(subject, data, self._reply_subject if self._resends else "")
                 ends[publication], size = message.first + message.count, size + len(data)
             if publication.unsent_since is None:
-                del self._unsent[publication]  # its next records wait behind the streams that this round has left out
+                # Its next records wait behind the streams that this round has left out.
+                self._unsent.pop(publication, None)
+                self._backlog.pop(publication, None)
         return _Round(ends)
 
     def _set_standby_timer(self, delay_s: float) -> None:

@@ -171,6 +171,12 @@ class JetStreamPublication(Publication):
         """The position of the first retained record if it is beyond the stream's end, so that it cannot be appended."""
         return self._retained[0].first if self._retained and self._retained[0].first > self.end else None
 
+    def summarize_unsent(self) -> tuple[bytes, bytes, int] | None:
+        """Return the first and last unsent record and the retained size, which compare faster than all records."""
+        if not self._unsent:
+            return None
+        return self._unsent[0].payloads[0], self._unsent[-1].payloads[-1], self.retained_bytes
+
     def take_message(self) -> Append:
         """Dequeue unsent records for one message."""
         first, size = self._unsent[0].first, 0

@@ -6,6 +6,7 @@ import random
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
 from dataclasses import replace
+from functools import partial
 from itertools import count
 from pathlib import Path
 from typing import Any
@@ -421,3 +422,32 @@ async def test_news_for_all_members_is_sent_in_bounded_rounds(venue: Venue, monk
             await until(lambda end=end: all(publication.settled == end for publication in publications), 0.05)
     assert len(sent) == 750
     assert max(in_flight) <= 192
+
+
+@pytest.mark.parametrize("stream", [0, 399], ids=["other stream", "last stream of the news"])
+async def test_later_record_does_not_wait_behind_news_for_all_members(venue: Venue, stream: int) -> None:
+    async with venue.client("one") as one:
+        publications = [one.publication("sym-1", f"news/{number}", "a") for number in range(400)]
+        await until(lambda: all(publication.is_open for publication in publications), 0.05)
+        settled: list[int] = []
+        for number, publication in enumerate(publications):
+            publication.on_appended = partial(settled.append, number)
+        await asyncio.sleep(0)  # opening has queued the streams too
+        for publication in publications[1:]:
+            publication.stage([b"Hello"])
+        await asyncio.sleep(0)  # the first rounds are sent
+        publications[stream].stage([b"a report"])
+        await until(lambda: len(settled) == 399 + (stream == 0), 0.05)
+    assert settled.index(stream) < 256
+
+
+async def test_heartbeat_does_not_overtake_the_reports_of_many_members(venue: Venue) -> None:
+    async with venue.client("one") as one:
+        *members, heartbeats = [one.publication("sym-1", f"news/{number}", "a") for number in range(400)]
+        await heartbeats.wait_open()
+        for number, member in enumerate(members):
+            member.stage([b"report %d" % number])
+        await asyncio.sleep(0)  # the first rounds are sent
+        heartbeats.stage([b"tick"])
+        await asyncio.wait_for(heartbeats.wait_settled(), 60)
+        assert {member.settled for member in members} == {1}
