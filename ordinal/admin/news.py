@@ -190,8 +190,9 @@ async def _deliver(peer: OperatorPeer, partition: str, state: VenueState, record
     async for _ in repeat_until_timeout():
         if not awaited:
             return
-    problem = f"published, but no user partitioner delivered it in {TIMEOUT_S:g} s"
-    raise CheckFailedError(f"{confirmation.location}: {problem}. It will be delivered when one runs. Do not repeat it")
+    problem = f"published, but not delivered to every recipient in {TIMEOUT_S:g} s"
+    advice = "Delivery continues while a user partitioner runs. Do not repeat it"
+    raise CheckFailedError(f"{confirmation.location}: {problem}. {advice}")
 
 
 def _authorize_all(batch: list[_Waiting]) -> None:
