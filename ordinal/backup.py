@@ -2,13 +2,12 @@
 
 A backup is an audited copy of the logs and the config of a running or stopped venue. Its manifest is written last, so a
 backup without one is incomplete. A restore copies it into a data directory or into a cluster, and stores the
-loss of everything after it.
+loss of everything after it. backup_chain.py explains how a backup builds on the previous one.
 """
 
 import asyncio
-import hashlib
 import time
-from collections.abc import Collection
+from collections.abc import Collection, Container
 from dataclasses import replace
 from functools import cache, partial
 from pathlib import Path
@@ -16,20 +15,32 @@ from pathlib import Path
 import msgspec
 
 from ordinal.admin.attribution import Attribution
+from ordinal.backup_chain import (
+    AUDIT_FILE,
+    PREVIOUS_REMEDY,
+    PreviousBackup,
+    SavedAudit,
+    audit_backup,
+    check_files,
+    find_divergence,
+)
 from ordinal.config.loader import load_venue, locate_credentials, parse_toml
 from ordinal.config.process_plan import OBSERVER, OPERATOR, RESTORER, access_table, nats_password, sequencer_dir
 from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError, CommandError, ConfigErrors, UnreachableError, UsageError
-from ordinal.exchange.hosting.engine import SAVED_LOGS, has_saved_logs, open_local_history, open_saved_history
+from ordinal.exchange.hosting.engine import SAVED_LOGS, has_saved_logs, open_backup_history
 from ordinal.exchange.hosting.local_storage import (
     SEQUENCERS,
     NotApplicableError,
+    compare_logs,
     copy_file,
     copy_logs,
     create_file,
     delete_log,
     find_log_directories,
+    find_misleading_file,
     has_log,
+    hash_file,
     save_accepted_losses,
     sync_directories,
     verify_logs,
@@ -40,12 +51,10 @@ from ordinal.exchange.record_text import time_text
 from ordinal.exchange.records.platform.epochs import LossAccepted
 from ordinal.exchange.streams.access import AccessTable
 from ordinal.exchange.streams.address import JetStreamAddress
-from ordinal.exchange.streams.api import History, LogError, LogNotFoundError
+from ordinal.exchange.streams.api import History, LogError, LogNotFoundError, Progress, ignore_progress
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.telemetry.reasons import reason_of, system_reason_of
 from ordinal.files import make_directory, sync_directory
-from ordinal.history.audit.replay import AuditReport, audit_venue
-from ordinal.history.audit.workers import Progress
 from ordinal.history.venue_log import DATA_DIR_HINT, fetch_partitions, observer_config, read_log
 from ordinal.remedies import format_command
 from ordinal.supervisor.data_directory import (
@@ -84,16 +93,19 @@ class Manifest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     files: dict[str, str]
 
 
-def hash_file(path: Path) -> str:
-    """Return a file's SHA-256 in hexadecimal. Raises OSError."""
-    with path.open("rb") as file:
-        return hashlib.file_digest(file, "sha256").hexdigest()
-
-
-def hash_files(backup: Path) -> dict[str, str]:
+def hash_files(backup: Path, progress: Progress = ignore_progress, omitted: Container[str] = ()) -> dict[str, str]:
     """Return the SHA-256 of each file of a backup except the manifest, by relative path. Raises OSError."""
-    files = (path for path in sorted(backup.rglob("*")) if path.is_file() and path != backup / _NAME)
-    return {str(path.relative_to(backup)): hash_file(path) for path in files}
+    names = [name for name in _list_files(backup) if name not in omitted]
+    checksums = {}
+    for name in names:
+        checksums[name] = hash_file(backup / name)
+        progress("checksums", len(checksums), len(names))
+    return checksums
+
+
+def _list_files(backup: Path) -> list[str]:
+    names = (str(path.relative_to(backup)) for path in backup.rglob("*") if path.is_file())
+    return sorted(name for name in names if name != _NAME)
 
 
 def save_manifest(backup: Path, manifest: Manifest) -> None:
@@ -106,11 +118,8 @@ def save_manifest(backup: Path, manifest: Manifest) -> None:
     sync_directories(backup)
 
 
-def load_backup(backup: Path) -> Manifest:
-    """Compare a backup's files and log with its manifest, and return the manifest. Nothing is written.
-
-    Raises UsageError if the directory is not a backup, and CheckFailedError if it is incomplete or damaged.
-    """
+def _load_manifest(backup: Path) -> Manifest:
+    """Return a backup's manifest, if the backup has exactly its files. Raises as `load_backup` does."""
     path = backup / _NAME
     try:
         if not path.exists():
@@ -118,42 +127,50 @@ def load_backup(backup: Path) -> Manifest:
                 raise CheckFailedError(f"{backup}: the backup is incomplete, because it has no {_NAME}; {_REMEDY}")
             raise UsageError(f"{backup}: not a backup; allowed: a directory that ordinal backup has written")
         manifest = msgspec.json.decode(path.read_bytes(), type=Manifest)
-        found = hash_files(backup)
+        found = dict.fromkeys(_list_files(backup))
     except msgspec.DecodeError as error:
         raise CheckFailedError(f"{path}: damaged ({reason_of(error)}); {_REMEDY}") from error
     except OSError as error:
         raise CheckFailedError(f"{error.filename or backup}: {system_reason_of(error)}") from error
-    problems = [
-        f"{backup / name}: {'does not match its checksum' if name in found else 'missing'}; {_REMEDY}"
-        for name, digest in manifest.files.items()
-        if found.get(name) != digest
-    ]
+    problems = [f"{backup / name}: missing; {_REMEDY}" for name in manifest.files if name not in found]
     problems += (f"{backup / name}: not in the manifest; remove it" for name in found if name not in manifest.files)
     # The checksums, and so a restore, would leave out the files behind a link.
     links = (entry for entry in sorted(backup.rglob("*")) if entry.is_symlink() and entry.is_dir())
     problems += (f"{link}: is a link to a directory; {_REMEDY}" for link in links)
     if problems:
         raise CheckFailedError(problems)
-    try:
-        contradiction = _find_contradiction(backup, manifest)
-    except LogError as error:
-        raise CheckFailedError(f"{reason_of(error)}; {_REMEDY}") from error
-    if contradiction:
-        raise CheckFailedError(f"{path}: {contradiction}; {_REMEDY}")
     return manifest
 
 
-def _find_contradiction(backup: Path, manifest: Manifest) -> str:
+def load_backup(backup: Path, progress: Progress) -> Manifest:
+    """Compare a backup's files and log with its manifest, and return the manifest. Nothing is written.
+
+    Raises UsageError if the directory is not a backup, and CheckFailedError if it is incomplete or damaged.
+    """
+    manifest = _load_manifest(backup)
+    try:
+        check_files(backup, manifest.files, manifest.files, progress, _REMEDY)
+        contradiction = _find_contradiction(backup, manifest, progress)
+    except LogError as error:
+        raise CheckFailedError(f"{reason_of(error)}; {_REMEDY}") from error
+    except OSError as error:
+        raise CheckFailedError(f"{error.filename or backup}: {system_reason_of(error)}") from error
+    if contradiction:
+        raise CheckFailedError(f"{backup / _NAME}: {contradiction}; {_REMEDY}")
+    return manifest
+
+
+def _find_contradiction(backup: Path, manifest: Manifest, progress: Progress) -> str:
     """Return the key of the manifest that the log contradicts, with the reason, or "". Raises LogError.
 
     The checksums alone would accept a backup that lacks a file together with its line in the manifest.
     """
     if manifest.config not in manifest.files:
         return f"config: {manifest.config} is not among its files"
-    log = open_saved_history(backup) if has_saved_logs(backup) else open_local_history(backup)
+    log = open_backup_history(backup)
     if different := sorted(manifest.partitions.keys() ^ log.partitions.keys()):
         return f"partitions: {different[0]} is in the log or in the manifest, but not in both"
-    last_time, has_all_history = _verify_logs(backup)
+    last_time, has_all_history = _verify_logs(backup, progress)
     if manifest.last_time != last_time:
         return f"last_time: {manifest.last_time}, but the log has {last_time}"
     if manifest.has_all_history != has_all_history:
@@ -161,34 +178,69 @@ def _find_contradiction(backup: Path, manifest: Manifest) -> str:
     return ""
 
 
-def _verify_logs(backup: Path) -> tuple[LogTimeNs, bool]:
+def _verify_logs(backup: Path, progress: Progress) -> tuple[LogTimeNs, bool]:
     """Check every block or message. Return the time of the last record, and whether all history is there."""
     if not has_saved_logs(backup):
-        return verify_logs(backup)
+        return verify_logs(backup, progress)
     from ordinal.exchange.hosting.cluster_storage import verify_saved_logs
 
-    return verify_saved_logs(backup)
+    return verify_saved_logs(backup, progress)
 
 
-def create_backup(venue: Venue, data_dir: Path, backup: Path, progress: Progress) -> tuple[Manifest, AuditReport]:
-    """Write a backup to a new or empty directory, and return its manifest and the result of its audit.
+def create_backup(
+    venue: Venue, data_dir: Path, backup: Path, progress: Progress, previous_dir: Path | None = None
+) -> list[str]:
+    """Write a backup to a new or empty directory, and return the lines that describe it and its audit.
 
-    Raises UsageError or UnreachableError before anything is written. CheckFailedError leaves an incomplete backup.
+    With `previous_dir`, only what that backup lacks is copied and replayed. Raises UsageError or UnreachableError
+    before anything is written. A CheckFailedError says so if it leaves an incomplete backup.
     """
     if venue.jetstream is None:
         _check_data_dir(data_dir)
     else:
         _check_cluster(venue, data_dir)
+    previous, notices = None, []
+    if previous_dir is not None and (previous := _open_previous(venue, data_dir, previous_dir, progress)) is None:
+        notices.append(
+            f"--previous {previous_dir}: has no audit that this release can continue, so this is a full backup"
+        )
     _create_directory(backup)
     incomplete = f"{backup}: the backup is incomplete; delete it"
     try:
-        return _write_backup(venue, data_dir, backup, progress)
+        return notices + _write_backup(venue, data_dir, backup, previous, progress)
     except CommandError as error:
         raise CheckFailedError([*error.lines, incomplete]) from error
     except LogError as error:
         raise CheckFailedError([reason_of(error), incomplete]) from error
     except OSError as error:
         raise CheckFailedError([f"{error.filename or backup}: {system_reason_of(error)}", incomplete]) from error
+
+
+def _open_previous(venue: Venue, data_dir: Path, directory: Path, progress: Progress) -> PreviousBackup | None:
+    """Check that the venue's log continues a backup. Return None for one whose audit another release has run."""
+    manifest, option = _load_manifest(directory), f"--previous {directory}"
+    if manifest.venue != venue.name:
+        raise UsageError(f'{option}: is a backup of "{manifest.venue}", not of "{venue.name}"; {PREVIOUS_REMEDY}')
+    try:
+        completed_ns = (directory / _NAME).stat().st_mtime_ns
+        modified = (name for name in manifest.files if (directory / name).stat().st_mtime_ns >= completed_ns)
+        check_files(directory, manifest.files, {AUDIT_FILE, *modified} & manifest.files.keys(), progress)
+        log = open_backup_history(directory)
+        if reason := find_divergence(log, read_log(observer_config(venue, data_dir))):
+            problem = f"is of another venue, or of a history that a restore has abandoned: {reason}"
+            raise UsageError(f"{option}: {problem}; name the backup that was restored, or omit --previous")
+        if AUDIT_FILE not in manifest.files:
+            return None
+        audit = msgspec.json.decode((directory / AUDIT_FILE).read_bytes(), type=SavedAudit)
+        return PreviousBackup(directory, manifest.files, audit, log, has_all_history=manifest.has_all_history)
+    except msgspec.DecodeError:
+        return None
+    except LogError as error:
+        if error.retryable:
+            raise UnreachableError(reason_of(error)) from error
+        raise CheckFailedError(f"{reason_of(error)}; {PREVIOUS_REMEDY}") from error
+    except OSError as error:
+        raise CheckFailedError(f"{error.filename or directory}: {system_reason_of(error)}") from error
 
 
 def _check_data_dir(data_dir: Path) -> None:
@@ -226,6 +278,8 @@ def _check_partitions(venue: Venue, holder: Path | str, partitions: Collection[s
 
 def _create_directory(backup: Path) -> None:
     try:
+        if outer := next(filter(is_backup, backup.resolve().parents), None):
+            raise UsageError(f"{backup}: is inside the backup {outer}; allowed: a directory outside it")
         make_directory(backup)
         if any(backup.iterdir()):
             raise UsageError(f"{backup}: not empty; allowed: a new or empty directory")
@@ -236,7 +290,9 @@ def _create_directory(backup: Path) -> None:
         raise UsageError(f"{backup}: {system_reason_of(error)}; allowed: a new or empty directory") from error
 
 
-def _write_backup(venue: Venue, data_dir: Path, backup: Path, progress: Progress) -> tuple[Manifest, AuditReport]:
+def _write_backup(
+    venue: Venue, data_dir: Path, backup: Path, previous: PreviousBackup | None, progress: Progress
+) -> list[str]:
     (backup / CONFIG_DIR).mkdir(mode=0o700)
     config = f"{CONFIG_DIR}/{venue.file.name}"
     copy_file(venue.file, backup / config)
@@ -245,18 +301,64 @@ def _write_backup(venue: Venue, data_dir: Path, backup: Path, progress: Progress
         copy_file(venue.credentials_file, backup / CONFIG_DIR / expected.name)
     copied_venue = load_venue(backup / config, is_backup=True)  # the audit must need nothing but the backup
     if venue.jetstream is None:
-        copy_logs(data_dir, backup, time.time_ns)
+        copy_logs(
+            data_dir, backup, time.time_ns, progress, None if previous is None else partial(previous.reuse, backup)
+        )
         log = read_log(observer_config(copied_venue, backup))
         _check_partitions(venue, data_dir, log.partitions)
         asyncio.run(_wait_until_settled(venue, data_dir, log))
     else:
-        _save_cluster_logs(venue, data_dir, backup)
+        _save_cluster_logs(venue, data_dir, backup, progress)
+    last_time, has_all_history, notices = _verify_copy(backup, previous, progress)
+    audit = audit_backup(copied_venue, backup, last_time, previous, progress, max(1, count_usable_cpus() // 2))
+    with create_file(backup / AUDIT_FILE) as file:
+        file.write(msgspec.json.encode(audit.saved) + b"\n")
+    reused = {} if previous is None else previous.reused
+    copied = hash_files(backup, progress, reused)
+    if previous is not None:
+        previous.link_equal_copies(backup, {name: copied[name] for name in filter(_is_log_file, copied)}, data_dir)
     homes = {name: _locate_partition(venue, name) for name in venue.partitions}
-    last_time, has_all_history = _verify_logs(backup)
-    report = audit_venue(copied_venue, backup, None, progress, not has_all_history, max(1, count_usable_cpus() // 2))
-    manifest = Manifest(venue.name, config, last_time, homes, has_all_history, hash_files(backup))
-    save_manifest(backup, manifest)
-    return manifest, report
+    files = dict(sorted((reused | copied).items()))
+    save_manifest(backup, Manifest(venue.name, config, last_time, homes, has_all_history, files))
+    return [f"{backup}: backup of {venue.name} up to {time_text(last_time)}", *notices, *audit.lines]
+
+
+def _verify_copy(
+    backup: Path, previous: PreviousBackup | None, progress: Progress
+) -> tuple[LogTimeNs, bool, list[str]]:
+    """Check the files that were copied from the venue. Return the result of `_verify_logs`, and any notices."""
+    reused = set() if previous is None else {backup / name for name in previous.reused}
+    unverified = [] if previous is None else _compare_with_previous(backup, previous, reused, progress)
+    if has_saved_logs(backup) or previous is None or unverified:
+        last_time, has_all_history = _verify_logs(backup, progress)
+    else:
+        last_time, has_all_history = verify_logs(backup, progress, reused)
+        has_all_history &= previous.has_all_history
+    if not has_saved_logs(backup) and (problem := find_misleading_file(backup, progress, reused)):
+        raise CheckFailedError(problem)
+    notice = "has old records that the previous backup lacks; audit this backup to verify them"
+    return last_time, has_all_history, [f"NOT PROVED: {path}: {notice}" for path in unverified]
+
+
+def _compare_with_previous(
+    backup: Path, previous: PreviousBackup, reused: Container[Path], progress: Progress
+) -> list[Path]:
+    """Raise CheckFailedError if an audited record has changed. Return the segments that could not be compared."""
+    previous.check_other_files(progress)
+    try:
+        if not has_saved_logs(backup):
+            return compare_logs(backup, previous.directory, progress, reused)
+        from ordinal.exchange.hosting.cluster_storage import compare_saved_logs
+
+        compare_saved_logs(backup, previous.directory, previous.log, progress)
+    except LogError as error:
+        remedy = f"keep that backup, and check the venue with its digests: {format_command('audit', '--verify FILE')}"
+        raise CheckFailedError(f"{reason_of(error)}; {remedy}") from error
+    return []
+
+
+def _is_log_file(name: str) -> bool:
+    return name not in (BACKUP_MARKER, AUDIT_FILE) and Path(name).parent != Path(CONFIG_DIR)
 
 
 def _locate_partition(venue: Venue, partition: str) -> str:
@@ -264,7 +366,7 @@ def _locate_partition(venue: Venue, partition: str) -> str:
     return SAVED_LOGS if venue.jetstream else str(sequencer_dir(venue, Path(), venue.partitions[partition].home))
 
 
-def _save_cluster_logs(venue: Venue, data_dir: Path, backup: Path) -> None:
+def _save_cluster_logs(venue: Venue, data_dir: Path, backup: Path, progress: Progress) -> None:
     from ordinal.exchange.hosting.cluster_storage import save_logs
 
     @cache
@@ -273,7 +375,7 @@ def _save_cluster_logs(venue: Venue, data_dir: Path, backup: Path) -> None:
         return next((source for spec, source in pairs if spec.writes(partition, stream, source)), None)
 
     is_operator = partial(AccessTable(access_table(venue)).may_write, OPERATOR)
-    asyncio.run(save_logs(_find_cluster(venue, data_dir), OBSERVER, backup, is_operator, find_input))
+    asyncio.run(save_logs(_find_cluster(venue, data_dir), OBSERVER, backup, is_operator, find_input, progress))
 
 
 async def _wait_until_settled(venue: Venue, data_dir: Path, copied: History) -> None:
@@ -298,13 +400,15 @@ async def _describe_unsettled(venue: Venue, data_dir: Path, copied: History) -> 
     return next((f"{status.name} is not settled" for status, stored in pairs if status.levels[level] < stored.end), "")
 
 
-def restore_backup(venue: Venue, backup: Path, data_dir: Path, attribution: Attribution) -> Manifest:
+def restore_backup(
+    venue: Venue, backup: Path, data_dir: Path, attribution: Attribution, progress: Progress
+) -> Manifest:
     """Restore a backup into a data directory that has no log, or whose restore was interrupted. Return its manifest.
 
     The next start records the loss, and enters safe mode. Raises UsageError if nothing may be restored, and
     CheckFailedError if the backup is damaged or cannot be copied.
     """
-    manifest = _load_restorable(venue, backup)
+    manifest = _load_restorable(venue, backup, progress)
     check_outside_backups(data_dir)
     marker = data_dir / RESTORE_MARKER
     sequencers = [sequencer_dir(venue, data_dir, process.name) for process in venue.processes_running("sequencer")]
@@ -319,7 +423,7 @@ def restore_backup(venue: Venue, backup: Path, data_dir: Path, attribution: Attr
         try:
             marker.touch()
             sync_directories(data_dir)
-            _copy_logs(backup, manifest, data_dir)
+            _copy_logs(backup, manifest, data_dir, progress)
             save_request(data_dir, SafeModeRequest(attribution.who, attribution.why))
             save_accepted_losses(sequencers, LogTimeNs(time.time_ns()), attribution.who, attribution.why)
             sync_directories(data_dir)
@@ -331,7 +435,9 @@ def restore_backup(venue: Venue, backup: Path, data_dir: Path, attribution: Attr
     return manifest
 
 
-def restore_cluster(venue: Venue, backup: Path, data_dir: Path, attribution: Attribution) -> Manifest:
+def restore_cluster(
+    venue: Venue, backup: Path, data_dir: Path, attribution: Attribution, progress: Progress
+) -> Manifest:
     """Restore a backup into a new generation of a cluster, or complete that restore. Return the backup's manifest.
 
     The logs record the loss, and enter safe mode. Raises as `restore_backup` does, and UnreachableError if the servers
@@ -339,7 +445,7 @@ def restore_cluster(venue: Venue, backup: Path, data_dir: Path, attribution: Att
     """
     from ordinal.exchange.hosting.cluster_storage import restore_logs
 
-    manifest = _load_restorable(venue, backup)
+    manifest = _load_restorable(venue, backup, progress)
     address = replace(_find_cluster(venue, data_dir), password=nats_password(venue, RESTORER))
     saved = load_venue(backup / manifest.config, is_backup=True).jetstream
     assert saved is not None
@@ -351,7 +457,8 @@ def restore_cluster(venue: Venue, backup: Path, data_dir: Path, attribution: Att
     loss, now = LossAccepted(attribution.who, attribution.why), LogTimeNs(time.time_ns())
     record_bytes = venue.limits.select(StreamLimits).record_bytes
     try:
-        asyncio.run(restore_logs(address, RESTORER, backup, hash_file(backup / _NAME), loss, now, record_bytes))
+        backup_id = hash_file(backup / _NAME)
+        asyncio.run(restore_logs(address, RESTORER, backup, backup_id, loss, now, record_bytes, progress))
     except NotApplicableError as error:
         raise UsageError(f"{key} {error}; to restore anyway, {remedy}") from error
     except LogError as error:
@@ -365,9 +472,9 @@ def restore_cluster(venue: Venue, backup: Path, data_dir: Path, attribution: Att
     return manifest
 
 
-def _load_restorable(venue: Venue, backup: Path) -> Manifest:
+def _load_restorable(venue: Venue, backup: Path, progress: Progress) -> Manifest:
     """Verify a backup, check that it fits the config and the clock, and return its manifest."""
-    manifest = load_backup(backup)
+    manifest = load_backup(backup, progress)
     _check_config(venue, backup, manifest)
     if time.time_ns() <= manifest.last_time:  # new ids are derived from the clock
         raise UsageError(f"{backup}: ends at {time_text(manifest.last_time)}, which is ahead of the clock; correct it")
@@ -395,11 +502,12 @@ def _check_no_logs(directories: list[Path], remedy: str) -> None:
         raise UsageError(found)
 
 
-def _copy_logs(backup: Path, manifest: Manifest, data_dir: Path) -> None:
+def _copy_logs(backup: Path, manifest: Manifest, data_dir: Path, progress: Progress) -> None:
     for directory in (data_dir, *(data_dir / SEQUENCERS).glob("*")):
         delete_log(directory)  # empty, or left by an interrupted restore
-    for name, digest in manifest.files.items():
-        if name == BACKUP_MARKER or Path(name).parent == Path(CONFIG_DIR):
+    for count, (name, digest) in enumerate(manifest.files.items(), 1):
+        progress("restoring", count, len(manifest.files))
+        if not _is_log_file(name):
             continue
         if not (data_dir / name).parent.is_dir():
             make_directory((data_dir / name).parent)

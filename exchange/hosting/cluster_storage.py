@@ -5,6 +5,7 @@ This module loads the NATS client, so import it only for a cluster.
 
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import ExitStack, asynccontextmanager
+from functools import cache, partial
 from pathlib import Path
 
 from ordinal.exchange.hosting.engine import SAVED_LOGS
@@ -12,22 +13,24 @@ from ordinal.exchange.hosting.local_storage import NotApplicableError, create_fi
 from ordinal.exchange.records.codec import Payload, encode
 from ordinal.exchange.records.partitions import COMMAND, has_consumers
 from ordinal.exchange.records.platform import epochs
-from ordinal.exchange.records.positions import StreamPosition
+from ordinal.exchange.records.positions import Position, StreamPosition
 from ordinal.exchange.records.trading import plans
 from ordinal.exchange.records.trading.reference_data import SafeModeSet
 from ordinal.exchange.streams.address import JetStreamAddress
-from ordinal.exchange.streams.api import LogError
+from ordinal.exchange.streams.api import History, LogError, Progress, ignore_progress
 from ordinal.exchange.streams.jetstream.connection import Connection
 from ordinal.exchange.streams.jetstream.cut import Writers
+from ordinal.exchange.streams.jetstream.excerpts import is_startup_stream
 from ordinal.exchange.streams.jetstream.fold import PartitionFold, StreamFold
 from ordinal.exchange.streams.jetstream.log_transfer import LogRestorer, LogSaver, LogsExistError
 from ordinal.exchange.streams.jetstream.messages import Append, Attempt, Skip
-from ordinal.exchange.streams.jetstream.saved_log import SUFFIX, open_saved_logs
+from ordinal.exchange.streams.jetstream.saved_log import SUFFIX, SavedHistory, SavedLog, open_saved_logs
 from ordinal.exchange.streams.local.replication.repair import first_unused_id
 from ordinal.times import LogTimeNs
 
 _WAIT_S = 30.0
 """How long a request is repeated. It outlasts a leader election."""
+_CHUNK_BYTES = 1024 * 1024
 
 
 @asynccontextmanager
@@ -52,6 +55,7 @@ async def save_logs(
     backup: Path,
     is_operator: Callable[[str, str], bool],
     find_input: Callable[[str, str], str | None],
+    progress: Progress = ignore_progress,
 ) -> None:
     """Write the logs of the address's partitions into a backup. No record is saved without its cause.
 
@@ -62,10 +66,10 @@ async def save_logs(
         paths = {name: backup / SAVED_LOGS / f"{name}{SUFFIX}" for name in address.partitions}
         files = {name: stack.enter_context(create_file(path)) for name, path in paths.items()}
         async with _connect(address, user) as connection:
-            await LogSaver(connection, files, _WAIT_S).save(files, Writers(is_operator, find_input))
+            await LogSaver(connection, files, _WAIT_S, progress).save(files, Writers(is_operator, find_input))
 
 
-def verify_saved_logs(backup: Path) -> tuple[LogTimeNs, bool]:
+def verify_saved_logs(backup: Path, progress: Progress = ignore_progress) -> tuple[LogTimeNs, bool]:
     """Check every message. Return the time of the last record, and whether retention has removed nothing.
 
     Raises LogError or OSError.
@@ -73,8 +77,35 @@ def verify_saved_logs(backup: Path) -> tuple[LogTimeNs, bool]:
     logs = open_saved_logs(backup / SAVED_LOGS).values()
     if not logs:
         raise LogError(f"{backup / SAVED_LOGS}: has no log")
-    last_time = max(log.fold_to_end(trusts_index=False).sequencing_time for log in logs)
+    last_time = max(log.fold_to_end(trusts_index=False, progress=progress).sequencing_time for log in logs)
     return last_time, not any(log.floor.fold.sequence for log in logs)
+
+
+def compare_saved_logs(backup: Path, previous: Path, old: History, progress: Progress) -> None:
+    """Compare a backup's records with those of a previous one, whose history is `old`. Raises LogError if one differs.
+
+    A file usually begins with the previous one's bytes. After retention it does not, so its records are read.
+    """
+    open_new = cache(partial(SavedHistory, backup / SAVED_LOGS))
+    for count, (name, stored) in enumerate(old.partitions.items()):
+        progress("comparing", count, len(old.partitions))
+        path, original = (directory / SAVED_LOGS / f"{name}{SUFFIX}" for directory in (backup, previous))
+        if _begins_with(path, original):
+            continue
+        new, first = open_new(), Position(SavedLog(path).floor.fold.end)
+        pairs = [(old.records(name, first), new.records(name, first))]
+        permanent = filter(partial(is_startup_stream, name), stored.stream_ends)
+        pairs += ((old.stream_records(name, stream), new.stream_records(name, stream)) for stream in permanent)
+        for expected, found in pairs:
+            for record in expected:
+                if record != next(found, None):
+                    raise LogError(f"{original}: the venue's log has another record at position {record.position}")
+    progress("comparing", len(old.partitions), len(old.partitions))
+
+
+def _begins_with(path: Path, prefix: Path) -> bool:
+    with path.open("rb") as file, prefix.open("rb") as expected:
+        return all(file.read(len(chunk)) == chunk for chunk in iter(partial(expected.read, _CHUNK_BYTES), b""))
 
 
 async def restore_logs(
@@ -85,6 +116,7 @@ async def restore_logs(
     loss: epochs.LossAccepted,
     now: LogTimeNs,
     record_bytes: int,
+    progress: Progress = ignore_progress,
 ) -> None:
     """Create the logs of the address's partitions from a backup, and record the loss of everything after it.
 
@@ -97,7 +129,7 @@ async def restore_logs(
         for name in address.partitions
     }
     async with _connect(address, user) as connection:
-        restorer = LogRestorer(connection, folds, _WAIT_S)
+        restorer = LogRestorer(connection, folds, _WAIT_S, progress)
         try:
             began = await restorer.begin(backup_id, now, record_bytes)
         except LogsExistError as error:

@@ -190,6 +190,11 @@ def open_saved_history(backup: Path) -> History:
     return SavedHistory(backup / SAVED_LOGS)
 
 
+def open_backup_history(backup: Path) -> History:
+    """Open the history in a backup of either engine. Raises LogError or OSError."""
+    return open_saved_history(backup) if has_saved_logs(backup) else open_local_history(backup)
+
+
 def open_local_history(data_dir: Path) -> History:
     """Open the history in the data directory of a venue on the local engine. Raises like `Engine.open_history`."""
     return LocalHistory(find_log_directories(data_dir))

@@ -3,9 +3,10 @@
 A backup copies the logs while their sequencers may be running (decision 85).
 """
 
+import hashlib
 import os
 import shutil
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Container, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from itertools import pairwise
@@ -13,7 +14,7 @@ from pathlib import Path
 from typing import BinaryIO
 
 from ordinal.exchange.records.platform.venue_time import MAX_CLOCK_STEP_NS
-from ordinal.exchange.streams.api import HistoryRemovedError, LogError, LogNotFoundError
+from ordinal.exchange.streams.api import HistoryRemovedError, LogError, LogNotFoundError, Progress, ignore_progress
 from ordinal.exchange.streams.local.protocol.block import HEADER_SIZE, DamagedBlockError, parse_runs
 from ordinal.exchange.streams.local.replication.repair import AcceptedLoss, load_log_state, save_accepted_loss
 from ordinal.exchange.streams.local.storage.catalog_keeper import CATALOG_FILE, is_catalog_misleading
@@ -38,6 +39,7 @@ from ordinal.times import LogTimeNs, UtcNs
 SEQUENCERS = "sequencers"
 """The subdirectory of the data directory for sequencers that do not host the command partition."""
 _CHUNK_BYTES = 1024 * 1024
+_Copy = Callable[[Path, Path], None]
 
 
 class NotApplicableError(Exception):
@@ -141,9 +143,16 @@ def find_unaccepted_damage(data_dir: Path, file: Path) -> DamagedSegment:
     )
 
 
-def copy_logs(data_dir: Path, target: Path, wall_clock: Callable[[], UtcNs]) -> None:
+def copy_logs(
+    data_dir: Path,
+    target: Path,
+    wall_clock: Callable[[], UtcNs],
+    progress: Progress = ignore_progress,
+    reuse: _Copy | None = None,
+) -> None:
     """Copy a prefix of every log in `data_dir` to the same place in `target`. No record is copied without its cause.
 
+    If given, `reuse` takes the place of `copy_file` for the files of sealed segments.
     The copy may end in records that are not settled yet. Raises LogNotFoundError, another LogError, or OSError.
     """
     targets = {directory: target / directory.relative_to(data_dir) for directory in find_log_directories(data_dir)}
@@ -154,15 +163,19 @@ def copy_logs(data_dir: Path, target: Path, wall_clock: Callable[[], UtcNs]) -> 
             raise LogError(f"{directory}: is still being recovered from a committer; start the venue first")
         DISK.make_directory(destination)
         sealed = list_segments(DISK, directory)[:-1]
+        markers = list(directory.glob("segment-*.lost-*"))
         for segment in sealed:
-            _copy_sealed(segment, destination)
+            _copy_sealed(segment, destination, reuse or copy_file)
+            progress("copying", segment.number, len(sealed))
+        for marker in markers:  # of accepted damage
+            copy_file(marker, destination / marker.name)
         copied[directory] = len(sealed)
     logs = {directory: load_log(directory) for directory in targets}
     for directory, end in _find_cut(logs, wall_clock).items():
         segments = [segment for segment in logs[directory].segments[copied[directory] :] if segment.base <= end]
         for segment, following in pairwise(segments):
             _copy_prefix(segment, following.base, targets[directory])
-            _copy_side_files(segment, targets[directory])
+            _copy_index(segment, targets[directory], copy_file)
         if segments:
             _copy_prefix(segments[-1], end, targets[directory])
 
@@ -207,20 +220,17 @@ def _list_extents(loaded: LoadedLog) -> list[tuple[Segment, int]]:
     return list(zip(loaded.segments, stops, strict=False))
 
 
-def _copy_sealed(segment: Segment, destination: Path) -> None:
+def _copy_sealed(segment: Segment, destination: Path, copy: _Copy) -> None:
     try:
-        copy_file(segment.path, destination / segment.path.name)
+        copy(segment.path, destination / segment.path.name)
     except FileNotFoundError:  # retention writes the archive before it deletes the segment
-        copy_file(segment.archive_path, destination / segment.archive_path.name)
-    _copy_side_files(segment, destination)
+        copy(segment.archive_path, destination / segment.archive_path.name)
+    _copy_index(segment, destination, copy)
 
 
-def _copy_side_files(segment: Segment, destination: Path) -> None:
-    """Copy a sealed segment's index, if it has one, and its markers of accepted damage."""
+def _copy_index(segment: Segment, destination: Path, copy: _Copy) -> None:
     with suppress(FileNotFoundError):
-        copy_file(segment.index_path, destination / segment.index_path.name)
-    for marker in segment.path.parent.glob(f"{segment.path.stem}.lost-*"):
-        copy_file(marker, destination / marker.name)
+        copy(segment.index_path, destination / segment.index_path.name)
 
 
 def _copy_prefix(segment: Segment, end: int, destination: Path) -> None:
@@ -252,16 +262,27 @@ def copy_file(source: Path, target: Path) -> None:
         shutil.copyfileobj(original, file, _CHUNK_BYTES)
 
 
+def hash_file(path: Path) -> str:
+    """Return a file's SHA-256 in hexadecimal. Raises OSError."""
+    with path.open("rb") as file:
+        return hashlib.file_digest(file, "sha256").hexdigest()
+
+
 def sync_directories(root: Path) -> None:
     """Make the names of all files and directories below `root` durable. Raises OSError."""
     for directory, _, _ in os.walk(root, topdown=False):
         DISK.sync_directory(Path(directory))
 
 
-def find_misleading_file(data_dir: Path) -> str:
+def _is_among(segment: Segment, files: Container[Path]) -> bool:
+    return segment.index_path in files and (segment.path in files or segment.archive_path in files)
+
+
+def find_misleading_file(data_dir: Path, progress: Progress = ignore_progress, trusted: Container[Path] = ()) -> str:
     """Describe a second log of a partition, or an index or a catalog that contradicts its log, or return "".
 
-    No digest covers these, but they decide which records a reader gets. Raises LogError.
+    No digest covers these, but they decide which records a reader gets. A segment is skipped if its files are
+    `trusted`. Raises LogError.
     """
     homes: dict[str, Path] = {}
     for directory in find_log_directories(data_dir):
@@ -270,7 +291,15 @@ def find_misleading_file(data_dir: Path) -> str:
             if (home := homes.setdefault(name, directory)) != directory:
                 return f"{directory}: has {name}, which {home} has too; move away the log that the venue does not use"
         table: LogTable | None = LogTable()
+        skipped: Segment | None = None
         for segment, stop in _list_extents(loaded)[:-1]:
+            progress("checking indexes", segment.number, len(loaded.segments) - 1)
+            if _is_among(segment, trusted):
+                skipped = segment
+                continue
+            if skipped is not None:
+                before, skipped = load_index(DISK, skipped), None
+                table = None if before is None else before[1]
             stored = load_index(DISK, segment)
             index = None if table is None else _rebuild_index(segment, stop, table)
             if index is None or table is None:
@@ -307,16 +336,22 @@ def _is_same_index(stored: SegmentIndex, stored_table: LogTable, rebuilt: Segmen
     return encode_index(stored, stored_table) == encode_index(rebuilt, table)
 
 
-def verify_logs(data_dir: Path) -> tuple[LogTimeNs, bool]:
+def verify_logs(
+    data_dir: Path, progress: Progress = ignore_progress, trusted: Container[Path] = ()
+) -> tuple[LogTimeNs, bool]:
     """Verify the checksum of every block. Raises LogError for damage that has not been accepted.
 
     Returns the time of the last record, and whether all history is there: none was removed or accepted as lost.
+    A segment is skipped, and counts as complete, if its files are `trusted`.
     """
     last_time, has_all_history = LogTimeNs(0), True
     for directory in find_log_directories(data_dir):
         loaded = load_log(directory)
         last_time = max(last_time, _find_last_time(loaded))
         for segment, stop in _list_extents(loaded):
+            progress("checking blocks", segment.number, len(loaded.segments))
+            if _is_among(segment, trusted):
+                continue
             if load_index(DISK, segment) is None:
                 check_index_is_rebuildable(DISK, segment)
             if SegmentBytes(DISK, segment.path).is_removed:
@@ -327,3 +362,51 @@ def verify_logs(data_dir: Path) -> tuple[LogTimeNs, bool]:
                         raise LogError(str(found))
                     has_all_history = False
     return last_time, has_all_history
+
+
+def compare_logs(backup: Path, previous: Path, progress: Progress, trusted: Container[Path]) -> list[Path]:
+    """Compare a backup's blocks with those of a previous one, except in segments whose files are `trusted`.
+
+    Blocks are matched by log offset, because a log that was recovered from a committer has other segments. Returns
+    the segments with old blocks that `previous` lacks. Raises LogError at a difference.
+    """
+    unverified: dict[Path, None] = {}
+    for directory in find_log_directories(previous):
+        old, new = load_log(directory), load_log(backup / directory.relative_to(previous))
+        if new.end < old.end:
+            raise LogError(f"{directory}: ends at log offset {old.end}, but the venue's log at {new.end}")
+        old_extents = _list_extents(old)
+        for segment, stop in _list_extents(new):
+            progress("comparing", segment.number, len(new.segments))
+            if _is_among(segment, trusted):
+                continue
+            for original, original_stop in old_extents:
+                first, end = max(segment.base, original.base), min(stop, original_stop)
+                if first < end and not _compare_blocks(segment, original, first, end):
+                    unverified[segment.path] = None
+                if (segment.base, stop) == (original.base, original_stop):
+                    _compare_indexes(segment, original)
+    return list(unverified)
+
+
+def _compare_blocks(segment: Segment, original: Segment, first: int, end: int) -> bool:
+    """Return whether `original` has each readable block between two log offsets. Raises LogError if one differs."""
+
+    def read_intact(source: Segment) -> Iterator[tuple[int, bytes]]:
+        return ((it[0], it[2]) for it in verify_segment(DISK, source, first, end) if not isinstance(it, Damage))
+
+    expected, has_all = dict(read_intact(original)), True
+    for offset, block in read_intact(segment):
+        if offset not in expected:
+            has_all = False
+        elif block != expected[offset]:
+            raise LogError(f"{original.path}: the venue's log has another block at log offset {offset}")
+    return has_all
+
+
+def _compare_indexes(segment: Segment, original: Segment) -> None:
+    """Check an index that `find_misleading_file` cannot rebuild, because retention has removed blocks."""
+    if SegmentBytes(DISK, segment.path).is_removed:
+        stored, expected = load_index(DISK, segment), load_index(DISK, original)
+        if stored is not None and expected is not None and not _is_same_index(*stored, *expected):
+            raise LogError(f"{original.index_path}: the venue's log has another index")

@@ -285,6 +285,14 @@ class Subscription(Protocol):
         """One more than the last position delivered or skipped, as of the latest `on_level`."""
 
 
+Progress = Callable[[str, int, int], None]
+"""Called during long work on a log with the name of a step, such as a partition, the amount done and the total."""
+
+
+def ignore_progress(step: str, done: int, total: int) -> None:
+    """Do nothing, as the `Progress` of a caller that shows none."""
+
+
 class History(Protocol):
     """A fixed view of a venue's stored records, for tools.
 

@@ -18,7 +18,7 @@ from ordinal.errors import CheckFailedError, NotProvedError, UsageError
 from ordinal.exchange.hosting.local_storage import find_misleading_file
 from ordinal.exchange.operating_system import count_usable_cpus
 from ordinal.exchange.records.positions import End
-from ordinal.exchange.streams.api import HistoryRemovedError, LogError, LogNotFoundError
+from ordinal.exchange.streams.api import HistoryRemovedError, LogError, LogNotFoundError, Progress
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.history.audit.continuous_audit import follow_audit
 from ordinal.history.audit.digests import DigestReport, DigestRequest, load_digests
@@ -59,7 +59,8 @@ def audit(
 
     Example: ordinal audit config/demo.toml
     """
-    venue, data_dir, has_all_history = _find_audited_venue(config, data, port_base, verify is not None)
+    with progress_bars() as progress:
+        venue, data_dir, has_all_history = _find_audited_venue(config, data, port_base, progress, verifies=bool(verify))
     if follow and (verify or continue_from):
         raise UsageError("--follow: not allowed with --verify or --continue-from, because it computes no digests")
     from_checkpoint = from_checkpoint or not has_all_history
@@ -99,29 +100,29 @@ def audit(
 
 
 def _find_audited_venue(
-    config: Path, data: Path | None, port_base: int | None, verifies: bool
+    config: Path, data: Path | None, port_base: int | None, progress: Progress, *, verifies: bool
 ) -> tuple[Venue, Path, bool]:
     """Return the venue, its data directory, and False for a backup that lacks old records. Verify a backup's files."""
     if config.is_dir():
         if data is not None:
             raise UsageError(f"--data {data}: not allowed with the backup {config}, which has its own data; omit it")
-        manifest = load_backup(config)
+        manifest = load_backup(config, progress)
         venue, data_dir = load_venue(config / manifest.config, port_base, is_backup=True), config
         has_all_history = manifest.has_all_history
     else:
         venue, data_dir = load_venue(config, port_base), data or default_data_dir(config)
-        has_all_history = not is_backup(data_dir) or load_backup(data_dir).has_all_history
+        has_all_history = not is_backup(data_dir) or load_backup(data_dir, progress).has_all_history
     if venue.jetstream is None and (is_backup(data_dir) or verifies):
-        _check_log_files(data_dir)
+        _check_log_files(data_dir, progress)
     if not has_all_history:
         print_notice("the backup lacks old records, so only those since the latest checkpoints are checked")
     return venue, data_dir, has_all_history
 
 
-def _check_log_files(data_dir: Path) -> None:
+def _check_log_files(data_dir: Path, progress: Progress) -> None:
     """Raise CheckFailedError if the files could show other readers another history than the one that is audited."""
     try:
-        problem = find_misleading_file(data_dir)
+        problem = find_misleading_file(data_dir, progress)
     except LogNotFoundError:
         return  # the audit reports it, with the remedy
     except LogError as error:

@@ -19,21 +19,24 @@ from ordinal.remedies import format_command
 def backup(
     config: Config,
     directory: Annotated[Path, typer.Argument(metavar="DIR", help="A new or empty directory for the backup.")],
+    previous: Annotated[
+        Path | None,
+        typer.Option(metavar="BACKUP", help="An earlier backup of this venue. Copy and replay only what is new since."),
+    ] = None,
     data: Data = None,
     port_base: PortBase = None,
 ) -> None:
     """Copy the log, the config and the credentials of a running or stopped venue, and audit the copy.
 
-    Example: ordinal backup config/demo.toml /backups/monday
+    Prints a digest of each partition's history, as `ordinal audit` does. With --previous, unchanged files are hard
+    links to that backup. Each backup is still complete, and any can be deleted.
+
+    Example: ordinal backup config/demo.toml /backups/tuesday --previous /backups/monday
     """
     venue = load_venue(config, port_base)
     with progress_bars() as progress:
-        manifest, report = create_backup(venue, data or default_data_dir(config), directory, progress)
-    scope = "" if manifest.has_all_history else " since the latest checkpoints"
-    print(f"{directory}: backup of {venue.name} up to {time_text(manifest.last_time)}")
-    print(f"audit: no difference in {sum(entry.equal for entry in report.streams)} records{scope}")
-    for unproved in report.unproved:
-        print(unproved)
+        lines = create_backup(venue, data or default_data_dir(config), directory, progress, previous)
+    print(*lines, sep="\n")
 
 
 def restore(
@@ -53,7 +56,9 @@ def restore(
     """
     venue, data_dir = load_venue(config, port_base), data or default_data_dir(config)
     attribution = build_attribution(by, why or "restored from a backup")
-    manifest = (restore_cluster if venue.jetstream else restore_backup)(venue, directory, data_dir, attribution)
+    restore_venue = restore_cluster if venue.jetstream else restore_backup
+    with progress_bars() as progress:
+        manifest = restore_venue(venue, directory, data_dir, attribution, progress)
     print(f"{name_venue(venue, data_dir)}: restored up to {time_text(manifest.last_time)}; later records are lost")
     print("The next start halts every instrument, cancels every order and resets every session.")
     print(f"The venue opens in safe mode. Once you have repaired it: {format_command('admin', 'leave-safe-mode')}")

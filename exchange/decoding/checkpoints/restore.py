@@ -1,7 +1,7 @@
 """Restores state from checkpoints: from a `History` for tools, and through a `StreamClient` for processes."""
 
 from bisect import bisect_right
-from collections.abc import Callable, Container, Iterator, Mapping
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping
 from heapq import merge
 from itertools import islice
 from typing import NamedTuple, Protocol, TypeVar
@@ -10,6 +10,7 @@ from ordinal.exchange.decoding.checkpoints.compression import Compressed
 from ordinal.exchange.decoding.checkpoints.stored_snapshot import (
     OUTPUTS,
     Contents,
+    StoredPart,
     UnusableSnapshotError,
     decompress_parts,
     read_contents,
@@ -17,6 +18,7 @@ from ordinal.exchange.decoding.checkpoints.stored_snapshot import (
     read_part,
 )
 from ordinal.exchange.decoding.runner import Cut
+from ordinal.exchange.records.codec import DECODE_ERRORS
 from ordinal.exchange.records.partitions import COMMAND, STATE
 from ordinal.exchange.records.platform.checkpoints import (
     CHECKPOINTS_KEPT,
@@ -65,17 +67,37 @@ def restore_nearest(log: History, make: Callable[[], DecoderT], partition: str, 
     If a snapshot is corrupt, removed or unreadable by this version, the previous one is tried. If none is usable, the
     decoder is in its initial state.
     """
-    replicas = _replicas(log, make().kind, partition)
+    decoder, cut, _ = restore_first_usable(log, make, list_nearest(log, make().kind, partition, end))
+    return decoder, cut
+
+
+def list_nearest(log: History, kind: str, partition: str, end: End) -> Iterator[LoggedCheckpoint]:
+    """Yield the last few checkpoints of all replicas at or below the input `end`, the latest first."""
+    replicas = _replicas(log, kind, partition)
     nearest = merge(*(_back_from(log, replica, end) for replica in replicas), key=_end, reverse=True)
-    for checkpoint in islice(nearest, len(replicas) * CHECKPOINTS_KEPT):
+    return islice(nearest, len(replicas) * CHECKPOINTS_KEPT)
+
+
+def restore_first_usable(
+    log: History, make: Callable[[], DecoderT], checkpoints: Iterable[LoggedCheckpoint]
+) -> tuple[DecoderT, Cut, LoggedCheckpoint | None]:
+    """Do what `restore_nearest` does with these checkpoints. Also return the one that was used, if any."""
+    for checkpoint in checkpoints:
         decoder = make()
         try:
-            parts = _read_parts(log, checkpoint.checkpoint_record)
+            _, parts = read_snapshot(log, checkpoint.checkpoint_record)
             decoder.restore(decompress_parts(parts))
-            return decoder, read_cut(checkpoint.checkpoint_record, parts)
+            return decoder, read_cut(checkpoint.checkpoint_record, parts), checkpoint
         except (ValueError, LogError):
             continue
-    return make(), Cut(End(0), {})
+    return make(), Cut(End(0), {}), None
+
+
+def checkpoints_added(log: History, earlier: History, kind: str, partition: str) -> Iterator[LoggedCheckpoint]:
+    """Yield the checkpoints that an `earlier` copy of the log lacks, replica by replica."""
+    known = dict(_replicas(earlier, kind, partition))
+    for name, _ in _replicas(log, kind, partition):
+        yield from map(_decode, log.stream_records(COMMAND, name, StreamPosition(known.get(name, 0))))
 
 
 def checkpoints_from(log: History, kind: str, partition: str, end: End) -> Iterator[LoggedCheckpoint]:
@@ -93,35 +115,44 @@ def _replicas(log: History, kind: str, partition: str) -> list[tuple[str, int]]:
 def _back_from(log: History, replica: tuple[str, int], end: End) -> Iterator[LoggedCheckpoint]:
     name, _ = replica
     for index in reversed(range(_count_up_to(log, replica, end))):
-        yield _checkpoint_at(log, name, index)
+        yield read_checkpoint(log, name, index)
 
 
 def _forward_from(log: History, replica: tuple[str, int], end: End) -> Iterator[LoggedCheckpoint]:
     first = StreamPosition(_count_up_to(log, replica, End(end - 1)))
-    for record in log.stream_records(COMMAND, replica[0], first):
-        yield LoggedCheckpoint(record, decode_checkpoint(record.payload))
+    yield from map(_decode, log.stream_records(COMMAND, replica[0], first))
 
 
 def _count_up_to(log: History, replica: tuple[str, int], end: End) -> int:
     """Count a replica's checkpoints at or below `end`. Searches backwards, since most callers want the latest."""
     name, count = replica
     lookback = 1
-    while lookback < count and _checkpoint_at(log, name, count - lookback).end > end:
+    while lookback < count and read_checkpoint(log, name, count - lookback).end > end:
         lookback *= 2
     low = max(0, count - lookback)
-    return bisect_right(range(count), end, lo=low, key=lambda index: _checkpoint_at(log, name, index).end)
+    return bisect_right(range(count), end, lo=low, key=lambda index: read_checkpoint(log, name, index).end)
 
 
-def _checkpoint_at(log: History, name: str, index: int) -> LoggedCheckpoint:
-    record = next(log.stream_records(COMMAND, name, StreamPosition(index)))
-    return LoggedCheckpoint(record, decode_checkpoint(record.payload))
+def read_checkpoint(log: History, name: str, index: int) -> LoggedCheckpoint:
+    """Return the checkpoint at a position of a replica's stream. Raises LogError."""
+    return _decode(next(log.stream_records(COMMAND, name, StreamPosition(index))))
+
+
+def _decode(record: Record) -> LoggedCheckpoint:
+    try:
+        return LoggedCheckpoint(record, decode_checkpoint(record.payload))
+    except DECODE_ERRORS as error:
+        raise LogError(f"{COMMAND} {record.stream}[{record.stream_position}]: not a checkpoint") from error
 
 
 def _end(checkpoint: LoggedCheckpoint) -> End:
     return checkpoint.end
 
 
-def _read_parts(log: History, checkpoint_record: Checkpoint) -> Mapping[str, Compressed]:
+def read_snapshot(
+    log: History, checkpoint_record: Checkpoint, omitted: Container[StoredPart] = ()
+) -> tuple[Contents, Mapping[str, Compressed]]:
+    """Return a checkpoint's table of contents and its verified parts. Raises UnusableSnapshotError or LogError."""
     stream = snapshot_stream(checkpoint_record.decoder, checkpoint_record.partition, checkpoint_record.tag)
 
     def payloads(first: int, count: int) -> list[bytes]:
@@ -132,9 +163,10 @@ def _read_parts(log: History, checkpoint_record: Checkpoint) -> Mapping[str, Com
     contents = read_contents(
         checkpoint_record, payloads(checkpoint_record.contents_position, checkpoint_record.contents_pieces)
     )
-    return {
+    return contents, {
         part.name: read_part(part, payloads(part.at, part.pieces), payloads(part.changes_at, part.changes_pieces))
         for part in contents.parts
+        if part not in omitted
     }
 
 

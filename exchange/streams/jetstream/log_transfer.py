@@ -13,7 +13,7 @@ from typing import BinaryIO, TypeVar
 
 from ordinal.api.tasks import start_awaited
 from ordinal.exchange.records.partitions import COMMAND
-from ordinal.exchange.streams.api import LogError, LogNotFoundError
+from ordinal.exchange.streams.api import LogError, LogNotFoundError, Progress, ignore_progress
 from ordinal.exchange.streams.jetstream.connection import Connection
 from ordinal.exchange.streams.jetstream.cut import READINGS, Writers, find_crossing, select_ends
 from ordinal.exchange.streams.jetstream.log_admin import (
@@ -45,7 +45,10 @@ class LogsExistError(LogError):
 class _Transfer:
     """Repeats each request for up to `wait_s`, which must outlast a leader election."""
 
-    def __init__(self, connection: Connection, partitions: Iterable[str], wait_s: float) -> None:
+    def __init__(
+        self, connection: Connection, partitions: Iterable[str], wait_s: float, progress: Progress = ignore_progress
+    ) -> None:
+        self._progress = progress
         self._connection = connection
         self._logs = {name: NatsLogReader(connection, name) for name in partitions}
         self._wait_s = wait_s
@@ -135,6 +138,7 @@ class LogSaver(_Transfer):
             for entry in await self._retry(partial(log.fetch_next, sequence, last)):
                 writer.add(entry)
                 sequence = entry.sequence
+            self._progress(f"copying {log.partition}", sequence - floor.fold.sequence, last - floor.fold.sequence)
 
     async def _fetch_spared(self, log: NatsLogReader, floor: Floor) -> list[NatsLogEntry]:
         """Return the attempts that retention keeps below the floor, in order.
@@ -202,6 +206,7 @@ class LogRestorer(_Transfer):
 
         async def store_next() -> bool:
             end = (await log.fetch_info_while_restoring()).state.last_seq
+            self._progress(f"restoring {log.partition}", end, length + len(following))
             batches = saved.read_batches(end) if saved is not None and end < length else [following[end - length :]]
             return await self._store_window(log, chain.from_iterable(batches))
 

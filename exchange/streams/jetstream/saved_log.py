@@ -16,7 +16,7 @@ from typing import BinaryIO, NamedTuple
 
 from msgspec.structs import replace
 
-from ordinal.exchange.streams.api import LogError, ReadRun
+from ordinal.exchange.streams.api import LogError, Progress, ReadRun, ignore_progress
 from ordinal.exchange.streams.jetstream.fold import (
     PartitionFold,
     copy_fold,
@@ -215,7 +215,7 @@ class SavedLog:
             raise self._damage_error(sequence)
         return fold
 
-    def fold_to_end(self, *, trusts_index: bool) -> PartitionFold:
+    def fold_to_end(self, *, trusts_index: bool, progress: Progress = ignore_progress) -> PartitionFold:
         """Return the state after the last message. Unless it `trusts_index`, check every message after the floor."""
         fold = self.find_fold() if trusts_index else copy_fold(self.floor.fold)
         for messages in self.read_batches(fold.sequence):
@@ -230,6 +230,7 @@ class SavedLog:
                 if not is_intact:
                     raise self._damage_error(message.sequence)
                 fold.apply(entry)
+            progress(f"checking {fold.partition}", fold.sequence, self.length)
         return fold
 
 

@@ -4,6 +4,8 @@ A replay proves that the transactor wrote what its code computes, but repeats an
 none of it, and adds up the entries itself.
 """
 
+from typing import NamedTuple
+
 from ordinal.exchange.ledger.state import LedgerState
 from ordinal.exchange.records.codec import DECODE_ERRORS
 from ordinal.exchange.records.ledger.transactions import (
@@ -21,22 +23,41 @@ class BookkeepingError(Exception):
     """A transaction breaks a rule of the ledger. The message says what was expected: "id 7, not 8"."""
 
 
+class BookkeepingState(NamedTuple):
+    """The check's own sums before a stream position. `totals` has each account, asset and amount."""
+
+    next_position: int
+    skipped_ids: int
+    last_ids: dict[str, int]
+    totals: list[tuple[str, str, int]]
+
+
+def _summarize(state: LedgerState) -> BookkeepingState:
+    accounts = state.accounts.items()
+    totals = [(name, asset, int(total)) for name, it in accounts for asset, (total, _) in it.balances.items()]
+    last_ids = {name: account.last_id for name, account in accounts}
+    return BookkeepingState(state.count, state.last_id - state.count, last_ids, totals)
+
+
 class BookkeepingAudit:
     """Verifies ids, zero sums, running balances and history links of the transactions that follow `start`."""
 
-    def __init__(self, start: LedgerState) -> None:
-        self._start_position = start.count
-        self._skipped_ids = start.last_id - start.count
-        self._last_ids = {name: account.last_id for name, account in start.accounts.items()}
-        self._totals = {
-            (name, asset): int(total)
-            for name, account in start.accounts.items()
-            for asset, (total, _) in account.balances.items()
-        }
+    def __init__(self, start: LedgerState | BookkeepingState) -> None:
+        state = _summarize(start) if isinstance(start, LedgerState) else start
+        self._next_position = state.next_position
+        self._skipped_ids = state.skipped_ids
+        self._last_ids = dict(state.last_ids)
+        self._totals = {(account, asset): total for account, asset, total in state.totals}
+
+    @property
+    def state(self) -> BookkeepingState:
+        """The state from which a later audit continues, so that it need not trust the transactor's balances."""
+        totals = [(account, asset, total) for (account, asset), total in self._totals.items()]
+        return BookkeepingState(self._next_position, self._skipped_ids, self._last_ids, totals)
 
     def check(self, stream_position: int, payload: bytes) -> None:
         """Verify the stream's next record. Raises BookkeepingError."""
-        if stream_position < self._start_position:
+        if stream_position < self._next_position:
             return
         try:
             transaction = decode_transaction(payload)
@@ -53,6 +74,7 @@ class BookkeepingAudit:
             self._check_entry(entry)
         for entry in transaction.entries:
             self._last_ids[entry.account] = transaction.id
+        self._next_position = stream_position + 1
 
     def _check_entry(self, entry: Entry) -> None:
         key = entry.account, entry.asset

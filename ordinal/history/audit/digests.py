@@ -194,7 +194,7 @@ def _follow_chain(
     log: History, partition: str, settled: End | None, request: DigestRequest, progress: Progress
 ) -> DigestReport:
     """Follow one partition's chain through the published digests, and on to `settled` if that is known."""
-    origin = Digest(partition, 0, sha256(partition.encode()).hexdigest())
+    origin = begin_digest(partition)
     current = max((digest for digest in request.trusted if digest.partition == partition), default=origin)
     trusted = [current] if current.end else []
     published = sorted({digest for digest in request.published if digest.partition == partition})
@@ -218,6 +218,11 @@ def _follow_chain(
         return DigestReport([], verified, trusted, [])
     end = End(max(current.end, min(settled, stored.end)))
     return DigestReport([extend_digest(log, current, end, progress)], verified, trusted, [])
+
+
+def begin_digest(partition: str) -> Digest:
+    """Return the digest of none of a partition's records."""
+    return Digest(partition, 0, sha256(partition.encode()).hexdigest())
 
 
 def extend_digest(log: History, start: Digest, end: End, progress: Progress) -> Digest:

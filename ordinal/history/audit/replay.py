@@ -3,7 +3,8 @@
 The replay's output is compared byte for byte with the log at the same stream positions, and its state with every
 replica checkpoint that it passes. A full audit starts at position 0 and trusts no checkpoint. A quick or continuous
 audit starts at the latest checkpoint. The venue may be running, so output that is not written yet is only counted. A
-written record with no cause in the input is a mismatch.
+written record with no cause in the input is a mismatch. A backup's audit may continue the previous backup's instead
+(continuation.py).
 
 The installed code replays the output of every version. Equal bytes prove a range, whichever version wrote it. A
 mismatch in another version's output may be an intended change, so a full audit reports that range as not proved and
@@ -23,12 +24,20 @@ import msgspec
 
 from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError
-from ordinal.exchange.decoding.checkpoints.restore import LoggedCheckpoint, checkpoints_from, restore_nearest
-from ordinal.exchange.decoding.checkpoints.stored_snapshot import digest_of_state
+from ordinal.exchange.decoding.checkpoints.restore import (
+    LoggedCheckpoint,
+    checkpoints_from,
+    list_nearest,
+    read_checkpoint,
+    read_snapshot,
+    restore_first_usable,
+)
+from ordinal.exchange.decoding.checkpoints.stored_snapshot import OUTPUTS, StoredPart, digest_of_state, read_cut
 from ordinal.exchange.decoding.decisions import logged_decisions
 from ordinal.exchange.decoding.decoder import Decoder, DecoderSpec
 from ordinal.exchange.decoding.runner import Cut, DecoderCrashedError, apply_run, under_quarantine
 from ordinal.exchange.ledger.service.view import restore_stored_view
+from ordinal.exchange.ledger.state import LedgerState
 from ordinal.exchange.record_text import RecordJson, describe_payload, payload_text, record_to_json
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.ledger.names import TRANSACTIONS
@@ -36,6 +45,7 @@ from ordinal.exchange.records.partitions import CLEARING, COMMAND
 from ordinal.exchange.records.positions import Destination, End, Outputs, Position, Record, StreamPosition
 from ordinal.exchange.streams.api import History, LogError, ReadRun
 from ordinal.history.audit.bookkeeping import BookkeepingAudit, BookkeepingError
+from ordinal.history.audit.continuation import Anchor, AuditedState, JoinedHistory, PreviousAudit, name_pair
 from ordinal.history.audit.digests import DigestPlan, DigestReport, DigestRequest
 from ordinal.history.audit.recent_runs import RecentRuns
 from ordinal.history.audit.workers import Progress, Task, run_tasks
@@ -143,7 +153,21 @@ class AuditReport(NamedTuple):
 
     streams: list[AuditedStream]
     unproved: list[UnprovedRange]
+    state: AuditedState
     digests: DigestReport | None = None
+
+
+class _Scope(NamedTuple):
+    """What an audit of a log with fixed ends knows, unlike a continuous one.
+
+    A checkpoint below position `command_end` must have its input and its snapshot in the log (architecture, rule 6).
+    """
+
+    command_end: int = 0
+    previous: PreviousAudit | None = None
+
+
+_OPEN_ENDED = _Scope()
 
 
 def audit_venue(
@@ -154,10 +178,12 @@ def audit_venue(
     from_checkpoint: bool = False,
     jobs: int = 1,
     request: DigestRequest | None = None,
+    previous: PreviousAudit | None = None,
 ) -> AuditReport:
     """Audit one partition or all, with up to `jobs` processes. The outcome does not depend on `jobs`.
 
-    With a `request`, the report has digests. Raises DifferenceError at the first difference, and as DigestPlan does.
+    With a `request`, the report has digests. With `previous`, whose log this one must continue, the replays start
+    where that audit has ended. Raises DifferenceError at the first difference, and as DigestPlan does.
     """
     if only is not None:
         check_partition(venue, only)
@@ -171,6 +197,9 @@ def audit_venue(
     # The logs of several sequencers are read one after the other, so one may have had an effect whose cause the other
     # still lacked. A second pass finds the cause of every record below `ends`.
     log.refresh()
+    if previous is not None:
+        log = JoinedHistory(previous, log)
+    audit_group = partial(_audit_group, venue, log, ends, from_checkpoint, _Scope(ends.get(COMMAND, 0), previous))
     selected = [name for name in venue.partitions if name in ends and only in (None, name)]
     # Other partitions hold no decoder output.
     audited = [name for name in selected if name in venue.audited_partitions]
@@ -180,11 +209,11 @@ def audit_venue(
         group = users if name in users else [name]  # together, because the same decoders write to all of them
         groups[", ".join(group)] = group
     tasks: dict[str, Task[Any]] = {} if plan is None else {**plan.tasks}
-    tasks |= {key: partial(_audit_group, venue, log, ends, from_checkpoint, group) for key, group in groups.items()}
+    tasks |= {key: partial(audit_group, group) for key, group in groups.items()}
     # The largest first, but the user partitions last: their many records are the cheapest to derive.
     longest = sorted(groups, key=lambda key: (groups[key] is users, -ends[groups[key][0]]))
-    records = sum(ends[name] for name in (audited if plan is None else selected))
-    results = run_tasks(tasks, progress, jobs, records, longest)
+    records = sum(_count_new(log, previous, name, ends[name]) for name in (audited if plan is None else selected))
+    results = run_tasks(tasks, count_progress(log, previous, progress), jobs, records, longest)
     digests = None if plan is None else plan.combine(results[name] for name in plan.tasks)
     reports: dict[str, AuditReport] = {}
     for key in groups:
@@ -193,23 +222,49 @@ def audit_venue(
         reports |= results[key]
     streams = unique_results(entry for name in audited for entry in reports[name].streams)
     unproved = dict.fromkeys(entry for name in audited for entry in reports[name].unproved)
-    return AuditReport(streams, list(unproved), digests)
+    state = AuditedState()
+    for report in reports.values():
+        state.add(report.state)
+    return AuditReport(streams, list(unproved), state, digests)
+
+
+def count_progress(log: History, previous: PreviousAudit | None, progress: Progress) -> Progress:
+    """Return a function that takes positions, and reports numbers of new records. A step begins with its partition."""
+
+    def report(step: str, position: int, end: int) -> None:
+        count = partial(_count_new, log, previous, step.split()[0])
+        progress(step, count(position), count(end))
+
+    return report
+
+
+def _count_new(log: History, previous: PreviousAudit | None, partition: str, end: int) -> int:
+    """Count the records below `end` that follow the previous audit. A restore skips far more positions than it has."""
+    first = 0 if previous is None else previous.end_of(partition)
+    skipped = sum(max(0, min(stop, end) - max(start, first)) for start, stop in log.partitions[partition].lost_ranges)
+    return max(0, end - first - skipped)
 
 
 def _audit_group(
-    venue: Venue, log: History, ends: Mapping[str, End], from_checkpoint: bool, names: list[str], progress: Progress
+    venue: Venue,
+    log: History,
+    ends: Mapping[str, End],
+    from_checkpoint: bool,
+    scope: _Scope,
+    names: list[str],
+    progress: Progress,
 ) -> dict[str, AuditReport] | CheckFailedError | LogError:
     """Audit partitions with one replay of each decoder that writes to them."""
     shared: _Sources = {}
     audits = {
-        name: PartitionAudit(log, name, venue.decoders.values(), venue.partitions, from_checkpoint, shared)
+        name: PartitionAudit(log, name, venue.decoders.values(), venue.partitions, from_checkpoint, shared, scope)
         for name in names
     }
     # In the order of time, so that a replay holds little output for one partition while another is compared.
     for _ in merge(*(audit.step(log, ends[name], log_ends(log), progress) for name, audit in audits.items())):
         pass
     try:
-        return {name: AuditReport(audit.results(), audit.unproved) for name, audit in audits.items()}
+        return {name: AuditReport(audit.results(), audit.unproved, audit.state) for name, audit in audits.items()}
     except (CheckFailedError, LogError) as error:
         return error  # raised last, because a difference in any partition's published output takes precedence
 
@@ -236,7 +291,7 @@ def published_input_end(log: History, spec: DecoderSpec, partition: str) -> End:
             source = _Source(log, spec, partition, from_checkpoint=True)
             source.targets.add(target)
             source.extend_input(log, log_ends(log).get(partition, End(0)))
-            for record in source.read_output(target):
+            for record in source.read_output(log, target):
                 source.prove(target, _run_of(record), 0)
             end = max(end, source.replays[-1].proved_input)
     return end
@@ -249,10 +304,19 @@ def _run_of(record: Record) -> ReadRun:
     )  # fmt: skip
 
 
+def _anchor_at(checkpoint: LoggedCheckpoint | None) -> Anchor:
+    if checkpoint is None:
+        return Anchor()
+    return Anchor(checkpoint.end, checkpoint.record.stream, checkpoint.record.stream_position)
+
+
 class _Source:
     """One decoder over one input partition: a replay from each checkpoint at which a version took over."""
 
-    def __init__(self, log: History, spec: DecoderSpec, name: str, from_checkpoint: bool) -> None:
+    def __init__(
+        self, log: History, spec: DecoderSpec, name: str, from_checkpoint: bool, scope: _Scope = _OPEN_ENDED
+    ) -> None:
+        self.scope = scope
         self.spec = spec
         self.name = name
         self.targets: set[str] = set()
@@ -267,28 +331,42 @@ class _Source:
         self.is_strict = from_checkpoint
         """Whether another version's output must match too: upgrade checks compare the installed code with it."""
         self.states: dict[str, AuditedStream] = {}
-        if from_checkpoint:
-            starts = [log_ends(log).get(name, End(0))]
+        find_nearest = partial(list_nearest, log, self.kind, name)
+        if scope.previous is not None:
+            candidates = self._find_continuation(scope.previous)
         else:
-            starts = [End(0), *(version_range.first for version_range in self.decisions.version_ranges[1:])]
+            candidates = find_nearest(log_ends(log).get(name, End(0))) if from_checkpoint else ()
+        starts = [restore_first_usable(log, make, candidates)]
+        _, first_cut, _ = starts[0]
+        takeovers = [] if from_checkpoint else [entry.first for entry in self.decisions.version_ranges[1:]]
+        starts += (restore_first_usable(log, make, find_nearest(first)) for first in takeovers if first > first_cut.end)
         self.replays: list[_Replay] = []
         following: Cut | None = None
-        for start in reversed(starts):
-            decoder, begin = restore_nearest(log, make, name, start)
+        for decoder, begin, checkpoint in reversed(starts):
             if following is None or begin.end < following.end:
-                self.replays.insert(0, _Replay(self, decoder, begin, following))
+                self.replays.insert(0, _Replay(self, decoder, begin, following, _anchor_at(checkpoint)))
                 following = begin
         self.begin = self.replays[0].begin
+
+    def _find_continuation(self, previous: PreviousAudit) -> Iterable[LoggedCheckpoint]:
+        """Return the anchor, or earlier checkpoints if a new record refers to input before it."""
+        anchor = previous.state.anchors.get(name_pair(self.kind, self.name), Anchor())
+        if not anchor.end:
+            return ()
+        earliest = min(previous.list_affected_positions(self.log, self.kind, self.name), default=anchor.end)
+        if earliest < anchor.end:
+            return list_nearest(previous.log, self.kind, self.name, End(earliest))
+        return [read_checkpoint(previous.log, anchor.stream, anchor.stream_position)]
 
     def writes(self, target: str, stream: str) -> bool:
         """Return whether a stream of a partition is this decoder's output."""
         return self.spec.writes(target, stream, self.name)
 
-    def read_output(self, target: str) -> Iterator[Record]:
+    def read_output(self, log: History, target: str) -> Iterator[Record]:
         """Iterate over the published output that the starting checkpoint does not cover, by position."""
-        names = self.log.partitions[target].stream_ends
+        names = log.partitions[target].stream_ends
         streams = (
-            self.log.stream_records(target, name, StreamPosition(self.begin.emitted.get((target, name), 0)))
+            log.stream_records(target, name, StreamPosition(self.begin.emitted.get((target, name), 0)))
             for name in names
             if self.writes(target, name)
         )
@@ -328,7 +406,7 @@ class _Source:
 class _Replay:
     """The installed decoder over the input from the cut `begin` to the cut `following`, or to the end of the input."""
 
-    def __init__(self, source: _Source, decoder: Decoder, begin: Cut, following: Cut | None) -> None:
+    def __init__(self, source: _Source, decoder: Decoder, begin: Cut, following: Cut | None, anchor: Anchor) -> None:
         self._source = source
         self._decoder = under_quarantine(decoder, source.decisions.quarantined)
         self.begin = begin
@@ -342,6 +420,13 @@ class _Replay:
         self._next_outputs = Counter(begin.emitted)
         """The stream position of the first waiting record, by stream."""
         self._digest_cache: dict[str, bytes] = {}
+        self._verified_parts: dict[str, set[StoredPart]] = {}
+        """The parts of each replica's last snapshot, most of which its next one shares."""
+        self._is_last = following is None and source.scope.command_end > 0
+        """Whether no later replay will compare the checkpoints at or beyond the end of the input."""
+        self._has_started = False
+        self.anchor = anchor
+        """The last checkpoint that has matched in every respect, or else the one at `begin`."""
         self.unproved: UnprovedRange | None = None
 
     @property
@@ -404,23 +489,25 @@ class _Replay:
             return False
         if next(self._steps, False):
             return True
-        if self._read >= self._end:
+        if self._read >= self._end and (self._has_started or not self._is_last):
             return False
+        self._has_started = True
         self._steps = self._replay(self._read, self._end)
         self._read = self._end
         return True
 
     def _replay(self, first: End, end: End) -> Iterator[bool]:
-        """Apply the input from `first` to `end`, and compare the state at each replica checkpoint below `end`.
+        """Apply the input from `first` to `end`, and compare the state at each replica checkpoint on the way.
 
         Yields True after each run, and before a state comparison or a crash report. The output so far can then be
         compared first, so that the earliest fault is the one reported.
         """
         source = self._source
         checkpoints = checkpoints_from(source.log, self._decoder.kind, source.name, first)
-        runs = source.read_input(Position(first), end)
+        runs = source.read_input(Position(first), end) if first < end else iter(())
         run = next(runs, None)
-        passed = takewhile(lambda found: found.end < end, checkpoints)
+        due_below = source.scope.command_end if self._is_last else 0
+        passed = takewhile(lambda found: found.end < end or found.record.position < due_below, checkpoints)
         try:
             for checkpoint in chain(passed, [None]):
                 stop = end if checkpoint is None else checkpoint.end
@@ -456,7 +543,11 @@ class _Replay:
         record, named = checkpoint
         fresh = AuditedStream(COMMAND, record.stream, self._source.name, record.stream_position)
         entry = self._source.states.setdefault(record.stream, fresh)
-        if named.version != self._decoder.version:
+        if checkpoint.end > self._end:
+            raise self._reject(checkpoint, f"an input_end of at most {self._end}")
+        # A version that has never been active is no excuse, because a replica would resume from the checkpoint.
+        activated = {version_range.version for version_range in self._source.decisions.version_ranges}
+        if named.version != self._decoder.version and (named.version in activated or not activated):
             entry.other_versions += 1
             return
         digest = digest_of_state(self._decoder.snapshot(), self._digest_cache)
@@ -464,7 +555,40 @@ class _Replay:
             raise DifferenceError(
                 record, COMMAND, self._source.name, encode(msgspec.structs.replace(named, digest=digest)), named.version
             )
+        if record.position < self._source.scope.command_end and (cut := self._read_cut(checkpoint)) is not None:
+            self._compare_cut(checkpoint, cut)
         entry.equal += 1
+
+    def _read_cut(self, checkpoint: LoggedCheckpoint) -> Cut | None:
+        """Verify a checkpoint's snapshot, and return its cut. Return None if the snapshot is removed or damaged."""
+        named = checkpoint.checkpoint_record
+        try:
+            contents, parts = read_snapshot(self._source.log, named, self._verified_parts.get(named.tag, ()))
+            self._verified_parts[named.tag] = {part for part in contents.parts if part.name != OUTPUTS}
+            return read_cut(named, parts)
+        except LogError as error:
+            if error.retryable:
+                raise
+            return None
+        except ValueError as error:
+            raise self._reject(checkpoint, f"a snapshot with this digest, but: {error}") from error
+
+    def _compare_cut(self, checkpoint: LoggedCheckpoint, cut: Cut) -> None:
+        """Compare the ends of the output streams, which no digest covers. A replay from the cut skips all below."""
+        source, is_written = self._source, True
+        for destination in sorted({*cut.emitted, *self._next_outputs, *self._waiting}):
+            (target, stream), stated = destination, cut.emitted.get(destination, 0)
+            derived = self._next_outputs[destination] + len(self._waiting.get(destination, ()))
+            if target in source.targets and stated != derived:
+                raise self._reject(checkpoint, f"an end of {derived} for {target} {stream}, not {stated}")
+            stored = source.log.partitions.get(target)
+            is_written &= stored is not None and stated <= stored.stream_ends.get(stream, 0)
+        if is_written and checkpoint.end >= self.anchor.end:
+            self.anchor = _anchor_at(checkpoint)
+
+    def _reject(self, checkpoint: LoggedCheckpoint, expected: str) -> DifferenceError:
+        record, named = checkpoint
+        return DifferenceError(record, COMMAND, self._source.name, None, named.version, expected)
 
 
 _Sources = dict[tuple[str, str], _Source]
@@ -486,6 +610,7 @@ class PartitionAudit:
         partitions: Collection[str],
         from_checkpoint: bool,
         shared: _Sources | None = None,
+        scope: _Scope = _OPEN_ENDED,
     ) -> None:
         shared = {} if shared is None else shared
         self._partition = partition
@@ -493,7 +618,7 @@ class PartitionAudit:
         self._streams: dict[str, AuditedStream] = {}
         self._writers: dict[str, _Source] = {}
         self._sources = [
-            shared.get((spec.kind, name)) or _Source(log, spec, name, from_checkpoint)
+            shared.get((spec.kind, name)) or _Source(log, spec, name, from_checkpoint, scope)
             for spec in decoders
             for name in filter(spec.reads, partitions)
             if spec.output_patterns(partition, name)
@@ -511,10 +636,12 @@ class PartitionAudit:
 
         A source that starts at a checkpoint is not among them, because its input begins before the compared range.
         """
-        self.start = min((self._first_output_position(log, source) for source in self._sources), default=Position(0))
+        self.start = self._find_start(log, scope.previous)
         self.proved = End(self.start)
         self._bookkeeping = None
-        if partition == CLEARING:
+        if partition == CLEARING and scope.previous is not None:
+            self._bookkeeping = BookkeepingAudit(scope.previous.state.bookkeeping or LedgerState())
+        elif partition == CLEARING:
             view, _ = restore_stored_view(log, log.partitions[CLEARING].end if from_checkpoint else End(0))
             self._bookkeeping = BookkeepingAudit(view.state)
 
@@ -600,11 +727,25 @@ class PartitionAudit:
         """The ranges of other versions that were not reproduced. Complete once `results` has been called."""
         return [replay.unproved for source in self._sources for replay in source.replays if replay.unproved]
 
+    @property
+    def state(self) -> AuditedState:
+        """The state from which a later audit can continue. Complete once `results` has been called."""
+        anchors = {name_pair(source.kind, source.name): source.replays[-1].anchor for source in self._sources}
+        return AuditedState(anchors, None if self._bookkeeping is None else self._bookkeeping.state)
+
+    def _find_start(self, log: History, previous: PreviousAudit | None) -> Position:
+        if previous is None:
+            starts = (self._first_output_position(log, it) if it.begin.end else 0 for it in self._sources)
+            return Position(min(starts, default=0))
+        # No later than the previous end, so that a new record is found even in a stream that no decoder writes.
+        end = previous.end_of(self._partition)
+        return Position(
+            min((self._first_output_position(previous.log, it) for it in self._sources if end), default=end)
+        )
+
     def _first_output_position(self, log: History, source: _Source) -> Position:
         """Return the position of a source's first output that its starting checkpoint does not cover."""
-        if source.begin.end == 0:
-            return Position(0)
-        first = next(source.read_output(self._partition), None)
+        first = next(source.read_output(log, self._partition), None)
         return Position(log.partitions[self._partition].end) if first is None else first.position
 
     def _find_writer(self, run: ReadRun) -> _Source:

@@ -24,10 +24,9 @@ from ordinal.errors import CheckFailedError, CommandError
 from ordinal.exchange.child_watch import CHECK_INTERVAL_S, ChildWatch
 from ordinal.exchange.hosting.termination import SUPERVISOR_PID, exit_with_supervisor
 from ordinal.exchange.streams.api import LogError
+from ordinal.exchange.streams.api import Progress as Progress
 from ordinal.exchange.telemetry.log import set_up_logging
 
-Progress = Callable[[str, int, int], None]
-"""Called with the partition, the number of records compared or skipped, and the total."""
 _Result = TypeVar("_Result")
 Task = Callable[[Progress], _Result]
 

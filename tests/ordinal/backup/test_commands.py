@@ -55,7 +55,7 @@ def ordinal(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.Capt
 def test_backup_is_private_and_has_no_preallocated_space(ordinal: Command) -> None:
     files = {str(path): stat.S_IMODE(path.stat().st_mode) for path in Path("backup").rglob("*") if path.is_file()}
     names = ("config/demo.credentials.toml", "config/venue.toml", SEGMENT, "manifest.json", "ordinal-backup")
-    assert files == {f"backup/{name}": 0o600 for name in names}
+    assert files == {f"backup/{name}": 0o600 for name in ("audit.json", *names)}
     assert Path("backup", SEGMENT).read_bytes() == Path("data", SEGMENT).read_bytes()[:-4096]
     assert ordinal("backup", "venue.toml", "backup", "--data", "data") == (
         2, "backup: not empty; allowed: a new or empty directory\n",

@@ -319,7 +319,7 @@ async def activate_matcher(directory: Path, *versions: str) -> None:
 async def test_equal_bytes_prove_the_output_of_another_version(tmp_path: Path) -> None:
     await sequence_trade(tmp_path)
     await activate_matcher(tmp_path, "0")
-    assert audit_venue(demo_venue(), tmp_path, "sym-1", lambda *_: None) == (TAPES[:2], [], None)
+    assert audit_venue(demo_venue(), tmp_path, "sym-1", lambda *_: None)[:2] == (TAPES[:2], [])
 
 
 async def write_upgrade(directory: Path, *answered: int) -> None:

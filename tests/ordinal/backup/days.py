@@ -1,0 +1,84 @@
+"""Trading days of real replicas, in the small segments of the data directory `data`."""
+
+import asyncio
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+
+from ordinal.exchange.decoding.checkpoints.checkpointer import encode_in_process
+from ordinal.exchange.decoding.decoder import Decoder
+from ordinal.exchange.decoding.driver import DecoderDriver
+from ordinal.exchange.decoding.runner import CheckpointLimits
+from ordinal.exchange.matching.matcher import Matcher
+from ordinal.exchange.partitioners.user_partitioner import UserPartitioner
+from ordinal.exchange.records.codec import encode
+from ordinal.exchange.records.trading.order_entry import OrderType, Side, TimeInForce
+from ordinal.exchange.streams.access import Access
+from ordinal.exchange.streams.api import COMMITTED_1
+from ordinal.exchange.streams.limits import StreamLimits
+from ordinal.exchange.streams.local.replication.repair import load_accepted_loss
+from ordinal.exchange.streams.local.storage.disk import DISK
+from ordinal.exchange.streams.local.storage.retainer import retain
+from ordinal.exchange.streams.local.storage.segment import list_segments
+from ordinal.exchange.streams.retention import Retention
+from tests.kit.configs import demo_venue
+from tests.kit.local_streams import append, client, sequencer
+from tests.kit.logs import REFDATA
+from tests.kit.records import new_order
+from tests.kit.waiting import until
+
+DATA = Path("data")
+CHECKPOINTS = "checkpoints/matcher/sym-1/a"
+_ONLY_AT_THE_END = CheckpointLimits(checkpoint_records=2**62, checkpoint_s=2**32)
+
+
+def run_day(
+    *extra: tuple[str, str, bytes],
+    orders: int = 4,
+    matcher: Callable[[str], Decoder] = Matcher,
+    symbols: str = "sym-1",
+    added: tuple[str, ...] = (),
+) -> None:
+    """Answer orders in the partition `symbols`, and take checkpoints. Then append `extra`, and seal the segment.
+
+    `extra` has the partition, stream and payload of each record. `added` are partitions that the demo lacks.
+    """
+    partitions, data = (*demo_venue().partitions, *added), DATA.absolute()
+    access = tuple(Access("author", name, ("*",), ("*",)) for name in partitions)
+    limits, loss = StreamLimits(level_interval_ms=1), load_accepted_loss(data)
+
+    async def run() -> None:
+        async with (
+            asyncio.timeout(60),
+            sequencer(data, limits, partitions=partitions, access=access, loss=loss) as running,
+            client(data, "author") as author,
+        ):
+            inputs = running.appenders[symbols]
+            if not inputs.end:
+                await append(author, symbols, "refdata", REFDATA[0][3])
+            if orders:
+                await append(author, symbols, "orders/ACME/ACME-1", map(_order, range(inputs.end, inputs.end + orders)))
+            for make in (matcher, UserPartitioner) if orders else ():
+                clients, end = dict.fromkeys(partitions, author), inputs.end
+                replica = DecoderDriver(
+                    partial(make, symbols), symbols, "a", COMMITTED_1, clients, _ONLY_AT_THE_END, encode_in_process
+                )
+                await replica.start()
+                await until(lambda replica=replica, end=end: replica.status().position >= end)
+                await replica.finish()
+            for partition, stream, payload in [*extra, ("session", "close", b"")]:
+                await append(author, partition, stream, [payload])
+            running.log.seal_segment()
+            await append(author, "session", "night", [b""])
+
+    asyncio.run(run())
+
+
+def _order(number: int) -> bytes:
+    return encode(new_order(1, number, f"C{number}", None, "ALFA", Side.BUY, OrderType.LIMIT, TimeInForce.GOOD_TILL_CANCEL, 5, 1050))
+
+
+def apply_retention(history: str, segments: int) -> None:
+    """Archive or remove the first segments."""
+    for segment in list_segments(DISK, DATA / "log")[:segments]:
+        retain(DISK, segment, Retention(history, permanent=("refdata",)), {})
