@@ -5,6 +5,7 @@ Queries need a history of orders, and are in `queries.py`.
 """
 
 import asyncio
+import shutil
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
@@ -109,6 +110,28 @@ async def _place_and_cancel(client: FixClient) -> None:
     await client.until(f"|11=C{cl_ord_id}|")
 
 
+async def back_up(trial: Trial) -> None:
+    """Take a full backup, and then one with nothing but ticks to add. That leaves what a backup costs for each file."""
+    venue, benchmark = trial.venue, psutil.Process()
+    previous, backup = (str(trial.config.with_name(name)) for name in ("previous-backup", "backup"))
+
+    def run(*arguments: str) -> tuple[float, int]:
+        """Return the CPU seconds and the bytes read of all commands so far."""
+        venue.output("backup", *arguments, "--port-base", str(venue.port_base))
+        times = benchmark.cpu_times()
+        return times.children_user + times.children_system, benchmark.io_counters().read_chars
+
+    event = "A backup with `--previous`"
+    cpu_before_s, bytes_before = run(previous)
+    async with trial.measure(event):
+        cpu_s, read_bytes = run(backup, "--previous", previous)
+    cost = trial.costs[event]
+    read_mb = cost.read_mb + (read_bytes - bytes_before) / 1e6
+    trial.costs[event] = cost._replace(cpu_s=cost.cpu_s + cpu_s - cpu_before_s, read_mb=read_mb)
+    for directory in (previous, backup):
+        shutil.rmtree(directory)
+
+
 async def crash(trial: Trial) -> None:
     """Kill all processes at once, and start the venue again."""
     for process in list_processes(trial.venue):
@@ -141,7 +164,7 @@ async def _wait_for_checkpoints(venue: RunningVenue) -> None:
 
 
 Event = Callable[[Trial], Awaitable[None]]
-EVENTS: tuple[Event, ...] = (scrape, log_on, restart_each_process, crash, write_checkpoints)
+EVENTS: tuple[Event, ...] = (scrape, log_on, restart_each_process, crash, back_up, write_checkpoints)
 
 
 def measure(options: Options, scratch: Path) -> list[Table]:

@@ -15,7 +15,7 @@ import uvloop
 
 from bench.age import probe
 from bench.age.generator import wait_until_healthy
-from bench.age.trading import BUYER, FIRST_DAY_SESSION, SYMBOL, TradedVenue, generate_trading
+from bench.age.trading import BUYER, FIRST_DAY_SESSION, SYMBOL, TradedVenue, generate_trading, trade_day
 from bench.age.usage import read_usage
 from bench.options import Options
 from docs.generators.figures import Cell, Table, format_cell
@@ -146,6 +146,15 @@ async def look_up_orders(trial: QueryTrial) -> None:
         raise VenueError(f"the lookups found {found}")
 
 
+async def back_up_day(trial: QueryTrial) -> None:
+    """Take a full backup, trade for a day, and take the next backup."""
+    previous, backup = (str(trial.venue.data.with_name(name)) for name in ("previous-backup", "backup"))
+    trial.run("backup", previous)
+    await trade_day(trial.venue, "BACKUP", trial.traded.orders_per_day)
+    async with trial.measure("The daily backup"):
+        trial.run("backup", backup, "--previous", previous)
+
+
 Query = Callable[[QueryTrial], Awaitable[None]]
 QUERIES: tuple[Query, ...] = (
     trace_orders,
@@ -154,6 +163,7 @@ QUERIES: tuple[Query, ...] = (
     export_day,
     look_up_orders,
     # Those that trade come last, because every command reads the unsealed segment.
+    back_up_day,
 )
 
 

@@ -4,6 +4,7 @@ import asyncio
 import os
 import re
 import secrets
+import shutil
 import signal
 from contextlib import AbstractAsyncContextManager
 from pathlib import Path
@@ -51,12 +52,16 @@ async def back_up_while_trading(venue: RunningVenue, backup: Path) -> FixClient:
     acme, bolt = await venue.logged_on("ACME-1"), await venue.logged_on("BOLT-1")
     await acme.order("resting", "sell 5 ALFA 11.00")
     await trade(acme, bolt)
+    previous = backup.with_name("previous")
+    code, output = await asyncio.to_thread(run, venue, "backup", str(previous))
+    assert code == 0, output
     os.kill(int(re.findall(r"NATS server pid (\d+)", venue.printed)[-1]), signal.SIGTERM)
-    backing_up = asyncio.create_task(asyncio.to_thread(run, venue, "backup", str(backup)))
+    backing_up = asyncio.create_task(asyncio.to_thread(run, venue, "backup", str(backup), "--previous", str(previous)))
     while not backing_up.done():
         await trade(acme, bolt)
         await asyncio.sleep(0.02)
-    assert (backing_up.result()[0], "audit: no difference in" in backing_up.result()[1]) == (0, True), backing_up
+    assert (backing_up.result()[0], "it continues the audit" in backing_up.result()[1]) == (0, True), backing_up
+    shutil.rmtree(previous)
     await trade(acme, bolt)
     return acme
 
@@ -129,7 +134,6 @@ def test_cluster_is_restored_from_a_backup_taken_while_it_trades(tmp_path: Path)
         assert (code, "rejected this process" in refusal) == (1, True), refusal
     audit = ordinal("audit", str(backup))
     assert audit.returncode == 0, audit.stderr
-    (tmp_path / "digests").write_text(audit.stdout)
 
     with RunningVenue(data, config) as venue:
         restore(venue, backup)
@@ -140,6 +144,9 @@ def test_cluster_is_restored_from_a_backup_taken_while_it_trades(tmp_path: Path)
         check_http_clients(venue, *cursors)
         code, refusal = run(venue, "restore", str(backup))
         assert (code, "jetstream.generation: 7 already has logs" in refusal) == (2, True), refusal
+        code, output = run(venue, "backup", str(tmp_path / "next"), "--previous", str(backup))
+        assert code == 0, output
+        (tmp_path / "digests").write_text(audit.stdout + output)
         code, output = run(venue, "audit", "--verify", str(tmp_path / "digests"))
         assert code == 0, output
 

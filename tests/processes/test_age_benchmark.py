@@ -24,7 +24,9 @@ SEARCH_RECORDS = 4 * ORDERS_PER_DAY
 @pytest.mark.long
 async def test_no_event_loads_an_index_for_each_day_or_segment(tmp_path: Path) -> None:
     async def measure(name: str, age: Age) -> dict[str, int]:
-        costs = await comparison.measure_events(await generate(tmp_path / name, age))
+        # A backup does not read through the sequencer, which counts the indexes. The next test covers it.
+        events = [event for event in comparison.EVENTS if event is not comparison.back_up]
+        costs = await comparison.measure_events(await generate(tmp_path / name, age), events)
         return {event: cost.indexes_loaded for event, cost in costs.items()}
 
     young, old = await measure("young", OLD.young), await measure("old", OLD)

@@ -735,8 +735,9 @@ class PartitionAudit:
 
     def _find_start(self, log: History, previous: PreviousAudit | None) -> Position:
         if previous is None:
-            starts = (self._first_output_position(log, it) if it.begin.end else 0 for it in self._sources)
-            return Position(min(starts, default=0))
+            if not any(source.begin.end for source in self._sources):
+                return Position(0)
+            return min(self._first_output_position(log, source) for source in self._sources)
         # No later than the previous end, so that a new record is found even in a stream that no decoder writes.
         end = previous.end_of(self._partition)
         return Position(

@@ -75,7 +75,11 @@ def run_day(
 
 
 def _order(number: int) -> bytes:
-    return encode(new_order(1, number, f"C{number}", None, "ALFA", Side.BUY, OrderType.LIMIT, TimeInForce.GOOD_TILL_CANCEL, 5, 1050))
+    return encode(
+        new_order(
+            1, number, f"C{number}", None, "ALFA", Side.BUY, OrderType.LIMIT, TimeInForce.GOOD_TILL_CANCEL, 5, 1050
+        )
+    )
 
 
 def apply_retention(history: str, segments: int) -> None:

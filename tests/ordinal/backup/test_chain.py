@@ -86,21 +86,20 @@ def check_fails(ordinal: Command, number: int, error: str) -> None:
     assert hash_files(Path(str(number - 1))) == before
 
 
-@pytest.mark.parametrize("history", [None, ARCHIVE, REMOVE])
-def test_last_of_five_backups_is_restored_alone(ordinal: Command, history: str | None) -> None:
+@pytest.mark.parametrize("history", [ARCHIVE, REMOVE])
+def test_last_of_five_backups_is_restored_alone(ordinal: Command, history: str) -> None:
     Path("whole/log").mkdir(parents=True)
     for day in range(2, 6):
         run_day()
         for segment in DATA.glob("log/*.log"):
             shutil.copy(segment, "whole/log")
-        if history:
-            apply_retention(history, day - 1)  # with the checkpoints from which the audit continues
+        apply_retention(history, day - 1)  # with the checkpoints from which the audit continues
         output = back_up(ordinal, day)
         assert count_compared(output) == ONE_DAY
     digests = select_lines(output, "digest")
     assert (len(digests), digests) == (7, select_lines(ordinal("audit --data whole")[1], "digest"))
-    oldest = Path("5", FIRST).with_suffix(".archive" if history else ".log")
-    assert oldest.stat().st_nlink == (4 if history else 5)
+    oldest = Path("5", FIRST).with_suffix(".archive")
+    assert oldest.stat().st_nlink == 4
     assert {file.stat().st_nlink for file in DATA.glob("log/*")} == {1}
     for directory in ("1", "2", "3", "4", "data"):
         shutil.rmtree(directory)
@@ -110,6 +109,7 @@ def test_last_of_five_backups_is_restored_alone(ordinal: Command, history: str |
     assert "it continues the audit of 5" in back_up(ordinal, 6)
 
 
+@pytest.mark.long
 def test_workers_continue_the_audit(ordinal: Command, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("ordinal.history.audit.workers.MIN_RECORDS", 0)
     monkeypatch.setattr("ordinal.backup.count_usable_cpus", lambda: 4)
@@ -185,12 +185,11 @@ def test_chain_passes_an_upgrade_and_repeats_what_is_not_proved(
 
 
 def test_added_partition_does_not_need_the_old_records_of_others(ordinal: Command, tmp_path: Path) -> None:
-    run_day()
-    apply_retention(REMOVE, 1)
-    back_up(ordinal, 2)
+    remove_second_day(ordinal)
+    back_up(ordinal, 3)
     write_demo(tmp_path, append="\n[partition.sym-3]\n", layout="single")
     run_day(symbols="sym-3", added=("sym-3",))
-    output = back_up(ordinal, 3)
+    output = back_up(ordinal, 4)
     assert (count_compared(output), "digest sym-3 15 " in output) == (ONE_DAY, True)
 
 
@@ -205,14 +204,21 @@ def test_records_that_no_backup_has_are_reported(ordinal: Command) -> None:
     assert "these audits began at the checkpoints of " in output
 
 
-def test_segment_that_was_put_back_is_reported(ordinal: Command) -> None:
+def remove_second_day(ordinal: Command) -> None:
+    """Take the backup `2`, run a third day and remove the earlier ones. The first stays, for its reference data."""
     run_day()
-    apply_retention(REMOVE, 1)
     back_up(ordinal, 2)
-    for file in Path("1/log").glob("segment-00000001.*"):
+    run_day()
+    apply_retention(REMOVE, 2)
+
+
+def test_segment_that_was_put_back_is_reported(ordinal: Command) -> None:
+    remove_second_day(ordinal)
+    back_up(ordinal, 3)
+    for file in Path("2/log").glob("segment-00000002.*"):
         shutil.copy(file, DATA / "log")
-    assert f"NOT PROVED: 3/{FIRST}: has old records that the previous backup lacks" in back_up(ordinal, 3)
-    assert ordinal("audit 3")[0] == 0
+    assert f"NOT PROVED: 4/{SECOND}: has old records that the previous backup lacks" in back_up(ordinal, 4)
+    assert ordinal("audit 4")[0] == 0
 
 
 def test_log_that_was_recovered_in_other_segments_continues_the_chain(ordinal: Command) -> None:
@@ -250,15 +256,14 @@ def test_damage_fails_until_it_is_accepted(ordinal: Command) -> None:
     assert ordinal("audit 3")[0] == 0
 
 
-@pytest.mark.parametrize(("number", "error"), [(0, "has another index"), (1, "does not match its segment")])
+@pytest.mark.parametrize(("number", "error"), [(1, "has another index"), (2, "does not match its segment")])
 def test_forged_index_fails(ordinal: Command, number: int, error: str) -> None:
-    run_day()
-    apply_retention(REMOVE, 1 - number)
+    remove_second_day(ordinal)
     segment = list_segments(DISK, DATA / "log")[number]
     index, table = load_index(DISK, segment) or pytest.fail("the segment is not sealed")
     blocks, partitions, streams = index.to_fields()
     segment.index_path.write_bytes(encode_index(SegmentIndex.from_fields([blocks, partitions, streams[1:]]), table))
-    check_fails(ordinal, 2, error)
+    check_fails(ordinal, 3, error)
 
 
 @pytest.mark.parametrize(

@@ -8,13 +8,13 @@ from pathlib import Path
 
 import pytest
 
-from ordinal.exchange.hosting.cluster_storage import verify_saved_logs
+from ordinal.exchange.hosting.cluster_storage import compare_saved_logs, verify_saved_logs
 from ordinal.exchange.hosting.engine import open_saved_history
 from ordinal.exchange.hosting.local_storage import NotApplicableError
 from ordinal.exchange.records.platform.epochs import decode_records_lost
 from ordinal.exchange.records.positions import Position, StreamPosition
 from ordinal.exchange.streams.address import JetStreamAddress
-from ordinal.exchange.streams.api import HistoryRemovedError, LogError
+from ordinal.exchange.streams.api import HistoryRemovedError, LogError, ignore_progress
 from ordinal.exchange.streams.jetstream import log_transfer
 from ordinal.exchange.streams.jetstream.connection import Connection
 from ordinal.exchange.streams.jetstream.history import JetStreamHistory
@@ -65,6 +65,25 @@ async def test_restored_log_has_the_same_records_and_skips_positions(venue: Venu
     await restore(second := next_generation(first), tmp_path / "second")
     *records, later = JetStreamHistory(second, ADMIN, PARTITIONS).records("sym-1")
     assert (records, later.position > last.position + 1) == ([*writer.records, last], True)
+
+
+async def test_old_records_are_compared_with_the_previous_backup(venue: Venue, tmp_path: Path) -> None:
+    writer, old, new = venue.writers["sym-1"], tmp_path / "old", tmp_path / "new"
+    await writer.write_randomly(STREAMS, 8)
+    cutoff = time.time_ns()
+    await writer.write_randomly(STREAMS, 4)
+    await save(venue.admin.address, old)
+    kept = writer.of("emergency/monitor")[0], writer.of("tape")[-1]
+    await writer.write_randomly(STREAMS, 2)
+    await venue.retain(after_ns=cutoff - time.time_ns() + HOUR_NS, passes=1)
+    await save(venue.admin.address, new)
+    compare_saved_logs(new, old, open_saved_history(old), ignore_progress)
+    file = new / "saved-logs/sym-1.messages"
+    saved = file.read_bytes()
+    for record in kept:
+        file.write_bytes(saved.replace(record.payload, b"forged"))
+        with pytest.raises(LogError, match=f"has another record at position {record.position}$"):
+            compare_saved_logs(new, old, open_saved_history(old), ignore_progress)
 
 
 @pytest.mark.parametrize("passes", [1, 2], ids=["floor", "purged"])

@@ -289,7 +289,7 @@ async def sequence_three_orders(directory: Path) -> list[bytes]:
 
 async def test_checkpoint_within_a_run_is_compared(tmp_path: Path) -> None:
     await write_log(tmp_path, [("sym-1", "tape", "a", await sequence_three_orders(tmp_path))])
-    await write_checkpoint(tmp_path, 10)
+    await write_checkpoint(tmp_path, 10, tape_end=1)
     assert [(entry.stream, entry.equal) for entry in audit(tmp_path, "sym-1")] == [
         ("tape", 3), ("heartbeat", 0), ("checkpoints/matcher/sym-1/a", 1),
     ]  # fmt: skip

@@ -7,11 +7,13 @@ import pytest
 from msgspec.structs import replace
 
 from ordinal.config.loader import load_venue
+from ordinal.exchange.hosting.engine import open_local_history
 from ordinal.exchange.ledger.state import LedgerState
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.ledger.operations import Deposit
 from ordinal.exchange.records.ledger.transactions import Status
 from ordinal.history.audit.bookkeeping import BookkeepingAudit, BookkeepingError
+from ordinal.history.audit.continuation import PreviousAudit
 from ordinal.history.audit.replay import DifferenceError, audit_venue, format_audit_result
 from tests.exchange.ledger.service.harness import funded_venue
 from tests.kit.clearing_partition import funded
@@ -41,10 +43,7 @@ def test_each_rule_is_checked(changes: dict, entry_changes: dict, message: str) 
         audit.check(3, encode(replace(deposit, entries=entries, **changes)))
 
 
-@pytest.mark.parametrize("from_checkpoint", [False, True])
-async def test_an_error_shared_by_the_transactor_and_the_replay_is_found(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, from_checkpoint: bool
-) -> None:
+def lose_a_balance(monkeypatch: pytest.MonkeyPatch) -> None:
     apply_entries = LedgerState.apply_entries
 
     def apply_and_lose_a_balance(state: LedgerState, transaction_id: int, *arguments: Any) -> None:
@@ -52,11 +51,18 @@ async def test_an_error_shared_by_the_transactor_and_the_replay_is_found(
         if transaction_id == 5:
             state.accounts["alice"].balances.clear()
 
+    monkeypatch.setattr(LedgerState, "apply_entries", apply_and_lose_a_balance)
+
+
+@pytest.mark.parametrize("from_checkpoint", [False, True])
+async def test_an_error_shared_by_the_transactor_and_the_replay_is_found(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, from_checkpoint: bool
+) -> None:
     def audit() -> str:
         report = audit_venue(load_venue(LEDGER), tmp_path, None, lambda *_: None, from_checkpoint)
         return format_audit_result(report.streams[0])
 
-    monkeypatch.setattr(LedgerState, "apply_entries", apply_and_lose_a_balance)
+    lose_a_balance(monkeypatch)
     async with funded_venue(tmp_path) as venue:
         await venue.checkpoint()
         await venue.submit(Deposit("alice", "USD", 1))
@@ -66,3 +72,18 @@ async def test_an_error_shared_by_the_transactor_and_the_replay_is_found(
         audit()
     assert error.value.lines[0].endswith("transactions[5] differs from the bookkeeping rules")
     assert error.value.lines[2] == "  derived: a total of 10003 for 'alice' in 'USD', not 2"
+
+
+async def test_continued_audit_does_not_take_balances_from_a_checkpoint(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    lose_a_balance(monkeypatch)
+    config = load_venue(LEDGER)
+    async with funded_venue(tmp_path) as venue:
+        await venue.submit(Deposit("alice", "USD", 1))
+        await venue.checkpoint()
+        state = audit_venue(config, tmp_path, None, lambda *_: None).state
+        previous = PreviousAudit(open_local_history(tmp_path), state)
+        await venue.submit(Deposit("alice", "USD", 2))
+    with pytest.raises(DifferenceError, match="a total of 10003 for 'alice' in 'USD', not 2"):
+        audit_venue(config, tmp_path, None, lambda *_: None, previous=previous)
