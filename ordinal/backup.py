@@ -310,7 +310,8 @@ def _write_backup(
     else:
         _save_cluster_logs(venue, data_dir, backup, progress)
     last_time, has_all_history, notices = _verify_copy(backup, previous, progress)
-    audit = audit_backup(copied_venue, backup, last_time, previous, progress, max(1, count_usable_cpus() // 2))
+    jobs = max(1, count_usable_cpus() // 2)
+    audit = audit_backup(copied_venue, backup, last_time, previous, progress, jobs, has_all_history=has_all_history)
     with create_file(backup / AUDIT_FILE) as file:
         file.write(msgspec.json.encode(audit.saved) + b"\n")
     reused = {} if previous is None else previous.reused

@@ -148,7 +148,14 @@ class BackupAudit(NamedTuple):
 
 
 def audit_backup(
-    venue: Venue, backup: Path, last_time: UtcNs, previous: PreviousBackup | None, progress: Progress, jobs: int
+    venue: Venue,
+    backup: Path,
+    last_time: UtcNs,
+    previous: PreviousBackup | None,
+    progress: Progress,
+    jobs: int,
+    *,
+    has_all_history: bool,
 ) -> BackupAudit:
     """Audit the records that `previous` lacks, or all. The backup's files must have been verified.
 
@@ -159,7 +166,8 @@ def audit_backup(
     start = None if previous is None else PreviousAudit(previous.log, earlier.state)
     digests, gaps = _extend_digests(log, earlier.digests, start, count_progress(log, start, progress))
     # The state partition counts too, because a replay needs a snapshot at each change of a decoder's version.
-    has_gap = not gaps.isdisjoint([COMMAND, STATE, *venue.audited_partitions])
+    needed = [COMMAND, STATE, *venue.audited_partitions]
+    has_gap = not (has_all_history if previous is None else gaps.isdisjoint(needed))
     try:
         report = audit_venue(venue, backup, None, progress, has_gap, jobs, previous=None if has_gap else start)
     except HistoryRemovedError as error:

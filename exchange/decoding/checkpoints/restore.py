@@ -2,6 +2,7 @@
 
 from bisect import bisect_right
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping
+from contextlib import suppress
 from heapq import merge
 from itertools import islice
 from typing import NamedTuple, Protocol, TypeVar
@@ -33,6 +34,8 @@ from ordinal.exchange.telemetry.log import Logger, logger
 from ordinal.exchange.telemetry.reasons import reason_of
 
 _State = TypeVar("_State")
+_MAX_READ_AHEAD = 1_024
+"""The most records that are read before a table of contents says which of them are needed."""
 
 
 class Restorable(Protocol):
@@ -60,6 +63,12 @@ class LoggedCheckpoint(NamedTuple):
         """The input end that the checkpoint covers."""
         return End(self.checkpoint_record.input_end)
 
+    @property
+    def snapshot_stream(self) -> str:
+        """The stream of the state partition that has the snapshot."""
+        named = self.checkpoint_record
+        return snapshot_stream(named.decoder, named.partition, named.tag)
+
 
 def restore_nearest(log: History, make: Callable[[], DecoderT], partition: str, end: End) -> tuple[DecoderT, Cut]:
     """Restore a decoder from any replica's last checkpoint at or below the input `end`. Return it and its cut.
@@ -85,7 +94,7 @@ def restore_first_usable(
     for checkpoint in checkpoints:
         decoder = make()
         try:
-            _, parts = read_snapshot(log, checkpoint.checkpoint_record)
+            parts = LoggedSnapshots(log, checkpoint.snapshot_stream).read_changed(checkpoint.checkpoint_record)
             decoder.restore(decompress_parts(parts))
             return decoder, read_cut(checkpoint.checkpoint_record, parts), checkpoint
         except (ValueError, LogError):
@@ -149,25 +158,54 @@ def _end(checkpoint: LoggedCheckpoint) -> End:
     return checkpoint.end
 
 
-def read_snapshot(
-    log: History, checkpoint_record: Checkpoint, omitted: Container[StoredPart] = ()
-) -> tuple[Contents, Mapping[str, Compressed]]:
-    """Return a checkpoint's table of contents and its verified parts. Raises UnusableSnapshotError or LogError."""
-    stream = snapshot_stream(checkpoint_record.decoder, checkpoint_record.partition, checkpoint_record.tag)
+class LoggedSnapshots:
+    """Reads one replica's snapshots from a `History`.
 
-    def payloads(first: int, count: int) -> list[bytes]:
-        if not count:
-            return []
-        return [record.payload for record in islice(log.stream_records(STATE, stream, StreamPosition(first)), count)]
+    Consecutive snapshots take one pass over the stream, because finding a position in a cluster's log is slow.
+    """
 
-    contents = read_contents(
-        checkpoint_record, payloads(checkpoint_record.contents_position, checkpoint_record.contents_pieces)
-    )
-    return contents, {
-        part.name: read_part(part, payloads(part.at, part.pieces), payloads(part.changes_at, part.changes_pieces))
-        for part in contents.parts
-        if part not in omitted
-    }
+    def __init__(self, log: History, stream: str) -> None:
+        self._log = log
+        self._stream = stream
+        self._records: Iterator[Record] = iter(())
+        self._next_position: int | None = None
+        self._last_end: int | None = None
+        self._parts: Container[StoredPart] = ()
+        self._payloads: dict[int, bytes] = {}
+        """By stream position. Between two reads, these are the records that the next snapshot may share."""
+
+    def read_changed(self, checkpoint: Checkpoint) -> Mapping[str, Compressed]:
+        """Return the verified parts that the previous call's snapshot did not have, and any part OUTPUTS.
+
+        Raises UnusableSnapshotError or LogError.
+        """
+        at, last_end = checkpoint.contents_position, self._last_end
+        self._last_end = at + checkpoint.contents_pieces
+        if last_end is not None and at - last_end <= _MAX_READ_AHEAD:
+            with suppress(LogError):  # it recurs below if the snapshot needs the record
+                self._read(last_end, at - last_end)
+        stored = read_contents(checkpoint, self._read(at, checkpoint.contents_pieces)).parts
+        changed = {
+            it.name: read_part(it, self._read(it.at, it.pieces), self._read(it.changes_at, it.changes_pieces))
+            for it in stored
+            if it.name == OUTPUTS or it not in self._parts
+        }
+        self._parts = set(stored)
+        ranges = [each for it in stored for each in ((it.at, it.pieces), (it.changes_at, it.changes_pieces))]
+        self._payloads = {at: self._payloads[at] for first, count in ranges for at in range(first, first + count)}
+        return changed
+
+    def _read(self, first: int, count: int) -> list[bytes]:
+        for position in range(first, first + count):
+            if position in self._payloads:
+                continue
+            if position != self._next_position:
+                self._records = self._log.stream_records(STATE, self._stream, StreamPosition(position))
+            self._next_position = None  # an error ends the iterator
+            if (record := next(self._records, None)) is None:
+                raise UnusableSnapshotError(f"{STATE} {self._stream} has no position {position}")
+            self._payloads[position], self._next_position = record.payload, position + 1
+        return [self._payloads[position] for position in range(first, first + count)]
 
 
 async def restore_latest_parts(

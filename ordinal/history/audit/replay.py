@@ -26,13 +26,13 @@ from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError
 from ordinal.exchange.decoding.checkpoints.restore import (
     LoggedCheckpoint,
+    LoggedSnapshots,
     checkpoints_from,
     list_nearest,
     read_checkpoint,
-    read_snapshot,
     restore_first_usable,
 )
-from ordinal.exchange.decoding.checkpoints.stored_snapshot import OUTPUTS, StoredPart, digest_of_state, read_cut
+from ordinal.exchange.decoding.checkpoints.stored_snapshot import digest_of_state, read_cut
 from ordinal.exchange.decoding.decisions import logged_decisions
 from ordinal.exchange.decoding.decoder import Decoder, DecoderSpec
 from ordinal.exchange.decoding.runner import Cut, DecoderCrashedError, apply_run, under_quarantine
@@ -420,8 +420,7 @@ class _Replay:
         self._next_outputs = Counter(begin.emitted)
         """The stream position of the first waiting record, by stream."""
         self._digest_cache: dict[str, bytes] = {}
-        self._verified_parts: dict[str, set[StoredPart]] = {}
-        """The parts of each replica's last snapshot, most of which its next one shares."""
+        self._open_snapshots = cache(partial(LoggedSnapshots, source.log))
         self._is_last = following is None and source.scope.command_end > 0
         """Whether no later replay will compare the checkpoints at or beyond the end of the input."""
         self._has_started = False
@@ -563,9 +562,7 @@ class _Replay:
         """Verify a checkpoint's snapshot, and return its cut. Return None if the snapshot is removed or damaged."""
         named = checkpoint.checkpoint_record
         try:
-            contents, parts = read_snapshot(self._source.log, named, self._verified_parts.get(named.tag, ()))
-            self._verified_parts[named.tag] = {part for part in contents.parts if part.name != OUTPUTS}
-            return read_cut(named, parts)
+            return read_cut(named, self._open_snapshots(checkpoint.snapshot_stream).read_changed(named))
         except LogError as error:
             if error.retryable:
                 raise

@@ -75,11 +75,8 @@ def run_day(
 
 
 def _order(number: int) -> bytes:
-    return encode(
-        new_order(
-            1, number, f"C{number}", None, "ALFA", Side.BUY, OrderType.LIMIT, TimeInForce.GOOD_TILL_CANCEL, 5, 1050
-        )
-    )
+    terms = Side.BUY, OrderType.LIMIT, TimeInForce.GOOD_TILL_CANCEL, 5, 1050
+    return encode(new_order(1, number, f"C{number}", None, "ALFA", *terms))
 
 
 def apply_retention(history: str, segments: int) -> None:
