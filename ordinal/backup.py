@@ -334,7 +334,7 @@ def _verify_copy(
         last_time, has_all_history = _verify_logs(backup, progress)
     else:
         last_time, has_all_history = verify_logs(backup, progress, reused)
-        has_all_history &= previous.has_all_history
+        has_all_history = has_all_history and previous.has_all_history
     if not has_saved_logs(backup) and (problem := find_misleading_file(backup, progress, reused)):
         raise CheckFailedError(problem)
     notice = "has old records that the previous backup lacks; audit this backup to verify them"

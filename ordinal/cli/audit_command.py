@@ -88,9 +88,7 @@ def audit(
         remedy = "pass --from-checkpoint, or audit a backup that has them"
         raise CheckFailedError(f"the first records are no longer in the log: {error}; {remedy}") from error
     if as_json:
-        streams = [asdict(entry) for entry in audited]
-        not_proved = [entry._asdict() for entry in unproved]
-        print(json.dumps({"difference": None, "streams": streams, "not_proved": not_proved} | digests.to_json()))
+        _print_json(audited, unproved, digests)
     else:
         _print_audited(audited, digests, from_checkpoint or follow)
         for name, end in proved.items():
@@ -129,6 +127,12 @@ def _check_log_files(data_dir: Path, progress: Progress) -> None:
         raise CheckFailedError(reason_of(error)) from error
     if problem:
         raise CheckFailedError(problem)
+
+
+def _print_json(audited: list[AuditedStream], unproved: list[UnprovedRange], digests: DigestReport) -> None:
+    streams = [asdict(entry) for entry in audited]
+    not_proved = [entry._asdict() for entry in unproved]
+    print(json.dumps({"difference": None, "streams": streams, "not_proved": not_proved} | digests.to_json()))
 
 
 def _print_audited(audited: list[AuditedStream], digests: DigestReport, quick: bool) -> None:

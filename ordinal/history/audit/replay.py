@@ -44,6 +44,7 @@ from ordinal.exchange.records.ledger.names import TRANSACTIONS
 from ordinal.exchange.records.partitions import CLEARING, COMMAND
 from ordinal.exchange.records.positions import Destination, End, Outputs, Position, Record, StreamPosition
 from ordinal.exchange.streams.api import History, LogError, ReadRun
+from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.history.audit.bookkeeping import BookkeepingAudit, BookkeepingError
 from ordinal.history.audit.continuation import Anchor, AuditedState, JoinedHistory, PreviousAudit, name_pair
 from ordinal.history.audit.digests import DigestPlan, DigestReport, DigestRequest
@@ -568,7 +569,7 @@ class _Replay:
                 raise
             return None
         except ValueError as error:
-            raise self._reject(checkpoint, f"a snapshot with this digest, but: {error}") from error
+            raise self._reject(checkpoint, f"a snapshot with this digest, but: {reason_of(error)}") from error
 
     def _compare_cut(self, checkpoint: LoggedCheckpoint, cut: Cut) -> None:
         """Compare the ends of the output streams, which no digest covers. A replay from the cut skips all below."""
@@ -579,7 +580,8 @@ class _Replay:
             if target in source.targets and stated != derived:
                 raise self._reject(checkpoint, f"an end of {derived} for {target} {stream}, not {stated}")
             stored = source.log.partitions.get(target)
-            is_written &= stored is not None and stated <= stored.stream_ends.get(stream, 0)
+            if stored is None or stated > stored.stream_ends.get(stream, 0):
+                is_written = False
         if is_written and checkpoint.end >= self.anchor.end:
             self.anchor = _anchor_at(checkpoint)
 
