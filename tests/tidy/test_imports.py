@@ -122,6 +122,7 @@ ENTRY_MODULES = {
     "ordinal.history.audit.run_auditor",
     "ordinal.game.server",
     "ordinal.gateway.ledger_api.run_ledger",
+    "ordinal.web.console.run_log_query",
     "ordinal.web.run_monitor",
     "ordinal.web.client_loader",  # copied into the client's wheel
     "ordinal.fix_tools.bots.run_bots",

@@ -1,11 +1,13 @@
 """The console's queries of the log, which `run_log_query.py` answers."""
 
 from datetime import datetime
+from importlib import import_module
 from typing import Annotated
 
 from msgspec import Meta
 
 from ordinal.api.schemas import Request, matching
+from ordinal.exchange.hosting.process_config import ProcessConfig
 
 
 class TraceQuery(Request, frozen=True, tag="trace"):
@@ -62,3 +64,8 @@ class CalendarQuery(Request, frozen=True, tag="calendar"):
 
 
 LogQuery = TraceQuery | BookQuery | OrdersQuery | MessagesQuery | BalancesQuery | CalendarQuery
+
+
+def answer_log_query(config: ProcessConfig, query: LogQuery) -> object:
+    """Answer a query in a child. Only that loads the code, because it needs libraries that a monitor does not."""
+    return import_module("ordinal.web.console.run_log_query").run_query(config, query)

@@ -32,7 +32,7 @@ from ordinal.monitor.market_state import list_active_switches, select_markets
 from ordinal.monitor.monitor import Monitor
 from ordinal.monitor.pipeline import Pipeline
 from ordinal.polling import group_rejected_logons, list_statuses, select_statuses
-from ordinal.web.console.log_queries import BookQuery, MessagesQuery, OrdersQuery, TraceQuery
+from ordinal.web.console.log_queries import BookQuery, MessagesQuery, OrdersQuery, TraceQuery, answer_log_query
 from ordinal.web.console.operator_responses import (
     AccountRow,
     InstrumentRow,
@@ -48,7 +48,6 @@ from ordinal.web.console.operator_responses import (
     Trace,
     Unready,
 )
-from ordinal.web.console.run_log_query import run_query
 from ordinal.web.valuation import MonitorLedger, read_member_balances
 
 _ACCOUNTS_PER_PAGE = 25
@@ -138,22 +137,22 @@ def _present_session(row: SessionStatus, unread: UnreadReports | None, rejected_
 
 async def list_orders(context: ConsoleContext, parameters: OrdersQuery) -> OrderList:
     """List recently accepted orders."""
-    return cast(OrderList, await context.queries.run(context.holder, run_query, parameters))
+    return cast(OrderList, await context.queries.run(context.holder, answer_log_query, parameters))
 
 
 async def trace_order(context: ConsoleContext, parameters: TraceQuery) -> Trace:
     """List the records that one order caused."""
-    return cast(Trace, await context.queries.run(context.holder, run_query, parameters))
+    return cast(Trace, await context.queries.run(context.holder, answer_log_query, parameters))
 
 
 async def replay_book(context: ConsoleContext, parameters: BookQuery) -> PastBook:
     """Return an order book as of a time or a log position."""
-    return cast(PastBook, await context.queries.run(context.holder, run_query, parameters))
+    return cast(PastBook, await context.queries.run(context.holder, answer_log_query, parameters))
 
 
 async def list_messages(context: ConsoleContext, parameters: MessagesQuery) -> MessageList:
     """List a session's FIX messages, from the logs of the gateways on this node."""
-    return cast(MessageList, await context.queries.run(context.holder, run_query, parameters))
+    return cast(MessageList, await context.queries.run(context.holder, answer_log_query, parameters))
 
 
 async def list_phases(context: ConsoleContext, parameters: Search) -> InstrumentRows:

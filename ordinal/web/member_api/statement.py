@@ -26,8 +26,7 @@ from ordinal.exchange.telemetry.log import logger
 from ordinal.gateway.http.child_query import QUERIES_PER_HOLDER, QueryRunner
 from ordinal.gateway.ledger_api.responses import Booked, Entry, Transaction
 from ordinal.gateway.ledger_api.statements import PastBalances
-from ordinal.web.console.log_queries import BalancesQuery, CalendarQuery
-from ordinal.web.console.run_log_query import run_query
+from ordinal.web.console.log_queries import BalancesQuery, CalendarQuery, answer_log_query
 from ordinal.web.member_api.presenter import as_number
 from ordinal.web.valuation import MonitorLedger
 
@@ -160,7 +159,7 @@ class StatementReader:
             # An equal record is not enough, because the operator may have changed the calendar and changed it back.
             if known.record is version.record and known == version and calendar.days.follows(version.record):
                 return calendar
-        calendar = cast(PublishedCalendar, await self._replay.run(account, run_query, CalendarQuery()))
+        calendar = cast(PublishedCalendar, await self._replay.run(account, answer_log_query, CalendarQuery()))
         self._calendar = version, calendar
         return calendar
 
@@ -217,7 +216,7 @@ class StatementReader:
             return False
 
     async def _find_past(self, query: BalancesQuery) -> PastBalances:
-        return cast(PastBalances, await self._replay.run(query.account, run_query, query))
+        return cast(PastBalances, await self._replay.run(query.account, answer_log_query, query))
 
 
 def present_entries(account: str, transaction: Transaction) -> list[StatementEntry]:
