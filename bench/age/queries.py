@@ -3,8 +3,12 @@
 To measure another query, write a function like `export_day` and add it to QUERIES. The growth test then covers it too.
 """
 
+import asyncio
+import os
 import resource
 import shutil
+import subprocess
+import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager, closing
 from datetime import date, timedelta
@@ -19,6 +23,9 @@ from bench.age.trading import BUYER, FIRST_DAY_SESSION, SYMBOL, TradedVenue, gen
 from bench.age.usage import read_usage
 from bench.options import Options
 from docs.generators.figures import Cell, Table, format_cell
+from ordinal.exchange.market_data.summary import find_period
+from ordinal.exchange.record_text import to_nanoseconds
+from ordinal.times import DAY_S
 from tests.kit.configs import DISTANT_DAY_END
 from tests.kit.fix_client import FixClient
 from tests.kit.running_venue import RunningVenue, VenueError, call
@@ -155,6 +162,32 @@ async def back_up_day(trial: QueryTrial) -> None:
         trial.run("backup", backup, "--previous", previous)
 
 
+async def read_candles(trial: QueryTrial) -> None:
+    """Get the daily chart, and read the first day's candle as if the feed no longer had it."""
+    async with trial.measure("Daily chart"):
+        trial.get(f"candles?symbol={SYMBOL}&interval=1d&start=2000-01-01T00:00:00Z&limit=366")
+    before = find_period(to_nanoseconds(trial.traded.fills[0].time), DAY_S).stop
+    command = sys.executable, "-P", "-m", "bench.age.old_candles", str(trial.venue.data), SYMBOL, str(before)
+    environment = os.environ | {"PYTHONPATH": f"{trial.probe_dir}{os.pathsep}{Path(__file__).parents[2]}"}
+    async with trial.measure("First daily candle, from the log"):
+        output = await asyncio.to_thread(subprocess.check_output, command, env=environment, timeout=120)
+    if b"close='10.00'" not in output:
+        raise VenueError(f"the first day has no candle: {output!r}")
+
+
+async def capture_trade(trial: QueryTrial) -> None:
+    """Request the first trade on a drop copy, by each of its IDs."""
+    client, first = await trial.venue.logged_on("ACME-DC", port=trial.venue.drop_copy_port), trial.traded.fills[0]
+    last = trial.traded.fills[-1].cl_ord_id.removesuffix("0") + str(trial.traded.orders_per_day // 2 - 1)
+    while f"|11={last}|" not in (await client.until("|39=2|"))[-1]:  # the backlog is not part of the request
+        pass
+    for name, field in (("TrdMatchID", f"880={first.trade_id}"), ("ExecID", f"17={first.exec_id}")):
+        async with trial.measure(f"Trade capture by {name}"):
+            await client.send(client.frame("AD", f"568={name}|569=1|{field}|"))
+            await client.until("|912=Y|")
+    await client.log_off()
+
+
 Query = Callable[[QueryTrial], Awaitable[None]]
 QUERIES: tuple[Query, ...] = (
     trace_orders,
@@ -162,6 +195,8 @@ QUERIES: tuple[Query, ...] = (
     query_as_member,
     export_day,
     look_up_orders,
+    read_candles,
+    capture_trade,
     # Those that trade come last, because every command reads the unsealed segment.
     back_up_day,
 )

@@ -37,7 +37,7 @@ from ordinal.times import UtcNs
 
 FULL_DEPTH = 0
 """The depth that selects every price level, as in MarketDepth(264)."""
-_MARKET_PART, _TIME_PART = STATE_PARTS = "market", "time"
+MARKET_PART, _TIME_PART = STATE_PARTS = "market", "time"
 """The snapshot parts that hold a MarketState. Its time is apart, so that an idle market is not written again."""
 
 _BUY = Side.BUY  # looking up an enum member is slow
@@ -243,13 +243,26 @@ class MarketState(msgspec.Struct):
 
 def snapshot_state(state: MarketState) -> Iterator[Part]:
     """Yield the snapshot parts. They are JSON, because a total quantity can exceed the 64 bits of MessagePack."""
-    yield Part(_MARKET_PART, False, lambda: msgspec.json.encode(structs.replace(state, time=0)))
+    yield Part(MARKET_PART, False, lambda: msgspec.json.encode(structs.replace(state, time=0)))
     yield Part(_TIME_PART, False, lambda: msgspec.json.encode(state.time))
 
 
 def restore_state(parts: Mapping[str, bytes]) -> MarketState:
     """Decode the STATE_PARTS of a snapshot. Raises ValueError if they are malformed."""
-    state = msgspec.json.decode(parts[_MARKET_PART], type=MarketState)
+    state = msgspec.json.decode(parts[MARKET_PART], type=MarketState)
     if _TIME_PART in parts:  # release 1.0 wrote the time in the other part
         state.time = msgspec.json.decode(parts[_TIME_PART], type=int)
     return state
+
+
+class _UndecodedMarket(msgspec.Struct):
+    instruments: dict[str, msgspec.Raw]
+    position: int
+
+
+def restore_summary(part: bytes, symbol: str) -> tuple[TradeSummary, int]:
+    """Decode only one instrument's summary and the market's `position` from MARKET_PART. Raises ValueError."""
+    market = msgspec.json.decode(part, type=_UndecodedMarket)
+    if symbol not in market.instruments:
+        return TradeSummary(), market.position
+    return msgspec.json.decode(market.instruments[symbol], type=InstrumentState).summary, market.position

@@ -1,6 +1,7 @@
 """Pages of the trades and candles of a time range, from the newest to the oldest. Sans-I/O.
 
-A page comes from the feed if the feed certainly has all of it. Otherwise this module describes a query of the tapes.
+A page comes from the feed if the feed certainly has all of it. Otherwise this module describes a query of the log.
+A page of candles can have a part from each, so that a chart needs only one request.
 
 Keeping more trades in the feed would grow every checkpoint and every gateway.
 """
@@ -11,6 +12,7 @@ from itertools import pairwise
 from typing import NamedTuple
 
 import msgspec
+from msgspec.structs import replace
 
 from ordinal.api import public_messages as messages
 from ordinal.api.errors import ApiError
@@ -72,12 +74,16 @@ class TapeSource(msgspec.Struct, frozen=True):
 
 
 class TapeQuery(msgspec.Struct, frozen=True):
-    """Asks for a page from the tapes. `units` have the most decimals of any of the instrument's trades."""
+    """Asks for a page from the tapes. `units` have the most decimals of any of the instrument's trades.
+
+    `later_candles` are from the feed, and follow those of `page` in the answer.
+    """
 
     page: PageQuery
     sources: list[TapeSource]
     units: Units
     run_suffix: str = ""
+    later_candles: list[messages.Candle] = []
 
 
 class NotInFeedError(Exception):
@@ -128,6 +134,9 @@ def present_candle_page(market: MarketPresenter, page: PageQuery) -> messages.Ca
     oldest = kept[-page.limit][0].start if len(kept) > page.limit else complete_from
     presented = [present_candle(candle, units) for candle, units in kept[-page.limit :]]
     has_more = min(oldest, page.before.time) > page.start
+    if has_more and len(presented) < page.limit:
+        rest = replace(page, before=Place(oldest), limit=page.limit - len(presented))
+        raise NotInFeedError(replace(_build_query(market, states, rest), later_candles=presented))
     return messages.Candles(page.symbol, page.interval, presented, has_more, Place(oldest).cursor if has_more else None)
 
 
@@ -146,9 +155,13 @@ def _require_feed(
         problem = f"the market data of {page.symbol} is complete only up to {time_text(known)}"
         raise ApiError("not_ready", f"{problem}; retry later, or give an earlier end")
     if Place(page.start) < page.before <= complete_from:
-        sources = [
-            TapeSource(Place.of_trade(it.partition, it.summary.trades[-1]), market.partitions[it.partition].position)
-            for it in states
-        ]
-        price_decimals, quantity_decimals = (max(it.summary.units[index] for it in states) for index in (1, 3))
-        raise NotInFeedError(TapeQuery(page, sources, (1, price_decimals, 1, quantity_decimals), market.run_suffix))
+        raise NotInFeedError(_build_query(market, states, page))
+
+
+def _build_query(market: MarketPresenter, states: Sequence[InstrumentState], page: PageQuery) -> TapeQuery:
+    sources = [
+        TapeSource(Place.of_trade(it.partition, it.summary.trades[-1]), market.partitions[it.partition].position)
+        for it in states
+    ]
+    price_decimals, quantity_decimals = (max(it.summary.units[index] for it in states) for index in (1, 3))
+    return TapeQuery(page, sources, (1, price_decimals, 1, quantity_decimals), market.run_suffix)

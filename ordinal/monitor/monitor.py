@@ -185,7 +185,8 @@ class Monitor:
 
     def _observe(self) -> None:
         now = time.monotonic()
-        self.steps_back += self.venue_time < self._observed_time
+        if self.venue_time < self._observed_time:
+            self.steps_back += 1
         self._observed_time = self.venue_time
         self._evaluated = self._evaluator.evaluate(self._poller.latest, now, self._without_participants)
         self._overdue = _describe_overdue(self.entities, self.venue_time, self.are_payments_held())

@@ -195,6 +195,13 @@ class LoggedSnapshots:
         self._payloads = {at: self._payloads[at] for first, count in ranges for at in range(first, first + count)}
         return changed
 
+    def read_one(self, checkpoint: Checkpoint, name: str) -> bytes:
+        """Return the content of one part that a snapshot has. Raises UnusableSnapshotError or LogError."""
+        stored = read_contents(checkpoint, self._read(checkpoint.contents_position, checkpoint.contents_pieces)).parts
+        (part,) = (it for it in stored if it.name == name)
+        base, changes = self._read(part.at, part.pieces), self._read(part.changes_at, part.changes_pieces)
+        return read_part(part, base, changes).decompress()
+
     def _read(self, first: int, count: int) -> list[bytes]:
         for position in range(first, first + count):
             if position in self._payloads:

@@ -5,12 +5,14 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator
 from datetime import datetime, timedelta
 from itertools import count
+from random import Random
 from typing import Any
 
 import msgspec
 import pytest
 
 from ordinal.api.errors import ApiError
+from ordinal.exchange.decoding.checkpoints import stored_snapshot as snapshots
 from ordinal.exchange.market_data import summary
 from ordinal.exchange.market_data.decoder import MarketDataDecoder
 from ordinal.exchange.market_data.feed import select_updates
@@ -18,6 +20,7 @@ from ordinal.exchange.market_data.state import InstrumentState
 from ordinal.exchange.market_data.updates import InstrumentUpdate
 from ordinal.exchange.matching.matcher import Matcher
 from ordinal.exchange.records.codec import Payload, encode
+from ordinal.exchange.records.platform.checkpoints import Checkpoint, checkpoint_stream, snapshot_stream
 from ordinal.exchange.records.platform.venue_time import ClockAccepted
 from ordinal.exchange.records.positions import Record
 from ordinal.exchange.records.trading.entities import Units
@@ -39,7 +42,10 @@ HOUR, DAY_S = 3_600, 86_400
 class Market:
     """Two partitions with their decoders. It is also their History. Times are in seconds since MIDNIGHT."""
 
-    def __init__(self) -> None:
+    def __init__(self, checkpoint_trades: int = 0) -> None:
+        self.checkpoint_trades = checkpoint_trades
+        """The calls of `trade` between checkpoints, or 0 for none."""
+        self.tape_reads = self._trades = 0
         self.second = 0
         self.removed_before = 0
         """The tapes' records before this time are removed."""
@@ -47,7 +53,9 @@ class Market:
         self.stale: tuple[str, ...] = ()
         self._home, self._units, self._ids = "sym-1", UNITS, count()
         self._decoders = {name: (Matcher(name), MarketDataDecoder(name)) for name in ("sym-1", "sym-2")}
-        self._streams: dict[str, dict[str, list[Record]]] = {name: defaultdict(list) for name in self._decoders}
+        self._streams: dict[str, dict[str, list[Record]]] = {
+            name: defaultdict(list) for name in (*self._decoders, "command", "state")
+        }
         self._ends: Counter[str] = Counter()
         for name in self._decoders:
             self.put("refdata", rules_set(), name)
@@ -61,7 +69,7 @@ class Market:
         payload = record if isinstance(record, bytes) else encode(record)
         records.append(stored := Record(self._ends[partition], stream, len(records), time, time, payload))
         self._ends[partition] += 1
-        readers = [decoder for decoder in self._decoders[partition] if decoder.reads(stream)]
+        readers = [decoder for decoder in self._decoders.get(partition, ()) if decoder.reads(stream)]
         for (_, to_stream), output in [output for decoder in readers for output in decoder.apply(*stored)]:
             self.put(to_stream, output, partition)
 
@@ -76,7 +84,33 @@ class Market:
             position, number = self._ends[self._home], next(self._ids)
             order = new_order(1, number, f"o{number}", None, symbol, side, LIMIT, DAY, quantity, price, units=units)
             self.put(order_stream(name, name), order)
+        self._trades += 1
+        if self.checkpoint_trades and self._trades % self.checkpoint_trades == 0:
+            for partition in self._decoders:
+                self.checkpoint(partition)
         return position
+
+    def checkpoint(self, partition: str) -> None:
+        """Store the state of a market data decoder, in the format of release 1.2."""
+        replica = "marketdata", partition, "a"
+
+        def store(pieces: list[bytes]) -> tuple[int, int]:
+            first = len(self._streams["state"][snapshot_stream(*replica)])
+            for piece in pieces:
+                self.put(snapshot_stream(*replica), piece, "state")
+            return first, len(pieces)
+
+        parts = [
+            snapshots.StoredPart(it.name, it.digest, *store(snapshots.split_into_records(it.name, it.data)))
+            for it in map(snapshots.encode_part, self._decoders[partition][1].snapshot())
+        ]
+        contents = store(snapshots.contents_records(snapshots.Contents(parts)))
+        record = Checkpoint(*replica, "8", "", self._ends[partition], [], 0, *contents, snapshots.digest_of(parts))
+        self.put(checkpoint_stream(*replica), record, "command")
+
+    def damage_checkpoints(self) -> None:
+        for records in self._streams["state"].values():
+            records[:] = [record._replace(payload=b"") for record in records]
 
     def move(self, second: int, target: str, units: Units = UNITS) -> None:
         self.second = second
@@ -94,6 +128,7 @@ class Market:
         for record in self._streams[partition][stream][first:]:
             if stream == "tape" and record.sequencing_time < to_ns(self.removed_before):
                 raise HistoryRemovedError("removed")
+            self.tape_reads += stream == "tape"
             yield record
 
     def get(self, name: str, **parameters: object) -> dict[str, Any]:
@@ -144,16 +179,16 @@ def limit(request: pytest.FixtureRequest) -> int:
     return request.param
 
 
-@pytest.fixture(params=[3, 100_000], ids="steps-{}".format)
+@pytest.fixture(params=[(3, 0), (3, 1), (100_000, 0), (100_000, 2)], ids="steps-{0[0]}-checkpoints-{0[1]}".format)
 def market(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Market:
     """A market whose feed keeps three trades, and three candles of each stored interval."""
     for module in (summary, ranges):
         monkeypatch.setattr(module, "RECENT_TRADES", 3)
     for seconds in summary.CANDLES_KEPT:
         monkeypatch.setitem(summary.CANDLES_KEPT, seconds, 3)
-    monkeypatch.setattr(run_tape_query, "PAGE_STEPS", request.param)
+    monkeypatch.setattr(run_tape_query, "PAGE_STEPS", request.param[0])
     monkeypatch.setattr(run_tape_query, "_READ_RECORDS", 5)
-    return Market()
+    return Market(request.param[1])
 
 
 def test_a_range_has_every_trade_once_and_no_other(market: Market, limit: int) -> None:
@@ -240,6 +275,9 @@ def test_removed_history_is_reported_only_if_the_range_needs_it(market: Market, 
     assert market.read("trades", 18, limit=limit) == kept[1:]
     assert market.read("trades", 0, 10, limit=limit) == ["removed"]
     whole = ["30: 1.31 1.32 1.31 1.32 2", "45: 1.46 1.48 1.46 1.48 3"]
+    if market.checkpoint_trades == 1:
+        assert market.read("candles", interval="15s", limit=limit) == ["removed", "15: 1.16 1.17 1.16 1.17 2", *whole]
+    market.damage_checkpoints()
     assert market.read("candles", interval="15s", limit=limit) == ["removed", *whole]
     assert market.read("candles", interval="1m", limit=limit) == ["0: 1.01 1.48 1.01 1.48 9"]
 
@@ -267,3 +305,44 @@ def test_setting_the_time_back_loses_no_trade(market: Market, limit: int, later_
     assert market.read("trades", limit=limit) == ["1: 1.00", "86400: 1.00", "86401: 1.00", "86402: 1.00", *later]
     candles = market.read("candles", interval="1s", limit=limit)
     assert [candle.partition(":")[0] for candle in candles] == ["1", *(trade.partition(":")[0] for trade in later)]
+
+
+def test_a_daily_chart_is_one_page_that_does_not_read_the_trades(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(summary.CANDLES_KEPT, HOUR, 20)
+    market = Market(checkpoint_trades=2)
+    causes = [market.trade(half * 12 * HOUR, *range(100, 120)) for half in range(80)]
+    market.put("operator", AmendTrade(causes[0], 1, None, "0", "jane", "error"))
+    market.put("operator", AmendTrade(causes[3], 20, "1.50", None, "jane", "error"))
+    page = market.get("candles", interval="1d", start=MIDNIGHT.isoformat())
+    assert list(map(describe, page["candles"])) == [
+        "0: 1.01 1.19 1.00 1.19 39",
+        "86400: 1.00 1.50 1.00 1.50 40",
+        *(f"{day * DAY_S}: 1.00 1.19 1.00 1.19 40" for day in range(2, 40)),
+    ]
+    assert page["next"] is None
+    assert market.tape_reads < 200  # of 3,280
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_checkpoints_and_tapes_give_the_same_candles(market: Market, seed: int) -> None:
+    random, causes, home = Random(seed), [market.trade(0, 100)], "sym-1"
+    for _ in range(40):
+        event = random.choices(["trade", "amend", "move", "set back"], [20, 8, 2, 1])[0]
+        if event == "trade":
+            second = market.second + random.choice([1, 40, HOUR, 9 * HOUR])
+            causes.append(market.trade(second, *sorted(random.sample(range(100, 120), 2))))
+        elif event == "amend":
+            terms = random.choice([(None, "0"), ("1.30", None), ("0.90", None)])
+            market.put("operator", AmendTrade(random.choice(causes), random.choice([1, 2]), *terms, "jane", "error"))
+        elif event == "move":
+            home = "sym-2" if home == "sym-1" else "sym-1"
+            market.move(market.second + 1, home, random.choice([UNITS, (1, 3, 1, 0)]))
+        else:
+            now = market.second
+            causes.append(market.trade(now + 2 * DAY_S, 150))
+            market.second = now + 1
+            for partition in ("sym-1", "sym-2"):
+                market.put("_time", ClockAccepted(to_ns(now + 2 * DAY_S), "jane", "wrong clock"), partition)
+    stored = {interval: market.read("candles", interval=interval) for interval in ("1s", "5m", "1h", "1d")}
+    market.damage_checkpoints()
+    assert {interval: market.read("candles", interval=interval) for interval in stored} == stored

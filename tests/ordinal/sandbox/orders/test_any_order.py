@@ -277,6 +277,17 @@ async def test_trade_capture_report_has_the_overridden_ids(sandbox: RunningSandb
     assert rows((await copies.fix.until("35=AE|"))[-1:], 37, 17) == ["BRK E1"]
 
 
+async def test_trade_capture_by_trade_id_has_a_scripted_bust(sandbox: RunningSandbox) -> None:
+    client = await sandbox.start(rule('"fill", "bust"'))
+    copies = Trader(await sandbox.log_on("RISK", "drop_copy"))
+    await client.order()
+    _, trade_id, _ = await copies.read(3, 527)
+    await client.order("Y")
+    await copies.read(3)
+    await copies.say(f"35=AD|568=R|569=1|880={trade_id}")
+    assert await copies.read(3, 748, 150) == ["2 -", "2 F", "2 H"]
+
+
 async def test_subscription_to_trades_outlasts_a_reset_that_keeps_the_sessions(sandbox: RunningSandbox) -> None:
     client = await sandbox.start(rule('"fill"'))
     copies = Trader(await sandbox.log_on("RISK", "drop_copy"))
