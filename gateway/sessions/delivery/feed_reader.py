@@ -93,9 +93,11 @@ class FeedReader:
         """Return between 1 and `count` payloads from position `first`. Raises HistoryRemovedError.
 
         A replay has its own cache, because it alternates with the backlog at other positions of the same streams.
+        It does not read ahead, because most of its reads are the steps of a search.
         """
         if not self._is_cached(stream, first, for_replay):
-            self._cache[stream, for_replay] = first, await self._read_range(stream, first)
+            max_records = count if for_replay else None
+            self._cache[stream, for_replay] = first, await self._read_range(stream, first, max_records)
         start, payloads = self._cache[stream, for_replay]
         return payloads[first - start : first - start + count]
 
@@ -120,7 +122,7 @@ class FeedReader:
         start, payloads = self._cache.get((stream, for_replay), (0, ()))
         return start <= position < start + len(payloads)
 
-    async def _read_range(self, stream: str, first: int) -> list[bytes]:
+    async def _read_range(self, stream: str, first: int, max_records: int | None) -> list[bytes]:
         """Read a range, waiting for the sequencer to restart or for a new epoch to restore the records.
 
         A report that was sent before is never gap-filled (architecture, sessions).
@@ -130,7 +132,9 @@ class FeedReader:
         while True:
             updated = dispatcher.next_update()
             try:
-                payloads, _ = await dispatcher.client.read_stream(dispatcher.partition, stream, StreamPosition(first))
+                payloads, _ = await dispatcher.client.read_stream(
+                    dispatcher.partition, stream, StreamPosition(first), max_records
+                )
             except ConnectionError:
                 payloads = []
             if payloads:
