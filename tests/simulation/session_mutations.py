@@ -178,10 +178,10 @@ def gap_filled_report(_: World) -> Iterator[Replacement]:
         except _NotRepublishedError:
             return
 
-    async def read_range(self: FeedReader, stream: str, first: StreamPosition) -> list[bytes]:
+    async def read_range(self: FeedReader, stream: str, first: StreamPosition, count: int | None) -> list[bytes]:
         dispatcher = self.dispatcher_of(stream.partition("/")[2])
         try:
-            payloads, _ = await dispatcher.client.read_stream(dispatcher.partition, stream, first)
+            payloads, _ = await dispatcher.client.read_stream(dispatcher.partition, stream, first, count)
         except ConnectionError:
             payloads = []
         if not payloads:
