@@ -1,17 +1,20 @@
 """A venue whose members have more streams than one record can list."""
 
 import asyncio
+import subprocess
 from pathlib import Path
 
 import pytest
 
 from tests.kit.configs import write_cluster, write_demo
+from tests.kit.program import ORDINAL
 from tests.kit.releases import RELEASE_1_2_0, extract_release
 from tests.kit.running_venue import RunningVenue, running_venue
 from tests.kit.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.soak]
 
+SETTLE = ("admin", "instrument", "settle", "RAIN", "--price", "1", "--confirm")
 SETTINGS = """
 [limits]
 tick_interval_ms = 1000
@@ -35,8 +38,10 @@ def write_config(directory: Path, engine: str, members: int) -> Path:
     return write_demo(directory, append=text, clearing=True, market_data=True, layout="standard")
 
 
-def run(venue: RunningVenue, *arguments: str, sources: Path | None = None) -> str:
-    return venue.output(*arguments, "--port-base", str(venue.port_base), sources=sources)
+def run_slow(venue: RunningVenue, command: str, *arguments: str) -> str:
+    """Return the output of a command that replays the log, which can outlast the usual deadline."""
+    options = "--data", str(venue.data), "--port-base", str(venue.port_base)
+    return subprocess.check_output([ORDINAL, command, venue.config, *arguments, *options], text=True, timeout=600)
 
 
 def send_news(venue: RunningVenue, *options: str, sources: Path | None = None) -> bool:
@@ -46,11 +51,6 @@ def send_news(venue: RunningVenue, *options: str, sources: Path | None = None) -
     return done.returncode == 0
 
 
-def write_to_all_members(venue: RunningVenue, sources: Path | None = None) -> None:
-    run(venue, "admin", "instrument", "settle", "RAIN", "--price", "1", "--confirm", sources=sources)
-    send_news(venue, sources=sources)
-
-
 async def trade(venue: RunningVenue, cl_ord_id: str) -> None:
     seller, buyer = await venue.logged_on("BOLT-1"), await venue.logged_on("ACME-1")
     await seller.order(cl_ord_id, "sell 1 ALFA 10.00")
@@ -58,13 +58,17 @@ async def trade(venue: RunningVenue, cl_ord_id: str) -> None:
     await buyer.until("|39=2|")
 
 
-def check_restart(data: Path, config: Path, members: int) -> None:
+def check_restart(data: Path, config: Path, members: int, *, upgrades_cluster: bool = False) -> None:
     """Check that the venue opens and trades, and that the last member's news continues where it was."""
-    with running_venue(data, config) as venue:
+    with RunningVenue(data, config) as venue:
+        venue.wait_for_banner(timeout_s=300)  # the usual deadline is for a venue with hardly any state
+        if upgrades_cluster:
+            run_slow(venue, "process", "operator")
         venue.wait_until_healthy()
         send_news(venue, "--to", f"M{members - 1:031}")
+        wait_until(lambda: send_news(venue, "--to", f"M{members - 2:031}"))  # earlier news may still be on its way
         asyncio.run(trade(venue, "AFTER"))
-        assert f"sym-1/M{members - 1:031}/news: 2 records match" in run(venue, "audit")
+        assert f"sym-1/M{members - 1:031}/news: 2 records match" in run_slow(venue, "audit")
         assert venue.events("checkpoint rejected") == []
 
 
@@ -72,7 +76,8 @@ def check_restart(data: Path, config: Path, members: int) -> None:
 def test_venue_with_the_most_members_trades_and_restarts(tmp_path: Path, engine: str) -> None:
     config, data = write_config(tmp_path, engine, 10_000), tmp_path / "data"
     with running_venue(data, config) as venue:
-        write_to_all_members(venue)
+        venue.output(*SETTLE, "--port-base", str(venue.port_base))
+        send_news(venue)
         wait_until(lambda: send_news(venue, "--to", f"M{9_998:031}"))  # it follows the item for all
         venue.wait_until_healthy()
         asyncio.run(trade(venue, "BEFORE"))
@@ -86,7 +91,8 @@ def test_venue_that_release_1_2_cannot_checkpoint_opens(tmp_path: Path, engine: 
     extract_release(RELEASE_1_2_0, old_release)
     config, data = write_config(tmp_path, engine, 3_000), tmp_path / "data"
     with running_venue(data, config, old_release) as venue:
-        write_to_all_members(venue, old_release)
-        # A cluster may flood NATS with resends first, so that the checkpoint fails before its record is written.
+        send_news(venue, sources=old_release)
+        # A cluster may already flood NATS with resends. Then the command times out, and so does the checkpoint.
+        venue.run(*SETTLE, "--port-base", str(venue.port_base), sources=old_release)
         wait_until(lambda: "exceeds record_bytes" in venue.log.read_text() or venue.events("checkpoint failed"))
-    check_restart(data, config, 3_000)
+    check_restart(data, config, 3_000, upgrades_cluster=engine == "jetstream")
