@@ -438,7 +438,7 @@ async def test_later_record_does_not_wait_behind_news_for_all_members(venue: Ven
         await asyncio.sleep(0)  # the first rounds are sent
         publications[stream].stage([b"a report"])
         await until(lambda: len(settled) == 399 + (stream == 0), 0.05)
-    assert settled.index(stream) < 256
+    assert settled.index(stream) < 384  # before the last round, even after a resend
 
 
 async def test_heartbeat_does_not_overtake_the_reports_of_many_members(venue: Venue) -> None:
