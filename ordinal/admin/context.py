@@ -23,8 +23,8 @@ from ordinal.exchange.fair_queue import FairQueue
 from ordinal.exchange.records.partitions import COMMAND
 from ordinal.exchange.records.trading.entities import Instrument, Participant, Session, Token, TokenRole
 from ordinal.exchange.reference.venue_state import VenueState
-from ordinal.exchange.telemetry.status import GatewayStatus, HttpServerStatus, ProcessStatus, select_parts
-from ordinal.polling import poll_statuses
+from ordinal.exchange.telemetry.status import GatewayStatus, HttpServerStatus, select_parts
+from ordinal.polling import StatusPoller, poll_statuses
 from ordinal.remedies import format_command
 
 _Result = TypeVar("_Result")
@@ -126,20 +126,26 @@ async def wait_for_gateways(peer: OperatorPeer, location: str, has_applied: Call
     raise CheckFailedError(f"published, but {problem}. Do not repeat the command; it stays pending at {location}")
 
 
-async def wait_for_tokens(peer: OperatorPeer, end: int) -> str:
+async def wait_for_tokens(peer: OperatorPeer, end: int, *, is_revocation: bool = False) -> str:
     """Wait until the HTTP servers that respond have read the plan log up to `end`, and so accept the same tokens.
 
     Return a warning for the reply if some have not. An error would lose the secret of a new token.
+    A server that is hung or cut off is not waited for, because the caller has the claim. But a revocation names it.
     """
     servers = (*peer.venue.processes_running("ledger"), *peer.venue.processes_running("monitor"))
     behind = [process.name for process in servers]
+    silent: list[str] = []
     async for _ in repeat_until_timeout():
-        hosts = await poll_statuses(peer.statuses, behind, ProcessStatus)
-        ends = [(name, it.plan_log) for name, host in hosts.items() for it in select_parts(host, HttpServerStatus)]
+        poller = StatusPoller(peer.statuses, behind)
+        await poller.poll_once()
+        polled = poller.latest.items()
+        if is_revocation:
+            silent += (name for name, it in polled if it.status is None and not it.is_stopped)
+        ends = [(name, it.plan_log) for name, host in polled for it in select_parts(host.status, HttpServerStatus)]
         behind = list(dict.fromkeys(name for name, plan_log in ends if plan_log < end))
         if not behind:
-            return ""
-    return f", but {', '.join(behind)} did not apply it within {TIMEOUT_S:g} s; see {format_command('status')}"
+            return f", but {', '.join(silent)} did not answer, and may still accept it" if silent else ""
+    return f", but {', '.join(behind + silent)} did not apply it within {TIMEOUT_S:g} s; see {format_command('status')}"
 
 
 def find_partition(state: VenueState, symbol: str) -> str:

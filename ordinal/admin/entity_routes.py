@@ -323,7 +323,7 @@ async def put_instrument(context: Context, parameters: _PutInstrument, body: Key
     A new tick, lot or partition needs a halt, and cancels the orders. A delisted instrument is listed again, halted.
     A contract's new description or name needs `confirm` if it has positions or open orders.
     A new instrument gets the venue's `instrument_defaults` for the keys that are omitted or null.
-    A market operator may only list a new symbol, with at least the default `min_settlement_delay_s`.
+    A market operator may only list a new symbol for a new pair of assets, on terms no looser than those defaults.
     """
     symbol, request = parameters.symbol, _split_body(Instrument, parameters.symbol, body)
     async with claim_venue(context) as peer:
@@ -614,8 +614,8 @@ async def revoke_token(context: Context, parameters: ByName, body: Command) -> R
             raise UnknownNameError(f"no token {parameters.name}; allowed: {list_names(state.tokens)}")
         plan = await context.writer.plan(Wanted(revoked_tokens=(parameters.name,)), context.who, body.why)
         await context.writer.commit(peer, plan.records)
-        warning = await wait_for_tokens(peer, context.writer.log.end)
-    warning = warning or await _publish_token_sessions(context, plan)
+        warning = await wait_for_tokens(peer, context.writer.log.end, is_revocation=True)
+    warning += await _publish_token_sessions(context, plan)
     lines = [f"token {parameters.name} revoked{warning}", *_warn_of_results(state, parameters.name)]
     return Result("\n".join(lines), [*map(str, plan.changes)])
 

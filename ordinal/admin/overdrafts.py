@@ -94,13 +94,18 @@ def _estimate_changes(
         if fee := half.fee:
             refund = int(fee.amount) - apply_rate(fee.rate, ticks, lots, units, fee.decimals)
             changes[half.participant, quote] += Fraction(refund, 10**fee.decimals)
+    result = state.announced.get(latest.symbol)
     for name, balances in booked.items():
         if delisting is not None and delisting.settlement_price is not None:  # the new position is paid at once
             changes[name, quote] += changes.pop((name, base)) * Fraction(delisting.settlement_price)
-        elif instrument.max_price is not None:  # a short position locks cash
+        elif price := instrument.max_price or (result and result.price):  # a short position locks this, or will pay it
             short = -Fraction(balances[base].total if base in balances else 0)
-            covered = max(short, Fraction()) - max(short - changes.pop((name, base)), Fraction())
-            changes[name, quote] += covered * Fraction(instrument.max_price)
+            covered = max(short, Fraction()) - max(short - changes[name, base], Fraction())
+            if instrument.max_price is None:
+                covered = min(covered, Fraction())  # no cash was locked, so none is released
+            else:
+                del changes[name, base]
+            changes[name, quote] += covered * Fraction(price)
     return changes
 
 
@@ -116,7 +121,7 @@ async def check_settlement(context: Context, symbol: str, price: str, *, is_dela
     positions = {name: Fraction(it[symbol].total) for name, it in booked.items() if symbol in it}
     quote, debtors = state.last_settings[symbol].quote_asset, [name for name, it in positions.items() if it < 0]
     _reject_overdrafts(booked, {(name, quote): positions[name] * Fraction(price) for name in debtors})
-    if is_delayed and debtors:
+    if is_delayed and debtors and Fraction(price):
         problem = f"{symbol} has no max_price, so its short sellers could withdraw what they owe before the payment"
         names = ", ".join(debtors[:LISTED_OVERDRAFTS])
         key, remedy = "after_s", "omit it to pay at once"

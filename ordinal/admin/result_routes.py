@@ -20,8 +20,15 @@ from ordinal.api.errors import ApiError
 from ordinal.errors import CommandError, RejectedError, UnreachableError
 from ordinal.exchange.record_text import time_text
 from ordinal.exchange.records.partitions import COMMAND
+from ordinal.exchange.records.positions import Position
 from ordinal.exchange.records.tables import InvalidKeysError, Problem
-from ordinal.exchange.records.trading.operator_commands import InstrumentHalted
+from ordinal.exchange.records.trading.operator_commands import (
+    STREAM,
+    InstrumentHalted,
+    InstrumentResumed,
+    PhaseSet,
+    decode_operator_command,
+)
 from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.gateway.http.routes import Route
@@ -63,25 +70,36 @@ async def settle_instrument(context: Context, parameters: BySymbol, body: Settle
         if not settlement.plan.records or body.allow_overdraft or not can_overdraw:
             return await carry_out(context, peer, settlement.plan, settlement.outcome)
         can_trade = not _has_ended(state, symbol, settlement.now)
+        since = Position(await peer.partition_end(state.last_settings[symbol].partition))
     if can_trade:
         with suppress(RejectedError):  # it is halted already
             halt = InstrumentHalted(symbol, context.who, _HALT_REASON)
             await run_emergency_command(context.deployment, halt, context.names, context.authorize)
     try:
-        return await _settle_after_preview(context, symbol, body, settlement.delay_s)
+        return await _settle_after_preview(context, symbol, body, settlement.delay_s, since)
     except ApiError as error:
         raise ApiError(error.code, f"{error.message}\n{await _describe_market(context, symbol, can_trade)}") from error
     except UnreachableError as error:
         raise UnreachableError([*error.lines, await _describe_market(context, symbol, can_trade)]) from error
 
 
-async def _settle_after_preview(context: Context, symbol: str, body: Settle, delay_s: int) -> Result:
+async def _settle_after_preview(context: Context, symbol: str, body: Settle, delay_s: int, since: Position) -> Result:
     """The preview can take many seconds. It runs without the claim, so that it keeps no withdrawal waiting."""
     async with context.amending.take_turn(context.who):
         await check_settlement(context, symbol, body.price, is_delayed=delay_s > 0)
         async with claim_venue(context) as peer:
             settlement = await _plan_settlement(context, peer, symbol, body)  # the result may have changed meanwhile
+            await _check_not_reopened(peer, context.writer.log.state.last_settings[symbol].partition, symbol, since)
             return await carry_out(context, peer, settlement.plan, settlement.outcome)
+
+
+async def _check_not_reopened(peer: OperatorPeer, partition: str, symbol: str, since: Position) -> None:
+    """Raise InvalidKeysError if a contract may have traded since its preview. Keep it halted until `peer` closes."""
+    await peer.open(partition, STREAM)
+    commands = map(decode_operator_command, (await peer.read_commands(partition, since)).values())
+    if any(isinstance(it, InstrumentResumed | PhaseSet) and it.symbol == symbol for it in commands):
+        problem = "may have been reopened during the overdraft check; nothing was paid, so repeat the command"
+        raise InvalidKeysError([Problem(f"instrument[{symbol}]", problem, is_conflict=True)])
 
 
 async def _plan_settlement(context: Context, peer: OperatorPeer, symbol: str, body: Settle) -> _Settlement:

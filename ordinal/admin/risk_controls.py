@@ -63,6 +63,11 @@ def _allows_more(old: tuple[str, ...], new: tuple[str, ...]) -> bool:
     return bool(old) and not (new and set(new) <= set(old))
 
 
+def _is_widened_or_removed(old: tuple[str, ...], new: tuple[str, ...]) -> bool:
+    """For a drop copy's scope. It would see the trades of others, or its own participant's in their place."""
+    return not new or not set(new) <= set(old)
+
+
 def _allows_more_addresses(old: tuple[str, ...], new: tuple[str, ...]) -> bool:
     before, after = ([ip_network(it) for it in addresses] for addresses in (old, new))
     return bool(old) and not (new and all(any(it[0] in wide and it[-1] in wide for wide in before) for it in after))
@@ -109,9 +114,9 @@ CONTROLS: Mapping[type[Table], Mapping[str, _IsLooser]] = {
         "default_account": _is_removed,  # a drop copy of that account would miss the orders
         "stale_after_s": _is_raised,
         "self_trade_prevention": _is_removed,
-        "scope_participants": _is_removed,  # a drop copy would miss trades, or see its own participant's in their place
-        "scope_accounts": _is_removed,
-        "scope_sessions": _is_removed,
+        "scope_participants": _is_widened_or_removed,
+        "scope_accounts": _is_widened_or_removed,
+        "scope_sessions": _is_widened_or_removed,
         "feed_heartbeat_s": _is_raised,
         "addresses": _allows_more_addresses,
         "versions": _allows_more,

@@ -3,18 +3,42 @@
 A market operator stops things and runs the day. Moving members' money or undoing a protection needs an administrator.
 """
 
-from ordinal.exchange.records.trading.entities import Instrument
+from msgspec import structs
+
+from ordinal.admin.plan import format_setting
+from ordinal.admin.result_rules import RECOVERY_S
+from ordinal.admin.risk_controls import find_loosened
+from ordinal.config.instrument_defaults import select_defaults
+from ordinal.exchange.records.tables import list_keys
+from ordinal.exchange.records.trading.entities import Instrument, InstrumentDefaults
 from ordinal.exchange.reference.venue_state import VenueState
 
 
 def find_listing_privilege(state: VenueState, new: Instrument) -> str | None:
-    """Return what only an administrator may do in a listing, or None. Repeating a listing changes nothing."""
-    key, default_s = f"instrument[{new.symbol}]", state.instrument_defaults.min_settlement_delay_s or 0
+    """Return what only an administrator may do in a listing, or None. Repeating a listing changes nothing.
+
+    A new symbol must not be a way around the terms of another instrument, or around the venue's defaults.
+    """
+    key, assets = f"instrument[{new.symbol}]", {new.base_asset, new.quote_asset}
     if (old := state.last_settings.get(new.symbol)) is not None:
         return None if new == old and new.symbol in state.instruments else f"{key}: changing it or listing it again"
-    if new.cash_settled and (delay_s := new.min_settlement_delay_s or 0) < default_s:
-        return f"{key}.min_settlement_delay_s: lowering it from {default_s} to {delay_s}"
+    for other in state.last_settings.values():
+        if {other.base_asset, other.quote_asset} == assets:
+            return f"{key}: a second order book for the assets of {other.symbol}"
+    for (name,), before, after in find_loosened(_reset_terms(new, state.instrument_defaults), new, state):
+        return f"{key}.{name}: loosening it from {format_setting(before)} to {format_setting(after)}"
     return None
+
+
+def _reset_terms(new: Instrument, defaults: InstrumentDefaults) -> Instrument:
+    """Return an instrument with the loosest terms on which a market operator may list it."""
+    bare = structs.replace(new, **dict.fromkeys(list_keys(InstrumentDefaults)))
+    terms = select_defaults(defaults, bare, None)
+    if new.min_settlement_delay_s and not defaults.min_settlement_delay_s:
+        terms["min_settlement_delay_s"] = RECOVERY_S  # any minimum, however short, would let it give the result
+    if not defaults.maker_fee and not defaults.taker_fee:
+        terms["fee_basis"] = new.fee_basis  # there is no fee that it could lower
+    return structs.replace(bare, **terms)
 
 
 def find_result_privilege(state: VenueState, symbol: str) -> str | None:

@@ -51,7 +51,7 @@ class Operator:
             await admin.resume("DLTA")
             await admin.control_session(KILLED_SESSION, "enable")
         await run("admin", "token", "add", token, "--role", "viewer")
-        assert await run("admin", "token", "revoke", token) == f"token {token} revoked\n"
+        assert (await run("admin", "token", "revoke", token)).startswith(f"token {token} revoked")
 
     async def _log_on(self) -> FixClient:
         node = next(node for node in self._trading if "order_entry" in node.ports)

@@ -105,7 +105,7 @@ async def test_later_contracts_get_the_defaults_and_only_an_administrator_may_lo
     secret = re.findall(r"ordinal_\S+", venue.output("admin", "token", "add", "desk", "--role", "market_operator"))[0]
     terms: dict[str, Any] = {"tick": "1", "lot": "1", "largest_order": "100", "max_price": "100", "cash_settled": True}
     async with connect_admin(f"http://127.0.0.1:{venue.http_port}", secret) as staff:
-        with pytest.raises(ApiError, match="min_settlement_delay_s: lowering it from 600 to 0"):
+        with pytest.raises(ApiError, match="min_settlement_delay_s: loosening it from 600 to 0"):
             await staff.set_instrument(Instrument(symbol="SNOW", min_settlement_delay_s=0, **terms))
         await staff.set_instrument(Instrument(symbol="SNOW", **terms))
         venue.output("admin", "instrument", "change", "SNOW", "--unset", "taker_fee")

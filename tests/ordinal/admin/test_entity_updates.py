@@ -511,10 +511,9 @@ async def test_every_route_that_narrows_a_drop_copy_needs_confirm(demo: Api) -> 
         ("POST sessions/RISK/remove", {}),
     ):
         await demo.expect("PUT sessions/RISK", copy | {"password": "secret", "confirm": True})
-        assert await demo.fail(request, body) == (
-            f"409 confirmation_required {dropped}; "
-            "keep them in its scope, or repeat the command with `confirm` (--confirm)"
-        )
+        error = await demo.fail(request, body)
+        assert error.startswith("409 confirmation_required ")
+        assert error.endswith(f"{dropped}; keep them in its scope, or repeat the command with `confirm` (--confirm)")
         assert dropped in (await demo.expect(request, body | {"confirm": True}))["message"]
     await demo.expect("PUT sessions/RISK", copy | {"password": "secret"})
     assert dropped in await demo.fail("POST apply", {"prune": True, "dry_run": True})

@@ -17,7 +17,7 @@ import aiohttp
 import pytest
 
 from ordinal import AsyncClient
-from ordinal.admin import idempotency, ledger_accounts, overdrafts
+from ordinal.admin import idempotency, ledger_accounts, overdrafts, result_routes
 from ordinal.admin.log_queries import LogQueries
 from ordinal.admin.operator_peer import operator_peer
 from ordinal.admin.service import OperatorService
@@ -577,6 +577,50 @@ async def test_result_is_not_announced_to_a_short_seller_without_collateral(desk
         f"after_s: {rain} has no max_price, so its short sellers could withdraw what they owe before the payment "
         f"({seller.name}); omit it to pay at once"
     )
+
+
+async def test_result_of_zero_is_announced_to_a_short_seller(desk: Desk) -> None:
+    rain = await desk.add_instrument(cash_settled=True)
+    seller, buyer = await desk.add_member({}, credit_lines={rain: "1"}), await desk.add_member({"USD": "1"})
+    await trade(seller, buyer, rain, 1, "1")
+    assert (await desk.admin.settle(rain, "0", after_s=3_600)).message.startswith(f"{rain} announced at 0")
+
+
+async def test_bust_counts_the_announced_result_of_a_short_position_that_it_reopens(desk: Desk) -> None:
+    rain = await desk.add_instrument(cash_settled=True)
+    seller, buyer = await desk.add_member({}, credit_lines={rain: "1"}), await desk.add_member({"USD": "1"})
+    await trade(seller, buyer, rain, 1, "1")
+    closing = await trade(buyer, seller, rain, 1, "1")
+    await desk.admin.settle(rain, "100", after_s=3_600)
+    assert await refuse(desk.admin.bust(closing)) == f"this would overdraw {seller.name} by 99.00 USD"
+
+
+async def test_contract_that_is_resumed_after_its_check_is_not_settled(
+    venue: RunningVenue, desk: Desk, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    rain = await desk.add_instrument(cash_settled=True)
+    seller, buyer = await desk.add_member({}, credit_lines={rain: "1"}), await desk.add_member({"USD": "1"})
+
+    async def check_and_trade(*arguments: Any, **options: Any) -> None:
+        await overdrafts.check_settlement(*arguments, **options)
+        await desk.operator.resume(rain)
+        await trade(seller, buyer, rain, 1, "1")
+        await desk.operator.halt(rain)
+
+    monkeypatch.setattr(result_routes, "check_settlement", check_and_trade)
+    admin = AdminClient(partial(OperatorService(load_deployment(venue.data)).call, "user:ada"))
+    with pytest.raises(ApiError, match=r"^conflict: .*: may have been reopened during the overdraft check"):
+        await admin.settle(rain, "100", confirm=True)
+
+
+async def test_revocation_names_a_server_that_does_not_answer(venue: RunningVenue, desk: Desk) -> None:
+    await desk.admin.set_token(Token(name="lost", role="treasury"))
+    deployment = load_deployment(venue.data)
+    admin = AdminClient(partial(OperatorService(deployment).call, "user:ada"))
+    (ledger,) = deployment.venue.processes_running("ledger")
+    with venue.paused(ledger.name):
+        message = (await admin.revoke_token("lost")).message
+    assert message.startswith(f"token lost revoked, but {ledger.name} did not answer, and may still accept it")
 
 
 async def wait_for_news(member: Member, symbol: str, *headlines: str) -> None:

@@ -120,6 +120,7 @@ STRICT_AND_LOOSE: list[tuple[type[Table], dict[str, Any], list[tuple[str, Any, A
         ("sequence_reset", False, True), ("password_change", False, True), ("read_only", True, False),
     ]),
     (Session, DROP_COPY, [("feed_heartbeat_s", 9, 10), ("occasional_reader", False, True)]),
+    (Session, DROP_COPY, [(f"scope_{it}", ["A"], ["A", "B"]) for it in ("participants", "accounts", "sessions")]),
     (Calendar, {"day_end": "18:00"}, [
         ("schedule", HOURS, HOURS | {"close": "17:00:01"}), ("schedule", HOURS, HOURS | {"continuous": "08:00"}),
         ("schedule", HOURS | {"weekdays": ["Mon"]}, HOURS | {"weekdays": ["Mon", "Sun"]}),
