@@ -178,8 +178,8 @@ async def read_candles(trial: QueryTrial) -> None:
 async def capture_trade(trial: QueryTrial) -> None:
     """Request the first trade on a drop copy, by each of its IDs."""
     client, first = await trial.venue.logged_on("ACME-DC", port=trial.venue.drop_copy_port), trial.traded.fills[0]
-    await trade_day(trial.venue, "CAPTURE", 20)
-    while "|11=CAPTURE-B9|" not in (await client.until("|39=2|"))[-1]:  # the backlog is not part of the request
+    last = f"D{len(trial.traded.fills) - 1}-B{trial.traded.orders_per_day // 2 - 1}"
+    while f"|11={last}|" not in (await client.until("|39=2|"))[-1]:  # the backlog is not part of the request
         pass
     for name, field in (("TrdMatchID", f"880={first.trade_id}"), ("ExecID", f"17={first.exec_id}")):
         query, costs = f"Trade capture by {name}", []
@@ -200,6 +200,7 @@ QUERIES: tuple[Query, ...] = (
     export_day,
     look_up_orders,
     read_candles,
+    capture_trade,
     # Those that trade come last, because every command reads the unsealed segment.
     back_up_day,
 )
