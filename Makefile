@@ -109,7 +109,7 @@ test-newest:
 test-subset: $(INSTALLED_TEST) postgresql bytecode
 	$(BIN)/pytest -m "not soak" $(PARALLEL) 2 \
 		tests/gateway/transport tests/exchange/streams/local/test_sequencer.py tests/exchange/hosting/test_status_client.py \
-		tests/gateway/ledger_api/test_connections.py tests/ordinal/web/console/test_operator_routes.py \
+		tests/ordinal/web/ledger_api/test_connections.py tests/ordinal/web/console/test_operator_routes.py \
 		tests/ordinal/fix_tools/test_certify.py tests/ordinal/dropcopy/test_service.py \
 		tests/exchange/decoding/test_forked_encoding.py tests/laws/test_fork_safety.py tests/ordinal/history/audit/test_workers.py
 

@@ -21,7 +21,7 @@ from docs.generators.figures import Table
 from ordinal import AsyncClient
 from ordinal.client.ledger import connect
 from ordinal.exchange.decoding.runner import CheckpointLimits
-from ordinal.gateway.http.tokens import hash_token
+from ordinal.http.tokens import hash_token
 from tests.kit.configs import DISTANT_DAY_END, write_demo
 from tests.kit.operations import add_credentials
 from tests.kit.running_venue import RunningVenue, VenueError

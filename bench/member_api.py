@@ -25,7 +25,7 @@ from bench.targets import start_venue
 from bench.venues import check_out
 from docs.generators.figures import Cell, Table
 from ordinal.api.member_messages import STREAM_PATH
-from ordinal.gateway.http.tokens import hash_token
+from ordinal.http.tokens import hash_token
 from tests.kit.configs import DISTANT_DAY_END, write_demo
 from tests.kit.fix_client import FixClient
 from tests.kit.operations import add_credentials

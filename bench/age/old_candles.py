@@ -8,8 +8,8 @@ import sys
 from pathlib import Path
 
 from ordinal.exchange.hosting.engine import open_local_history
-from ordinal.gateway.public_api.ranges import PageQuery, Place, TapeQuery, TapeSource
-from ordinal.gateway.public_api.run_tape_query import read_page
+from ordinal.web.public_api.ranges import PageQuery, Place, TapeQuery, TapeSource
+from ordinal.web.public_api.run_tape_query import read_page
 
 if __name__ == "__main__":
     history, before = open_local_history(Path(sys.argv[1])), int(sys.argv[3])

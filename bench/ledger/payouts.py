@@ -17,10 +17,10 @@ from bench.options import Options
 from bench.targets import start_venue
 from docs.generators.figures import Cell, Table
 from ordinal import AsyncClient
+from ordinal.api.ledger.operations import Operation
 from ordinal.client import Deposit, FreezeAccount, OpenAccount, Transfer, UnfreezeAccount, Withdrawal
 from ordinal.client.ledger import LedgerClient, connect
-from ordinal.gateway.http.tokens import hash_token
-from ordinal.gateway.ledger_api.operations import Operation
+from ordinal.http.tokens import hash_token
 from tests.kit.configs import DISTANT_DAY_END, write_demo
 from tests.kit.operations import add_credentials
 from tests.kit.running_venue import VenueError

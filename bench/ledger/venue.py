@@ -10,12 +10,7 @@ from pathlib import Path
 from bench.ledger.workload import ASSET, BATCH, OPENING_CENTS, Payment
 from bench.machine import ROOT
 from bench.targets import start_venue
-from ordinal.client.ledger import LedgerClient, connect
-from ordinal.exchange.hosting.engine import open_local_history
-from ordinal.exchange.ledger.service.queries import open_stored_queries
-from ordinal.exchange.records.ledger.names import TRANSACTOR
-from ordinal.exchange.telemetry.status import DecoderStatus
-from ordinal.gateway.ledger_api.operations import (
+from ordinal.api.ledger.operations import (
     CallFunction,
     Deposit,
     OpenAccount,
@@ -24,6 +19,11 @@ from ordinal.gateway.ledger_api.operations import (
     Transfer,
     Withdrawal,
 )
+from ordinal.client.ledger import LedgerClient, connect
+from ordinal.exchange.hosting.engine import open_local_history
+from ordinal.exchange.ledger.service.queries import open_stored_queries
+from ordinal.exchange.records.ledger.names import TRANSACTOR
+from ordinal.exchange.telemetry.status import DecoderStatus
 from tests.kit.load.config import SHIPPED_CONFIGS, extend_config
 from tests.kit.running_venue import RunningVenue
 

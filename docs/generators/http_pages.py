@@ -10,9 +10,9 @@ from docs.generators.github_anchors import make_anchor
 from docs.generators.site_pages import SitePage, escape, format_table, join_blocks
 from ordinal.admin.service import ADMIN_ROUTES
 from ordinal.game.routes import GUARDED_ROUTES, OPEN_ROUTES
-from ordinal.gateway.http.openapi import Json
-from ordinal.gateway.ledger_api.routes import build_document as build_ledger_document
+from ordinal.http.openapi import Json
 from ordinal.sandbox.routes import ROUTES as SANDBOX_ROUTES
+from ordinal.web.ledger_api.routes import build_document as build_ledger_document
 from ordinal.web.openapi import build_document
 from ordinal.web.sign_in import SIGN_IN_ROUTE
 

@@ -4,7 +4,7 @@ import json
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from ordinal.gateway.http.openapi import Json
+from ordinal.http.openapi import Json
 
 INTRODUCTION = """\
 The examples work on the [demo](../../getting-started.md). Set these variables, and `ORDER_ID` to the `order_id` of one

@@ -17,8 +17,8 @@ import msgspec
 
 from docs.generators.github_anchors import make_anchor
 from docs.generators.site_pages import SitePage, escape, format_table, join_blocks
+from ordinal.api.ledger.operations import Operation
 from ordinal.client.member import Client
-from ordinal.gateway.ledger_api.operations import Operation
 
 _LINE_LENGTH = 88
 _LONGEST_DEFAULT = 60

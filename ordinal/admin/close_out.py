@@ -16,6 +16,7 @@ from ordinal.admin.operator_peer import OperatorPeer
 from ordinal.admin.overdrafts import read_booked_balances
 from ordinal.api.admin_messages import CloseOutOrder, Result
 from ordinal.api.errors import ApiError
+from ordinal.api.ledger.responses import Balances
 from ordinal.config.process_plan import OPERATOR
 from ordinal.errors import CommandError, RejectedError, UsageError
 from ordinal.exchange.record_text import quantity_text
@@ -39,7 +40,6 @@ from ordinal.exchange.records.trading.trade_tape import (
     Trade,
 )
 from ordinal.exchange.reference.venue_state import VenueState
-from ordinal.gateway.ledger_api.responses import Balances
 from ordinal.gateway.messages.value_texts import average_price
 from ordinal.remedies import format_command
 from ordinal.times import UtcNs

@@ -89,9 +89,9 @@ from ordinal.exchange.records.trading.reference_data import RefdataRecord, Sessi
 from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.streams.api import LogError
 from ordinal.exchange.telemetry.reasons import reason_of
-from ordinal.gateway.http.routes import Route
-from ordinal.gateway.http.tokens import DEMO, check_role, generate_token, hash_token
 from ordinal.gateway.sessions.credentials import find_hash_problem, hashed_password, verify_password
+from ordinal.http.routes import Route
+from ordinal.http.tokens import DEMO, check_role, generate_token, hash_token
 
 _Table = TypeVar("_Table", bound=Table)
 _Replaced = Annotated[str, Meta(max_length=256, description="Maps to replace instead of merging, separated by commas")]

@@ -41,7 +41,7 @@ from ordinal.exchange.records.trading.rules import Rules
 from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import reason_of
-from ordinal.gateway.http.routes import Route
+from ordinal.http.routes import Route
 
 log = logger()
 

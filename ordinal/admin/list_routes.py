@@ -37,9 +37,9 @@ from ordinal.api.schemas import Request
 from ordinal.config.entity_checks import Entities
 from ordinal.exchange.records.partitions import SESSION
 from ordinal.exchange.records.trading.entities import NO_INSTRUMENT_DEFAULTS
-from ordinal.gateway.http.routes import Route
-from ordinal.gateway.http.search import Search
 from ordinal.gateway.sessions.journal_reader import read_numbers
+from ordinal.http.routes import Route
+from ordinal.http.search import Search
 
 
 class _OrdersQuery(Request, frozen=True):

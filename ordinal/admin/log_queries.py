@@ -13,7 +13,7 @@ from ordinal.config.deployment import Deployment, deployment_path, load_deployme
 from ordinal.errors import CheckFailedError, CommandError, UnreachableError
 from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.streams.api import LogError
-from ordinal.gateway.http.child_query import QueryRunner
+from ordinal.http.child_query import QueryRunner
 from ordinal.times import MonotonicSeconds
 
 _Result = TypeVar("_Result", covariant=True)

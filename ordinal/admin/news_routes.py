@@ -16,7 +16,7 @@ from ordinal.api.admin_messages import (
     PublishNews,
 )
 from ordinal.api.schemas import Request
-from ordinal.gateway.http.routes import Route
+from ordinal.http.routes import Route
 
 _REMEDIES = {
     r"headline`": f"allowed: one line of 1 to {NEWS_HEADLINE_CHARACTERS} characters, without control characters",

@@ -19,6 +19,7 @@ from ordinal.admin.plan import Plan
 from ordinal.admin.replays import BalancesByAccount
 from ordinal.admin.trade_lookup import find_latest_terms
 from ordinal.api.errors import ApiError
+from ordinal.api.ledger.responses import Balances
 from ordinal.api.tasks import spawn
 from ordinal.client.ledger_operator import call_ledger
 from ordinal.errors import CommandError, UnreachableError
@@ -40,7 +41,6 @@ from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.streams.api import LogError
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.exchange.telemetry.status import DecoderHostStatus, DecoderStatus, LedgerStatus, ProcessStatus
-from ordinal.gateway.ledger_api.responses import Balances
 from ordinal.polling import poll_statuses
 
 LEDGER_WAIT_S = 5.0

@@ -17,6 +17,8 @@ from ordinal.api.admin_messages import (
     PastNews,
     PastNewsItem,
 )
+from ordinal.api.ledger.presenter import Presenter
+from ordinal.api.ledger.responses import Balance
 from ordinal.config.deployment import Deployment
 from ordinal.errors import CheckFailedError, UnreachableError, UsageError
 from ordinal.exchange.decoding.checkpoints.restore import checkpoints_from
@@ -38,8 +40,6 @@ from ordinal.exchange.records.trading.operator_commands import is_command_stream
 from ordinal.exchange.streams.api import History
 from ordinal.exchange.streams.search import read_last
 from ordinal.exchange.telemetry.reasons import reason_of
-from ordinal.gateway.ledger_api.presenter import Presenter
-from ordinal.gateway.ledger_api.responses import Balance
 from ordinal.history.audit.matcher_replay import replay_decoder
 from ordinal.history.audit.replay import DifferenceError, published_input_end
 from ordinal.history.venue_log import read_log, read_log_with_ends

@@ -31,7 +31,7 @@ from ordinal.exchange.records.trading.operator_commands import (
 )
 from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.telemetry.reasons import reason_of
-from ordinal.gateway.http.routes import Route
+from ordinal.http.routes import Route
 from ordinal.times import SECOND_NS, UtcNs
 
 _HALT_REASON = "The contract is being settled"

@@ -31,8 +31,8 @@ from ordinal.exchange.records.platform.projection import STREAMS, ProjectionEntr
 from ordinal.exchange.records.trading.order_entry import order_stream
 from ordinal.exchange.records.trading.user_feed import user_stream
 from ordinal.exchange.streams.api import PartitionState
-from ordinal.gateway.http.routes import Route
 from ordinal.history.pages import OutlineQuery, Page, PageQuery, SettledEnd
+from ordinal.http.routes import Route
 from ordinal.times import MonotonicSeconds, UtcNs
 
 _NEWS_ROLES = ("market_operator", "administrator")

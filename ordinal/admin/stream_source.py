@@ -20,8 +20,8 @@ from ordinal.api.time_limits import PAGE_TIMEOUT_S
 from ordinal.config.deployment import Deployment
 from ordinal.exchange.streams.api import PartitionState
 from ordinal.exchange.telemetry.status import Check
-from ordinal.gateway.http.child_query import QueryRunner
 from ordinal.history.pages import Outline, OutlineQuery, Page, PageQuery, answer_consumer
+from ordinal.http.child_query import QueryRunner
 from ordinal.remedies import format_command
 from ordinal.times import MonotonicSeconds
 

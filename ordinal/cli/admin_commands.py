@@ -56,7 +56,7 @@ from ordinal.exchange.records.trading.entities import (
 )
 from ordinal.exchange.records.trading.operator_commands import MAX_AUCTION_S
 from ordinal.files import make_output_private
-from ordinal.gateway.http.search import Search
+from ordinal.http.search import Search
 
 Symbol = Annotated[str, typer.Argument(metavar="SYMBOL", help="Such as ALFA.", autocompletion=completion.symbols)]
 CompId = Annotated[

@@ -20,8 +20,8 @@ from ordinal.config.tables import DEFAULT_PORT_BASE
 from ordinal.errors import PortsInUseError, UsageError
 from ordinal.exchange.telemetry.reasons import system_reason_of
 from ordinal.files import make_directory, sync_directory, sync_file
-from ordinal.gateway.http.tokens import generate_token, hash_token
 from ordinal.gateway.sessions.credentials import hashed_password
+from ordinal.http.tokens import generate_token, hash_token
 
 _SPOT_CONFIG = """\
 # An Ordinal venue. The keys are described in docs/reference/config.md of the Ordinal repository.

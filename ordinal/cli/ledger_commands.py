@@ -17,16 +17,16 @@ import typer
 from msgspec.structs import replace
 
 from ordinal.api.errors import ApiError
+from ordinal.api.ledger import operations as api
+from ordinal.api.ledger import responses
+from ordinal.api.ledger.responses import Page
 from ordinal.cli import ledger_output as output
 from ordinal.cli.parameters import All, Config, Data, Json, PortBase, print_notice
 from ordinal.errors import CheckFailedError, UsageError
 from ordinal.exchange.ledger.service.queries import LEDGER_PAGE_SIZE
 from ordinal.exchange.records.codec import MAX_SCALE
 from ordinal.exchange.telemetry.reasons import system_reason_of
-from ordinal.gateway.http.schemas import explain_error
-from ordinal.gateway.ledger_api import operations as api
-from ordinal.gateway.ledger_api import responses
-from ordinal.gateway.ledger_api.responses import Page
+from ordinal.http.schemas import explain_error
 
 if TYPE_CHECKING:
     from ordinal.cli.ledger_target import LedgerTarget

@@ -11,6 +11,8 @@ from typing import TypeVar
 import uvloop
 
 from ordinal.api.errors import TEMPORARY_CODES, ApiError
+from ordinal.api.ledger.operations import Submission, Wait, add_references
+from ordinal.api.ledger.responses import Outcome
 from ordinal.cli.ledger_repeats import submit_once
 from ordinal.cli.parameters import print_notice
 from ordinal.client.ledger import LedgerClient, Transport
@@ -24,10 +26,6 @@ from ordinal.exchange.ledger.service.queries import open_stored_queries
 from ordinal.exchange.records.partitions import CLEARING
 from ordinal.exchange.records.trading.entities import Token
 from ordinal.exchange.reference.published_calendar import read_calendar
-from ordinal.gateway.ledger_api.operations import Submission, Wait, add_references
-from ordinal.gateway.ledger_api.responses import Outcome
-from ordinal.gateway.ledger_api.routes import Context, answer_call, convert_ledger_errors
-from ordinal.gateway.ledger_api.statements import has_entries_before, write_statement, write_statements_until
 from ordinal.history.venue_log import (
     DATA_DIR_HINT,
     fetch_partitions,
@@ -36,6 +34,8 @@ from ordinal.history.venue_log import (
     read_settled_log,
 )
 from ordinal.remedies import format_command
+from ordinal.web.ledger_api.routes import Context, answer_call, convert_ledger_errors
+from ordinal.web.ledger_api.statements import has_entries_before, write_statement, write_statements_until
 
 _Result = TypeVar("_Result")
 

@@ -14,13 +14,8 @@ from typing import TYPE_CHECKING, Literal, TypeVar
 import msgspec
 
 from ordinal.api.errors import TEMPORARY_CODES, ApiError
-from ordinal.api.time_limits import QUERY_TIMEOUT_S
-from ordinal.client.http import NotSentError, convert_client_errors, format_target
-from ordinal.client.operator_http import open_http
-from ordinal.exchange.ledger.service.limits import LedgerServiceLimits
-from ordinal.exchange.telemetry.reasons import reason_of
-from ordinal.gateway.ledger_api.calls import LedgerCall
-from ordinal.gateway.ledger_api.operations import (
+from ordinal.api.ledger.calls import LedgerCall
+from ordinal.api.ledger.operations import (
     Operation,
     Submission,
     Wait,
@@ -28,7 +23,7 @@ from ordinal.gateway.ledger_api.operations import (
     add_time,
     generate_reference,
 )
-from ordinal.gateway.ledger_api.responses import (
+from ordinal.api.ledger.responses import (
     Asset,
     Balances,
     Booked,
@@ -43,6 +38,11 @@ from ordinal.gateway.ledger_api.responses import (
     Status,
     Transaction,
 )
+from ordinal.api.time_limits import QUERY_TIMEOUT_S
+from ordinal.client.http import NotSentError, convert_client_errors, format_target
+from ordinal.client.operator_http import open_http
+from ordinal.exchange.ledger.service.limits import LedgerServiceLimits
+from ordinal.exchange.telemetry.reasons import reason_of
 
 if TYPE_CHECKING:
     import aiohttp

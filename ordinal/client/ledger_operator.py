@@ -10,13 +10,13 @@ from typing import TYPE_CHECKING, TypeVar
 import msgspec
 
 from ordinal.api.errors import ApiError
+from ordinal.api.ledger.calls import LedgerCall, RelayedReply
 from ordinal.client.ledger import HttpTransport, LedgerClient, RetryingTransport
 from ordinal.client.operator_http import open_http
 from ordinal.exchange.hosting.engine import MessageTooLargeError, Relay, select_engine
 from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.operating_system import name_unix_user
 from ordinal.exchange.telemetry.reasons import reason_of
-from ordinal.gateway.ledger_api.calls import LedgerCall, RelayedReply
 
 if TYPE_CHECKING:
     import aiohttp

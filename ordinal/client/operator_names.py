@@ -2,10 +2,7 @@
 
 from ordinal.api.admin_messages import Activate, Apply, CloseOutOrder, CorrectTrade, Quarantine, Result, SetPhase
 from ordinal.api.errors import ApiError
-from ordinal.client.admin import AdminClient, connect_admin
-from ordinal.client.ledger import LedgerClient, connect
-from ordinal.exchange.records.trading.entities import Account, Instrument, Participant, Session, Token
-from ordinal.gateway.ledger_api.operations import (
+from ordinal.api.ledger.operations import (
     CallFunction,
     Chain,
     DefineAsset,
@@ -24,7 +21,7 @@ from ordinal.gateway.ledger_api.operations import (
     UnfreezeAccount,
     Withdrawal,
 )
-from ordinal.gateway.ledger_api.responses import (
+from ordinal.api.ledger.responses import (
     Asset,
     Balance,
     Balances,
@@ -38,6 +35,9 @@ from ordinal.gateway.ledger_api.responses import (
     Status,
     Transaction,
 )
+from ordinal.client.admin import AdminClient, connect_admin
+from ordinal.client.ledger import LedgerClient, connect
+from ordinal.exchange.records.trading.entities import Account, Instrument, Participant, Session, Token
 
 __all__ = [
     "Account",

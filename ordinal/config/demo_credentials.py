@@ -16,7 +16,7 @@ from ordinal.config.venue import Venue
 from ordinal.errors import ConfigError, ConfigErrors
 from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.files import warn_if_readable
-from ordinal.gateway.http.tokens import DEMO, DEMO_MEMBERS, hash_token
+from ordinal.http.tokens import DEMO, DEMO_MEMBERS, hash_token
 
 _CLUSTER_SECRET = "public-secret-of-the-local-trial-only"
 _PUBLISHED_SALTS = frozenset(

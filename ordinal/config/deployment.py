@@ -15,7 +15,7 @@ from ordinal.config.process_plan import OBSERVER, OPERATOR, nats_password, peer_
 from ordinal.config.venue import Venue
 from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.streams.address import JETSTREAM
-from ordinal.gateway.http.tokens import hash_token
+from ordinal.http.tokens import hash_token
 
 
 @dataclass(frozen=True, slots=True)

@@ -14,9 +14,9 @@ from ordinal.exchange.matching.limits import MatcherLimits
 from ordinal.exchange.records.tables import format_value
 from ordinal.exchange.records.trading.clock import BASE_TICK_MS, TICK_INTERVALS_MS
 from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.gateway.http.limits import HttpLimits
 from ordinal.gateway.limits import GatewayLimits
 from ordinal.gateway.message_log.writer import MessageLogLimits
+from ordinal.http.limits import HttpLimits
 
 KEYS: dict[type, tuple[str, ...]] = {
     StreamLimits: (

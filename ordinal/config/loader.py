@@ -75,8 +75,8 @@ from ordinal.exchange.streams.address import JETSTREAM
 from ordinal.exchange.streams.tls import TlsEntry, server_context
 from ordinal.exchange.telemetry.reasons import reason_of, system_reason_of
 from ordinal.files import advise_private_mode
-from ordinal.gateway.http.tokens import Tokens
 from ordinal.gateway.sessions.credentials import find_hash_problem
+from ordinal.http.tokens import Tokens
 
 RESERVED_PROCESS_NAMES = ("node", "observer", "operator", BOTS)
 JETSTREAM_FILES = ("authorities", "certificate", "key")

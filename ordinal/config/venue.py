@@ -30,7 +30,7 @@ from ordinal.exchange.records.trading.entities import (
 )
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.tls import TlsEntry
-from ordinal.gateway.http.tokens import Tokens
+from ordinal.http.tokens import Tokens
 
 SERVICE_KINDS = ("sequencer", "committer", "gateway", "ledger", "monitor")
 """Role kinds that name no partition. Several processes may run the same one."""

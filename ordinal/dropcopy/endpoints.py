@@ -27,10 +27,10 @@ from ordinal.dropcopy.health import (
     read_facts,
     report_outage,
 )
-from ordinal.gateway.http.connections import error_response
-from ordinal.gateway.http.limits import ListenerLimits
-from ordinal.gateway.http.listener import HttpListener, bind_tcp
-from ordinal.gateway.http.sites import ANY_HOST, Site, check_fetch_site, list_hosts, protect_site
+from ordinal.http.connections import error_response
+from ordinal.http.limits import ListenerLimits
+from ordinal.http.listener import HttpListener, bind_tcp
+from ordinal.http.sites import ANY_HOST, Site, check_fetch_site, list_hosts, protect_site
 from ordinal.installation import INSTALLATION
 from ordinal.output import count_dropped_lines
 

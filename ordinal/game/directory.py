@@ -12,7 +12,7 @@ from ordinal.game.case import CURRENCY, Case, parse_case
 from ordinal.game.messages import Results
 from ordinal.game.results import format_csv
 from ordinal.game.state import GameRecord
-from ordinal.gateway.http.tokens import generate_token, hash_token
+from ordinal.http.tokens import generate_token, hash_token
 
 TEACHER = "teacher"
 """The name of the teacher's token."""

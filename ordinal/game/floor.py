@@ -11,12 +11,12 @@ from decimal import Decimal
 
 from ordinal.api.admin_messages import Apply, Keys
 from ordinal.api.errors import ApiError
+from ordinal.api.ledger.operations import Deposit, Operation, Submission, Withdrawal
 from ordinal.client.admin import AdminClient
 from ordinal.client.ledger import LedgerClient
 from ordinal.client.ledger_operator import LedgerConnections
 from ordinal.exchange.records.trading.entities import Instrument
 from ordinal.game.case import CURRENCY, Contract
-from ordinal.gateway.ledger_api.operations import Deposit, Operation, Submission, Withdrawal
 from ordinal.web.valuation import read_member_balances
 
 MAX_PLAYERS = 200

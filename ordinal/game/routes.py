@@ -16,7 +16,7 @@ from ordinal.game.messages import GameState, Invitation, PlayerState, PlayerToke
 from ordinal.game.observer import Observer
 from ordinal.game.presenter import GamePresenter
 from ordinal.game.results import format_csv
-from ordinal.gateway.http.routes import ANYONE, CsvFile, Route
+from ordinal.http.routes import ANYONE, CsvFile, Route
 
 _PREFIX = "/api/v1/game"
 

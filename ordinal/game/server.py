@@ -37,12 +37,12 @@ from ordinal.game.observer import Observer
 from ordinal.game.presenter import GamePresenter
 from ordinal.game.routes import GUARDED_ROUTES, OPEN_ROUTES, Context
 from ordinal.game.sharing import group_address
-from ordinal.gateway.http.application import TokenGuard, add_open_routes, attempt_secret, list_parameters, send_result
-from ordinal.gateway.http.limits import ListenerLimits, RequestLimits
-from ordinal.gateway.http.listener import PROXIES, HttpListener, bind_tcp
-from ordinal.gateway.http.routes import Route
-from ordinal.gateway.http.sites import SITE, parse_host
-from ordinal.gateway.http.tokens import authenticate, check_account, read_secret
+from ordinal.http.application import TokenGuard, add_open_routes, attempt_secret, list_parameters, send_result
+from ordinal.http.limits import ListenerLimits, RequestLimits
+from ordinal.http.listener import PROXIES, HttpListener, bind_tcp
+from ordinal.http.routes import Route
+from ordinal.http.sites import SITE, parse_host
+from ordinal.http.tokens import authenticate, check_account, read_secret
 from ordinal.monitor.monitor import Monitor
 from ordinal.supervisor import host
 from ordinal.web.application import CONSOLE_PAGE, list_static_routes, serve_file

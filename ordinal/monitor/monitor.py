@@ -35,11 +35,11 @@ from ordinal.exchange.telemetry.status import (
     SafeModeStatus,
     SequencerStatus,
 )
-from ordinal.gateway.http.disconnects import Disconnects
-from ordinal.gateway.http.tokens import Tokens
-from ordinal.gateway.http.wrong_tokens import WrongTokens
 from ordinal.gateway.limits import GatewayLimits
 from ordinal.gateway.plan_log_reader import PlanLogReader
+from ordinal.http.disconnects import Disconnects
+from ordinal.http.tokens import Tokens
+from ordinal.http.wrong_tokens import WrongTokens
 from ordinal.monitor import safe_mode
 from ordinal.monitor.health import HealthEvaluator
 from ordinal.monitor.market_state import list_active_switches

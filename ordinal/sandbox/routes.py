@@ -21,7 +21,7 @@ from ordinal.exchange.records.trading.order_entry import (
 )
 from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.gateway.fix.dictionary.tags import Tag
-from ordinal.gateway.http.routes import ANYONE, Route
+from ordinal.http.routes import ANYONE, Route
 from ordinal.sandbox import house
 from ordinal.sandbox.orders.amounts import format_amount
 from ordinal.sandbox.orders.order import Order

@@ -26,13 +26,13 @@ from ordinal.exchange.operating_system import check_port_free
 from ordinal.exchange.records.trading.entities import Purpose
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import system_reason_of
-from ordinal.gateway.http.application import add_open_routes, list_parameters, read_body, send_response
-from ordinal.gateway.http.connections import error_response
-from ordinal.gateway.http.limits import HttpLimits, ListenerLimits
-from ordinal.gateway.http.listener import HttpListener, bind_tcp
-from ordinal.gateway.http.routes import Route
-from ordinal.gateway.http.sites import check_fetch_site
 from ordinal.gateway.message_log.files import UNIDENTIFIED
+from ordinal.http.application import add_open_routes, list_parameters, read_body, send_response
+from ordinal.http.connections import error_response
+from ordinal.http.limits import HttpLimits, ListenerLimits
+from ordinal.http.listener import HttpListener, bind_tcp
+from ordinal.http.routes import Route
+from ordinal.http.sites import check_fetch_site
 from ordinal.sandbox.proxy.first_use import Identity
 from ordinal.sandbox.proxy.numbers import Forecast
 from ordinal.sandbox.proxy.proxy import Handover, Proxy

@@ -29,13 +29,12 @@ from ordinal.exchange.records.trading.entities import DEFAULT_SYMBOL_PARTITION, 
 from ordinal.exchange.records.trading.ids import SANDBOX_NAME, find_run_suffix
 from ordinal.exchange.telemetry.log import last_error
 from ordinal.files import write_private_file
-from ordinal.gateway.http.limits import ListenerLimits
-from ordinal.gateway.http.routes import Route
-from ordinal.gateway.http.sites import ANY_HOST
-from ordinal.gateway.http.tokens import DEMO, hash_token
-from ordinal.gateway.public_api.source import MarketDataSource
 from ordinal.gateway.run_gateway import Gateway, run_gateway
 from ordinal.gateway.sessions.ports.registry import Application
+from ordinal.http.limits import ListenerLimits
+from ordinal.http.routes import Route
+from ordinal.http.sites import ANY_HOST
+from ordinal.http.tokens import DEMO, hash_token
 from ordinal.monitor.monitor import Monitor
 from ordinal.sandbox.combined_port import CombinedApplication
 from ordinal.sandbox.members.api import SandboxMembers
@@ -50,6 +49,7 @@ from ordinal.supervisor.data_directory import write_deployment
 from ordinal.supervisor.host import Host, import_bodies
 from ordinal.supervisor.node import write_process_config
 from ordinal.supervisor.slow_start import explain_unready, waiting_for
+from ordinal.web.public_api.source import MarketDataSource
 from ordinal.web.run_monitor import run_monitor
 
 CONFIG_NAME = "sandbox.toml"

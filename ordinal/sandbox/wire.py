@@ -29,12 +29,12 @@ from ordinal.gateway.fix.dictionary.tags import (
     Tag,
 )
 from ordinal.gateway.fix.session.settings import Limits
-from ordinal.gateway.http.tokens import DEMO
 from ordinal.gateway.messages.dictionary.echo import NOT_IN_REPORTS, PATCH_TAG, REPORT_TAGS
 from ordinal.gateway.messages.dictionary.field_table import FIELDS, expand_ranges
 from ordinal.gateway.messages.dictionary.inbound import BASIC_TAGS, OPTION_TAGS, is_user_defined
 from ordinal.gateway.order_entry.converter import IDENTIFIER_BYTES
 from ordinal.history.messages import split_message
+from ordinal.http.tokens import DEMO
 from ordinal.sandbox.groups import Field, add_members
 
 VENUE_COMP_ID = "ORDINAL"

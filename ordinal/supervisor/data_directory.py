@@ -24,7 +24,7 @@ from ordinal.exchange.streams.address import JETSTREAM
 from ordinal.exchange.streams.api import LogNotFoundError
 from ordinal.exchange.telemetry.reasons import system_reason_of
 from ordinal.files import make_directory, sync_directory, write_private_file
-from ordinal.gateway.http.tokens import hash_token
+from ordinal.http.tokens import hash_token
 
 _MARKER = "jetstream-engine"
 """An empty file in each data directory of a JetStream venue. The local engine is recognised by its log."""

@@ -43,7 +43,7 @@ _BODIES = {
     INDEXER: "ordinal.exchange.hosting.run_indexer",
     DECODER_SERVICE: "ordinal.exchange.hosting.run_decoders",
     "gateway": "ordinal.gateway.run_gateway",
-    "ledger": "ordinal.gateway.ledger_api.run_ledger",
+    "ledger": "ordinal.web.ledger_api.run_ledger",
     "monitor": "ordinal.web.run_monitor",
     AUDITOR: "ordinal.history.audit.run_auditor",
 }

@@ -1,1 +1,1 @@
-"""The web server of the monitor role: its HTTP ports, and the APIs and the console that they serve."""
+"""The HTTP APIs and the console. The ledger role serves `ledger_api`, and the monitor role serves the others."""

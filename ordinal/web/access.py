@@ -5,8 +5,8 @@ from collections.abc import Mapping
 from ordinal.config.checks import is_loopback
 from ordinal.exchange.hosting.process_config import MonitorEntry
 from ordinal.exchange.records.trading.entities import Token
-from ordinal.gateway.http.sites import is_cross_origin, parse_host
-from ordinal.gateway.http.tokens import DEMO, Tokens, authenticate, hash_token
+from ordinal.http.sites import is_cross_origin, parse_host
+from ordinal.http.tokens import DEMO, Tokens, authenticate, hash_token
 
 _PROXY_HEADERS = ("Forwarded", "X-Forwarded-For", "X-Real-IP")
 _LOCAL_CONSOLE = Token(name="local console", role="viewer")

@@ -13,19 +13,19 @@ from prometheus_client.exposition import CONTENT_TYPE_LATEST
 from ordinal.api.errors import ApiError
 from ordinal.exchange.hosting.process_config import MonitorEntry
 from ordinal.exchange.telemetry.status import FAILED
-from ordinal.gateway.http.application import Defences, attempt_secret, create_application
-from ordinal.gateway.http.limits import HttpLimits
-from ordinal.gateway.http.listener import IS_FORWARDED
-from ordinal.gateway.http.openapi import Json
-from ordinal.gateway.http.proxies import Proxies
-from ordinal.gateway.http.routes import Route
-from ordinal.gateway.http.sites import Site, list_hosts, parse_host
-from ordinal.gateway.http.tokens import authenticate, check_account, check_role, read_secret
-from ordinal.gateway.public_api.server import OPENAPI_PATH, PublicApi
+from ordinal.http.application import Defences, attempt_secret, create_application
+from ordinal.http.limits import HttpLimits
+from ordinal.http.listener import IS_FORWARDED
+from ordinal.http.openapi import Json
+from ordinal.http.proxies import Proxies
+from ordinal.http.routes import Route
+from ordinal.http.sites import Site, list_hosts, parse_host
+from ordinal.http.tokens import authenticate, check_account, check_role, read_secret
 from ordinal.monitor.monitor import Monitor
 from ordinal.web.access import is_local_demo
 from ordinal.web.client_wheel import add_client_routes
 from ordinal.web.openapi import build_document, build_public_document
+from ordinal.web.public_api.server import OPENAPI_PATH, PublicApi
 
 _STATIC = Path(__file__).with_name("console") / "static"
 CONSOLE_PAGE = _STATIC / "index.html"

@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 from aiohttp import web
 
-from ordinal.gateway.http.application import send_response
+from ordinal.http.application import send_response
 
 _PACKAGE = "ordinal_client"
 _SOURCES = ("__init__.py", "py.typed", "api/*.py", "client/*.py")

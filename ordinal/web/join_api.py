@@ -23,10 +23,10 @@ from ordinal.exchange.records.tables import InvalidKeysError
 from ordinal.exchange.streams.api import ForeignRecordsError, LogError
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import reason_of
-from ordinal.gateway.http.application import add_open_routes, list_parameters, read_body, send_result, to_api_error
-from ordinal.gateway.http.connections import IS_INVITED, renew_connection
-from ordinal.gateway.http.routes import ANYONE, Route
-from ordinal.gateway.http.tokens import derive_token, generate_token, hash_token
+from ordinal.http.application import add_open_routes, list_parameters, read_body, send_result, to_api_error
+from ordinal.http.connections import IS_INVITED, renew_connection
+from ordinal.http.routes import ANYONE, Route
+from ordinal.http.tokens import derive_token, generate_token, hash_token
 from ordinal.monitor.monitor import Monitor
 from ordinal.web.valuation import MonitorLedger
 

@@ -7,19 +7,19 @@ from ordinal.api.admin_messages import CREATE_HEADER, KEY_HEADER
 from ordinal.api.errors import REJECTED, Error
 from ordinal.api.member_messages import MemberMessage, VenueMessage
 from ordinal.api.public_messages import ClientMessage, ServerMessage, Update
-from ordinal.gateway.http.openapi import (
+from ordinal.http.openapi import (
     Audience,
     Json,
     build_openapi,
     describe_codes,
     refer_to_errors,
 )
-from ordinal.gateway.http.routes import Route
-from ordinal.gateway.public_api.server import ROUTES, STREAM_PATH
+from ordinal.http.routes import Route
 from ordinal.web.console.operator_routes import CONSOLE_ROUTES, PIPELINE_ROUTE
 from ordinal.web.join_api import JOIN_ROUTE
 from ordinal.web.member_api.news import NEWS_ROUTE
 from ordinal.web.member_api.routes import DEMO_TOKENS_ROUTE, MEMBER_ROUTES
+from ordinal.web.public_api.server import ROUTES, STREAM_PATH
 from ordinal.web.valuation_routes import LEADERBOARD_ROUTE, VALUATION_ROUTES
 
 _ERROR_CODES = (

@@ -14,7 +14,7 @@ from ordinal.admin.stream_routes import read_records
 from ordinal.api.admin_messages import CREATE_HEADER, KEY_HEADER, AdminCall
 from ordinal.api.errors import ApiError
 from ordinal.exchange.records.trading.entities import Token
-from ordinal.gateway.http.application import (
+from ordinal.http.application import (
     Identify,
     TokenGuard,
     add_open_routes,
@@ -25,11 +25,11 @@ from ordinal.gateway.http.application import (
     send_result,
     serve_with_context,
 )
-from ordinal.gateway.http.child_query import QueryRunner
-from ordinal.gateway.http.limits import HttpLimits, RequestLimits
-from ordinal.gateway.http.routes import Route
-from ordinal.gateway.http.schemas import collect_parameters
-from ordinal.gateway.http.tokens import authenticate, name_holder
+from ordinal.http.child_query import QueryRunner
+from ordinal.http.limits import HttpLimits, RequestLimits
+from ordinal.http.routes import Route
+from ordinal.http.schemas import collect_parameters
+from ordinal.http.tokens import authenticate, name_holder
 from ordinal.monitor.monitor import Monitor
 from ordinal.web.access import identify_viewer
 from ordinal.web.console.operator_routes import CONSOLE_ROUTES, PIPELINE_ROUTE, ConsoleContext

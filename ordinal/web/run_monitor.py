@@ -20,12 +20,10 @@ from ordinal.exchange.hosting.service import Service
 from ordinal.exchange.hosting.status_client import open_status_client
 from ordinal.exchange.streams.tls import TlsEntry, server_context
 from ordinal.exchange.telemetry.log import logger
-from ordinal.gateway.http.application import add_open_routes, create_application, serve_with_context
-from ordinal.gateway.http.limits import HttpLimits, ListenerLimits
-from ordinal.gateway.http.listener import HttpListener, bind_tcp, bind_unix
-from ordinal.gateway.http.routes import Route
-from ordinal.gateway.public_api.server import OPENAPI_PATH, PublicApi
-from ordinal.gateway.public_api.source import MarketDataSource
+from ordinal.http.application import add_open_routes, create_application, serve_with_context
+from ordinal.http.limits import HttpLimits, ListenerLimits
+from ordinal.http.listener import HttpListener, bind_tcp, bind_unix
+from ordinal.http.routes import Route
 from ordinal.monitor.monitor import Monitor
 from ordinal.web.application import build_application, build_public_application
 from ordinal.web.join_api import JoinApi
@@ -33,6 +31,8 @@ from ordinal.web.member_api.members import Members
 from ordinal.web.member_api.server import MemberApi
 from ordinal.web.openapi import build_document
 from ordinal.web.operator_api import OperatorApi
+from ordinal.web.public_api.server import OPENAPI_PATH, PublicApi
+from ordinal.web.public_api.source import MarketDataSource
 from ordinal.web.sign_in import SIGN_IN_ROUTE
 from ordinal.web.valuation import Valuer
 from ordinal.web.valuation_routes import LEADERBOARD_ROUTE

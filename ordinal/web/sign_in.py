@@ -12,8 +12,8 @@ from ordinal.client.admin import AdminClient
 from ordinal.config.deployment import sign_in_path
 from ordinal.exchange.operating_system import name_unix_user
 from ordinal.exchange.records.trading.entities import Token
-from ordinal.gateway.http.routes import ANYONE, Route
-from ordinal.gateway.http.tokens import hash_token
+from ordinal.http.routes import ANYONE, Route
+from ordinal.http.tokens import hash_token
 
 _TOKEN = Token(name="sign-in", role="viewer")
 

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from ordinal.api.admin_messages import Position, Standing, Valuation
 from ordinal.api.errors import ApiError
+from ordinal.api.ledger.responses import Balance, Balances, Booked, Holding
 from ordinal.api.public_messages import Settled
 from ordinal.api.tasks import start_awaited
 from ordinal.client.ledger import LedgerClient
@@ -23,12 +24,11 @@ from ordinal.exchange.records.trading.entities import DEFAULT_QUOTE_ASSET, DEFAU
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.rules import Rules
 from ordinal.exchange.reference.venue_state import VenueState
-from ordinal.gateway.http.settled import select_omitted
-from ordinal.gateway.ledger_api.responses import Balance, Balances, Booked, Holding
 from ordinal.gateway.messages.value_texts import AVG_PX_DECIMALS
-from ordinal.gateway.public_api.source import MarketDataSource
+from ordinal.http.settled import select_omitted
 from ordinal.monitor.monitor import Monitor
 from ordinal.times import MonotonicSeconds
+from ordinal.web.public_api.source import MarketDataSource
 
 RANKING_CACHE_S = 1.0
 """The shortest time for which a ranking is reused."""

@@ -16,8 +16,8 @@ from ordinal.api.admin_messages import (
     Valuation,
 )
 from ordinal.api.schemas import Request
-from ordinal.gateway.http.routes import ANYONE, Route
-from ordinal.gateway.http.search import Search
+from ordinal.http.routes import ANYONE, Route
+from ordinal.http.search import Search
 from ordinal.web.valuation import Valuer
 
 

@@ -15,7 +15,7 @@ import pytest
 
 from ordinal.exchange import operating_system
 from ordinal.exchange.operating_system import ProcessActivity
-from ordinal.gateway.http.listener import bind_unix
+from ordinal.http.listener import bind_unix
 from tests.kit.macos import imitate_in_this_process, needs_linux
 from tests.kit.macos.sitecustomize import imitate_macos
 from tests.kit.waiting import wait_for

@@ -9,10 +9,10 @@ from typing import Any
 
 import aiohttp
 
-from tests.gateway.public_api.api_client import DOCUMENT, Json, check_schema
 from tests.kit.operations import administer
 from tests.kit.running_venue import RunningVenue
 from tests.kit.waiting import DEADLINE_S
+from tests.ordinal.web.public_api.api_client import DOCUMENT, Json, check_schema
 
 
 def build_order(side: str = "buy", quantity: str = "10", price: str | None = "10.00", **more: object) -> Json:

@@ -6,11 +6,11 @@ from pathlib import Path
 import pytest
 
 from ordinal.admin.activation import check_input_retained
+from ordinal.api.ledger.operations import CallFunction, Chain, RegisterFunction
 from ordinal.client.ledger import connect
 from ordinal.errors import CheckFailedError
 from ordinal.exchange.records.ledger.transactions import AlertReason
 from ordinal.exchange.streams.retention import REMOVE
-from ordinal.gateway.ledger_api.operations import CallFunction, Chain, RegisterFunction
 from tests.exchange.ledger.functions.modules import OK, build_module, call
 from tests.exchange.streams.local.storage import sealed_log
 from tests.kit.configs import LEDGER, demo_venue, write_demo

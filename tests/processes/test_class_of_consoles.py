@@ -14,7 +14,7 @@ import aiohttp
 import pytest
 
 from ordinal import AsyncClient, web
-from ordinal.gateway.http.tokens import hash_token
+from ordinal.http.tokens import hash_token
 from tests.kit.configs import DISTANT_DAY_END, write_demo
 from tests.kit.operations import add_credentials
 from tests.kit.running_venue import running_venue

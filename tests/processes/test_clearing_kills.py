@@ -17,9 +17,9 @@ from pathlib import Path
 
 import pytest
 
+from ordinal.api.ledger import operations as op
+from ordinal.api.ledger.responses import Outcome
 from ordinal.client.ledger import LedgerClient, connect
-from ordinal.gateway.ledger_api import operations as op
-from ordinal.gateway.ledger_api.responses import Outcome
 from tests.exchange.ledger.functions.modules import load_example
 from tests.kit.configs import ALL_LAYOUTS, write_demo
 from tests.kit.fix_client import utc_now

@@ -15,9 +15,9 @@ import pytest
 from ordinal import Client
 from ordinal.admin.service import ADMIN_ROUTES
 from ordinal.game.routes import GUARDED_ROUTES, OPEN_ROUTES
-from ordinal.gateway.ledger_api import routes as ledger_routes
 from ordinal.sandbox.routes import ROUTES as SANDBOX_ROUTES
 from ordinal.web import client_wheel
+from ordinal.web.ledger_api import routes as ledger_routes
 from ordinal.web.openapi import build_document
 from ordinal.web.sign_in import SIGN_IN_ROUTE
 from tests.kit.configs import DISTANT_DAY_END, write_demo

@@ -55,8 +55,8 @@ from ordinal.exchange.streams.api import StreamClient
 from ordinal.exchange.streams.local.client import LocalClient
 from ordinal.exchange.telemetry.status import SequencerStatus
 from ordinal.exchange.telemetry.status_socket import StatusProtocol
-from ordinal.gateway.ledger_api import run_ledger
 from ordinal.supervisor import host
+from ordinal.web.ledger_api import run_ledger
 from tests.exchange.matching import oracle
 from tests.kit.configs import SEPARATE, demo_venue
 from tests.simulation.machines import Machine

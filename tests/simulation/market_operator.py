@@ -13,6 +13,8 @@ from ordinal.admin.close_out import BalanceReading, build_close_out
 from ordinal.admin.plan import Wanted
 from ordinal.api.admin_messages import CloseOutOrder
 from ordinal.api.errors import ApiError
+from ordinal.api.ledger.presenter import Presenter
+from ordinal.api.ledger.responses import Balances
 from ordinal.config.entity_checks import Entities
 from ordinal.config.venue import Venue
 from ordinal.exchange.ledger.service.queries import LedgerQueries
@@ -30,8 +32,6 @@ from ordinal.exchange.records.trading.operator_commands import (
 )
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.reference.venue_state import VenueState
-from ordinal.gateway.ledger_api.presenter import Presenter
-from ordinal.gateway.ledger_api.responses import Balances
 from ordinal.times import UtcNs
 from tests.simulation.checkers.evidence import ObservedRecord
 from tests.simulation.hosting import CONTRACT, FRACTIONAL, QUOTE, TRADERS

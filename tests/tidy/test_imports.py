@@ -121,7 +121,7 @@ ENTRY_MODULES = {
     "ordinal.gateway.fix.dictionary.quickfix_xml",  # for users of the FIX engine as a library
     "ordinal.history.audit.run_auditor",
     "ordinal.game.server",
-    "ordinal.gateway.ledger_api.run_ledger",
+    "ordinal.web.ledger_api.run_ledger",
     "ordinal.web.console.run_log_query",
     "ordinal.web.run_monitor",
     "ordinal.web.client_loader",  # copied into the client's wheel

@@ -65,9 +65,6 @@ def test_every_module_that_reads_a_clock_is_given_the_simulated_one() -> None:
     not_simulated = (
         "ordinal.gateway.initiator",
         "ordinal.exchange.streams.jetstream",
-        "ordinal.gateway.http",
-        "ordinal.gateway.ledger_api",
-        "ordinal.gateway.public_api",
         "ordinal.gateway.transport.turns",
     )
     assert {name for name in found if not within(name, *not_simulated)} == CLOCK_READERS

@@ -89,7 +89,7 @@ def test_only_the_tasks_module_and_task_groups_create_tasks() -> None:
 def test_every_websocket_takes_turns() -> None:
     """With aiohttp's own class, a handler could process all the messages of a flood in one step (decision 172)."""
     users = [name for name, path in modules().items() if re.search(r"\bWebSocketResponse\b", path.read_text())]
-    assert users == ["ordinal.gateway.http.connections"]
+    assert users == ["ordinal.http.connections"]
 
 
 def test_no_line_hides_an_if_statement() -> None:

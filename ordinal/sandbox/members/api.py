@@ -26,10 +26,9 @@ from ordinal.exchange.records.trading.entities import DEFAULT_SYMBOL_PARTITION, 
 from ordinal.exchange.records.trading.ids import find_run_suffix
 from ordinal.exchange.records.trading.user_feed import decode_user_feed
 from ordinal.exchange.streams.api import StreamClient, StreamClientError
-from ordinal.gateway.http.search import Search
-from ordinal.gateway.http.sites import check_fetch_site
-from ordinal.gateway.http.tokens import DEMO_MEMBERS, hash_token, read_secret
-from ordinal.gateway.public_api.source import MarketDataSource
+from ordinal.http.search import Search
+from ordinal.http.sites import check_fetch_site
+from ordinal.http.tokens import DEMO_MEMBERS, hash_token, read_secret
 from ordinal.monitor.monitor import Monitor
 from ordinal.sandbox.members.token_relay import TokenRelay, open_symbols
 from ordinal.sandbox.proxy.faults import Fault
@@ -41,6 +40,7 @@ from ordinal.web.member_api.gateways import Gateways, Link
 from ordinal.web.member_api.members import Members, TokenAccess
 from ordinal.web.member_api.reports import MemberReports, Positions, ReportStream, UserPartitionReader
 from ordinal.web.member_api.routes import DEMO_TOKENS_ROUTE
+from ordinal.web.public_api.source import MarketDataSource
 
 MAX_DELAYED_EVENTS = 100_000
 """Maximum reports of a participant that a fault delays. With a further one, the oldest is no longer delayed."""

@@ -5,6 +5,7 @@ from decimal import Decimal
 from typing import NamedTuple, cast
 
 from ordinal.admin.roles import find_result_privilege
+from ordinal.api.ledger.responses import OverdrawnAccount, Page
 from ordinal.api.public_messages import Settled
 from ordinal.api.schemas import Request
 from ordinal.client.ledger import LedgerClient
@@ -22,11 +23,10 @@ from ordinal.exchange.telemetry.status import (
     select_latest_sessions,
     select_unread,
 )
-from ordinal.gateway.http.child_query import QueryRunner
-from ordinal.gateway.http.routes import ANYONE, Route
-from ordinal.gateway.http.search import Search, SearchText
-from ordinal.gateway.http.settled import select_omitted
-from ordinal.gateway.ledger_api.responses import OverdrawnAccount, Page
+from ordinal.http.child_query import QueryRunner
+from ordinal.http.routes import ANYONE, Route
+from ordinal.http.search import Search, SearchText
+from ordinal.http.settled import select_omitted
 from ordinal.monitor.idle_sessions import list_all_sessions
 from ordinal.monitor.market_state import list_active_switches, select_markets
 from ordinal.monitor.monitor import Monitor

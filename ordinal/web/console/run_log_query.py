@@ -30,8 +30,6 @@ from ordinal.exchange.streams.api import History, HistoryRemovedError, LogError
 from ordinal.exchange.streams.search import read_last
 from ordinal.exchange.streams.venue_time import find_by_time
 from ordinal.exchange.telemetry.reasons import reason_of
-from ordinal.gateway.http.limits import HttpLimits
-from ordinal.gateway.ledger_api.statements import PastBalances, find_past_balances
 from ordinal.gateway.message_log.files import (
     ChunkKind,
     MessageLogEntry,
@@ -44,6 +42,7 @@ from ordinal.history.messages import DELETED_NOTICE, describe_entry, search_mess
 from ordinal.history.order_search import Reach, find_orders, parse_until, start_timer
 from ordinal.history.trace import trace_order
 from ordinal.history.venue_log import find_partitions, read_log_with_ends
+from ordinal.http.limits import HttpLimits
 from ordinal.polling import PartitionPoller
 from ordinal.times import MICROSECOND_NS, UtcNs
 from ordinal.web.console.log_queries import BalancesQuery, BookQuery, CalendarQuery, LogQuery, MessagesQuery, TraceQuery
@@ -57,6 +56,7 @@ from ordinal.web.console.operator_responses import (
     Trace,
     TraceRow,
 )
+from ordinal.web.ledger_api.statements import PastBalances, find_past_balances
 
 _TRACED_RECORDS = 1_000
 _LISTED_MATCHES = 100

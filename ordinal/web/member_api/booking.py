@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from decimal import Decimal
 
-from ordinal.gateway.ledger_api.responses import Booked
+from ordinal.api.ledger.responses import Booked
 from ordinal.web.member_api.reports import ReportedTrades
 
 

@@ -21,10 +21,10 @@ from ordinal.exchange.fair_queue import PacedQueue
 from ordinal.exchange.records.trading.news import NewsDelivered
 from ordinal.exchange.records.trading.user_feed import NotDelivered, UserFeedPayload, decode_user_feed
 from ordinal.exchange.streams.api import HistoryRemovedError
-from ordinal.gateway.http.application import attempt_secret, to_api_error
-from ordinal.gateway.http.connections import MeteredWebSocket, gather_output, get_share, renew_connection
-from ordinal.gateway.http.schemas import decode_body
-from ordinal.gateway.http.tokens import check_role, name_holder
+from ordinal.http.application import attempt_secret, to_api_error
+from ordinal.http.connections import MeteredWebSocket, gather_output, get_share, renew_connection
+from ordinal.http.schemas import decode_body
+from ordinal.http.tokens import check_role, name_holder
 from ordinal.web.member_api.members import TokenAccess, present_member
 from ordinal.web.member_api.order_desk import OrderDesk
 from ordinal.web.member_api.presenter import present_event, present_loss, present_news

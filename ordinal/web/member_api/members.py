@@ -15,8 +15,8 @@ from ordinal.exchange.records.trading.entities import Token, name_token_session
 from ordinal.exchange.streams.api import StreamClient, is_unexpected
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.reasons import kind_and_reason
-from ordinal.gateway.http.tokens import hash_token
 from ordinal.gateway.transport.allowance import Allowance
+from ordinal.http.tokens import hash_token
 from ordinal.monitor.monitor import Monitor
 from ordinal.times import SECOND_NS, MonotonicNs
 from ordinal.web.member_api.gateways import locate_gateways

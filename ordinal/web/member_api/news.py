@@ -16,8 +16,8 @@ from ordinal.exchange.records.partitions import ALL_PARTICIPANTS
 from ordinal.exchange.records.platform.epochs import LOSS_STREAM, RecordsLost
 from ordinal.exchange.records.trading.news import NewsDelivered, decode_delivered, news_stream, select_news_partition
 from ordinal.exchange.streams.api import StreamClient
-from ordinal.gateway.http.routes import ANYONE, Route
 from ordinal.gateway.sessions.journal_reader import read_retained
+from ordinal.http.routes import ANYONE, Route
 from ordinal.web.member_api.order_desk import MEMBER_REQUEST_TIMEOUT_S
 from ordinal.web.member_api.presenter import present_loss, present_news
 from ordinal.web.member_api.reports import MemberReports, UserPartitionReader, format_cursor

@@ -9,6 +9,7 @@ from msgspec import Meta
 from msgspec.structs import asdict
 
 from ordinal.api.admin_messages import Valuation
+from ordinal.api.ledger.responses import Balances, Booked
 from ordinal.api.member_messages import (
     REMEDIES,
     Amendment,
@@ -29,9 +30,8 @@ from ordinal.api.public_messages import Settled, Side
 from ordinal.api.schemas import Request
 from ordinal.exchange.fair_queue import PacedQueue
 from ordinal.exchange.records.trading.entities import Token
-from ordinal.gateway.http.routes import ANYONE, Route, encode_slice
-from ordinal.gateway.http.tokens import DEMO, DEMO_MEMBERS, Tokens, hash_token, name_holder
-from ordinal.gateway.ledger_api.responses import Balances, Booked
+from ordinal.http.routes import ANYONE, Route, encode_slice
+from ordinal.http.tokens import DEMO, DEMO_MEMBERS, Tokens, hash_token, name_holder
 from ordinal.web.member_api.booking import is_booked
 from ordinal.web.member_api.fills import read_fills
 from ordinal.web.member_api.members import present_member

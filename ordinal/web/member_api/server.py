@@ -11,11 +11,11 @@ from ordinal.api.member_messages import STREAM_PATH, Authenticate
 from ordinal.api.time_limits import MEMBER_QUERY_TIMEOUT_S
 from ordinal.exchange.fair_queue import PacedQueue
 from ordinal.exchange.records.trading.entities import Token
-from ordinal.gateway.http.application import TokenGuard, add_open_routes, list_parameters, send_result
-from ordinal.gateway.http.child_query import QueryRunner
-from ordinal.gateway.http.limits import HttpLimits, RequestLimits
-from ordinal.gateway.http.routes import CsvFile, Route
-from ordinal.gateway.http.tokens import authenticate, check_role, read_secret
+from ordinal.http.application import TokenGuard, add_open_routes, list_parameters, send_result
+from ordinal.http.child_query import QueryRunner
+from ordinal.http.limits import HttpLimits, RequestLimits
+from ordinal.http.routes import CsvFile, Route
+from ordinal.http.tokens import authenticate, check_role, read_secret
 from ordinal.monitor.monitor import Monitor
 from ordinal.times import MonotonicNs
 from ordinal.web.member_api.connection import MEMBER_MESSAGE_BYTES, MemberConnection

@@ -13,6 +13,7 @@ import msgspec
 from msgspec import Meta
 
 from ordinal.api.errors import ApiError
+from ordinal.api.ledger.responses import Booked, Entry, Transaction
 from ordinal.api.member_messages import STATEMENT_TRANSACTIONS, EntryKind, Statement, StatementEntry
 from ordinal.api.schemas import Request, matching
 from ordinal.api.time_limits import MEMBER_QUERY_TIMEOUT_S
@@ -23,10 +24,9 @@ from ordinal.exchange.records.ledger.names import RESERVED_ACCOUNTS
 from ordinal.exchange.records.trading.reference_data import CalendarSet
 from ordinal.exchange.reference.published_calendar import PublishedCalendar
 from ordinal.exchange.telemetry.log import logger
-from ordinal.gateway.http.child_query import QUERIES_PER_HOLDER, QueryRunner
-from ordinal.gateway.ledger_api.responses import Booked, Entry, Transaction
-from ordinal.gateway.ledger_api.statements import PastBalances
+from ordinal.http.child_query import QUERIES_PER_HOLDER, QueryRunner
 from ordinal.web.console.log_queries import BalancesQuery, CalendarQuery, answer_log_query
+from ordinal.web.ledger_api.statements import PastBalances
 from ordinal.web.member_api.presenter import as_number
 from ordinal.web.valuation import MonitorLedger
 

@@ -28,11 +28,11 @@ from ordinal.exchange.operating_system import listen_unix
 from ordinal.exchange.streams.jetstream.connection import Connection
 from ordinal.exchange.telemetry.status import CommitterStatus, FollowerStatus, HostStatus, ProcessStatus
 from ordinal.exchange.telemetry.status_socket import serve_status
-from ordinal.gateway.http.wrong_tokens import WrongTokens
-from ordinal.gateway.ledger_api.run_ledger import ApiServer
+from ordinal.http.wrong_tokens import WrongTokens
 from ordinal.polling import StatusPoller
 from ordinal.supervisor.nats_server import write_server_config
 from ordinal.supervisor.node import check_node_stopped
+from ordinal.web.ledger_api.run_ledger import ApiServer
 from ordinal.web.valuation import MonitorLedger
 from tests.exchange.ledger.service.harness import funded_venue
 from tests.kit.configs import CONFIGS

@@ -10,13 +10,13 @@ from ordinal.admin.replays import encode_cl_ord_ids
 from ordinal.exchange.records.codec import MAX_PAYLOAD_BYTES
 from ordinal.exchange.records.trading.reference_data import InstrumentDelisted
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from tests.gateway.public_api.api_client import open_api
 from tests.kit.configs import DISTANT_DAY_END, write_demo
 from tests.kit.fix_client import FixClient, values
 from tests.kit.operations import administer
 from tests.kit.running_venue import RunningVenue, running_venue
 from tests.kit.symbol_partition import BUY, SymbolPartition, outcomes
 from tests.kit.waiting import DEADLINE_S
+from tests.ordinal.web.public_api.api_client import open_api
 
 ALFA = 'symbol = "ALFA"\npartition = "sym-1"\ntick = "0.01"\n'
 

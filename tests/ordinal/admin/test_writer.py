@@ -48,7 +48,7 @@ from ordinal.exchange.records.trading.rules import Rules
 from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.telemetry.status import HostStatus
 from ordinal.exchange.telemetry.status_socket import serve_status
-from ordinal.gateway.http.tokens import hash_token
+from ordinal.http.tokens import hash_token
 from tests.kit.configs import PASSWORD_HASH, demo_venue
 from tests.kit.local_streams import address, sequencer
 from tests.kit.nats_cluster import NatsCluster

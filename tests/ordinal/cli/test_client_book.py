@@ -6,12 +6,12 @@ from pathlib import Path
 
 import pytest
 
-from tests.gateway.public_api.api_client import open_api
 from tests.kit.configs import CONFIGS, write_demo
 from tests.kit.operations import run_admin
 from tests.kit.program import ordinal
 from tests.kit.running_venue import RunningVenue, running_venue
 from tests.ordinal.cli.terminal import ENTER, TerminalProcess
+from tests.ordinal.web.public_api.api_client import open_api
 
 pytestmark = pytest.mark.long
 

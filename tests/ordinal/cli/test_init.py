@@ -11,7 +11,7 @@ import pytest
 from ordinal.cli.app import run_command
 from ordinal.config.loader import load_venue
 from ordinal.errors import ConfigError
-from ordinal.gateway.http.tokens import hash_token
+from ordinal.http.tokens import hash_token
 from ordinal.supervisor.data_directory import write_deployment
 from tests.kit.configs import DEMO
 from tests.kit.ports import PORT_OFFSETS, free_port_base

@@ -13,7 +13,7 @@ from ordinal.client.ledger import connect
 from ordinal.config.loader import load_venue
 from ordinal.errors import ConfigError
 from ordinal.exchange.records.ledger.transactions import Status
-from ordinal.gateway.ledger_api.routes import ERROR_CODES, ROUTES
+from ordinal.web.ledger_api.routes import ERROR_CODES, ROUTES
 from tests.kit.configs import CONFIGS, DEMO, LEDGER
 from tests.kit.running_venue import running_venue
 from tests.tidy.sources import ROOT

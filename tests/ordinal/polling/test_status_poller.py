@@ -12,11 +12,11 @@ from ordinal.exchange.hosting.status_client import StatusClient
 from ordinal.exchange.operating_system import listen_unix
 from ordinal.exchange.records.trading.reference_data import ResultAnnounced
 from ordinal.exchange.streams.api import LogError, StreamClient
-from ordinal.gateway.http.limits import HttpLimits
-from ordinal.gateway.public_api.server import PublicApi
-from ordinal.gateway.public_api.source import MarketDataSource
+from ordinal.http.limits import HttpLimits
 from ordinal.monitor.monitor import Monitor
 from ordinal.web.application import build_application
+from ordinal.web.public_api.server import PublicApi
+from ordinal.web.public_api.source import MarketDataSource
 from tests.kit.waiting import until
 from tests.ordinal.monitor.demo_status import hosted, monitor_config, process_status
 

@@ -8,7 +8,7 @@ from aiohttp.test_utils import TestServer
 
 from ordinal.api.errors import ApiError
 from ordinal.client.sandbox import PREFIX, call_sandbox
-from ordinal.gateway.http.connections import error_response
+from ordinal.http.connections import error_response
 
 
 async def test_request_that_met_a_reset_is_repeated() -> None:

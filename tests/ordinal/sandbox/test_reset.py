@@ -422,7 +422,7 @@ async def test_client_gets_no_news_about_market_data_that_loads_after_the_gatewa
 _SLOW_BOOK = """
 import asyncio
 from ordinal.cli.console_script import main
-from ordinal.gateway.http import listener
+from ordinal.http import listener
 from ordinal.sandbox import house
 
 async def enter_late(*arguments, enter=house.enter_orders):

@@ -80,7 +80,7 @@ def faulty(tmp_path_factory: pytest.TempPathFactory) -> Path:
         (MATCHER, _ENTERING, f"{_ENTERING}            assert record.cl_ord_id != 'POISON', 'fault'\n"),
         ("exchange/decoding/driver.py", _PUBLISHING, _PUBLISHING + fail_replica),
         (
-            "gateway/ledger_api/run_ledger.py",
+            "ordinal/web/ledger_api/run_ledger.py",
             _SUBMITTING,
             f'        assert not Path("{root}/ledger").exists(), "fault"\n{_SUBMITTING}',
         ),

@@ -10,13 +10,13 @@ from ordinal.admin.service import OperatorService
 from ordinal.config.deployment import Deployment
 from ordinal.exchange.hosting.status_client import StatusClient
 from ordinal.exchange.records.trading.entities import Token
-from ordinal.gateway.http.limits import HttpLimits, ListenerLimits
-from ordinal.gateway.http.listener import HttpListener, bind_tcp
-from ordinal.gateway.http.tokens import hash_token
-from ordinal.gateway.public_api.server import PublicApi
-from ordinal.gateway.public_api.source import MarketDataSource
+from ordinal.http.limits import HttpLimits, ListenerLimits
+from ordinal.http.listener import HttpListener, bind_tcp
+from ordinal.http.tokens import hash_token
 from ordinal.monitor.monitor import Monitor
 from ordinal.web.member_api.members import Members
+from ordinal.web.public_api.server import PublicApi
+from ordinal.web.public_api.source import MarketDataSource
 from ordinal.web.run_monitor import build_applications
 from ordinal.web.valuation import Valuer
 from tests.kit.configs import demo_venue

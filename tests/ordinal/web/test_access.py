@@ -7,7 +7,7 @@ import pytest
 from ordinal.api.errors import ApiError
 from ordinal.exchange.hosting.process_config import MonitorEntry
 from ordinal.exchange.records.trading.entities import Token
-from ordinal.gateway.http.tokens import hash_token
+from ordinal.http.tokens import hash_token
 from ordinal.web.access import identify_viewer
 
 TOKENS = {

@@ -7,7 +7,7 @@ import pytest
 import structlog
 from aiohttp import web
 
-from ordinal.gateway.http.tokens import hash_token
+from ordinal.http.tokens import hash_token
 from tests.ordinal.web.applications import build, create_monitor, serve
 
 PUBLIC_URL = "https://school.test:8443/class"

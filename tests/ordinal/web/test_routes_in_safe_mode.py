@@ -13,10 +13,10 @@ from ordinal.exchange.hosting.status_client import StatusClient
 from ordinal.exchange.records.trading.entities import Token
 from ordinal.exchange.records.trading.reference_data import SafeModeSet
 from ordinal.game import routes as game
-from ordinal.gateway.http.routes import Route
-from ordinal.gateway.http.tokens import hash_token
-from ordinal.gateway.ledger_api import routes as ledger
+from ordinal.http.routes import Route
+from ordinal.http.tokens import hash_token
 from ordinal.monitor.monitor import Monitor
+from ordinal.web.ledger_api import routes as ledger
 from tests.ordinal.monitor.demo_status import monitor_config
 from tests.ordinal.web.applications import build, list_routes, serve
 

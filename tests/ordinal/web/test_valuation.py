@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from ordinal.api.admin_messages import Position, Standing, Valuation
+from ordinal.api.ledger.responses import Balance
 from ordinal.exchange.market_data.state import InstrumentState, MarketState
 from ordinal.exchange.records.trading.market_data import InstrumentDefined, MarkChanged, PublicTrade
 from ordinal.exchange.records.trading.phases import TradingPhase
@@ -16,7 +17,6 @@ from ordinal.exchange.records.trading.reference_data import InstrumentDelisted, 
 from ordinal.exchange.records.trading.rules import LATEST_RULES, Rules
 from ordinal.exchange.records.trading.terms import Terms
 from ordinal.exchange.reference.venue_state import VenueState
-from ordinal.gateway.ledger_api.responses import Balance
 from ordinal.web.valuation import (
     Prices,
     find_prices,

@@ -9,11 +9,11 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import astuple, replace
 
+from ordinal.api.ledger.presenter import Presenter
 from ordinal.exchange.records.ledger.operations import DefineAsset, Transfer, Withdrawal
 from ordinal.exchange.records.ledger.trades import TradeBusted, TradeCorrected, TradeExecuted
 from ordinal.exchange.records.ledger.transactions import Status
 from ordinal.exchange.records.trading.entities import Token
-from ordinal.gateway.ledger_api.presenter import Presenter
 from tests.exchange.ledger.functions.modules import load_example
 from tests.kit.clearing_partition import TRADE, ClearingPartition, amend_trade, amounts, funded, with_function
 

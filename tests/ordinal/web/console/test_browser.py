@@ -17,7 +17,7 @@ from playwright.async_api import Browser, Error, Locator, Page, Route, WebSocket
 
 from ordinal import AsyncClient
 from ordinal.client import Apply, Instrument, Participant, Token, connect_admin
-from ordinal.gateway.http.tokens import hash_token
+from ordinal.http.tokens import hash_token
 from ordinal.supervisor.data_directory import replace_sign_in_code
 from ordinal.testing import TemporaryVenue
 from ordinal.web.client_wheel import build_wheel

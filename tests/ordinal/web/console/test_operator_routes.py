@@ -11,7 +11,7 @@ from typing import Any
 import aiohttp
 import pytest
 
-from ordinal.gateway.http.tokens import hash_token
+from ordinal.http.tokens import hash_token
 from ordinal.web.console.operator_routes import CONSOLE_ROUTES
 from tests.kit.configs import write_demo
 from tests.kit.operations import add_credentials

@@ -9,7 +9,7 @@ from ordinal.exchange.records.codec import Payload
 from ordinal.exchange.records.ledger.trades import TradeBusted, TradeCorrected, TradeNotCleared
 from ordinal.exchange.records.trading.entities import Token
 from ordinal.exchange.records.trading.rules import RULES, Rules
-from ordinal.gateway.ledger_api.routes import Context, get_booked
+from ordinal.web.ledger_api.routes import Context, get_booked
 from ordinal.web.member_api.booking import is_booked
 from ordinal.web.member_api.reports import ReportedTrades, TradeAmendment
 from tests.kit.clearing_partition import TRADE, TRADES, ClearingPartition, amend_trade, funded

@@ -11,8 +11,8 @@ from aiohttp import ClientSession, web
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.trading.entities import Token
 from ordinal.exchange.records.trading.user_feed import NotDelivered
-from ordinal.gateway.http.limits import ListenerLimits
-from ordinal.gateway.http.listener import HttpListener, bind_tcp
+from ordinal.http.limits import ListenerLimits
+from ordinal.http.listener import HttpListener, bind_tcp
 from ordinal.web.member_api.connection import MEMBER_SOCKETS, MemberConnection
 from ordinal.web.member_api.reports import MemberReports
 from tests.kit.waiting import DEADLINE_S

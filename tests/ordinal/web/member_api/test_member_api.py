@@ -13,14 +13,14 @@ import pytest
 
 from docs.generators.http_pages import http_pages
 from ordinal.client.member import AsyncClient, Settlement
-from ordinal.gateway.http.tokens import hash_token
+from ordinal.http.tokens import hash_token
 from ordinal.web.member_api.order_desk import MEMBER_REQUEST_TIMEOUT_S
-from tests.gateway.public_api.api_client import DOCUMENT, Json
 from tests.kit.fix_client import FixClient, values
 from tests.kit.member_client import MemberClient, MemberStream, add_token, build_order, open_member
 from tests.kit.operations import admin, administer
 from tests.kit.running_venue import RunningVenue
 from tests.kit.waiting import DEADLINE_S, until
+from tests.ordinal.web.public_api.api_client import DOCUMENT, Json
 
 pytestmark = pytest.mark.long
 

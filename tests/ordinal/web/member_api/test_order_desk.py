@@ -11,7 +11,7 @@ from ordinal.api.errors import ApiError
 from ordinal.api.member_messages import Amendment, NewOrder
 from ordinal.exchange.records.codec import encode
 from ordinal.gateway.fix.codec.messages import Message
-from ordinal.gateway.http.tokens import hash_token
+from ordinal.http.tokens import hash_token
 from ordinal.web.member_api.order_desk import OrderDesk
 from ordinal.web.member_api.reports import MemberReports, ReportStream, UserPartitionReader
 from ordinal.web.member_api.token_session import Responses, TokenSession

@@ -37,9 +37,9 @@ from ordinal.exchange.records.trading.phases import ZoneOffsets
 from ordinal.exchange.records.trading.reference_data import CalendarSet, LimitSet
 from ordinal.exchange.reference.published_calendar import PublishedCalendar
 from ordinal.exchange.reference.trading_calendar import TradingCalendar
-from ordinal.gateway.ledger_api.routes import Context, answer_call, convert_ledger_errors
-from ordinal.gateway.ledger_api.statements import find_past_balances
 from ordinal.web.console.log_queries import BalancesQuery, CalendarQuery
+from ordinal.web.ledger_api.routes import Context, answer_call, convert_ledger_errors
+from ordinal.web.ledger_api.statements import find_past_balances
 from ordinal.web.member_api.statement import CalendarVersion, StatementQuery, StatementReader
 from tests.exchange.ledger.service.harness import LedgerVenue, funded_venue, transfers
 from tests.kit.clearing_partition import TRADE

@@ -1,0 +1,202 @@
+"""One WebSocket connection: its send queue, its limits and its closing handshake."""
+
+import asyncio
+import socket
+import time
+from collections import deque
+from contextlib import suppress
+
+from aiohttp import WSCloseCode, WSMsgType, web
+
+from ordinal.api.errors import ApiError
+from ordinal.api.tasks import start_awaited
+from ordinal.exchange.operating_system import set_send_timeout
+from ordinal.exchange.records.trading.entities import Token
+from ordinal.exchange.telemetry.log import logger
+from ordinal.http.connections import MeteredWebSocket, get_share, renew_connection
+from ordinal.http.disconnects import Disconnect, Disconnects
+from ordinal.http.limits import HttpLimits
+from ordinal.http.tokens import SUBPROTOCOL, name_holder
+from ordinal.web.public_api.subscriptions import WebSocketSubscriber, parse_message
+from ordinal.web.public_api.whole_books import WholeBooks
+
+WEBSOCKET_MESSAGE_BYTES = 1_024
+"""Size of a client's message. A larger one closes the connection."""
+WEBSOCKET_MESSAGES_PER_S = 100
+"""Messages and pings from one client in a second. More close the connection."""
+log = logger()
+
+SLOW_CONSUMER = 4000
+"""The close code for a client whose unsent messages exceed `websocket_buffer_bytes`, or that has stopped reading."""
+
+_SLOW_CLOSE_S = 300
+"""Time for such a client to reach the close frame, which is behind the data that it has not read."""
+
+_SOCKET_BUFFER_BYTES = 64 * 1024
+"""The kernel would otherwise buffer megabytes of updates for a slow client, ahead of the close frame."""
+
+
+class WebSocketConnection:
+    """Serves one client. The feed never waits for it: messages are queued, and a full queue closes the connection."""
+
+    def __init__(
+        self, request: web.Request, token: Token | None, books: WholeBooks, limits: HttpLimits, disconnects: Disconnects
+    ) -> None:
+        self.address = request.remote or ""
+        self.holder = None if token is None else name_holder(token)
+        self._client = self.holder or self.address
+        self._token = token
+        self._disconnects = disconnects
+        self._request = request
+        self._books = books
+        self._share = get_share(request)
+        self._limits = limits
+        self._timeout_s = limits.http_client_timeout_ms / 1000
+        # Compression would run once per connection. aiohttp's size limit is exclusive.
+        self._socket = MeteredWebSocket(
+            timeout=_SLOW_CLOSE_S,
+            protocols=[SUBPROTOCOL],
+            autoping=False,
+            compress=False,
+            max_msg_size=WEBSOCKET_MESSAGE_BYTES + 1,
+            writer_limit=_SOCKET_BUFFER_BYTES,
+        )
+        self._queue: deque[bytes | None] = deque()
+        """None stands for the reply. Updates wait behind it until it is complete."""
+        self._queued_bytes = 0
+        self._reply: bytes | None = None
+        """The reply in the queue. It is not counted, because a snapshot can be larger than the limit."""
+        self._write_deadline: float | None = None
+        """The monotonic time by which the write in progress must end."""
+        self._has_messages = asyncio.Event()
+        self._reply_sent = asyncio.Event()
+        self._closing: asyncio.Future[tuple[int, str]] = asyncio.get_running_loop().create_future()
+        self.subscriber = WebSocketSubscriber(self._enqueue, limits.websocket_subscriptions, self._client)
+
+    def check_handshake(self) -> None:
+        """Raise ApiError if the request is not a WebSocket handshake."""
+        with suppress(ValueError):  # aiohttp fails on a header that is not ASCII
+            if self._socket.can_prepare(self._request).ok:
+                return
+        raise ApiError("invalid_request", "this path needs a WebSocket handshake; use a WebSocket client")
+
+    async def serve(self) -> web.StreamResponse:
+        """Upgrade the request, and serve it until either side closes."""
+        renew_connection(self._request, is_protected=True, token=self._token)
+        transport = self._request.transport
+        if transport is None or transport.is_closing():
+            return web.Response()
+        try:
+            with suppress(OSError):  # includes TimeoutError
+                accepted = transport.get_extra_info("socket")
+                accepted.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, _SOCKET_BUFFER_BYTES)
+                set_send_timeout(accepted, 0)  # the kernel would drop a slow client without a close code
+                await self._socket.prepare(self._request)
+                code, reason = await self._exchange_messages()
+                # Cancelling the writer has also cancelled the future on which aiohttp would wait for a drain.
+                async with asyncio.timeout(_SLOW_CLOSE_S if code == SLOW_CONSUMER else self._timeout_s):
+                    await self._socket.close(code=code, message=reason.encode(), drain=False)
+        finally:
+            if transport.get_write_buffer_size():
+                transport.abort()
+        return self._socket if self._socket.prepared else web.Response()
+
+    def close(self, code: int, reason: str) -> None:
+        """Discard the queued messages, and close with a code and a reason of at most 123 bytes."""
+        if not self._closing.done():
+            self._closing.set_result((code, reason))
+            self._queue.clear()
+            self.subscriber.clear()
+
+    def evict(self) -> None:
+        """Close the connection to make room for that of another client."""
+        self._disconnects.add(Disconnect.WEBSOCKET_EVICTED, peer=self.address)
+        if self._closing.done() and self._request.transport is not None:
+            self._request.transport.abort()
+        self.close(WSCloseCode.TRY_AGAIN_LATER, "the venue is full, and this token or address has the most connections")
+
+    def close_as_costly(self) -> None:
+        """Close the connection because it has missed an update, for which there was no time."""
+        self._disconnects.add(Disconnect.COSTLY_WEBSOCKET, peer=self.address, limit="websocket_update_work")
+        self.close(WSCloseCode.TRY_AGAIN_LATER, "the venue is busy; subscribe to fewer symbols, or to a smaller depth")
+
+    async def _exchange_messages(self) -> tuple[int, str]:
+        """Run until the connection must close, and return the close code and reason."""
+        # Updates must not use up the address's share, because trading causes them. `send_updates` bounds them.
+        tasks = (start_awaited(self._share.meter(self._read())), start_awaited(self._write()))
+        try:
+            await asyncio.wait((self._closing, *tasks), return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            self.close(WSCloseCode.OK, "")
+            for task in tasks:
+                task.cancel()
+            results = await asyncio.gather(*tasks, return_exceptions=True)
+        for result in results:
+            if isinstance(result, Exception) and not isinstance(result, OSError):
+                log.error("WebSocket failed", exc_info=result)
+                return WSCloseCode.INTERNAL_ERROR, "internal error; see the log of the venue"
+        return self._closing.result()
+
+    async def _read(self) -> None:
+        limit, second_end, count = WEBSOCKET_MESSAGES_PER_S, 0.0, 0
+        async for message in self._socket:
+            if (now := time.monotonic()) >= second_end:
+                second_end, count = now + 1, 0
+            count += 1
+            if count > limit:
+                self.close(WSCloseCode.POLICY_VIOLATION, f"more than {limit} messages in a second; send fewer")
+            elif message.type is WSMsgType.BINARY:
+                self.close(WSCloseCode.UNSUPPORTED_DATA, "binary message; send JSON as text")
+            elif message.type is WSMsgType.PING:
+                await self._socket.pong(message.data)
+            elif message.type is WSMsgType.TEXT:
+                await self._answer(message.data)
+            if self._closing.done():
+                return
+
+    async def _answer(self, text: str) -> None:
+        """Reply to a message, and wait until the reply is written, so that the queue holds at most one snapshot."""
+        if self._closing.done():  # the feed may have ended
+            return
+        request = parse_message(text)
+        async with self._books.open_market(request, self._client, self._share) as market:
+            encode_reply = self.subscriber.handle(request, market)
+            self._queue.append(None)
+        self._reply = encode_reply()
+        self._has_messages.set()
+        self._reply_sent.clear()
+        await self._reply_sent.wait()
+
+    def _enqueue(self, message: bytes) -> None:
+        if self._closing.done():
+            return
+        # A client that keeps up is not closed for one large update.
+        if self._queued_bytes > (limit := self._limits.websocket_buffer_bytes):
+            self._close_as_slow(f"more than {limit} bytes unsent")
+        elif self._write_deadline is not None and time.monotonic() > self._write_deadline:
+            self._close_as_slow(f"a message has waited for {self._timeout_s:g} s")
+        else:
+            self._queue.append(message)
+            self._queued_bytes += len(message)
+            self._has_messages.set()
+
+    def _close_as_slow(self, reason: str) -> None:
+        self._disconnects.add(Disconnect.SLOW_WEBSOCKET, peer=self.address, reason=reason)
+        self.close(SLOW_CONSUMER, f"slow consumer: {reason}; read faster or subscribe to less")
+
+    async def _write(self) -> None:
+        while await self._has_messages.wait():
+            self._has_messages.clear()
+            while self._queue:
+                message = self._reply if self._queue[0] is None else self._queue[0]
+                if message is None:  # the reply that has this place is still being built, and later updates wait for it
+                    break
+                self._queue.popleft()
+                self._write_deadline = time.monotonic() + self._timeout_s
+                await self._socket.send_frame(message, WSMsgType.TEXT)
+                self._write_deadline = None
+                if message is self._reply:
+                    self._reply = None
+                    self._reply_sent.set()
+                else:
+                    self._queued_bytes -= len(message)

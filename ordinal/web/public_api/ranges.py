@@ -1,0 +1,167 @@
+"""Pages of the trades and candles of a time range, from the newest to the oldest. Sans-I/O.
+
+A page comes from the feed if the feed certainly has all of it. Otherwise this module describes a query of the log.
+A page of candles can have a part from each, so that a chart needs only one request.
+
+Keeping more trades in the feed would grow every checkpoint and every gateway.
+"""
+
+from collections import Counter
+from collections.abc import Sequence
+from itertools import pairwise
+from typing import NamedTuple
+
+import msgspec
+from msgspec.structs import replace
+
+from ordinal.api import public_messages as messages
+from ordinal.api.errors import ApiError
+from ordinal.exchange.market_data.state import InstrumentState
+from ordinal.exchange.market_data.summary import RECENT_TRADES
+from ordinal.exchange.record_text import time_text
+from ordinal.exchange.records.trading.entities import Units
+from ordinal.exchange.records.trading.market_data import PublicTrade
+from ordinal.times import SECOND_NS, UtcNs
+from ordinal.web.public_api.presenter import (
+    INTERVALS,
+    MarketPresenter,
+    merge_candles,
+    present_candle,
+    present_trade,
+)
+
+
+class Place(NamedTuple):
+    """A trade's place in the order of all partitions' trades. A time alone precedes all trades of that time."""
+
+    time: UtcNs
+    partition: str = ""
+    cause: int = 0
+    number: int = 0
+
+    @classmethod
+    def of_trade(cls, partition: str, trade: PublicTrade) -> "Place":
+        """Return the place of a trade."""
+        return cls(trade.time, partition, trade.cause, trade.number)
+
+    @classmethod
+    def parse(cls, cursor: str) -> "Place":
+        """Return the place of a cursor that matches `messages.Cursor`."""
+        time, partition, cause, number = cursor.split(":")
+        return cls(int(time), partition, int(cause), int(number))
+
+    @property
+    def cursor(self) -> str:
+        """The cursor of the page that ends before this place."""
+        return ":".join(map(str, self))
+
+
+class PageQuery(msgspec.Struct, frozen=True):
+    """Asks for the latest `limit` trades, or candles of `interval`, from `start` on and before `before`."""
+
+    symbol: str
+    interval: messages.Interval | None
+    start: UtcNs
+    before: Place
+    limit: int
+
+
+class TapeSource(msgspec.Struct, frozen=True):
+    """An instrument's last trade in one partition, and the position up to which the feed has followed that."""
+
+    last: Place
+    position: int
+
+
+class TapeQuery(msgspec.Struct, frozen=True):
+    """Asks for a page from the tapes. `units` have the most decimals of any of the instrument's trades.
+
+    `later_candles` are from the feed, and follow those of `page` in the answer.
+    """
+
+    page: PageQuery
+    sources: list[TapeSource]
+    units: Units
+    run_suffix: str = ""
+    later_candles: list[messages.Candle] = []
+
+
+class NotInFeedError(Exception):
+    """The page is older than what the feed keeps."""
+
+    def __init__(self, query: TapeQuery) -> None:
+        super().__init__(query.page.symbol)
+        self.query = query
+
+
+def present_trade_page(market: MarketPresenter, page: PageQuery) -> messages.Trades:
+    """Return a page of trades. Raises ApiError or NotInFeedError."""
+    states = market.list_traded(page.symbol)
+    kept: dict[Place, PublicTrade] = {}
+    complete_from = first = Place(page.start)
+    for state in states:
+        trades = state.summary.trades
+        if len(trades) >= RECENT_TRADES:
+            trades = _skip_to_set_back(trades)
+            complete_from = max(complete_from, Place.of_trade(state.partition, trades[0]))
+        kept |= {Place.of_trade(state.partition, trade): trade for trade in trades}
+    _require_feed(market, states, page, complete_from)
+    places = sorted(place for place in kept if complete_from <= place < page.before)
+    oldest = places[-page.limit] if len(places) > page.limit else complete_from
+    presented = [present_trade(place.partition + market.run_suffix, kept[place]) for place in places[-page.limit :]]
+    has_more = min(oldest, page.before) > first
+    return messages.Trades(page.symbol, presented, has_more, oldest.cursor if has_more else None)
+
+
+def present_candle_page(market: MarketPresenter, page: PageQuery) -> messages.Candles:
+    """Return a page of candles. `page` must begin and end between candles. Raises ApiError or NotInFeedError."""
+    assert page.interval is not None
+    seconds, stored_seconds = INTERVALS[page.interval]
+    states, length_ns = market.list_traded(page.symbol), seconds * SECOND_NS
+    kept = [
+        (candle, state.summary.units)
+        for state in states
+        for candle in merge_candles(state.summary, page.interval)
+        if candle.start < page.before.time
+    ]
+    dropped = [state.summary.last_dropped.get(stored_seconds) for state in states]
+    # If the instrument has moved during a candle, only the tapes tell which of its parts came first.
+    divided = [start for start, parts in Counter(candle.start for candle, _ in kept).items() if parts > 1]
+    missing = [time - time % length_ns for time in (*dropped, *divided) if time is not None]
+    complete_from = max([page.start, *(start + length_ns for start in missing)])
+    _require_feed(market, states, page, Place(complete_from))
+    kept = sorted((each for each in kept if each[0].start >= complete_from), key=lambda each: each[0].start)
+    oldest = kept[-page.limit][0].start if len(kept) > page.limit else complete_from
+    presented = [present_candle(candle, units) for candle, units in kept[-page.limit :]]
+    has_more = min(oldest, page.before.time) > page.start
+    if has_more and len(presented) < page.limit:
+        rest = replace(page, before=Place(oldest), limit=page.limit - len(presented))
+        raise NotInFeedError(replace(_build_query(market, states, rest), later_candles=presented))
+    return messages.Candles(page.symbol, page.interval, presented, has_more, Place(oldest).cursor if has_more else None)
+
+
+def _skip_to_set_back(trades: list[PublicTrade]) -> list[PublicTrade]:
+    """Return the trades since venue time was last set back. The tapes know where the earlier ones belong."""
+    steps = (index for index, (earlier, later) in enumerate(pairwise(trades), 1) if later.time < earlier.time)
+    return trades[max(steps, default=0) :]
+
+
+def _require_feed(
+    market: MarketPresenter, states: Sequence[InstrumentState], page: PageQuery, complete_from: Place
+) -> None:
+    """Raise ApiError if the feed may lack the page's latest trades, and NotInFeedError if it lacks all of them."""
+    partition = market.instruments[page.symbol].partition
+    if partition in market.stale_partitions and page.before.time > (known := market.partitions[partition].time):
+        problem = f"the market data of {page.symbol} is complete only up to {time_text(known)}"
+        raise ApiError("not_ready", f"{problem}; retry later, or give an earlier end")
+    if Place(page.start) < page.before <= complete_from:
+        raise NotInFeedError(_build_query(market, states, page))
+
+
+def _build_query(market: MarketPresenter, states: Sequence[InstrumentState], page: PageQuery) -> TapeQuery:
+    sources = [
+        TapeSource(Place.of_trade(it.partition, it.summary.trades[-1]), market.partitions[it.partition].position)
+        for it in states
+    ]
+    price_decimals, quantity_decimals = (max(it.summary.units[index] for it in states) for index in (1, 3))
+    return TapeQuery(page, sources, (1, price_decimals, 1, quantity_decimals), market.run_suffix)

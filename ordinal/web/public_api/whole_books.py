@@ -1,0 +1,49 @@
+"""Presents a whole book in slices, because its size has no limit and the event loop carries orders (decision 176)."""
+
+import asyncio
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
+
+from ordinal.exchange.fair_queue import FairQueue
+from ordinal.exchange.market_data.state import FULL_DEPTH
+from ordinal.gateway.transport.eviction import site_of
+from ordinal.gateway.transport.turns import Share
+from ordinal.web.public_api.presenter import SLICE_LEVELS, MarketPresenter, Step
+
+
+class WholeBooks:
+    """Presents one large book at a time, so that there is only one copy of its levels. Addresses take turns."""
+
+    def __init__(
+        self, get_market: Callable[[], MarketPresenter], open_symbol: Callable[[object], Awaitable[None]] | None = None
+    ) -> None:
+        self._open_symbol = open_symbol
+        self._get_market = get_market
+        self._queue = FairQueue()
+
+    @asynccontextmanager
+    async def open_market(self, request: object, address: str, share: Share) -> AsyncIterator[MarketPresenter]:
+        """Yield the market for a query or a message. Raises ApiError.
+
+        A book that the block presents is that of one moment, but has all its levels only after the block.
+        """
+        if self._open_symbol is not None:
+            await self._open_symbol(request)
+        market = self._get_market()
+        if not _asks_for_large_book(request, market):
+            yield market
+            return
+        async with self._queue.take_turn(str(site_of(address))):
+            steps: list[Step] = []
+            yield self._get_market()._replace(later=steps)
+            for step in steps:
+                await asyncio.sleep(0)
+                await share.wait_for_turn()
+                step()
+
+
+def _asks_for_large_book(request: object, market: MarketPresenter) -> bool:
+    instrument = market.instruments.get(getattr(request, "symbol", ""))
+    if instrument is None or getattr(request, "depth", None) != FULL_DEPTH:
+        return False
+    return max(len(instrument.bids.prices), len(instrument.asks.prices)) > SLICE_LEVELS

@@ -1,0 +1,181 @@
+"""Candles of the intervals that the feed does not store, and the encoding of updates."""
+
+import asyncio
+import json
+from typing import get_args
+
+import pytest
+from msgspec.structs import astuple
+
+from ordinal.api.public_messages import Status, Subscribe
+from ordinal.exchange.market_data.state import DisplayedLevel, MarketState
+from ordinal.exchange.market_data.updates import apply_records
+from ordinal.exchange.records.trading.market_data import (
+    BookChanged,
+    IndicationChanged,
+    InstrumentDefined,
+    OpenInterestChanged,
+    PhaseChanged,
+    PublicTrade,
+    PublicTradeAmended,
+    TermsChanged,
+    TradingDayStarted,
+)
+from ordinal.exchange.records.trading.order_entry import Side
+from ordinal.exchange.records.trading.phases import TradingPhase
+from ordinal.exchange.records.trading.reference_data import InstrumentDelisted
+from ordinal.exchange.records.trading.terms import Terms
+from ordinal.exchange.reference.venue_state import VenueState
+from ordinal.gateway.transport.turns import Share, get_turns
+from ordinal.web.public_api.presenter import MarketPresenter, present_phase
+from ordinal.web.public_api.subscriptions import WebSocketSubscriber, send_updates
+from ordinal.web.public_api.whole_books import WholeBooks
+from tests.kit.records import instrument_set
+
+UNITS = (1, 0, 1, 0)
+
+
+def trade(second: int, price: int) -> BookChanged:
+    time = second * 10**9
+    return BookChanged("ALFA", second, time, (), PublicTrade(second, 0, time, price, 2, Side.BUY, UNITS), True)
+
+
+def build_market(*records: BookChanged | TradingDayStarted) -> MarketPresenter:
+    state = MarketState("sym-1")
+    apply_records(state, (InstrumentDefined("ALFA", UNITS, 1000, None, "ALFA", "USD"), *records))
+    return MarketPresenter(state.instruments, {"sym-1": state}, ())
+
+
+def test_longer_candles_are_merged_from_shorter_ones() -> None:
+    market = build_market(trade(5, 10), trade(6, 14), trade(7, 8), trade(9, 11), trade(20, 12))
+    assert list(map(astuple, market.get_presenter("ALFA").present_candles("5s", 10).candles)) == [
+        ("1970-01-01T00:00:05.000000Z", "10", "14", "8", "11", "8", 4),
+        ("1970-01-01T00:00:20.000000Z", "12", "12", "12", "12", "2", 1),
+    ]
+
+
+def test_partly_dropped_candle_is_omitted() -> None:
+    market = build_market(*(trade(second, 10) for second in range(902)))
+    first = market.get_presenter("ALFA").present_candles("5s", 1000).candles[0]
+    assert (first.start, first.trades) == ("1970-01-01T00:00:05.000000Z", 5)
+
+
+def test_candles_ahead_of_the_last_trade_are_omitted() -> None:
+    market = build_market(trade(5, 10), trade(10**7, 11), trade(6, 12))
+    assert [candle.close for candle in market.get_presenter("ALFA").present_candles("1s", 10).candles] == ["10", "12"]
+
+
+def test_instrument_snapshot_and_update_have_the_closing_prices() -> None:
+    market, sent = build_market(trade(5, 10), TradingDayStarted(6 * 10**9), trade(7, 11)), []
+    session = WebSocketSubscriber(sent.append, 1)
+    snapshot = json.loads(session.handle(Subscribe("ALFA"), market)())
+    assert (snapshot["previous_close"], snapshot["close"]) == ("10", None)
+    closed = PhaseChanged("ALFA", 8, 0, TradingPhase.CLOSED)
+    send_updates([session], apply_records(market.partitions["sym-1"], [closed]), market)
+    assert [(update["previous_close"], update["close"]) for update in map(json.loads, sent)] == [("10", "11")]
+    instrument = market.get_presenter("ALFA").present_instrument()
+    assert (instrument.previous_close, instrument.close) == ("10", "11")
+
+
+def test_new_trading_day_clears_the_statistics_of_subscribers() -> None:
+    market, sent = build_market(trade(5, 10)), []
+    session = WebSocketSubscriber(sent.append, 1)
+    assert json.loads(session.handle(Subscribe("ALFA"), market)())["statistics"]["last"] == "10"
+    send_updates([session], apply_records(market.partitions["sym-1"], [TradingDayStarted(10**10)]), market)
+    assert list(map(json.loads, sent)) == [
+        {
+            "sequence": 2, "type": "update", "symbol": "ALFA", "book_sequence": 2, "previous_book_sequence": 1,
+            "position": 6, "time": "1970-01-01T00:00:10.000000Z", "status": "continuous", "changes": [], "trades": [],
+            "amended_trades": [], "statistics": None, "close": None, "previous_close": "10", "indication": None,
+            "closes_at": None, "open_interest": None, "announced_price": None, "settles_at": None,
+            "settlement_price": None, "status_reason": None,
+        }
+    ]  # fmt: skip
+
+
+def test_update_has_the_phase_the_indication_and_busted_trades() -> None:
+    market, sent = build_market(trade(5, 10)), []
+    session = WebSocketSubscriber(sent.append, 1)
+    session.handle(Subscribe("ALFA"), market)
+    for record in (
+        PhaseChanged("ALFA", 6, 0, TradingPhase.CLOSING_AUCTION),
+        IndicationChanged("ALFA", 7, 0, 11, 30, 5, Side.SELL),
+        PublicTradeAmended("ALFA", 8, 0, PublicTrade(5, 0, 5 * 10**9, 10, 0, None, UNITS), {}, None, None, None),
+    ):
+        send_updates([session], apply_records(market.partitions["sym-1"], [record]), market)
+    phase, indicated, busted = map(json.loads, sent)
+    assert (phase["status"], phase["indication"]) == ("closing_auction", None)
+    assert indicated["indication"] == {"price": "11", "volume": "30", "imbalance": "5", "imbalance_side": "sell"}
+    assert busted["amended_trades"] == [
+        {"id": "sym-1-5-T0", "time": "1970-01-01T00:00:05.000000Z", "price": "10", "quantity": "0", "aggressor": None}
+    ]
+    assert (busted["statistics"], market.get_presenter("ALFA").present_trades(10).trades) == (None, [])
+
+
+def test_every_phase_is_a_documented_status() -> None:
+    assert set(map(present_phase, TradingPhase)) == set(get_args(Status))
+
+
+async def test_whole_book_is_presented_in_slices_as_of_one_moment() -> None:
+    market, session = build_market(), WebSocketSubscriber(print, 1)
+    asks, request = market.instruments["ALFA"].asks, Subscribe("ALFA", 0)
+    for price in range(1, 2_501):
+        asks.set(DisplayedLevel(price, 1, 1))
+    share = Share(get_turns().authenticated.find_peer("ana"))
+    async with WholeBooks(lambda: market).open_market(request, "127.0.0.1", share) as opened:
+        encode_reply = session.handle(request, opened)
+        assert json.loads(encode_reply())["asks"] == []
+        asyncio.get_running_loop().call_soon(asks.set, DisplayedLevel(2_500, 0, 0))
+    assert len(asks.prices) == 2_499
+    assert [int(level["price"]) for level in json.loads(encode_reply())["asks"]] == [*range(1, 2_501)]
+
+
+def test_update_follows_each_step_in_the_life_of_a_contract() -> None:
+    market, sent = build_market(), []
+    session = WebSocketSubscriber(sent.append, 1)
+    session.handle(Subscribe("ALFA"), market)()
+    for record in (
+        TermsChanged("ALFA", 1, Terms(closes_at=10**9)),
+        OpenInterestChanged("ALFA", 2, "7"),
+        TermsChanged("ALFA", 3, Terms(announced_price="0", settles_at=2 * 10**9)),
+        TermsChanged("ALFA", 4, Terms(announced_price="0")),
+        TermsChanged("ALFA", 5, Terms(settlement_price="1")),
+    ):
+        send_updates([session], apply_records(market.partitions["sym-1"], [record]), market)
+    keys = "book_sequence", "closes_at", "open_interest", "announced_price", "settles_at", "settlement_price"
+    assert [[update[key] for key in keys] for update in map(json.loads, sent)] == [
+        [1, "1970-01-01T00:00:01.000000Z", None, None, None, None],
+        [2, "1970-01-01T00:00:01.000000Z", "7", None, None, None],
+        [3, None, "7", "0", "1970-01-01T00:00:02.000000Z", None],
+        [4, None, "7", "0", None, None],
+        [5, None, "0", None, None, "1"],
+    ]
+
+
+@pytest.mark.parametrize(("partition", "price"), [("sym-1", "1"), ("sym-2", None)])
+def test_the_partition_that_a_contract_has_left_does_not_reveal_its_result(partition: str, price: str | None) -> None:
+    venue = VenueState()
+    venue.apply(instrument_set("ALFA", cash_settled=True, partition=partition))
+    venue.apply(InstrumentDelisted("ALFA", settlement_price="1"))
+    market = build_market()._replace(venue=venue)
+    market.instruments["ALFA"].enter_phase(TradingPhase.DELISTED)
+    assert market.get_presenter("ALFA").present_instrument().settlement_price == price
+
+
+def test_costly_subscribers_miss_an_update_and_all_others_get_it() -> None:
+    market, sent = build_market(), list[bytes]()
+    for price in range(100, 1_100):
+        market.instruments["ALFA"].asks.set(DisplayedLevel(price, 1, 1))
+
+    def subscribe(address: str, depth: int) -> WebSocketSubscriber:
+        subscriber = WebSocketSubscriber(sent.append, 1, address)
+        subscriber.handle(Subscribe("ALFA", depth), market)
+        return subscriber
+
+    costly = [subscribe("10.0.0.1", depth) for depth in range(800, 1_000)]
+    same_address = [subscribe("10.0.0.1", depth) for depth in (0, 10) for _ in range(250)]
+    other_address = subscribe("10.0.0.2", 1_000)
+    updates = apply_records(market.partitions["sym-1"], [trade(5, 10)])
+    missed = send_updates([*costly, *same_address, other_address], updates, market)
+    assert (len(missed), set(missed) <= set(costly)) == (113, True)
+    assert [[each["price"] for each in json.loads(update)["trades"]] for update in sent] == [["10"]] * 588
