@@ -15,7 +15,7 @@ from ordinal.exchange.records.trading.user_feed import Fill, Liquidity
 from ordinal.gateway.fix.session.session import Session
 from ordinal.gateway.messages.execution_report import render
 from ordinal.gateway.messages.venue_session import create_session
-from ordinal.times import Instant
+from ordinal.runtime.times import Instant
 from tests.kit.load.fix_text import HEARTBEAT_SECONDS, VENUE, frame, utc_timestamp
 
 MEMBER = "ACME-1"

@@ -12,7 +12,7 @@ from contextlib import asynccontextmanager
 from typing import TypeVar
 
 from ordinal.exchange.pacer import Pacer
-from ordinal.times import MonotonicNs
+from ordinal.runtime.times import MonotonicNs
 
 _Item = TypeVar("_Item")
 _Result = TypeVar("_Result")

@@ -17,7 +17,7 @@ from ordinal.exchange.records.trading import order_entry
 from ordinal.exchange.records.trading.entities import ANY_PRECISION, Units
 from ordinal.exchange.records.trading.operator_commands import KillScope
 from ordinal.exchange.records.trading.trade_tape import Fee
-from ordinal.times import MICROSECOND_NS, SECOND_NS, UtcNs
+from ordinal.runtime.times import MICROSECOND_NS, SECOND_NS, UtcNs
 
 
 def _names_of(enumeration: type[IntEnum]) -> Mapping[int, str]:

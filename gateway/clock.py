@@ -2,7 +2,7 @@
 
 import time
 
-from ordinal.times import Instant, UtcNs
+from ordinal.runtime.times import Instant, UtcNs
 
 
 def instant() -> Instant:

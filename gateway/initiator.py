@@ -13,7 +13,7 @@ from ordinal.gateway.fix.session.memory_store import STORED_MESSAGES, MemoryStor
 from ordinal.gateway.fix.session.session import Session
 from ordinal.gateway.fix.session.settings import SessionSettings
 from ordinal.gateway.fix.session.state import SequenceState
-from ordinal.times import SECOND_NS, Instant, MonotonicNs
+from ordinal.runtime.times import SECOND_NS, Instant, MonotonicNs
 
 _CONNECT_TIMEOUT_S = 30
 _READ_BYTES = 262_144

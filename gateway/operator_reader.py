@@ -19,11 +19,11 @@ from ordinal.exchange.reference.drop_copy_scope import Scope
 from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.streams.api import SETTLED, ReadGapError, ReadRun, StreamClient
 from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.gateway.messages.value_texts import TradeDates
 from ordinal.gateway.sessions.journal import SCHEDULE, Resets
 from ordinal.gateway.sessions.reset_schedule import ScheduledResets
-from ordinal.times import SECOND_NS, Instant, UtcNs, UtcSeconds
+from ordinal.runtime.reasons import reason_of
+from ordinal.runtime.times import SECOND_NS, Instant, UtcNs, UtcSeconds
 
 log = logger()
 

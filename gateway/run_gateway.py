@@ -10,7 +10,6 @@ from operator import attrgetter
 from pathlib import Path
 from typing import Any
 
-from ordinal.api.tasks import log_failure, spawn, start_awaited
 from ordinal.exchange.hosting.cpu_wake_ups import keep_awake_while_busy
 from ordinal.exchange.hosting.engine import select_engine
 from ordinal.exchange.hosting.process_config import GatewayEntry, ProcessConfig
@@ -60,7 +59,8 @@ from ordinal.gateway.sessions.ports.logon import LogonPolicy
 from ordinal.gateway.sessions.ports.port import FixPort
 from ordinal.gateway.sessions.ports.registry import Application, SessionRegistry
 from ordinal.gateway.transport.hop import serve_hop
-from ordinal.times import SECOND_NS, Instant, UtcNs
+from ordinal.runtime.tasks import log_failure, spawn, start_awaited
+from ordinal.runtime.times import SECOND_NS, Instant, UtcNs
 
 _FIRST_HEARTBEAT_POLL_S = 0.01
 LISTED_SESSIONS = 500

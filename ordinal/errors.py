@@ -4,7 +4,7 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from ordinal.exchange.records.tables import Problem
-from ordinal.exchange.telemetry.reasons import system_reason_of
+from ordinal.runtime.reasons import system_reason_of
 
 
 class CommandError(Exception):

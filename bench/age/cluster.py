@@ -21,7 +21,7 @@ from ordinal.exchange.streams.jetstream.fold import PartitionFold, StreamFold, e
 from ordinal.exchange.streams.jetstream.log_admin import configure_log, store_in_index
 from ordinal.exchange.streams.jetstream.log_reader import NatsLogReader
 from ordinal.exchange.streams.jetstream.messages import Append, encode_attempt
-from ordinal.times import SECOND_NS
+from ordinal.runtime.times import SECOND_NS
 from tests.kit.configs import DISTANT_DAY_END, write_cluster
 from tests.kit.nats_cluster import ADMIN, PASSWORD, running_server
 from tests.kit.ports import HOST, ORDER_ENTRY_OFFSET, free_port_base

@@ -20,7 +20,7 @@ from ordinal.exchange.streams.local.storage.disk import Disk
 from ordinal.exchange.streams.local.storage.log import Log
 from ordinal.exchange.streams.local.storage.log_reader import LogReader, load_log, log_directory
 from ordinal.exchange.streams.local.storage.retainer import journal_tails, retain
-from ordinal.times import SECOND_NS, LogTimeNs
+from ordinal.runtime.times import SECOND_NS, LogTimeNs
 
 DAY_S = 86_400
 _TRADING_NS = 8 * 3_600 * SECOND_NS

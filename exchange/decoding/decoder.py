@@ -14,7 +14,7 @@ from typing import NamedTuple, Protocol
 
 from ordinal.exchange.records.partitions import PartitionKind
 from ordinal.exchange.records.positions import Outputs
-from ordinal.times import UtcNs
+from ordinal.runtime.times import UtcNs
 
 ANY_SOURCE = "*"
 """Stands for every input partition of a decoder."""

@@ -21,9 +21,9 @@ from ordinal.exchange.records.positions import End, Position, StreamEnd, StreamP
 from ordinal.exchange.streams.api import LogError, Publication, ReadRun, StreamClient, StreamClientError
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.reasons import kind_and_reason
 from ordinal.exchange.telemetry.status import DecoderStatus
-from ordinal.remedies import format_command
+from ordinal.runtime.reasons import kind_and_reason
+from ordinal.runtime.remedies import format_command
 
 log = logger()
 

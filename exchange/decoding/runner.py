@@ -17,8 +17,8 @@ import msgspec
 from ordinal.exchange.decoding.decoder import Decoder, Part
 from ordinal.exchange.records.positions import Destination, End, Outputs, Position, StreamPosition
 from ordinal.exchange.streams.api import ReadRun
-from ordinal.exchange.telemetry.reasons import kind_and_reason
-from ordinal.times import SECOND_NS, LogTimeNs, UtcNs
+from ordinal.runtime.reasons import kind_and_reason
+from ordinal.runtime.times import SECOND_NS, LogTimeNs, UtcNs
 
 _NO_DESTINATION: Destination = ("", "")
 

@@ -26,7 +26,7 @@ from ordinal.exchange.streams.jetstream.log_transfer import LogRestorer, LogSave
 from ordinal.exchange.streams.jetstream.messages import Append, Attempt, Skip
 from ordinal.exchange.streams.jetstream.saved_log import SUFFIX, SavedHistory, SavedLog, open_saved_logs
 from ordinal.exchange.streams.local.replication.repair import first_unused_id
-from ordinal.times import LogTimeNs
+from ordinal.runtime.times import LogTimeNs
 
 _WAIT_S = 30.0
 """How long a request is repeated. It outlasts a leader election."""

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.runtime.reasons import reason_of
 
 DEVICE = Path("/dev/cpu_dma_latency")
 _ZERO_LATENCY = bytes(4)

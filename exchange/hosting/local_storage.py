@@ -33,8 +33,8 @@ from ordinal.exchange.streams.local.storage.segment import (
     load_index,
     read_blocks,
 )
-from ordinal.remedies import format_command
-from ordinal.times import LogTimeNs, UtcNs
+from ordinal.runtime.remedies import format_command
+from ordinal.runtime.times import LogTimeNs, UtcNs
 
 SEQUENCERS = "sequencers"
 """The subdirectory of the data directory for sequencers that do not host the command partition."""

@@ -29,9 +29,9 @@ import msgspec
 from msgspec import structs
 
 from ordinal.exchange.records.trading.operator_commands import EmergencyCommand, InstrumentHalted
-from ordinal.exchange.telemetry.reasons import system_reason_of
-from ordinal.files import sync_directory, sync_file
-from ordinal.times import SECOND_NS, UtcNs
+from ordinal.runtime.files import sync_directory, sync_file
+from ordinal.runtime.reasons import system_reason_of
+from ordinal.runtime.times import SECOND_NS, UtcNs
 
 FILE_NAME = "pending-commands"
 SPARE_DIRECTORY = Path("/var/tmp")

@@ -13,7 +13,6 @@ import asyncio
 from collections.abc import Callable
 from contextlib import suppress
 
-from ordinal.api.tasks import log_failure, spawn
 from ordinal.exchange.hosting.pending_commands import PendingCommand, PendingCommands
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.partitions import PartitionKind
@@ -26,8 +25,9 @@ from ordinal.exchange.streams.api import LogError
 from ordinal.exchange.streams.local.appender import Appender
 from ordinal.exchange.streams.local.sequencer import Sequencer
 from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.reasons import reason_of
-from ordinal.times import MILLISECOND_NS, LogTimeNs, UtcNs
+from ordinal.runtime.reasons import reason_of
+from ordinal.runtime.tasks import log_failure, spawn
+from ordinal.runtime.times import MILLISECOND_NS, LogTimeNs, UtcNs
 
 CHECK_INTERVAL_NS = 100 * MILLISECOND_NS
 _POLL_S = 0.01

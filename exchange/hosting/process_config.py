@@ -21,7 +21,7 @@ from ordinal.exchange.streams.address import JetStreamAddress, SequencerAddress
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.retention import Retention
 from ordinal.exchange.streams.tls import TlsEntry
-from ordinal.remedies import CommandTarget
+from ordinal.runtime.remedies import CommandTarget
 
 CLOCK = "clock"
 """The role kind that publishes clock ticks. It runs as a replica pair beside decoders, but has no input."""

@@ -5,7 +5,6 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from ordinal.api.tasks import spawn
 from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.hosting.service import Service, exit_code_for
 from ordinal.exchange.operating_system import listen_unix
@@ -15,7 +14,8 @@ from ordinal.exchange.streams.local.replication.log_follower import LeaderConnec
 from ordinal.exchange.streams.local.storage.disk import DISK, Disk
 from ordinal.exchange.streams.local.storage.scrubber import Scrubber
 from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.runtime.reasons import reason_of
+from ordinal.runtime.tasks import spawn
 
 log = logger()
 

@@ -7,7 +7,6 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeGuard, cast
 
-from ordinal.api.tasks import log_failure, spawn, start_awaited
 from ordinal.exchange.decoding.checkpoints.checkpointer import encode_in_process
 from ordinal.exchange.decoding.checkpoints.forked_encoding import encode_in_child
 from ordinal.exchange.decoding.decisions import DecisionsReader, decisions_about
@@ -37,7 +36,8 @@ from ordinal.exchange.telemetry.status import (
     TradingStatus,
 )
 from ordinal.exchange.telemetry.status_socket import mark_progress
-from ordinal.remedies import format_command
+from ordinal.runtime.remedies import format_command
+from ordinal.runtime.tasks import log_failure, spawn, start_awaited
 
 if TYPE_CHECKING:
     from ordinal.exchange.matching.matcher import Matcher

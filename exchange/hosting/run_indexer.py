@@ -12,7 +12,7 @@ from ordinal.exchange.streams.api import HistoryRemovedError, LogError, StreamCl
 from ordinal.exchange.streams.jetstream.indexer import Indexer
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.runtime.reasons import reason_of
 
 log = logger()
 

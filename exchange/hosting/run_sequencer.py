@@ -8,7 +8,6 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from ordinal.api.tasks import spawn, start_awaited
 from ordinal.exchange.hosting.local_storage import locate_sequencer
 from ordinal.exchange.hosting.pending_commands import PendingCommands
 from ordinal.exchange.hosting.pending_feed import PendingFeed
@@ -38,9 +37,10 @@ from ordinal.exchange.streams.local.storage.retainer import Retainer
 from ordinal.exchange.streams.local.storage.scrubber import Scrubber
 from ordinal.exchange.streams.tls import streams_context, watch_handshakes
 from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.reasons import reason_of
-from ordinal.remedies import format_command
-from ordinal.times import UtcNs
+from ordinal.runtime.reasons import reason_of
+from ordinal.runtime.remedies import format_command
+from ordinal.runtime.tasks import spawn, start_awaited
+from ordinal.runtime.times import UtcNs
 
 log = logger()
 

@@ -15,7 +15,7 @@ from ordinal.exchange.records.ledger.names import TRANSACTIONS
 from ordinal.exchange.records.ledger.transactions import OWN_SOURCE, decode_transaction
 from ordinal.exchange.records.positions import Outputs
 from ordinal.exchange.records.trading.credit import CREDIT, RelayedEffect
-from ordinal.times import UtcNs
+from ordinal.runtime.times import UtcNs
 
 VERSION = 5
 """Increment when the output or snapshot bytes of the risk decoder change (docs/internals/decoder-versions.md)."""

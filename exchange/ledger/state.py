@@ -55,7 +55,7 @@ from ordinal.exchange.records.trading.credit import (
 from ordinal.exchange.records.trading.entities import Participant
 from ordinal.exchange.records.trading.reference_data import LimitSet, ParticipantSet
 from ordinal.exchange.records.trading.rules import RULES, Rules
-from ordinal.times import SECOND_NS, UtcNs
+from ordinal.runtime.times import SECOND_NS, UtcNs
 
 STATE_PART = "state"
 """The only part of the transactor's snapshot that the view needs."""

@@ -80,7 +80,7 @@ from ordinal.exchange.records.trading.trade_tape import (
     decode_tape,
     pack_notional,
 )
-from ordinal.times import UtcNs
+from ordinal.runtime.times import UtcNs
 
 VERSION = 8
 """Increment when the output or snapshot bytes of the decoder change (docs/internals/decoder-versions.md)."""

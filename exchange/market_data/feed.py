@@ -28,7 +28,7 @@ from ordinal.exchange.records.trading.market_data import (
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.streams.api import SETTLED, ReadGapError, ReadRun, StreamClient, retry_until_connected
 from ordinal.exchange.telemetry.log import logger
-from ordinal.times import MILLISECOND_NS, Instant, MonotonicNs, MonotonicSeconds, UtcNs
+from ordinal.runtime.times import MILLISECOND_NS, Instant, MonotonicNs, MonotonicSeconds, UtcNs
 
 log = logger()
 

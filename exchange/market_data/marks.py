@@ -17,7 +17,7 @@ from ordinal.exchange.decoding.trade_window import TradeKey
 from ordinal.exchange.records.amounts import EXACT
 from ordinal.exchange.records.trading.market_data import MarkChanged, PublicTrade
 from ordinal.exchange.records.trading.trade_tape import TradeAmended
-from ordinal.times import SECOND_NS, UtcNs
+from ordinal.runtime.times import SECOND_NS, UtcNs
 
 MINUTES_KEPT = 60
 """The minutes with trades that are kept per instrument."""

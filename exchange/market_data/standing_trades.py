@@ -13,7 +13,7 @@ from ordinal.exchange.decoding.trade_window import REMEMBERED_TRADES, TradeKey, 
 from ordinal.exchange.market_data.summary import CANDLES_KEPT, Candle, TradeSummary, find_period
 from ordinal.exchange.records.trading.entities import Units
 from ordinal.exchange.records.trading.market_data import PackedCandle, PublicTrade, PublicTradeAmended, TimeSetBack
-from ordinal.times import UtcNs
+from ordinal.runtime.times import UtcNs
 
 _WINDOW_PART = "trades"
 _FINAL_PART = "final-trades"

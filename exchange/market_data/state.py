@@ -33,7 +33,7 @@ from ordinal.exchange.records.trading.market_data import (
 from ordinal.exchange.records.trading.order_entry import Side
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.terms import NO_TERMS, Terms
-from ordinal.times import UtcNs
+from ordinal.runtime.times import UtcNs
 
 FULL_DEPTH = 0
 """The depth that selects every price level, as in MarketDepth(264)."""

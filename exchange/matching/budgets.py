@@ -11,7 +11,7 @@ from ordinal.exchange.matching.order_book import Order
 from ordinal.exchange.records.amounts import Amount, pack_amount, to_exact
 from ordinal.exchange.records.trading.entities import RATE_DECIMALS
 from ordinal.exchange.records.trading.order_entry import NewOrder, ReplaceOrder, Side
-from ordinal.times import UtcNs
+from ordinal.runtime.times import UtcNs
 
 _WHOLE: int = 10**RATE_DECIMALS
 

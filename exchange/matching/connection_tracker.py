@@ -21,7 +21,7 @@ from ordinal.exchange.records.trading.order_entry import (
     SessionConnected,
     SessionDisconnected,
 )
-from ordinal.times import UtcNs
+from ordinal.runtime.times import UtcNs
 
 MAX_TRACKED_CONNECTIONS = 16
 """Connection start positions kept per session. Completing the disconnect of an older connection cancels nothing."""

@@ -14,7 +14,7 @@ from ordinal.exchange.records.trading.entities import DEFAULT_QUOTE_ASSET, DEFAU
 from ordinal.exchange.records.trading.order_entry import BOOK_SIDES, OrderAttributes, Side
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.terms import NO_TERMS
-from ordinal.times import UtcNs
+from ordinal.runtime.times import UtcNs
 
 _BUY = int(Side.BUY)
 _SELL = int(Side.SELL)

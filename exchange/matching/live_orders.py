@@ -18,7 +18,7 @@ from ordinal.exchange.matching.tape_writer import TapeWriter
 from ordinal.exchange.records.trading.order_entry import NewOrder, OrderAttributes, OrdStatus
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.trade_tape import CancelReason, Requester
-from ordinal.times import UtcNs
+from ordinal.runtime.times import UtcNs
 
 
 class LiveOrders:

@@ -40,7 +40,7 @@ from ordinal.exchange.records.trading.reject_reasons import Reject
 from ordinal.exchange.records.trading.rules import RULES, Rules
 from ordinal.exchange.records.trading.trade_tape import CancelReason
 from ordinal.exchange.reference.trading_calendar import ScheduledPhase
-from ordinal.times import MILLISECOND_NS, UtcNs
+from ordinal.runtime.times import MILLISECOND_NS, UtcNs
 
 _MIN_CAPACITY = 1_024
 

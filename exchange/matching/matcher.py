@@ -88,7 +88,7 @@ from ordinal.exchange.records.trading.reference_data import (
 )
 from ordinal.exchange.records.trading.reject_reasons import Reject, RejectReason
 from ordinal.exchange.records.trading.rules import Rules
-from ordinal.times import UtcNs
+from ordinal.runtime.times import UtcNs
 
 VERSION = 14
 """Increment when the output or snapshot bytes of the matcher change (docs/internals/decoder-versions.md)."""

@@ -31,7 +31,7 @@ from ordinal.exchange.records.trading.order_entry import OrderAttributes, SelfTr
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.reject_reasons import Reject, RejectReason
 from ordinal.exchange.records.trading.rules import Rules
-from ordinal.times import UtcNs
+from ordinal.runtime.times import UtcNs
 
 MAX_LEVELS = 100
 """The most price levels that are read to find how far a market order reaches. A deeper one may reach any."""

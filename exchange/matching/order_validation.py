@@ -36,7 +36,7 @@ from ordinal.exchange.records.trading.order_entry import (
 )
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.reject_reasons import Reject, RejectReason
-from ordinal.times import UtcNs
+from ordinal.runtime.times import UtcNs
 
 _AUCTION_ONLY = (AT_THE_OPENING, AT_THE_CLOSE)
 _HALTED = TradingPhase.HALTED

@@ -10,7 +10,7 @@ from enum import IntEnum
 import msgspec
 
 from ordinal.exchange.records.trading.reject_reasons import Reject, RejectReason
-from ordinal.times import MILLISECOND_NS, SECOND_NS, UtcNs
+from ordinal.runtime.times import MILLISECOND_NS, SECOND_NS, UtcNs
 
 
 class Work(IntEnum):

@@ -30,7 +30,7 @@ from ordinal.exchange.records.trading.rules import Rules
 from ordinal.exchange.records.trading.terms import NO_TERMS, Terms
 from ordinal.exchange.records.trading.trade_tape import Notional, pack_notional
 from ordinal.exchange.reference.trading_calendar import ScheduledPhase
-from ordinal.times import UtcNs
+from ordinal.runtime.times import UtcNs
 
 _STATE = "state"
 _CONNECTIONS = "connections"

@@ -80,7 +80,7 @@ from ordinal.exchange.records.trading.trade_tape import (
     TradeHalf,
     pack_notional,
 )
-from ordinal.times import UtcNs
+from ordinal.runtime.times import UtcNs
 
 _encode_into = msgspec.msgpack.Encoder().encode_into
 

@@ -5,7 +5,7 @@ import msgspec
 from ordinal.exchange.records.trading.phases import UTC, ZoneOffsets
 from ordinal.exchange.records.trading.reference_data import CalendarSet
 from ordinal.exchange.reference.trading_calendar import DayRule, to_date_number
-from ordinal.times import UtcNs
+from ordinal.runtime.times import UtcNs
 
 
 class TradingDay(msgspec.Struct, forbid_unknown_fields=True):

@@ -12,7 +12,7 @@ from ordinal.exchange.matching.order_types import OVERNIGHT
 from ordinal.exchange.matching.tape_writer import TapeWriter
 from ordinal.exchange.records.codec import MAX_INT
 from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.times import SECOND_NS, UtcNs
+from ordinal.runtime.times import SECOND_NS, UtcNs
 
 
 def restrict_to_band(instrument: TradedInstrument, opposite: BookSide, limit: int | None) -> int:

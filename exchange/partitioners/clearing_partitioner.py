@@ -38,7 +38,7 @@ from ordinal.exchange.records.trading.trade_tape import (
     TradeAmended,
     decode_tape,
 )
-from ordinal.times import UtcNs
+from ordinal.runtime.times import UtcNs
 
 VERSION = 7
 """Increment when the output or snapshot bytes of the partitioner change (docs/internals/decoder-versions.md)."""

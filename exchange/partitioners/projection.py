@@ -57,7 +57,7 @@ from ordinal.exchange.records.trading.trade_tape import (
     Trade,
     TradeAmended,
 )
-from ordinal.times import UtcNs
+from ordinal.runtime.times import UtcNs
 
 VERSION = 5
 """Increment when the output or snapshot bytes of any projection change (docs/internals/decoder-versions.md)."""

@@ -36,7 +36,7 @@ from ordinal.exchange.records.trading.user_feed import (
     NotDelivered,
     user_stream,
 )
-from ordinal.times import UtcNs
+from ordinal.runtime.times import UtcNs
 
 VERSION = 9
 """Increment when the output or snapshot bytes of the partitioner change (docs/internals/decoder-versions.md)."""

@@ -25,7 +25,7 @@ from ordinal.exchange.records.trading.trade_tape import (
     ScriptedMessage,
 )
 from ordinal.exchange.records.trading.user_feed import Fill, FillAmended, UserFeedPayload
-from ordinal.times import UtcNs
+from ordinal.runtime.times import UtcNs
 
 OrderEvent = (
     Fill

@@ -11,7 +11,7 @@ from ordinal.exchange.records.trading import reference_data
 from ordinal.exchange.records.trading.reference_data import CalendarSet, decode_reference_data
 from ordinal.exchange.reference.trading_calendar import TradingCalendar
 from ordinal.exchange.streams.api import History
-from ordinal.times import UtcNs
+from ordinal.runtime.times import UtcNs
 
 _EPOCH = date(1970, 1, 1)
 

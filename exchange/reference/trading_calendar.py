@@ -12,7 +12,7 @@ import msgspec
 
 from ordinal.exchange.records.trading.phases import UTC, Schedule, TradingPhase, ZoneOffsets
 from ordinal.exchange.records.trading.reference_data import CalendarSet
-from ordinal.times import DAY_NS, DAY_S, SECOND_NS, UtcNs
+from ordinal.runtime.times import DAY_NS, DAY_S, SECOND_NS, UtcNs
 
 _FIRST_WEEKDAY = 3
 """1970-01-01 was a Thursday."""

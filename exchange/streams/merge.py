@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 
 from ordinal.exchange.records.positions import End
 from ordinal.exchange.streams.api import ReadRun
-from ordinal.times import LogTimeNs
+from ordinal.runtime.times import LogTimeNs
 
 
 @dataclass(slots=True)

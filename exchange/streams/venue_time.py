@@ -9,8 +9,8 @@ from ordinal.exchange.records.platform.venue_time import MAX_CLOCK_STEP_DAYS, MA
 from ordinal.exchange.records.positions import End, Position
 from ordinal.exchange.streams.api import History
 from ordinal.exchange.streams.search import find_first
-from ordinal.remedies import format_command
-from ordinal.times import SECOND_NS, LogTimeNs, UtcNs
+from ordinal.runtime.remedies import format_command
+from ordinal.runtime.times import SECOND_NS, LogTimeNs, UtcNs
 
 TOLERANCE_NS = 2 * SECOND_NS
 """The largest difference at which venue time and the system clock agree."""

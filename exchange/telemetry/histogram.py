@@ -4,7 +4,7 @@ from bisect import bisect_left
 
 from msgspec import Struct, field
 
-from ordinal.times import MICROSECOND_NS
+from ordinal.runtime.times import MICROSECOND_NS
 
 _BOUNDS_US = (
     50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000, 1_000_000, 2_500_000,

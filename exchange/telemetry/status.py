@@ -15,7 +15,7 @@ from typing import TypeVar
 from msgspec import Struct
 
 from ordinal.exchange.telemetry.histogram import Histogram
-from ordinal.times import UtcNs
+from ordinal.runtime.times import UtcNs
 
 OK, DEGRADED, FAILED = "ok", "degraded", "failed"
 

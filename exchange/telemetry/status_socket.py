@@ -18,8 +18,8 @@ import msgspec
 
 from ordinal.exchange.operating_system import connect_unix, listen_unix, read_resident_bytes
 from ordinal.exchange.telemetry.status import ProcessStatus, StatusDocument
-from ordinal.installation import INSTALLATION
-from ordinal.output import count_dropped_lines
+from ordinal.runtime.installation import INSTALLATION
+from ordinal.runtime.output import count_dropped_lines
 
 _READ_BYTES = 65_536
 _DECODER: msgspec.json.Decoder[StatusDocument] = msgspec.json.Decoder(StatusDocument)

@@ -54,7 +54,7 @@ from ordinal.gateway.sessions.journal_reader import read_records
 from ordinal.gateway.sessions.owned_session import OwnedSession
 from ordinal.gateway.transport.allowance import BULK_COST
 from ordinal.gateway.transport.fix_connection import PauseReason
-from ordinal.times import MILLISECOND_NS, SECOND_NS, DeadlineNs, Instant, LogTimeNs
+from ordinal.runtime.times import MILLISECOND_NS, SECOND_NS, DeadlineNs, Instant, LogTimeNs
 
 RECEIVED_TYPES = APPLICATION_MSG_TYPES[Version.FIX_4_4] - {BUSINESS_MESSAGE_REJECT}
 """Types passed up by the session layer. Most then get a drop-copy reject instead of a generic "unsupported"."""

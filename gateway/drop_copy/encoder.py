@@ -41,7 +41,7 @@ from ordinal.gateway.messages.execution_report import TRANSLATED_MESSAGE, VERBAT
 from ordinal.gateway.messages.rejects import GatewayRejectReason
 from ordinal.gateway.messages.value_texts import UTC_DATES, TradeDates
 from ordinal.gateway.sessions.delivery.mass_requests import MAX_STATE_BYTES, MassRequests
-from ordinal.times import MonotonicNs
+from ordinal.runtime.times import MonotonicNs
 
 DROP_COPY_REQUEST_TYPES: Final = frozenset(
     (TRADE_CAPTURE_REPORT_REQUEST, APPLICATION_MESSAGE_REQUEST, ORDER_STATUS_REQUEST, ORDER_MASS_STATUS_REQUEST)

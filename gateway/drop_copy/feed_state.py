@@ -37,7 +37,7 @@ from ordinal.gateway.messages.news import (
 from ordinal.gateway.messages.value_texts import UTC_DATES, TradeDates
 from ordinal.gateway.sessions.delivery.dispatcher import ReportBatch
 from ordinal.gateway.sessions.delivery.mass_requests import MassRequests
-from ordinal.times import MonotonicNs, UtcNs
+from ordinal.runtime.times import MonotonicNs, UtcNs
 
 _StatusResponse = StatusReport | StatusUnknown
 """The records that respond to a session's own status requests."""

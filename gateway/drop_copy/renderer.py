@@ -28,7 +28,7 @@ from ordinal.gateway.sessions.delivery.dispatcher import Feed, Records, ReportBa
 from ordinal.gateway.sessions.delivery.feed_reader import FeedReader
 from ordinal.gateway.sessions.delivery.report_delivery import ReportDelivery
 from ordinal.gateway.sessions.owned_session import OwnedSession
-from ordinal.times import Instant
+from ordinal.runtime.times import Instant
 
 AnyReplay = TradeReplay | ApplicationReplay
 

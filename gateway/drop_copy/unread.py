@@ -27,7 +27,6 @@ from ordinal.exchange.reference.drop_copy_scope import ScopeHistory
 from ordinal.exchange.reference.trading_calendar import ScheduledPhase, find_period
 from ordinal.exchange.streams.api import HistoryRemovedError, LogError, StreamClient
 from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.exchange.telemetry.status import UnreadReports
 from ordinal.gateway.clock import instant
 from ordinal.gateway.drop_copy.feed_state import ClientHistory, read_client_history
@@ -36,7 +35,8 @@ from ordinal.gateway.sessions.delivery.dispatcher import Feed
 from ordinal.gateway.sessions.delivery.feed_reader import FeedReader
 from ordinal.gateway.sessions.journal import Receipts
 from ordinal.gateway.sessions.journal_reader import read_state
-from ordinal.times import MILLISECOND_NS, SECOND_NS, MonotonicNs, UtcNs
+from ordinal.runtime.reasons import reason_of
+from ordinal.runtime.times import MILLISECOND_NS, SECOND_NS, MonotonicNs, UtcNs
 
 MEASURE_INTERVAL_S = 2
 SEARCH_LOOP_PERCENT = 10

@@ -3,7 +3,6 @@
 import asyncio
 from collections.abc import Iterable, Mapping, Sequence
 
-from ordinal.api.tasks import spawn
 from ordinal.exchange.market_data.feed import MarketDataFeed
 from ordinal.exchange.market_data.updates import InstrumentUpdate
 from ordinal.exchange.records.platform.session_journal import ReportRun
@@ -25,7 +24,8 @@ from ordinal.gateway.sessions.context import SessionContext
 from ordinal.gateway.sessions.handler import ConnectionEnd, SessionHandler
 from ordinal.gateway.sessions.owned_session import OwnedSession
 from ordinal.gateway.transport.allowance import BYTES_PER_MESSAGE
-from ordinal.times import MILLISECOND_NS, SECOND_NS, Instant
+from ordinal.runtime.tasks import spawn
+from ordinal.runtime.times import MILLISECOND_NS, SECOND_NS, Instant
 
 _LOAD_WAIT_S = 2.0
 """How long a gateway waits for a current feed before it opens. Until a partition is loaded, it is reported as stale."""

@@ -33,7 +33,7 @@ from ordinal.gateway.messages.dictionary.message_table import fields, messages, 
 from ordinal.gateway.messages.dictionary.wire_format import Dialect, WireFormat
 from ordinal.gateway.messages.news import halt_news
 from ordinal.gateway.messages.value_texts import SECURITY_ID_SOURCES, UNIT_TEXTS, UnitTexts
-from ordinal.times import UtcNs
+from ordinal.runtime.times import UtcNs
 
 _ENTRY_TYPE_OF_SIDE: Final = {Side.BUY: EntryType.BID, Side.SELL: EntryType.OFFER}
 _STATISTICS: Final = (EntryType.OPEN, EntryType.HIGH, EntryType.LOW, EntryType.VOLUME)

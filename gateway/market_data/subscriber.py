@@ -49,7 +49,7 @@ from ordinal.gateway.market_data.requests import (
 from ordinal.gateway.messages.news import news
 from ordinal.gateway.messages.rejects import GatewayRejectReason
 from ordinal.gateway.messages.value_texts import join_symbols
-from ordinal.times import UtcNs
+from ordinal.runtime.times import UtcNs
 
 _ALL_SYMBOLS: Final = ""
 """Stands for the symbol in a request for the whole security list or the trading session's status."""

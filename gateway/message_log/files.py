@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from ordinal.gateway.fix.codec.framing import TRAILERS, checksum
-from ordinal.times import UtcNs
+from ordinal.runtime.times import UtcNs
 
 HEADER = struct.Struct("<BqQI")
 """The ChunkKind, the time in nanoseconds since 1970 UTC, the connection's identifier and the length of the data."""

@@ -8,9 +8,7 @@ from dataclasses import dataclass
 from itertools import count, islice
 from pathlib import Path
 
-from ordinal.api.tasks import log_failure, spawn
 from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.reasons import kind_and_reason, reason_of
 from ordinal.gateway.clock import instant, wall_time
 from ordinal.gateway.message_log.files import (
     HEADER,
@@ -21,7 +19,9 @@ from ordinal.gateway.message_log.files import (
     logs_directory,
 )
 from ordinal.gateway.message_log.redaction import Redactor
-from ordinal.times import DeadlineNs, UtcNs
+from ordinal.runtime.reasons import kind_and_reason, reason_of
+from ordinal.runtime.tasks import log_failure, spawn
+from ordinal.runtime.times import DeadlineNs, UtcNs
 
 _WRITE_INTERVAL_S = 0.1
 _LOGS_PER_WRITE, _WRITES_PER_ROUND = 16, 10

@@ -20,7 +20,7 @@ from ordinal.gateway.fix.codec.messages import Message
 from ordinal.gateway.fix.dictionary.tags import NEWS
 from ordinal.gateway.messages.application_sequencing import build_heartbeat_report
 from ordinal.gateway.messages.dictionary.wire_format import Dialect
-from ordinal.times import DAY_NS, MILLISECOND_NS, SECOND_NS, UtcNs, UtcSeconds
+from ordinal.runtime.times import DAY_NS, MILLISECOND_NS, SECOND_NS, UtcNs, UtcSeconds
 
 _WITHOUT_EXEC_ID = (CancelRejected, ReplaceRejected)
 

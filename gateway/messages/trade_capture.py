@@ -29,7 +29,7 @@ from ordinal.gateway.messages.value_texts import (
     format_fee,
     format_optional,
 )
-from ordinal.times import UtcNs
+from ordinal.runtime.times import UtcNs
 
 FOREVER: Final = 2**63
 """A time later than that of any record."""

@@ -13,7 +13,7 @@ from ordinal.exchange.reference.trading_calendar import TradingCalendar
 from ordinal.gateway.fix.codec.fields import timestamp_text
 from ordinal.gateway.fix.dictionary.tags import Tag
 from ordinal.gateway.messages.dictionary.echo import ECHOED_TERMS
-from ordinal.times import DAY_NS, UtcNs
+from ordinal.runtime.times import DAY_NS, UtcNs
 
 AVG_PX_DECIMALS: Final = 8
 """AvgPx(6) is rounded once, half up, to this many decimals, or to those of the tick size if it has more."""

@@ -16,7 +16,7 @@ from ordinal.gateway.limits import DEFAULT_GATEWAY_LIMITS, GatewayLimits
 from ordinal.gateway.order_entry.converter import MASS_REQUEST_TYPES, RequestConverter, SessionReject
 from ordinal.gateway.sessions.delivery.stall_detector import StallDetector
 from ordinal.gateway.transport.allowance import Allowance
-from ordinal.times import MILLISECOND_NS, SECOND_NS, DeadlineNs, MonotonicNs
+from ordinal.runtime.times import MILLISECOND_NS, SECOND_NS, DeadlineNs, MonotonicNs
 
 _ORDERS = (NEW_ORDER_SINGLE, ORDER_CANCEL_REPLACE_REQUEST)
 ELECTION_TIMEOUT_S = 15

@@ -43,7 +43,7 @@ from ordinal.gateway.sessions.handler import ConnectionEnd, SessionHandler
 from ordinal.gateway.sessions.order_latency import LatencyTracker
 from ordinal.gateway.sessions.owned_session import OwnedSession
 from ordinal.gateway.transport.allowance import BULK_COST
-from ordinal.times import DeadlineNs, Instant, LogTimeNs, MonotonicNs
+from ordinal.runtime.times import DeadlineNs, Instant, LogTimeNs, MonotonicNs
 
 log = logger()
 

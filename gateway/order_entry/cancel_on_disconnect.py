@@ -8,7 +8,6 @@ import asyncio
 import time
 from collections.abc import Iterable, Mapping
 
-from ordinal.api.tasks import spawn
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.trading.clock import BASE_TICKS_PER_SECOND
 from ordinal.exchange.records.trading.entities import find_token_name
@@ -21,7 +20,8 @@ from ordinal.gateway.order_entry.order_streams import OrderStreams
 from ordinal.gateway.sessions.context import SessionContext
 from ordinal.gateway.sessions.delivery.dispatcher import ReportDispatcher
 from ordinal.gateway.sessions.handler import ConnectionEnd
-from ordinal.times import MILLISECOND_NS
+from ordinal.runtime.tasks import spawn
+from ordinal.runtime.times import MILLISECOND_NS
 
 _HEARTBEAT_INTERVAL_S = 1.0
 """Gateway heartbeat interval. After GATEWAY_TIMEOUT_TICKS without one, its sessions count as disconnected."""

@@ -63,7 +63,7 @@ from ordinal.gateway.order_entry.field_parsers import (
     lacks_options,
     parse_instructions,
 )
-from ordinal.times import SECOND_NS
+from ordinal.runtime.times import SECOND_NS
 
 SINGLE_REQUEST_TYPES = frozenset(
     (NEW_ORDER_SINGLE, ORDER_CANCEL_REQUEST, ORDER_CANCEL_REPLACE_REQUEST, ORDER_STATUS_REQUEST)

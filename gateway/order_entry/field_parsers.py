@@ -27,7 +27,7 @@ from ordinal.gateway.fix.codec.fields import (
 )
 from ordinal.gateway.fix.dictionary.tags import Tag
 from ordinal.gateway.messages.dictionary.inbound import OPTION_TAGS, ZERO
-from ordinal.times import UtcNs
+from ordinal.runtime.times import UtcNs
 
 _ALLOWED_NUMBERS_TEXT = b"allowed: above 0, at most %d digits" % DECIMAL_DIGITS
 _MAX_CACHED_VALUES = 16_384

@@ -27,7 +27,7 @@ from ordinal.gateway.sessions.delivery.dispatcher import (
 )
 from ordinal.gateway.sessions.delivery.report_delivery import ReportDelivery
 from ordinal.gateway.sessions.owned_session import OwnedSession
-from ordinal.times import SECOND_NS, Instant
+from ordinal.runtime.times import SECOND_NS, Instant
 
 _ORDER_LIST_INTERVAL_NS = SECOND_NS
 """The least time between the lists of two Logons. The matcher never throttles these, so this bounds their records."""

@@ -13,7 +13,7 @@ from ordinal.gateway.sessions.handler import ConnectionEnd
 from ordinal.gateway.sessions.owned_session import OwnedSession
 from ordinal.gateway.transport.allowance import QUEUED_COST, QUEUED_REQUESTS, REJECT_COST
 from ordinal.gateway.transport.fix_connection import FixConnection, PauseReason
-from ordinal.times import DeadlineNs, UtcSeconds
+from ordinal.runtime.times import DeadlineNs, UtcSeconds
 
 
 @dataclass(slots=True, weakref_slot=True, eq=False)

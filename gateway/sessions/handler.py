@@ -6,7 +6,7 @@ from enum import Enum
 from ordinal.gateway.fix.codec.messages import ApplicationMessage
 from ordinal.gateway.fix.session.events import LoggedOn, LogonReceived
 from ordinal.gateway.sessions.replayer import ReportSource
-from ordinal.times import DeadlineNs, Instant, MonotonicNs
+from ordinal.runtime.times import DeadlineNs, Instant, MonotonicNs
 
 
 class ConnectionEnd(Enum):

@@ -27,7 +27,7 @@ from ordinal.exchange.records.platform.session_journal import (
 from ordinal.gateway.fix.session.sent_messages import ReportsSent, SentEntry, SeqNumsReset, StoredMessageSent
 from ordinal.gateway.fix.session.state import FIRST_OLD_LOGON, SequenceState
 from ordinal.gateway.messages.dictionary.wire_format import CANONICAL, WireFormat
-from ordinal.times import UtcNs
+from ordinal.runtime.times import UtcNs
 
 _MAX_RUNS_BYTES = 65_536
 """Maximum bytes of runs per record. A longer run gets a record of its own."""

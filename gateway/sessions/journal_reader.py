@@ -21,7 +21,7 @@ from ordinal.exchange.streams.search import LogSearch
 from ordinal.gateway.clock import instant
 from ordinal.gateway.messages.dictionary.wire_format import CANONICAL, WireFormat
 from ordinal.gateway.sessions.journal import JournalState, recover
-from ordinal.times import UtcNs
+from ordinal.runtime.times import UtcNs
 
 _RETRY_S = 0.02
 """Retry interval for records that must first be republished by their owner or recovered by the sequencer."""

@@ -5,7 +5,7 @@ from collections import deque
 from collections.abc import Sequence
 
 from ordinal.exchange.telemetry.histogram import Histogram
-from ordinal.times import MonotonicNs
+from ordinal.runtime.times import MonotonicNs
 
 MessageKey = tuple[int, int]
 """The sequence index and MsgSeqNum of an inbound message."""

@@ -38,7 +38,7 @@ from ordinal.gateway.sessions.rejected_reports import RejectClassifier
 from ordinal.gateway.sessions.replayer import Replayer, batch_size
 from ordinal.gateway.transport.allowance import BULK_COST, REJECT_COST
 from ordinal.gateway.transport.fix_connection import FixConnection, PauseReason
-from ordinal.times import Instant
+from ordinal.runtime.times import Instant
 
 _JOURNAL_WINDOW_BYTES = 512 * 1024
 """Output that a replay may queue ahead of the journal. Without a window, every batch would wait for a round trip."""

@@ -13,7 +13,6 @@ from collections.abc import Callable
 from contextlib import aclosing, suppress
 from typing import NamedTuple
 
-from ordinal.api.tasks import log_failure, spawn
 from ordinal.exchange.pacer import Pacer
 from ordinal.exchange.records.platform.session_journal import AdministrativeRun, ReportRun
 from ordinal.exchange.records.trading.news import MAILBOX_SUFFIX
@@ -30,6 +29,7 @@ from ordinal.gateway.fix.dictionary.tags import (
 from ordinal.gateway.fix.session.session import Session
 from ordinal.gateway.sessions.journal_reader import read_runs_from
 from ordinal.gateway.sessions.message_store import MessageStore
+from ordinal.runtime.tasks import log_failure, spawn
 
 _REPORT_TYPES = frozenset({EXECUTION_REPORT, ORDER_CANCEL_REJECT, ORDER_MASS_CANCEL_REPORT, TRADE_CAPTURE_REPORT})
 _REMEMBERED_HEARTBEATS = 64

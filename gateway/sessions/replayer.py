@@ -33,7 +33,7 @@ from ordinal.gateway.messages.trade_capture import is_subscription_ack
 from ordinal.gateway.messages.venue_session import wire_format_of
 from ordinal.gateway.sessions.journal_reader import MissingRun, SentRun, read_runs_between, read_runs_from
 from ordinal.gateway.sessions.message_store import MessageStore
-from ordinal.times import UtcNs
+from ordinal.runtime.times import UtcNs
 
 log = logger()
 

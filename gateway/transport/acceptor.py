@@ -9,7 +9,6 @@ from collections import Counter
 from collections.abc import Callable
 from typing import cast
 
-from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.exchange.telemetry.status import RejectedLogon
 from ordinal.gateway.clock import instant
 from ordinal.gateway.fix.reject_reasons import Reason
@@ -22,7 +21,8 @@ from ordinal.gateway.transport.fix_connection import ConnectionHandler, Connecti
 from ordinal.gateway.transport.metered_socket import MeteredSocket
 from ordinal.gateway.transport.reject_history import RejectHistory
 from ordinal.gateway.transport.turns import Lane, get_turns
-from ordinal.times import SECOND_NS
+from ordinal.runtime.reasons import reason_of
+from ordinal.runtime.times import SECOND_NS
 
 
 class RejectedLogons:

@@ -3,7 +3,7 @@
 from collections import Counter
 
 from ordinal.gateway.transport.eviction import site_of
-from ordinal.times import MonotonicSeconds
+from ordinal.runtime.times import MonotonicSeconds
 
 FAILED_LOGONS_S = 60
 """The window for `failed_logons`, in seconds."""

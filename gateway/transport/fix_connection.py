@@ -7,15 +7,15 @@ from contextlib import suppress
 from enum import IntEnum, auto
 from typing import Protocol, cast
 
-from ordinal.api.tasks import spawn
 from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.reasons import kind_and_reason, location_of, reason_of
 from ordinal.gateway.clock import instant
 from ordinal.gateway.limits import GatewayLimits
 from ordinal.gateway.message_log.writer import ConnectionLog, MessageLog
 from ordinal.gateway.transport.allowance import BYTES_PER_MESSAGE, Allowance
 from ordinal.gateway.transport.metered_socket import MeteredSocket
-from ordinal.times import SECOND_NS, DeadlineNs, Instant
+from ordinal.runtime.reasons import kind_and_reason, location_of, reason_of
+from ordinal.runtime.tasks import spawn
+from ordinal.runtime.times import SECOND_NS, DeadlineNs, Instant
 
 LINGER_S = 2.0
 """How long a peer has to read the remaining output after the connection starts to close."""

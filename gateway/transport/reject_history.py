@@ -6,7 +6,7 @@ from msgspec.structs import asdict
 
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.status import RejectedLogon
-from ordinal.times import SECOND_NS, MonotonicNs
+from ordinal.runtime.times import SECOND_NS, MonotonicNs
 
 REJECT_LOG_LINES = 20
 """Maximum log lines for one session and code in REJECT_LOG_WINDOW_S. Unknown sessions count as one."""

@@ -23,7 +23,7 @@ from weakref import WeakKeyDictionary, WeakValueDictionary
 
 from ordinal.exchange.telemetry.log import logger
 from ordinal.gateway.transport.allowance import Allowance
-from ordinal.times import SECOND_NS, MonotonicNs
+from ordinal.runtime.times import SECOND_NS, MonotonicNs
 
 ANONYMOUS_PERCENT = 50
 """The share of the loop's time for the peers of one port that have not authenticated."""

@@ -37,7 +37,7 @@ from ordinal.exchange.streams.api import SEQUENCED, HistoryRemovedError, level_n
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.status import PartitionStatus
 from ordinal.history.venue_log import fetch_partitions, level_end, observer_config, read_log
-from ordinal.remedies import format_command
+from ordinal.runtime.remedies import format_command
 
 log = logger()
 

@@ -30,7 +30,7 @@ from ordinal.exchange.records.trading.entities import DEFAULT_SYMBOL_PARTITION
 from ordinal.exchange.records.trading.ids import format_trade_id
 from ordinal.exchange.records.trading.news import select_news_partition
 from ordinal.exchange.streams.api import HistoryRemovedError
-from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.runtime.reasons import reason_of
 
 _PAGE_RECORDS = 1_000
 _KINDS: dict[type, Literal["trade", "correction", "bust"]] = {

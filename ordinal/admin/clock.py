@@ -9,6 +9,7 @@ from ordinal.admin.attribution import Attribution, encode_checked
 from ordinal.admin.operator_peer import Authorize, operator_peer
 from ordinal.config.venue import Venue
 from ordinal.errors import CommandError, UnreachableError
+from ordinal.exchange.hosting.polling import INTERVAL_S
 from ordinal.exchange.record_text import time_text
 from ordinal.exchange.records.authors import Origin
 from ordinal.exchange.records.platform import venue_time
@@ -17,12 +18,11 @@ from ordinal.exchange.records.trading.clock import TICK_INTERVALS_MS
 from ordinal.exchange.streams.api import LogError
 from ordinal.exchange.streams.venue_time import VenueClock
 from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.exchange.telemetry.status import Check
 from ordinal.history.venue_log import explain_silence, fetch_partitions, partitions_changed_error
 from ordinal.monitor.health import CLOCK_CHECK, read_clock
-from ordinal.polling import INTERVAL_S
-from ordinal.times import UtcNs
+from ordinal.runtime.reasons import reason_of
+from ordinal.runtime.times import UtcNs
 
 log = logger()
 

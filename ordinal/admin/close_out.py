@@ -41,8 +41,8 @@ from ordinal.exchange.records.trading.trade_tape import (
 )
 from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.gateway.messages.value_texts import average_price
-from ordinal.remedies import format_command
-from ordinal.times import UtcNs
+from ordinal.runtime.remedies import format_command
+from ordinal.runtime.times import UtcNs
 
 _STREAM = operator_commands.emergency_stream(f"{OPERATOR}/close-out")
 _DIGITS = 80

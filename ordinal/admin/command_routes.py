@@ -68,9 +68,9 @@ from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.rules import Rules
 from ordinal.exchange.records.trading.trade_tape import Trade
 from ordinal.exchange.streams.api import LogError
-from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.history.venue_log import parse_order_id, parse_trade_id
 from ordinal.http.routes import Route
+from ordinal.runtime.reasons import reason_of
 
 _FAR_PERCENT = 10
 """A corrected price that differs from the trade's by more than this needs confirmation."""

@@ -20,12 +20,12 @@ from ordinal.config.entity_checks import list_names
 from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError, UnknownNameError, UsageError
 from ordinal.exchange.fair_queue import FairQueue
+from ordinal.exchange.hosting.polling import StatusPoller, poll_statuses
 from ordinal.exchange.records.partitions import COMMAND
 from ordinal.exchange.records.trading.entities import Instrument, Participant, Session, Token, TokenRole
 from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.telemetry.status import GatewayStatus, HttpServerStatus, select_parts
-from ordinal.polling import StatusPoller, poll_statuses
-from ordinal.remedies import format_command
+from ordinal.runtime.remedies import format_command
 
 _Result = TypeVar("_Result")
 

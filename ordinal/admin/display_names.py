@@ -14,7 +14,7 @@ from weakref import WeakKeyDictionary
 from ordinal.exchange.records.tables import Problem, format_value
 from ordinal.exchange.records.trading.entities import DISPLAY_NAME_CHARACTERS, Participant
 from ordinal.exchange.reference.venue_state import VenueState
-from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.runtime.reasons import reason_of
 
 _MARKS_PER_LETTER = 4
 """Burmese, Tibetan and pointed Hebrew need this many."""

@@ -14,11 +14,11 @@ from ordinal.admin.attribution import encode_checked
 from ordinal.admin.operator_peer import TIMEOUT_S, Authority, Authorize, Confirmation, OperatorPeer
 from ordinal.admin.pending import CommandKeeper, lift_command
 from ordinal.admin.stream_summary import StreamSummary
-from ordinal.api.tasks import start_awaited
 from ordinal.config.deployment import Deployment
 from ordinal.config.entity_checks import list_names
 from ordinal.config.process_plan import OPERATOR
 from ordinal.errors import CheckFailedError, CommandError, RejectedError, UnknownNameError, UnreachableError, UsageError
+from ordinal.exchange.hosting.polling import PartitionPoller
 from ordinal.exchange.hosting.status_client import open_status_client
 from ordinal.exchange.records.partitions import PartitionKind
 from ordinal.exchange.records.trading import reference_data
@@ -38,8 +38,8 @@ from ordinal.exchange.streams.api import (
     retry_until_connected,
 )
 from ordinal.history.venue_log import explain_stop, name_venue
-from ordinal.polling import PartitionPoller
-from ordinal.remedies import format_command
+from ordinal.runtime.remedies import format_command
+from ordinal.runtime.tasks import start_awaited
 
 _Outcome = Confirmation | CommandError
 

@@ -88,10 +88,10 @@ from ordinal.exchange.records.trading.entities import (
 from ordinal.exchange.records.trading.reference_data import RefdataRecord, SessionDisabled, SessionRemoved, SessionSet
 from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.streams.api import LogError
-from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.gateway.sessions.credentials import find_hash_problem, hashed_password, verify_password
 from ordinal.http.routes import Route
 from ordinal.http.tokens import DEMO, check_role, generate_token, hash_token
+from ordinal.runtime.reasons import reason_of
 
 _Table = TypeVar("_Table", bound=Table)
 _Replaced = Annotated[str, Meta(max_length=256, description="Maps to replace instead of merging, separated by commas")]

@@ -8,6 +8,7 @@ from ordinal.admin.operator_peer import TIMEOUT_S, OperatorPeer, repeat_until_ti
 from ordinal.admin.stream_summary import StreamSummary
 from ordinal.errors import UnreachableError
 from ordinal.exchange.hosting.pending_commands import PendingCommands, call_with_timeout
+from ordinal.exchange.hosting.polling import poll_statuses
 from ordinal.exchange.matching.matcher import Matcher
 from ordinal.exchange.records.platform.epochs import RecordsLost
 from ordinal.exchange.records.trading import operator_commands
@@ -20,10 +21,9 @@ from ordinal.exchange.records.trading.operator_commands import (
     decode_operator_command,
 )
 from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.telemetry.reasons import system_reason_of
 from ordinal.exchange.telemetry.status import DecoderHostStatus, KillSwitchStatus
-from ordinal.polling import poll_statuses
-from ordinal.remedies import format_command
+from ordinal.runtime.reasons import system_reason_of
+from ordinal.runtime.remedies import format_command
 
 
 async def lock_halts(peer: OperatorPeer, partitions: Collection[str]) -> set[str]:

@@ -40,8 +40,8 @@ from ordinal.exchange.records.trading.reference_data import (
 from ordinal.exchange.records.trading.rules import Rules
 from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.http.routes import Route
+from ordinal.runtime.reasons import reason_of
 
 log = logger()
 

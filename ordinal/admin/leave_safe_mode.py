@@ -13,8 +13,8 @@ from ordinal.errors import CheckFailedError, UsageError
 from ordinal.exchange.hosting.safe_mode_request import remove_request
 from ordinal.exchange.record_text import time_text
 from ordinal.exchange.records.trading.reference_data import SafeModeSet
-from ordinal.exchange.telemetry.reasons import system_reason_of
-from ordinal.remedies import format_command
+from ordinal.runtime.reasons import system_reason_of
+from ordinal.runtime.remedies import format_command
 
 _REMEDY = (
     "safe mode stays on, because a restore can bring back a wrong result; replace it with `instrument settle`, or use"

@@ -14,7 +14,7 @@ from ordinal.errors import CheckFailedError, CommandError, UnreachableError
 from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.streams.api import LogError
 from ordinal.http.child_query import QueryRunner
-from ordinal.times import MonotonicSeconds
+from ordinal.runtime.times import MonotonicSeconds
 
 _Result = TypeVar("_Result", covariant=True)
 

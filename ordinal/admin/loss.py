@@ -10,7 +10,7 @@ from ordinal.errors import UnreachableError, UsageError
 from ordinal.exchange.hosting.local_storage import NotApplicableError, check_logs_lost, save_accepted_losses
 from ordinal.exchange.hosting.safe_mode_request import SafeModeRequest, save_request
 from ordinal.history.venue_log import DATA_DIR_HINT
-from ordinal.times import LogTimeNs
+from ordinal.runtime.times import LogTimeNs
 
 _REPLACE_NODE = "replace the node whose store is lost or damaged (docs/venue/cluster.md, Replace a node)"
 

@@ -23,7 +23,6 @@ from ordinal.admin.operator_peer import (
 from ordinal.admin.writer import VenueWriter
 from ordinal.api.admin_messages import KEY_HEADER, PublishNews
 from ordinal.api.errors import ApiError
-from ordinal.api.tasks import log_failure, spawn
 from ordinal.config.deployment import Deployment
 from ordinal.config.entity_checks import list_names
 from ordinal.errors import CheckFailedError, UnknownNameError, UsageError
@@ -35,8 +34,9 @@ from ordinal.exchange.records.trading.news import NewsPublished, news_stream, se
 from ordinal.exchange.records.trading.rules import Rules
 from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.streams.api import SEQUENCED, ReadRun
-from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.gateway.sessions.journal_reader import read_retained
+from ordinal.runtime.reasons import reason_of
+from ordinal.runtime.tasks import log_failure, spawn
 
 REMEMBERED_NEWS = 10_000
 """The latest items, whose idempotency keys are recognized."""

@@ -38,10 +38,10 @@ from ordinal.exchange.streams.api import (
     StreamClientError,
     retry_until_connected,
 )
-from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.history.venue_log import name_venue
-from ordinal.remedies import format_command
-from ordinal.times import MILLISECOND_NS
+from ordinal.runtime.reasons import reason_of
+from ordinal.runtime.remedies import format_command
+from ordinal.runtime.times import MILLISECOND_NS
 
 TIMEOUT_S = 10.0
 """Timeout for each step of an operator command. A step waits for a reconnection or an election within it."""

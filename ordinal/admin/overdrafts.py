@@ -20,9 +20,9 @@ from ordinal.admin.replays import BalancesByAccount
 from ordinal.admin.trade_lookup import find_latest_terms
 from ordinal.api.errors import ApiError
 from ordinal.api.ledger.responses import Balances
-from ordinal.api.tasks import spawn
 from ordinal.client.ledger_operator import call_ledger
 from ordinal.errors import CommandError, UnreachableError
+from ordinal.exchange.hosting.polling import poll_statuses
 from ordinal.exchange.ledger.risk import RiskDecoder
 from ordinal.exchange.ledger.transactor.transactor import Transactor
 from ordinal.exchange.matching.matcher import Matcher
@@ -39,9 +39,9 @@ from ordinal.exchange.records.trading.order_entry import Side
 from ordinal.exchange.records.trading.trade_tape import Trade, TradeAmended
 from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.streams.api import LogError
-from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.exchange.telemetry.status import DecoderHostStatus, DecoderStatus, LedgerStatus, ProcessStatus
-from ordinal.polling import poll_statuses
+from ordinal.runtime.reasons import reason_of
+from ordinal.runtime.tasks import spawn
 
 LEDGER_WAIT_S = 5.0
 """How long a command waits for the ledger to book the trades that precede it. It is below the TIMEOUT_S of a poll."""

@@ -20,8 +20,8 @@ from ordinal.errors import CommandError
 from ordinal.exchange.hosting.safe_mode_request import has_request
 from ordinal.exchange.records.trading.reference_data import RefdataRecord
 from ordinal.exchange.streams.api import ForeignRecordsError, LogError
-from ordinal.exchange.telemetry.reasons import reason_of
-from ordinal.times import UtcNs
+from ordinal.runtime.reasons import reason_of
+from ordinal.runtime.times import UtcNs
 
 _CLAIM_S = 2.0
 """How long the venue's kill switch waits for the plan log. It is set and lifted without it too."""

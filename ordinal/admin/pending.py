@@ -33,10 +33,10 @@ from ordinal.exchange.records.trading.operator_commands import (
     is_command_stream,
 )
 from ordinal.exchange.streams.api import History, LogError
-from ordinal.exchange.telemetry.reasons import system_reason_of
 from ordinal.history.venue_log import explain_stop, read_entities, read_log
-from ordinal.remedies import format_command
-from ordinal.times import SECOND_NS
+from ordinal.runtime.reasons import system_reason_of
+from ordinal.runtime.remedies import format_command
+from ordinal.runtime.times import SECOND_NS
 
 _LOG_TIMEOUT_S = 10.0
 """How long a command may read the log of a stopped venue. It has stored or removed the pending command by then."""

@@ -62,7 +62,7 @@ from ordinal.exchange.records.trading.reference_data import (
 from ordinal.exchange.records.trading.rules import RULES, Rules
 from ordinal.exchange.reference.venue_state import DEFAULT_CALENDAR, SUBMITTER_ROLES, VenueState
 from ordinal.gateway.sessions.credentials import TOKEN_HASH_PREFIX
-from ordinal.times import SECOND_NS, UtcNs, UtcSeconds
+from ordinal.runtime.times import SECOND_NS, UtcNs, UtcSeconds
 
 _RELEASE_1_1_KEYS: Mapping[type, tuple[str, ...]] = {
     Instrument: ("max_price", "max_position", "description", "closes_at"),

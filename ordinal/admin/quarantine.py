@@ -24,7 +24,7 @@ from ordinal.exchange.records.platform.decoder_commands import STREAM, PositionQ
 from ordinal.exchange.records.positions import Record
 from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.history.venue_log import explain_silence, fetch_settled_ends
-from ordinal.remedies import format_command
+from ordinal.runtime.remedies import format_command
 
 
 class QuarantineTarget(NamedTuple):

@@ -39,10 +39,10 @@ from ordinal.exchange.records.trading.moved_orders import ClOrdIdsMoved
 from ordinal.exchange.records.trading.operator_commands import is_command_stream
 from ordinal.exchange.streams.api import History
 from ordinal.exchange.streams.search import read_last
-from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.history.audit.matcher_replay import replay_decoder
 from ordinal.history.audit.replay import DifferenceError, published_input_end
 from ordinal.history.venue_log import read_log, read_log_with_ends
+from ordinal.runtime.reasons import reason_of
 
 _VENUE_STREAMS = (decoder_commands.STREAM, epochs.DAMAGE_STREAM, venue_time.STREAM)
 """The streams of the command partition that hold commands, besides the plan log."""

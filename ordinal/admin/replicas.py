@@ -7,9 +7,9 @@ from msgspec import ValidationError
 from ordinal.config.venue import Venue
 from ordinal.errors import UnreachableError
 from ordinal.exchange.hosting.status_client import NodeUnreachableError, StatusClient
-from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.exchange.telemetry.status import DecoderStatus
 from ordinal.monitor.health import find_decoder_status
+from ordinal.runtime.reasons import reason_of
 
 
 class RunningReplica(NamedTuple):

@@ -30,9 +30,9 @@ from ordinal.exchange.records.trading.operator_commands import (
     decode_operator_command,
 )
 from ordinal.exchange.reference.venue_state import VenueState
-from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.http.routes import Route
-from ordinal.times import SECOND_NS, UtcNs
+from ordinal.runtime.reasons import reason_of
+from ordinal.runtime.times import SECOND_NS, UtcNs
 
 _HALT_REASON = "The contract is being settled"
 """It is public, unlike the reason of the request."""

@@ -23,7 +23,7 @@ from ordinal.exchange.records.trading.reference_data import (
 )
 from ordinal.exchange.records.trading.rules import Rules
 from ordinal.exchange.reference.venue_state import VenueState
-from ordinal.times import SECOND_NS, UtcNs
+from ordinal.runtime.times import SECOND_NS, UtcNs
 
 LATEST_PAYMENT_S = 60
 """How long after its time a result may still be paid without a new delay. It allows for a restart."""

@@ -21,7 +21,7 @@ from ordinal.exchange.records.trading.reference_data import SafeModeSet
 from ordinal.exchange.records.trading.rules import Rules
 from ordinal.exchange.telemetry.status import SafeModeStatus
 from ordinal.monitor.safe_mode import summarize_safe_mode
-from ordinal.remedies import format_command
+from ordinal.runtime.remedies import format_command
 
 _ENTERED = "SAFE_MODE", "Nothing trades and no money moves until the operator ends safe mode. Cancels are accepted."
 _LEFT = "SAFE_MODE_ENDED", "Orders are accepted again, and resting orders can trade. Halts stay in force."

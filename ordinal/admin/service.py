@@ -41,11 +41,11 @@ from ordinal.exchange.records.trading.reference_data import InstrumentDelisted, 
 from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.streams.api import ForeignRecordsError, LogError
 from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.exchange.telemetry.status import Check
 from ordinal.history.venue_log import name_venue
 from ordinal.monitor.monitor import Monitor
-from ordinal.times import SECOND_NS
+from ordinal.runtime.reasons import reason_of
+from ordinal.runtime.times import SECOND_NS
 
 log = logger()
 

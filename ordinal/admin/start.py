@@ -30,7 +30,7 @@ from ordinal.exchange.records.trading.reference_data import RefdataRecord
 from ordinal.exchange.records.trading.rules import LATEST_RULES
 from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.telemetry.log import logger
-from ordinal.remedies import format_command
+from ordinal.runtime.remedies import format_command
 
 log = logger()
 

@@ -33,7 +33,7 @@ from ordinal.exchange.records.trading.user_feed import user_stream
 from ordinal.exchange.streams.api import PartitionState
 from ordinal.history.pages import OutlineQuery, Page, PageQuery, SettledEnd
 from ordinal.http.routes import Route
-from ordinal.times import MonotonicSeconds, UtcNs
+from ordinal.runtime.times import MonotonicSeconds, UtcNs
 
 _NEWS_ROLES = ("market_operator", "administrator")
 """Those that may list private news."""

@@ -20,7 +20,7 @@ from ordinal.exchange.records.trading.entities import (
     Token,
 )
 from ordinal.exchange.records.trading.operator_commands import MAX_AUCTION_S
-from ordinal.times import UtcNs
+from ordinal.runtime.times import UtcNs
 
 PREFIX = "/api/v1/admin"
 RANKING_PATH = "/api/v1/operator/ranking"

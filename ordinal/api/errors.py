@@ -92,8 +92,3 @@ class ApiError(Exception):
         """Return the JSON body of that response."""
         details = {} if self.outcome is None else {"outcome": self.outcome}
         return msgspec.json.encode({"code": self.code, "message": self.message, **details})
-
-
-def reason_of(error: BaseException) -> str:
-    """Return the exception's message, or its type name if the message is empty."""
-    return str(error) or type(error).__name__

@@ -55,8 +55,8 @@ from ordinal.exchange.records.trading.entities import (
     Token,
 )
 from ordinal.exchange.records.trading.operator_commands import MAX_AUCTION_S
-from ordinal.files import make_output_private
 from ordinal.http.search import Search
+from ordinal.runtime.files import make_output_private
 
 Symbol = Annotated[str, typer.Argument(metavar="SYMBOL", help="Such as ALFA.", autocompletion=completion.symbols)]
 CompId = Annotated[

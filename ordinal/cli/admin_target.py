@@ -41,9 +41,9 @@ from ordinal.exchange.operating_system import name_unix_user
 from ordinal.exchange.record_text import TIME_FIELDS, printable, value_text
 from ordinal.exchange.streams.tls import client_context
 from ordinal.exchange.telemetry.log import set_up_logging
-from ordinal.exchange.telemetry.reasons import system_reason_of
 from ordinal.history.venue_log import explain_stop, name_venue
-from ordinal.remedies import format_command
+from ordinal.runtime.reasons import system_reason_of
+from ordinal.runtime.remedies import format_command
 
 TOKEN_VARIABLE = "ORDINAL_TOKEN"
 _AUTHORITIES_VARIABLE = "ORDINAL_AUTHORITIES"

@@ -61,7 +61,6 @@ from ordinal.exchange.hosting.book_socket import BookView
 from ordinal.exchange.record_text import record_to_json, record_to_line, record_to_raw_json
 from ordinal.exchange.records.positions import End, Record
 from ordinal.exchange.telemetry.log import set_up_logging
-from ordinal.files import make_output_private
 from ordinal.fix_tools.bots.plan import BOTS_MODULE, plan_bots, write_plan
 from ordinal.gateway.sessions.credentials import hashed_password
 from ordinal.history.book import ask_matchers, print_book, view_book
@@ -71,6 +70,7 @@ from ordinal.history.trace import print_trace, trace_order
 from ordinal.history.venue_log import read_settled_log
 from ordinal.monitor.safe_mode import describe_safe_mode
 from ordinal.monitor.status import print_status, venue_status
+from ordinal.runtime.files import make_output_private
 from ordinal.supervisor.child_process import HOST_MODULE, command_line
 from ordinal.supervisor.data_directory import make_run_dir, prepare_data_dir, write_deployment
 from ordinal.supervisor.node import write_process_config

@@ -34,8 +34,8 @@ from ordinal.config.venue import Venue
 from ordinal.errors import ConfigError, ConfigErrors, UsageError
 from ordinal.exchange.records.tables import InvalidKeysError, Table, list_keys, read_row
 from ordinal.exchange.records.trading.entities import Account, Instrument, Participant, Session
-from ordinal.exchange.telemetry.reasons import reason_of
-from ordinal.files import make_output_private, warn_if_readable
+from ordinal.runtime.files import make_output_private, warn_if_readable
+from ordinal.runtime.reasons import reason_of
 
 _ENTITY_TABLES = ("asset", "instrument_defaults", "instrument", "participant", "account", "session")
 _CALENDAR_KEYS = ("day_end", "time_zone", "session_reset")

@@ -7,7 +7,7 @@ from typing import Annotated
 
 import typer
 
-from ordinal.backup import load_backup
+from ordinal.backup.commands import load_backup
 from ordinal.cli import completion
 from ordinal.cli.invocation import invoke_alone
 from ordinal.cli.parameters import Config, Data, Json, PortBase, print_notice, progress_bars
@@ -19,10 +19,10 @@ from ordinal.exchange.hosting.local_storage import find_misleading_file
 from ordinal.exchange.operating_system import count_usable_cpus
 from ordinal.exchange.records.positions import End
 from ordinal.exchange.streams.api import HistoryRemovedError, LogError, LogNotFoundError, Progress
-from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.history.audit.continuous_audit import follow_audit
 from ordinal.history.audit.digests import DigestReport, DigestRequest, load_digests
 from ordinal.history.audit.replay import AuditedStream, DifferenceError, UnprovedRange, audit_venue, format_audit_result
+from ordinal.runtime.reasons import reason_of
 from ordinal.supervisor.data_directory import is_backup
 
 

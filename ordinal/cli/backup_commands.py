@@ -6,14 +6,14 @@ from typing import Annotated
 import typer
 
 from ordinal.admin.attribution import build_attribution
-from ordinal.backup import CONFIG_DIR, create_backup, list_changed_files, restore_backup, restore_cluster
+from ordinal.backup.commands import CONFIG_DIR, create_backup, list_changed_files, restore_backup, restore_cluster
 from ordinal.cli.admin_target import By, Why
 from ordinal.cli.parameters import Config, Data, PortBase, progress_bars
 from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import default_data_dir
 from ordinal.exchange.record_text import time_text
 from ordinal.history.venue_log import name_venue
-from ordinal.remedies import format_command
+from ordinal.runtime.remedies import format_command
 
 
 def backup(

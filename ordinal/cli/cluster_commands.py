@@ -15,7 +15,7 @@ from ordinal.exchange.streams.venue_time import VenueClock
 from ordinal.exchange.telemetry.log import hide_routine_events, set_up_server_logging
 from ordinal.exchange.telemetry.status import SafeModeStatus
 from ordinal.fix_tools.bots.plan import plan_bots
-from ordinal.remedies import set_command_target
+from ordinal.runtime.remedies import set_command_target
 from ordinal.supervisor.data_directory import prepare_data_dir
 from ordinal.supervisor.local_cluster import (
     RESTART_DELAY_S,

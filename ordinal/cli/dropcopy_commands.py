@@ -31,10 +31,10 @@ from ordinal.dropcopy.errors import DatabaseUnavailableError, IngestionError, In
 from ordinal.dropcopy.remedies import format_accept_loss
 from ordinal.errors import CheckFailedError, UnreachableError, UsageError
 from ordinal.exchange.record_text import printable
-from ordinal.files import warn_if_readable
-from ordinal.output import queue_output
-from ordinal.remedies import CommandTarget, format_command, set_command_target
-from ordinal.times import DAY_NS, SECOND_NS, UtcNs
+from ordinal.runtime.files import warn_if_readable
+from ordinal.runtime.output import queue_output
+from ordinal.runtime.remedies import CommandTarget, format_command, set_command_target
+from ordinal.runtime.times import DAY_NS, SECOND_NS, UtcNs
 
 if TYPE_CHECKING:
     from sqlalchemy import Connection

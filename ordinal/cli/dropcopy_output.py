@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 from ordinal.cli.ledger_output import print_rows
 from ordinal.exchange.record_text import printable, time_text
-from ordinal.times import SECOND_NS, UtcNs
+from ordinal.runtime.times import SECOND_NS, UtcNs
 
 if TYPE_CHECKING:
     from ordinal.dropcopy.consumers.rebuild import Rebuild

@@ -19,7 +19,6 @@ from ordinal.config.process_plan import join_address
 from ordinal.errors import CheckFailedError, ConfigError, UsageError
 from ordinal.exchange.record_text import printable
 from ordinal.exchange.streams.tls import client_context
-from ordinal.exchange.telemetry.reasons import system_reason_of
 from ordinal.fix_tools.certify import Certification, TranscriptResult, play_all, render_record
 from ordinal.fix_tools.fix_terminal import run_terminal
 from ordinal.fix_tools.quickfix_dictionary import quickfix_dictionaries
@@ -31,6 +30,7 @@ from ordinal.fix_tools.session import LogonSettings
 from ordinal.gateway.fix.dictionary.tags import Version
 from ordinal.gateway.messages.dictionary.message_table import Port
 from ordinal.gateway.messages.dictionary.wire_format import Dialect
+from ordinal.runtime.reasons import system_reason_of
 
 Authorities = Annotated[
     Path | None, typer.Option("--tls", metavar="FILE", help="Connect by TLS, trusting the certificates in this file.")

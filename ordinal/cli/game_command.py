@@ -24,8 +24,8 @@ from ordinal.exchange.hosting.status_client import NODE
 from ordinal.exchange.streams.venue_time import VenueClock
 from ordinal.exchange.telemetry.log import hide_routine_events, set_up_server_logging
 from ordinal.exchange.telemetry.status import SafeModeStatus
-from ordinal.files import make_output_private
-from ordinal.remedies import set_command_target
+from ordinal.runtime.files import make_output_private
+from ordinal.runtime.remedies import set_command_target
 from ordinal.supervisor.data_directory import check_outside_backups
 from ordinal.supervisor.node import lock_data_dir, run_venue
 

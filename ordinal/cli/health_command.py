@@ -9,7 +9,6 @@ import typer
 
 from ordinal.cli.invocation import invoke_alone
 from ordinal.errors import CheckFailedError, UnreachableError
-from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.exchange.telemetry.status import (
     DEGRADED,
     FAILED,
@@ -21,6 +20,7 @@ from ordinal.exchange.telemetry.status import (
     describe_disk_stall,
 )
 from ordinal.exchange.telemetry.status_socket import read_status
+from ordinal.runtime.reasons import reason_of
 
 _TIMEOUT_S = 5.0
 

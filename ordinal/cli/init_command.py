@@ -18,10 +18,10 @@ from ordinal.config.loader import default_credentials_file, load_venue
 from ordinal.config.location import CONFIG_VARIABLE, DEFAULT_CONFIG
 from ordinal.config.tables import DEFAULT_PORT_BASE
 from ordinal.errors import PortsInUseError, UsageError
-from ordinal.exchange.telemetry.reasons import system_reason_of
-from ordinal.files import make_directory, sync_directory, sync_file
 from ordinal.gateway.sessions.credentials import hashed_password
 from ordinal.http.tokens import generate_token, hash_token
+from ordinal.runtime.files import make_directory, sync_directory, sync_file
+from ordinal.runtime.reasons import system_reason_of
 
 _SPOT_CONFIG = """\
 # An Ordinal venue. The keys are described in docs/reference/config.md of the Ordinal repository.

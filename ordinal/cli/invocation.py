@@ -16,8 +16,8 @@ from ordinal.config.location import find_config
 from ordinal.errors import CommandError, PortsInUseError, UnreachableError
 from ordinal.exchange.record_text import printable
 from ordinal.exchange.streams.api import HistoryRemovedError, LogError
-from ordinal.exchange.telemetry.reasons import system_reason_of
-from ordinal.remedies import CommandTarget, find_program, set_command_target
+from ordinal.runtime.reasons import system_reason_of
+from ordinal.runtime.remedies import CommandTarget, find_program, set_command_target
 
 _PARSER_USAGE_ERROR: type[Exception] = typer.BadParameter.__mro__[2]
 """The parser's base class for usage errors, which typer does not export."""

@@ -25,8 +25,8 @@ from ordinal.cli.parameters import All, Config, Data, Json, PortBase, print_noti
 from ordinal.errors import CheckFailedError, UsageError
 from ordinal.exchange.ledger.service.queries import LEDGER_PAGE_SIZE
 from ordinal.exchange.records.codec import MAX_SCALE
-from ordinal.exchange.telemetry.reasons import system_reason_of
 from ordinal.http.schemas import explain_error
+from ordinal.runtime.reasons import system_reason_of
 
 if TYPE_CHECKING:
     from ordinal.cli.ledger_target import LedgerTarget

@@ -33,7 +33,7 @@ from ordinal.history.venue_log import (
     read_log,
     read_settled_log,
 )
-from ordinal.remedies import format_command
+from ordinal.runtime.remedies import format_command
 from ordinal.web.ledger_api.routes import Context, answer_call, convert_ledger_errors
 from ordinal.web.ledger_api.statements import has_entries_before, write_statement, write_statements_until
 

@@ -22,9 +22,9 @@ from ordinal.config.layouts import PORT_OFFSETS
 from ordinal.config.tables import DEFAULT_PORT_BASE
 from ordinal.errors import CheckFailedError, UnreachableError, UsageError
 from ordinal.exchange.record_text import printable
-from ordinal.exchange.telemetry.reasons import system_reason_of
 from ordinal.gateway.messages.dictionary.wire_format import Dialect
-from ordinal.remedies import CommandTarget, set_command_target
+from ordinal.runtime.reasons import system_reason_of
+from ordinal.runtime.remedies import CommandTarget, set_command_target
 
 _FOLLOW_S = 0.2
 _LOOPBACK = "127.0.0.1"

@@ -39,7 +39,7 @@ from ordinal.exchange.telemetry.status import SafeModeStatus
 from ordinal.fix_tools.bots.plan import plan_bots
 from ordinal.monitor.pending_rows import PendingRow, list_pending_commands
 from ordinal.monitor.safe_mode import describe_safe_mode
-from ordinal.remedies import set_command_target
+from ordinal.runtime.remedies import set_command_target
 from ordinal.supervisor.data_directory import check_node, prepare_data_dir, replace_sign_in_code
 from ordinal.supervisor.node import run_venue
 

@@ -76,8 +76,8 @@ from ordinal.exchange.records.trading.entities import (
     Session,
     Token,
 )
-from ordinal.exchange.telemetry.reasons import reason_of
-from ordinal.times import UtcNs
+from ordinal.runtime.reasons import reason_of
+from ordinal.runtime.times import UtcNs
 
 _ORDERS_PER_PAGE = 10_000
 _WAIT_S = 10

@@ -7,10 +7,11 @@ import aiohttp
 import msgspec
 
 from ordinal.api import member_messages as messages
-from ordinal.api.errors import ApiError, reason_of
-from ordinal.api.tasks import log_failure, spawn
+from ordinal.api.errors import ApiError
 from ordinal.client.http import NotSentError
 from ordinal.client.local_book import Connect
+from ordinal.runtime.reasons import reason_of
+from ordinal.runtime.tasks import log_failure, spawn
 
 _decode_reply = msgspec.json.Decoder(messages.Authenticated | messages.RequestError).decode
 

@@ -6,7 +6,7 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING
 from urllib.parse import quote, urlencode
 
-from ordinal.api.errors import reason_of
+from ordinal.runtime.reasons import reason_of
 
 if TYPE_CHECKING:
     import aiohttp  # every command loads this package, and importing aiohttp would slow them all

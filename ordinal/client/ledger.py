@@ -42,7 +42,7 @@ from ordinal.api.time_limits import QUERY_TIMEOUT_S
 from ordinal.client.http import NotSentError, convert_client_errors, format_target
 from ordinal.client.operator_http import open_http
 from ordinal.exchange.ledger.service.limits import LedgerServiceLimits
-from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.runtime.reasons import reason_of
 
 if TYPE_CHECKING:
     import aiohttp

@@ -16,7 +16,7 @@ from ordinal.client.operator_http import open_http
 from ordinal.exchange.hosting.engine import MessageTooLargeError, Relay, select_engine
 from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.operating_system import name_unix_user
-from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.runtime.reasons import reason_of
 
 if TYPE_CHECKING:
     import aiohttp

@@ -13,8 +13,8 @@ import msgspec
 
 from ordinal.api import public_messages as messages
 from ordinal.api.errors import ApiError
-from ordinal.api.tasks import log_failure, spawn
 from ordinal.client.frames import make_rows
+from ordinal.runtime.tasks import log_failure, spawn
 
 Connect = Callable[[], Awaitable[aiohttp.ClientWebSocketResponse]]
 RECONNECT_S = 0.25

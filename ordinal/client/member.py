@@ -26,7 +26,7 @@ import aiohttp
 import msgspec
 
 from ordinal.api import member_messages as messages
-from ordinal.api.errors import REJECTED, TEMPORARY_CODES, ApiError, Error, reason_of
+from ordinal.api.errors import REJECTED, TEMPORARY_CODES, ApiError, Error
 from ordinal.api.member_messages import (
     Fill,
     MemberIdentity,
@@ -48,6 +48,7 @@ from ordinal.client.http import NotSentError, convert_client_errors, create_sess
 from ordinal.client.local_book import RECONNECT_S, Book, BookFeed, Level
 from ordinal.client.market_data import Candle, Instrument, Moment, Number, Trade, format_bound, read_number
 from ordinal.client.timed_streams import TimedStream
+from ordinal.runtime.reasons import reason_of
 
 __all__ = [
     "ApiError", "AsyncClient", "Balance", "Book", "Candle", "Client", "Fill", "Instrument", "Level", "MemberIdentity",

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from ordinal.api.errors import ApiError
 from ordinal.client.http import create_session
 from ordinal.exchange.operating_system import unix_address
-from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.runtime.reasons import reason_of
 
 if TYPE_CHECKING:
     import aiohttp

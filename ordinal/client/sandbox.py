@@ -8,7 +8,7 @@ from urllib.parse import urlencode, urlsplit
 
 from ordinal.api.errors import ApiError
 from ordinal.api.sandbox_paths import PREFIX
-from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.runtime.reasons import reason_of
 
 _TIMEOUT_S = 120
 _SLOW_PATHS = tuple(f"{PREFIX}/{name}?" for name in ("reset", "restart", "book"))

@@ -10,7 +10,7 @@ from contextlib import aclosing
 from typing import Generic, Protocol, TypeVar
 
 from ordinal.api.errors import ApiError
-from ordinal.api.tasks import log_failure, spawn
+from ordinal.runtime.tasks import log_failure, spawn
 
 _READ_AHEAD = 1_000
 """The events that wait for a loop. The venue keeps further ones."""

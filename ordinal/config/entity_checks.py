@@ -30,8 +30,8 @@ from ordinal.exchange.records.trading.reference_data import SessionSet
 from ordinal.exchange.records.trading.user_feed import user_stream
 from ordinal.exchange.reference.drop_copy_scope import Scope
 from ordinal.exchange.reference.venue_state import VenueState
-from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.gateway.sessions.reset_schedule import ResetSchedule, load_zone
+from ordinal.runtime.reasons import reason_of
 
 _MAX_SESSION_BYTES = MAX_PAYLOAD_BYTES * 3 // 4
 """Maximum encoded size of a session. A larger scope would make its status requests unreadable."""

@@ -73,10 +73,10 @@ from ordinal.exchange.records.trading.entities import (
 from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.streams.address import JETSTREAM
 from ordinal.exchange.streams.tls import TlsEntry, server_context
-from ordinal.exchange.telemetry.reasons import reason_of, system_reason_of
-from ordinal.files import advise_private_mode
 from ordinal.gateway.sessions.credentials import find_hash_problem
 from ordinal.http.tokens import Tokens
+from ordinal.runtime.files import advise_private_mode
+from ordinal.runtime.reasons import reason_of, system_reason_of
 
 RESERVED_PROCESS_NAMES = ("node", "observer", "operator", BOTS)
 JETSTREAM_FILES = ("authorities", "certificate", "key")

@@ -43,7 +43,7 @@ from ordinal.exchange.records.trading import (
 )
 from ordinal.exchange.streams.access import Access
 from ordinal.exchange.streams.address import JETSTREAM, JetStreamAddress, SequencerAddress
-from ordinal.remedies import CommandTarget
+from ordinal.runtime.remedies import CommandTarget
 
 OPERATOR = "operator"
 """The peer name under which `run`, `admin` and `process CONFIG operator` write reference data and commands."""

@@ -9,7 +9,7 @@ from urllib.parse import urlsplit
 
 from ordinal.errors import ConfigErrors, UsageError
 from ordinal.exchange.records.tables import format_value
-from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.runtime.reasons import reason_of
 
 _DEFAULT_PORTS = {"http": 80, "https": 443}
 _HOST_NAME = re.compile(r"[a-z0-9_-]+(\.[a-z0-9_-]+)*")

@@ -5,7 +5,7 @@ from datetime import datetime
 
 from ordinal.exchange.records.trading.phases import UTC, ZoneOffsets
 from ordinal.gateway.sessions.reset_schedule import load_zone
-from ordinal.times import DAY_S, UtcSeconds
+from ordinal.runtime.times import DAY_S, UtcSeconds
 
 _PUBLISHED_S = 20 * 365 * DAY_S
 """How far ahead a record holds offsets."""

@@ -39,7 +39,7 @@ from ordinal.config_paths import (
 from ordinal.dropcopy.errors import InvalidInputError, reason_of
 from ordinal.gateway.fix.codec.messages import ROUTING_TAGS
 from ordinal.gateway.fix.dictionary.tags import Tag
-from ordinal.times import DAY_NS, MICROSECOND_NS, SECOND_NS, UtcNs
+from ordinal.runtime.times import DAY_NS, MICROSECOND_NS, SECOND_NS, UtcNs
 
 Weekday = Literal["monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday"]
 _WEEKDAYS: tuple[Weekday, ...] = get_args(Weekday)

@@ -31,8 +31,8 @@ from ordinal.http.connections import error_response
 from ordinal.http.limits import ListenerLimits
 from ordinal.http.listener import HttpListener, bind_tcp
 from ordinal.http.sites import ANY_HOST, Site, check_fetch_site, list_hosts, protect_site
-from ordinal.installation import INSTALLATION
-from ordinal.output import count_dropped_lines
+from ordinal.runtime.installation import INSTALLATION
+from ordinal.runtime.output import count_dropped_lines
 
 READ_TIMEOUT_S = 2
 _LIMITS = ListenerLimits(

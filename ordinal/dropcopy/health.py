@@ -18,8 +18,8 @@ from ordinal.dropcopy.database.schema import confirmations, consumer_watermarks,
 from ordinal.dropcopy.database.store import Database
 from ordinal.dropcopy.errors import USE_NEW_DATABASE, IngestionError
 from ordinal.dropcopy.remedies import format_accept_loss, format_reconcile
-from ordinal.remedies import format_command
-from ordinal.times import SECOND_NS, UtcNs
+from ordinal.runtime.remedies import format_command
+from ordinal.runtime.times import SECOND_NS, UtcNs
 
 MAX_HOLES = 100
 

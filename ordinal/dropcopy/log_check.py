@@ -25,7 +25,7 @@ from ordinal.dropcopy.errors import InvalidInputError, reason_of
 from ordinal.dropcopy.health import assess_health, read_facts
 from ordinal.gateway.fix.codec.fields import parse_timestamp
 from ordinal.gateway.fix.dictionary.tags import DATA_TAGS, Tag
-from ordinal.times import DAY_NS, UtcNs
+from ordinal.runtime.times import DAY_NS, UtcNs
 
 MAX_MESSAGE_BYTES = 1 << 20
 _BEGIN_STRING = rb"8=FIXT?\.\d\.\d(?:SP\d)?"

@@ -13,7 +13,6 @@ from pathlib import Path
 from typing import NamedTuple
 
 from ordinal.errors import CheckFailedError, UnreachableError, UsageError, connection_error
-from ordinal.exchange.telemetry.reasons import reason_of, system_reason_of
 from ordinal.fix_tools.transcript import (
     Action,
     Placeholders,
@@ -29,7 +28,8 @@ from ordinal.gateway.fix.codec.fields import parse_unsigned, timestamp_text
 from ordinal.gateway.fix.codec.framing import Framing, OtherBeginString
 from ordinal.gateway.fix.dictionary.tags import Tag
 from ordinal.gateway.fix.session.settings import DEFAULT_LIMITS
-from ordinal.times import MICROSECOND_NS, UtcNs
+from ordinal.runtime.reasons import reason_of, system_reason_of
+from ordinal.runtime.times import MICROSECOND_NS, UtcNs
 
 TRANSCRIPTS = "*.fix", "*.def"
 """File name patterns. The public acceptance suites use `*.def`."""

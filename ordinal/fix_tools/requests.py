@@ -14,7 +14,7 @@ from ordinal.gateway.fix.dictionary.tags import (
     ORDER_STATUS_REQUEST,
     Tag,
 )
-from ordinal.times import UtcNs
+from ordinal.runtime.times import UtcNs
 
 TERMINAL_STATUSES = (b"2", b"4", b"8", b"C")
 """The values of OrdStatus(39) for a filled, canceled, rejected and expired order."""

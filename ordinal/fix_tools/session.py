@@ -7,7 +7,6 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mappin
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 
-from ordinal.api.tasks import start_awaited
 from ordinal.errors import CheckFailedError, UnreachableError, connection_error
 from ordinal.exchange.record_text import printable
 from ordinal.fix_tools.requests import Request, encode_request
@@ -18,6 +17,7 @@ from ordinal.gateway.fix.session.events import Event, LoggedOn, LoggedOut, Rejec
 from ordinal.gateway.fix.session.settings import SessionSettings
 from ordinal.gateway.fix.session.state import SequenceState
 from ordinal.gateway.initiator import Initiator
+from ordinal.runtime.tasks import start_awaited
 
 _LOGOUT_TIMEOUT_S = 2
 _STORED_MESSAGES = 1_000

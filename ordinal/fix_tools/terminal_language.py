@@ -18,7 +18,7 @@ from ordinal.gateway.fix.dictionary.tags import (
     ORDER_STATUS_REQUEST,
     Tag,
 )
-from ordinal.times import UtcNs
+from ordinal.runtime.times import UtcNs
 
 TIMES_IN_FORCE: Final = {"day": "0", "gtc": "1", "open": "2", "ioc": "3", "fok": "4", "gtd": "6", "close": "7"}
 _SELF_TRADE_MODES: Final = {"newest": "1", "oldest": "2", "both": "3", "decrement": "100"}

@@ -24,7 +24,7 @@ from typing import NamedTuple
 from ordinal.gateway.fix.codec.fields import SOH, timestamp_text
 from ordinal.gateway.fix.codec.framing import checksum
 from ordinal.gateway.fix.dictionary.tags import Tag
-from ordinal.times import SECOND_NS, UtcNs
+from ordinal.runtime.times import SECOND_NS, UtcNs
 
 _LINE = re.compile(r"([IEWie])(?:(\d),)?(.+)")
 _PLACEHOLDER = re.compile(r"<([A-Z]+)(?:([+-]\d+))?>")

@@ -11,7 +11,7 @@ from msgspec import Meta
 from ordinal.api.schemas import matching
 from ordinal.errors import ConfigErrors, UsageError
 from ordinal.exchange.records.tables import InvalidKeysError, Problem, Table, not_allowed, read_table
-from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.runtime.reasons import reason_of
 
 CURRENCY = "USD"
 CENT = Decimal("0.01")

@@ -7,12 +7,12 @@ import msgspec
 
 from ordinal.admin.joining import generate_code
 from ordinal.config.loader import default_credentials_file
-from ordinal.files import write_private_file
 from ordinal.game.case import CURRENCY, Case, parse_case
 from ordinal.game.messages import Results
 from ordinal.game.results import format_csv
 from ordinal.game.state import GameRecord
 from ordinal.http.tokens import generate_token, hash_token
+from ordinal.runtime.files import write_private_file
 
 TEACHER = "teacher"
 """The name of the teacher's token."""

@@ -18,7 +18,6 @@ from ordinal.admin.joining import normalize_code
 from ordinal.admin.service import OperatorService
 from ordinal.api.errors import ApiError
 from ordinal.api.member_messages import JOIN_PATH
-from ordinal.api.tasks import start_awaited
 from ordinal.client.admin import connect_admin
 from ordinal.client.ledger_operator import LedgerConnections
 from ordinal.client.member import AsyncClient
@@ -28,7 +27,6 @@ from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.hosting.service import Service
 from ordinal.exchange.records.trading.entities import Token
 from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.game import addresses
 from ordinal.game.conductor import Conductor, create_record
 from ordinal.game.directory import GameDirectory
@@ -44,6 +42,8 @@ from ordinal.http.routes import Route
 from ordinal.http.sites import SITE, parse_host
 from ordinal.http.tokens import authenticate, check_account, read_secret
 from ordinal.monitor.monitor import Monitor
+from ordinal.runtime.reasons import reason_of
+from ordinal.runtime.tasks import start_awaited
 from ordinal.supervisor import host
 from ordinal.web.application import CONSOLE_PAGE, list_static_routes, serve_file
 from ordinal.web.console.operator_routes import PIPELINE_ROUTE

@@ -21,6 +21,7 @@ from ordinal.config.venue import Venue
 from ordinal.errors import UsageError
 from ordinal.exchange.hosting.book_socket import BookView, PresentBook, PriceLevel, build_view
 from ordinal.exchange.hosting.engine import select_engine
+from ordinal.exchange.hosting.polling import PartitionPoller
 from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.matching.matcher import Matcher
 from ordinal.exchange.record_text import printable
@@ -29,7 +30,6 @@ from ordinal.exchange.streams.api import History
 from ordinal.history.audit.matcher_replay import replay_matcher
 from ordinal.history.audit.workers import Progress
 from ordinal.history.venue_log import VenueLayout, connect_status, find_partitions, observer_config, read_state
-from ordinal.polling import PartitionPoller
 
 _SETTLE_POLLS, _SETTLE_POLL_S = 50, 0.02
 

@@ -16,7 +16,7 @@ from ordinal.exchange.records.registry import decode_record
 from ordinal.exchange.records.trading.trade_tape import TapeRecord
 from ordinal.exchange.streams.api import History, RecordsLostError
 from ordinal.exchange.streams.search import find_first
-from ordinal.times import SECOND_NS
+from ordinal.runtime.times import SECOND_NS
 
 NEAR_POSITIONS = 16_000
 """Up to this distance, it is cheaper to read on than to search again."""

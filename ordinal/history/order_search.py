@@ -37,7 +37,7 @@ from ordinal.exchange.streams.venue_time import Timeline, find_by_time
 from ordinal.history.audit.workers import Progress
 from ordinal.history.effects import MIN_WINDOW, NEAR_POSITIONS, encode_needle, read_effects
 from ordinal.history.venue_log import Notify, VenueLayout, ignore_notice
-from ordinal.times import DAY_NS, MICROSECOND_NS, UtcNs
+from ordinal.runtime.times import DAY_NS, MICROSECOND_NS, UtcNs
 
 _VENUE_ID = re.compile(r"-(0|[1-9][0-9]{0,18})(?:-(0|[1-9][0-9]{0,18}))?")
 """What follows the partition in an OrderID or an ExecID."""

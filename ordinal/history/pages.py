@@ -27,8 +27,8 @@ from ordinal.exchange.record_text import HIDDEN, RecordJson, json_to_line, recor
 from ordinal.exchange.records.positions import End, Epoch, Position, Record, skip_lost
 from ordinal.exchange.streams.api import History, HistoryRemovedError, LogError, StoredPartition
 from ordinal.exchange.streams.search import seek_stream
-from ordinal.exchange.telemetry.reasons import reason_of
-from ordinal.times import UtcNs
+from ordinal.runtime.reasons import reason_of
+from ordinal.runtime.times import UtcNs
 
 PAGE_BYTES = 256 * 1024
 """A page ends with the record that reaches this size in JSON."""

@@ -17,7 +17,7 @@ from ordinal.exchange.reference.published_calendar import PublishedCalendar
 from ordinal.exchange.streams.api import History, HistoryRemovedError
 from ordinal.exchange.streams.venue_time import find_by_time
 from ordinal.history.effects import encode_needle
-from ordinal.times import SECOND_NS, UtcNs
+from ordinal.runtime.times import SECOND_NS, UtcNs
 
 _RESTATED_WITHIN_NS = 60 * SECOND_NS
 """After a day's first record. If a matcher was later than that, the day is read in full."""

@@ -27,7 +27,7 @@ from ordinal.exchange.streams.api import History, HistoryRemovedError
 from ordinal.exchange.streams.search import find_first
 from ordinal.exchange.streams.venue_time import find_by_time
 from ordinal.history.effects import MIN_WINDOW, encode_needle, find_window_end
-from ordinal.times import UtcNs
+from ordinal.runtime.times import UtcNs
 
 
 class SentReport(NamedTuple):

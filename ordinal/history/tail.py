@@ -8,7 +8,6 @@ from dataclasses import dataclass, replace
 from itertools import takewhile
 from pathlib import Path
 
-from ordinal.api.tasks import start_awaited
 from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError, UnreachableError, UsageError
 from ordinal.exchange.hosting.engine import select_engine
@@ -33,6 +32,7 @@ from ordinal.history.venue_log import (
     observer_config,
     read_log,
 )
+from ordinal.runtime.tasks import start_awaited
 
 LOOKBACK_FACTOR = 8
 

@@ -81,7 +81,7 @@ from ordinal.history.order_search import USUAL_REACH, Reach, find_sender, unwrap
 from ordinal.history.resting_days import find_last_unchanged
 from ordinal.history.sent_reports import JournalSearch, SentReport, list_drop_copies
 from ordinal.history.venue_log import Notify, VenueLayout, ignore_notice, parse_order_id
-from ordinal.times import UtcNs
+from ordinal.runtime.times import UtcNs
 
 _AboutOrder = OrderReport | OrderRejected | RequestRejected
 

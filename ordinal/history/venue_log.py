@@ -7,12 +7,12 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Protocol
 
-from ordinal.api.tasks import start_awaited
 from ordinal.config.entity_checks import Entities
 from ordinal.config.process_plan import OBSERVER, peer_config
 from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError, CommandError, UnreachableError, UsageError
 from ordinal.exchange.hosting.engine import select_engine
+from ordinal.exchange.hosting.polling import NO_INDEXER, PartitionPoller, list_supervisors, poll_statuses
 from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.hosting.status_client import NODE, StatusClient, open_status_client
 from ordinal.exchange.records.partitions import PartitionKind
@@ -23,10 +23,10 @@ from ordinal.exchange.records.trading.order_entry import NO_ORDER
 from ordinal.exchange.records.trading.reference_data import InstrumentSet, decode_reference_data
 from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.streams.api import History, LogError, LogNotFoundError
-from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.exchange.telemetry.status import PartitionStatus, ProcessStatus
-from ordinal.polling import NO_INDEXER, PartitionPoller, list_supervisors, poll_statuses
-from ordinal.remedies import format_command
+from ordinal.runtime.reasons import reason_of
+from ordinal.runtime.remedies import format_command
+from ordinal.runtime.tasks import start_awaited
 
 DATA_DIR_HINT = "use --data to select another data directory"
 """The remedy in errors about a data directory that lacks what a command needs."""

@@ -24,14 +24,14 @@ from pathlib import Path
 from typing import TypeVar
 
 from ordinal.api.errors import ApiError
-from ordinal.api.tasks import spawn
 from ordinal.exchange.fair_queue import FairQueue
 from ordinal.exchange.hosting.process_config import ProcessConfig, load_process_config
 from ordinal.exchange.hosting.termination import SUPERVISOR_PID, exit_with_supervisor
 from ordinal.exchange.operating_system import read_resident_bytes
 from ordinal.exchange.streams.api import LogError
 from ordinal.exchange.telemetry.log import logger, set_up_logging
-from ordinal.times import MonotonicSeconds
+from ordinal.runtime.tasks import spawn
+from ordinal.runtime.times import MonotonicSeconds
 
 log = logger()
 

@@ -21,7 +21,7 @@ from ordinal.http.limits import ListenerLimits
 from ordinal.http.proxies import Proxies
 from ordinal.http.tokens import Tokens, hash_token, name_holder
 from ordinal.http.wrong_tokens import is_guessable
-from ordinal.times import MonotonicSeconds
+from ordinal.runtime.times import MonotonicSeconds
 
 _HEADER_COUNT = 32
 _READ_BYTES = 64 * 1024

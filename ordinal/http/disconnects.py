@@ -5,7 +5,7 @@ from enum import Enum
 
 from ordinal.exchange.telemetry.log import logger
 from ordinal.gateway.transport.allowance import Allowance
-from ordinal.times import MonotonicNs
+from ordinal.runtime.times import MonotonicNs
 
 _LINE_NS = 10_000_000_000
 _BURST_LINES = 5

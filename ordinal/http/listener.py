@@ -14,10 +14,8 @@ from typing import Any
 
 from aiohttp import web
 
-from ordinal.api.tasks import log_failure, spawn
 from ordinal.exchange.operating_system import set_send_timeout, unix_address
 from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.gateway.transport.turns import get_turns
 from ordinal.http.connections import (
     IS_INVITED,
@@ -30,7 +28,9 @@ from ordinal.http.disconnects import Disconnects
 from ordinal.http.limits import ListenerLimits
 from ordinal.http.proxies import FORWARDED_FOR, NO_PROXIES, Mistake, Proxies
 from ordinal.http.tokens import Tokens, read_secret
-from ordinal.times import MonotonicNs
+from ordinal.runtime.reasons import reason_of
+from ordinal.runtime.tasks import log_failure, spawn
+from ordinal.runtime.times import MonotonicNs
 
 _RETRY_S = 0.02
 _SHUTDOWN_S = 1.0

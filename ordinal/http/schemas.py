@@ -9,7 +9,7 @@ from typing import Any, TypeVar, cast
 import msgspec
 
 from ordinal.api.errors import ApiError
-from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.runtime.reasons import reason_of
 
 Remedies = Mapping[str, str]
 """Remedies for common mistakes, by a pattern in msgspec's message, which gives only the problem and its place."""

@@ -13,7 +13,7 @@ from ordinal.gateway.transport.eviction import site_of
 from ordinal.gateway.transport.failed_logons import FAILED_LOGONS_S, FailedLogons
 from ordinal.http.disconnects import LimitedLog
 from ordinal.http.tokens import DEMO, DEMO_MEMBERS, hash_token
-from ordinal.times import MonotonicSeconds
+from ordinal.runtime.times import MonotonicSeconds
 
 WRONG_TOKEN_DELAY_MS = 1_000
 """How long an address that has exceeded `failed_logons` waits for the response to a wrong token."""

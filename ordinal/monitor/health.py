@@ -17,6 +17,16 @@ from msgspec.structs import replace
 from ordinal.exchange.hosting.decoders import DECODERS
 from ordinal.exchange.hosting.engine import select_engine
 from ordinal.exchange.hosting.local_storage import locate_sequencer
+from ordinal.exchange.hosting.polling import (
+    NO_INDEXER,
+    PollResult,
+    check_lost_messages,
+    check_stores,
+    explain_no_leader,
+    list_statuses,
+    select_indexer,
+    select_statuses,
+)
 from ordinal.exchange.hosting.process_config import AUDITOR, INDEXER, ProcessConfig, Role, SupervisionLimits
 from ordinal.exchange.hosting.releases import explain_old_processes
 from ordinal.exchange.hosting.status_client import name_supervisor
@@ -49,18 +59,8 @@ from ordinal.exchange.telemetry.status import (
     select_parts,
 )
 from ordinal.monitor.capacity import check_capacity, check_memory
-from ordinal.polling import (
-    NO_INDEXER,
-    PollResult,
-    check_lost_messages,
-    check_stores,
-    explain_no_leader,
-    list_statuses,
-    select_indexer,
-    select_statuses,
-)
-from ordinal.remedies import format_command
-from ordinal.times import SECOND_NS, LogTimeNs, MonotonicSeconds
+from ordinal.runtime.remedies import format_command
+from ordinal.runtime.times import SECOND_NS, LogTimeNs, MonotonicSeconds
 
 CLOCK_CHECK = "venue time"
 """The name of the check that exists while venue time disagrees with a system clock."""

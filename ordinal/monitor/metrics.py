@@ -16,6 +16,18 @@ from prometheus_client.registry import Collector
 from ordinal.exchange.decoding.decoder import DecoderSpec
 from ordinal.exchange.hosting.decoders import decoder_specs
 from ordinal.exchange.hosting.engine import select_engine
+from ordinal.exchange.hosting.polling import (
+    PollResult,
+    list_damage,
+    list_indexers,
+    list_nodes,
+    list_stalls,
+    list_statuses,
+    list_stores,
+    list_supervisors,
+    select_indexer,
+    select_statuses,
+)
 from ordinal.exchange.hosting.process_config import AUDITOR, ProcessConfig
 from ordinal.exchange.records.trading.operator_commands import KillScope, is_command_stream
 from ordinal.exchange.records.trading.phases import TradingPhase
@@ -46,19 +58,7 @@ from ordinal.exchange.telemetry.status import (
 from ordinal.gateway.messages.rejects import CODES
 from ordinal.monitor.market_state import select_markets
 from ordinal.monitor.trading import PartitionTotals, update_totals
-from ordinal.polling import (
-    PollResult,
-    list_damage,
-    list_indexers,
-    list_nodes,
-    list_stalls,
-    list_statuses,
-    list_stores,
-    list_supervisors,
-    select_indexer,
-    select_statuses,
-)
-from ordinal.times import MICROSECOND_NS, SECOND_NS
+from ordinal.runtime.times import MICROSECOND_NS, SECOND_NS
 
 _FREE_BYTES = "Free bytes on the log's disk."
 _REPLICA_DIFFERENCES = "Streams whose replicas wrote different bytes at one position."

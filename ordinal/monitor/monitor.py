@@ -11,6 +11,14 @@ from datetime import UTC, datetime
 from prometheus_client import CollectorRegistry, generate_latest
 
 from ordinal.config.stream_capacity import count_streams
+from ordinal.exchange.hosting.polling import (
+    INTERVAL_S,
+    PollResult,
+    StatusPoller,
+    list_statuses,
+    list_supervisors,
+    select_statuses,
+)
 from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.hosting.safe_mode_request import has_request
 from ordinal.exchange.hosting.status_client import StatusClient
@@ -21,7 +29,6 @@ from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.streams.api import StreamClient, is_unexpected
 from ordinal.exchange.streams.tls import read_validity
 from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.reasons import kind_and_reason
 from ordinal.exchange.telemetry.status import (
     DEGRADED,
     FAILED,
@@ -45,8 +52,8 @@ from ordinal.monitor.health import HealthEvaluator
 from ordinal.monitor.market_state import list_active_switches
 from ordinal.monitor.metrics import VenueCollector
 from ordinal.monitor.pipeline import Pipeline, PipelineObserver
-from ordinal.polling import INTERVAL_S, PollResult, StatusPoller, list_statuses, list_supervisors, select_statuses
-from ordinal.times import SECOND_NS, MonotonicSeconds, UtcNs
+from ordinal.runtime.reasons import kind_and_reason
+from ordinal.runtime.times import SECOND_NS, MonotonicSeconds, UtcNs
 
 log = logger()
 

@@ -12,8 +12,8 @@ from ordinal.errors import CheckFailedError
 from ordinal.exchange.hosting.pending_commands import PendingCommand, PendingCommands
 from ordinal.exchange.record_text import printable
 from ordinal.exchange.records.trading.operator_commands import InstrumentHalted
-from ordinal.exchange.telemetry.reasons import system_reason_of
-from ordinal.times import UtcNs
+from ordinal.runtime.reasons import system_reason_of
+from ordinal.runtime.times import UtcNs
 
 
 class PendingRow(Struct):

@@ -13,6 +13,15 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from ordinal.exchange.hosting.decoders import decoder_specs
+from ordinal.exchange.hosting.polling import (
+    NOT_POLLED,
+    NodeRow,
+    PollResult,
+    list_indexers,
+    list_nodes,
+    select_indexer,
+    select_statuses,
+)
 from ordinal.exchange.hosting.process_config import CLOCK, ProcessConfig, Role
 from ordinal.exchange.hosting.status_client import NODE, name_supervisor
 from ordinal.exchange.records.partitions import PartitionKind
@@ -30,8 +39,7 @@ from ordinal.exchange.telemetry.status import (
     find_part,
 )
 from ordinal.monitor.health import find_decoder_status
-from ordinal.polling import NOT_POLLED, NodeRow, PollResult, list_indexers, list_nodes, select_indexer, select_statuses
-from ordinal.times import SECOND_NS, UtcNs
+from ordinal.runtime.times import SECOND_NS, UtcNs
 
 KEPT_EVENTS = 50
 Severity = Literal["info", "warning", "error"]

@@ -4,7 +4,7 @@ from ordinal.exchange.record_text import printable, time_text
 from ordinal.exchange.records.trading.reference_data import PaymentHeld
 from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.telemetry.status import AnnouncedResult, SafeModeStatus, ValidToken
-from ordinal.remedies import format_command
+from ordinal.runtime.remedies import format_command
 
 CHECK = "safe mode"
 """The name of the health check."""

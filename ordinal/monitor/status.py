@@ -14,6 +14,17 @@ from ordinal.config.deployment import Deployment
 from ordinal.config.venue import Process
 from ordinal.errors import CommandError, UnreachableError
 from ordinal.exchange.hosting.engine import select_engine
+from ordinal.exchange.hosting.polling import (
+    NOT_POLLED,
+    PollResult,
+    StatusPoller,
+    group_rejected_logons,
+    list_nodes,
+    list_statuses,
+    list_supervisors,
+    select_indexer,
+    select_statuses,
+)
 from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.hosting.status_client import name_supervisor
 from ordinal.exchange.record_text import printable, time_text
@@ -55,17 +66,6 @@ from ordinal.monitor.idle_sessions import list_all_sessions
 from ordinal.monitor.market_state import MarketState, list_active_switches, select_markets
 from ordinal.monitor.pending_rows import PendingRow, list_pending_commands
 from ordinal.monitor.safe_mode import describe_safe_mode
-from ordinal.polling import (
-    NOT_POLLED,
-    PollResult,
-    StatusPoller,
-    group_rejected_logons,
-    list_nodes,
-    list_statuses,
-    list_supervisors,
-    select_indexer,
-    select_statuses,
-)
 
 _Table = tuple[str, Sequence[str], Sequence[Sequence[object]]]
 """The title, column headings and rows of a table."""

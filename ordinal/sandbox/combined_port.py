@@ -14,7 +14,7 @@ from ordinal.gateway.sessions.handler import ConnectionEnd, SessionHandler
 from ordinal.gateway.sessions.owned_session import OwnedSession
 from ordinal.gateway.sessions.ports.registry import Application
 from ordinal.gateway.sessions.replayer import ReportSource
-from ordinal.times import DeadlineNs, Instant, MonotonicNs
+from ordinal.runtime.times import DeadlineNs, Instant, MonotonicNs
 
 
 class CombinedApplication:

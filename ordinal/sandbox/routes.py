@@ -19,9 +19,9 @@ from ordinal.exchange.records.trading.entities import Instrument, Name, Session,
 from ordinal.exchange.records.trading.order_entry import (
     Side,
 )
-from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.gateway.fix.dictionary.tags import Tag
 from ordinal.http.routes import ANYONE, Route
+from ordinal.runtime.reasons import reason_of
 from ordinal.sandbox import house
 from ordinal.sandbox.orders.amounts import format_amount
 from ordinal.sandbox.orders.order import Order

@@ -14,7 +14,6 @@ from aiohttp.typedefs import Handler
 
 from ordinal.api.errors import ApiError
 from ordinal.api.sandbox_paths import PREFIX
-from ordinal.api.tasks import log_failure, spawn, wait_for_first, watch_process
 from ordinal.config.checks import is_loopback
 from ordinal.config.entity_checks import Entities
 from ordinal.config.layouts import PORT_OFFSETS
@@ -25,7 +24,6 @@ from ordinal.exchange.hosting.termination import handle_stop_signals
 from ordinal.exchange.operating_system import check_port_free
 from ordinal.exchange.records.trading.entities import Purpose
 from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.reasons import system_reason_of
 from ordinal.gateway.message_log.files import UNIDENTIFIED
 from ordinal.http.application import add_open_routes, list_parameters, read_body, send_response
 from ordinal.http.connections import error_response
@@ -33,6 +31,8 @@ from ordinal.http.limits import HttpLimits, ListenerLimits
 from ordinal.http.listener import HttpListener, bind_tcp
 from ordinal.http.routes import Route
 from ordinal.http.sites import check_fetch_site
+from ordinal.runtime.reasons import system_reason_of
+from ordinal.runtime.tasks import log_failure, spawn, wait_for_first, watch_process
 from ordinal.sandbox.proxy.first_use import Identity
 from ordinal.sandbox.proxy.numbers import Forecast
 from ordinal.sandbox.proxy.proxy import Handover, Proxy

@@ -15,7 +15,6 @@ from ordinal.admin.activation import activate_installed
 from ordinal.admin.clock import check_clock
 from ordinal.admin.service import OperatorService
 from ordinal.admin.start import publish_reference_data
-from ordinal.api.tasks import log_failure, spawn, watch
 from ordinal.config.entity_checks import Entities
 from ordinal.config.loader import default_credentials_file, load_venue
 from ordinal.config.process_plan import default_data_dir, plan_processes
@@ -28,7 +27,6 @@ from ordinal.exchange.records.trading import scripts
 from ordinal.exchange.records.trading.entities import DEFAULT_SYMBOL_PARTITION, Participant
 from ordinal.exchange.records.trading.ids import SANDBOX_NAME, find_run_suffix
 from ordinal.exchange.telemetry.log import last_error
-from ordinal.files import write_private_file
 from ordinal.gateway.run_gateway import Gateway, run_gateway
 from ordinal.gateway.sessions.ports.registry import Application
 from ordinal.http.limits import ListenerLimits
@@ -36,6 +34,8 @@ from ordinal.http.routes import Route
 from ordinal.http.sites import ANY_HOST
 from ordinal.http.tokens import DEMO, hash_token
 from ordinal.monitor.monitor import Monitor
+from ordinal.runtime.files import write_private_file
+from ordinal.runtime.tasks import log_failure, spawn, watch
 from ordinal.sandbox.combined_port import CombinedApplication
 from ordinal.sandbox.members.api import SandboxMembers
 from ordinal.sandbox.members.balances import SandboxValuer

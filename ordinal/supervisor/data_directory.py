@@ -22,9 +22,9 @@ from ordinal.exchange.operating_system import unix_address
 from ordinal.exchange.record_text import printable
 from ordinal.exchange.streams.address import JETSTREAM
 from ordinal.exchange.streams.api import LogNotFoundError
-from ordinal.exchange.telemetry.reasons import system_reason_of
-from ordinal.files import make_directory, sync_directory, write_private_file
 from ordinal.http.tokens import hash_token
+from ordinal.runtime.files import make_directory, sync_directory, write_private_file
+from ordinal.runtime.reasons import system_reason_of
 
 _MARKER = "jetstream-engine"
 """An empty file in each data directory of a JetStream venue. The local engine is recognised by its log."""

@@ -11,7 +11,6 @@ from pathlib import Path
 
 import uvloop
 
-from ordinal.api.tasks import spawn, watch_process
 from ordinal.exchange.hosting.process_config import (
     AUDITOR,
     DECODER_SERVICE,
@@ -27,10 +26,11 @@ from ordinal.exchange.hosting.termination import STOP_GATEWAY, exit_with_supervi
 from ordinal.exchange.operating_system import raise_descriptor_limit
 from ordinal.exchange.records.trading.rules import LATEST_RULES
 from ordinal.exchange.telemetry.log import last_error, logger, set_up_server_logging
-from ordinal.exchange.telemetry.reasons import kind_and_reason, reason_of
 from ordinal.exchange.telemetry.status import HostStatus, ServiceFailure
 from ordinal.exchange.telemetry.status_socket import serve_status
-from ordinal.remedies import set_command_target
+from ordinal.runtime.reasons import kind_and_reason, reason_of
+from ordinal.runtime.remedies import set_command_target
+from ordinal.runtime.tasks import spawn, watch_process
 from ordinal.supervisor.process_memory import BurstDetector, disable_collection, keep_freed_memory, release_freed_memory
 from ordinal.supervisor.restarts import RestartPolicy
 from ordinal.supervisor.start_lock import wait_for_start_lock

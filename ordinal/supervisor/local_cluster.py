@@ -9,7 +9,6 @@ from pathlib import Path
 
 from ordinal.admin.clock import check_clock
 from ordinal.admin.safe_mode import fetch_safe_mode
-from ordinal.api.tasks import spawn, wait_for_first, watch_process
 from ordinal.config.checks import is_loopback
 from ordinal.config.process_plan import run_dir
 from ordinal.config.venue import BOTS, Venue
@@ -22,6 +21,7 @@ from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.status import NodeStatus, SafeModeStatus
 from ordinal.exchange.telemetry.status_socket import fetch_status
 from ordinal.fix_tools.bots.plan import BOTS_MODULE, BotPlan, write_plan
+from ordinal.runtime.tasks import spawn, wait_for_first, watch_process
 from ordinal.supervisor.child_process import ChildProcess, command_line, describe_exit
 from ordinal.supervisor.data_directory import prepare_data_dir, write_deployment
 from ordinal.supervisor.nats_server import ServerProgram, write_server_config

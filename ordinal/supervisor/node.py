@@ -16,7 +16,6 @@ from ordinal.admin.attribution import Attribution
 from ordinal.admin.clock import check_clock
 from ordinal.admin.safe_mode import fetch_safe_mode
 from ordinal.admin.start import publish_reference_data
-from ordinal.api.tasks import spawn, wait_for_first, watch_process
 from ordinal.config.ports import PORTS
 from ordinal.config.process_plan import (
     OPERATOR,
@@ -42,11 +41,12 @@ from ordinal.exchange.operating_system import check_port_free
 from ordinal.exchange.streams.api import ForeignRecordsError
 from ordinal.exchange.streams.venue_time import VenueClock
 from ordinal.exchange.telemetry.log import hide_routine_events, logger
-from ordinal.exchange.telemetry.reasons import system_reason_of
 from ordinal.exchange.telemetry.status import NodeStatus, ProcessState, SafeModeStatus
 from ordinal.exchange.telemetry.status_socket import serve_status
-from ordinal.files import write_private_file
 from ordinal.fix_tools.bots.plan import BOTS_MODULE, BotPlan, write_plan
+from ordinal.runtime.files import write_private_file
+from ordinal.runtime.reasons import system_reason_of
+from ordinal.runtime.tasks import spawn, wait_for_first, watch_process
 from ordinal.supervisor.child_process import HOST_MODULE, command_line
 from ordinal.supervisor.data_directory import make_run_dir, write_deployment
 from ordinal.supervisor.restarts import RestartPolicy

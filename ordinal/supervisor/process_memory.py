@@ -6,7 +6,7 @@ from contextlib import suppress
 
 import msgspec
 
-from ordinal.times import MonotonicSeconds
+from ordinal.runtime.times import MonotonicSeconds
 
 _libc = ctypes.CDLL(None)
 

@@ -3,9 +3,9 @@
 from collections.abc import Callable
 from contextlib import AbstractContextManager
 
-from ordinal.api.tasks import report_long_wait
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.status import ProcessStatus
+from ordinal.runtime.tasks import report_long_wait
 
 log = logger()
 

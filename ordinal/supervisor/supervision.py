@@ -7,13 +7,13 @@ from pathlib import Path
 
 import msgspec
 
-from ordinal.api.tasks import log_failure, spawn, start_awaited, wait_for_first
 from ordinal.exchange.hosting.service import EXIT_NO_RESTART, EXIT_RESTART
 from ordinal.exchange.operating_system import is_waiting_for_disk, read_activity
 from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.exchange.telemetry.status import ChildStatus, ProcessState, ProcessStatus, ServiceFailure
 from ordinal.exchange.telemetry.status_socket import read_status
+from ordinal.runtime.reasons import reason_of
+from ordinal.runtime.tasks import log_failure, spawn, start_awaited, wait_for_first
 from ordinal.supervisor.child_process import ChildProcess, describe_exit
 from ordinal.supervisor.restarts import RestartPolicy
 from ordinal.supervisor.slow_start import explain_unready

@@ -19,7 +19,15 @@ from aiohttp import web
 from ordinal.http.application import send_response
 
 _PACKAGE = "ordinal_client"
-_SOURCES = ("__init__.py", "py.typed", "api/*.py", "client/*.py")
+_SOURCES = (
+    "__init__.py",
+    "py.typed",
+    "api/*.py",
+    "client/*.py",
+    "runtime/__init__.py",
+    "runtime/reasons.py",
+    "runtime/tasks.py",
+)
 _OPERATOR_MODULES = ("admin", "ledger", "operator_", "sandbox")
 """How the names of the modules begin that a member does not need. Most import the server's packages."""
 _DEPENDENCIES = ("aiohttp", "msgspec")

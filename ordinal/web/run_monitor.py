@@ -12,7 +12,6 @@ from aiohttp import web
 
 from ordinal.admin.clock import follow_clock
 from ordinal.admin.service import ADMIN_ROUTES, OperatorService
-from ordinal.api.tasks import start_awaited
 from ordinal.config.deployment import admin_socket, deployment_path, load_deployment
 from ordinal.config.venue import Venue
 from ordinal.exchange.hosting.process_config import ProcessConfig
@@ -25,6 +24,7 @@ from ordinal.http.limits import HttpLimits, ListenerLimits
 from ordinal.http.listener import HttpListener, bind_tcp, bind_unix
 from ordinal.http.routes import Route
 from ordinal.monitor.monitor import Monitor
+from ordinal.runtime.tasks import start_awaited
 from ordinal.web.application import build_application, build_public_application
 from ordinal.web.join_api import JoinApi
 from ordinal.web.member_api.members import Members

@@ -13,7 +13,6 @@ from ordinal.api.admin_messages import Position, Standing, Valuation
 from ordinal.api.errors import ApiError
 from ordinal.api.ledger.responses import Balance, Balances, Booked, Holding
 from ordinal.api.public_messages import Settled
-from ordinal.api.tasks import start_awaited
 from ordinal.client.ledger import LedgerClient
 from ordinal.client.ledger_operator import LedgerConnections
 from ordinal.exchange.hosting.process_config import ProcessConfig
@@ -27,7 +26,8 @@ from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.gateway.messages.value_texts import AVG_PX_DECIMALS
 from ordinal.http.settled import select_omitted
 from ordinal.monitor.monitor import Monitor
-from ordinal.times import MonotonicSeconds
+from ordinal.runtime.tasks import start_awaited
+from ordinal.runtime.times import MonotonicSeconds
 from ordinal.web.public_api.source import MarketDataSource
 
 RANKING_CACHE_S = 1.0

@@ -27,7 +27,7 @@ from ordinal.exchange.records.trading.reference_data import ResultAnnounced
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.exchange.records.trading.trade_tape import OrderRejected, OrderStatus, Trade, TradeHalf
 from ordinal.history.trace import TraceEntry
-from ordinal.times import LogTimeNs
+from ordinal.runtime.times import LogTimeNs
 from tests.kit.records import amend, new_order
 
 TIME = LogTimeNs(1_700_000_000_123_456_789)

@@ -45,7 +45,7 @@ from ordinal.gateway.order_entry.converter import (
     RequestConverter,
     SessionReject,
 )
-from ordinal.times import Instant
+from ordinal.runtime.times import Instant
 from tests.fuzzing.frames import Member
 from tests.gateway.order_entry.requests import Reference
 from tests.kit.records import new_order, session_set

@@ -13,7 +13,7 @@ from ordinal.gateway.fix.session.state import FIRST_OLD_LOGON, SequenceState
 from ordinal.gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
 from ordinal.gateway.messages.rejects import GatewayRejectReason
 from ordinal.gateway.messages.venue_session import create_session
-from ordinal.times import Instant
+from ordinal.runtime.times import Instant
 
 NINE_O_CLOCK = 1_767_603_600_000_000_000
 """2026-01-05 09:00:00 UTC in nanoseconds."""

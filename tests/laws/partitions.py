@@ -15,7 +15,7 @@ from ordinal.exchange.records.trading.order_entry import (
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.exchange.records.trading.rules import LATEST_RULES, Rules
 from ordinal.exchange.records.trading.trade_tape import OrderAccepted, Trade, decode_tape
-from ordinal.times import LogTimeNs
+from ordinal.runtime.times import LogTimeNs
 from tests.kit.records import rules_set
 
 FIVE_MINUTES = 300_000_000_000

@@ -56,7 +56,7 @@ from ordinal.exchange.records.trading.phases import Schedule, TradingPhase, Zone
 from ordinal.exchange.records.trading.reference_data import InstrumentDelisted, LimitSet, SafeModeSet
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.exchange.records.trading.rules import LATEST_RULES, RULES, Rules
-from ordinal.times import DAY_NS
+from ordinal.runtime.times import DAY_NS
 from tests.kit.clearing_partition import TRADES, funded
 from tests.kit.records import UNITS, amend, calendar_set, day_end_at, instrument_set, participant_set, session_set
 from tests.laws.clearing_programs import clearing_program

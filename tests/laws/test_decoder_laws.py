@@ -29,7 +29,7 @@ from ordinal.exchange.records.trading.user_feed import decode_user_feed
 from ordinal.gateway.messages.execution_report import render
 from ordinal.gateway.sessions.delivery.dispatcher import recipients
 from ordinal.gateway.sessions.delivery.mass_requests import MassRequests
-from ordinal.times import LogTimeNs
+from ordinal.runtime.times import LogTimeNs
 from tests.kit.clearing_partition import funded
 from tests.kit.decoders import decode_snapshot, encode_snapshot
 from tests.kit.records import UNITS

@@ -286,7 +286,9 @@ def list_acme_fills(venue: RunningVenue) -> list[dict[str, str]]:
 
 
 def test_every_command_of_the_guide_is_followed() -> None:
-    GUIDE.take("Install the release")  # it needs a wheel and /opt; tests/ordinal/test_installation.py moves the link
+    GUIDE.take(
+        "Install the release"
+    )  # it needs a wheel and /opt; tests/ordinal/runtime/test_installation.py moves the link
     assert GUIDE.list_untested() == []
 
 

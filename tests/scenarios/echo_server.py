@@ -18,7 +18,7 @@ from ordinal.gateway.fix.session.settings import DEFAULT_LIMITS
 from ordinal.gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
 from ordinal.gateway.messages.dictionary.wire_format import Dialect, select_wire_format
 from ordinal.gateway.messages.venue_session import create_session
-from ordinal.times import SECOND_NS
+from ordinal.runtime.times import SECOND_NS
 
 COMP_ID = b"ISLD"
 KEPT_SESSIONS = (b"FIRM-1", b"FIRM-2")

@@ -21,7 +21,7 @@ from ordinal.gateway.fix.session.events import Event, LoggedOn, LoggedOut, Messa
 from ordinal.gateway.fix.session.memory_store import MemoryStore
 from ordinal.gateway.fix.session.session import Session
 from ordinal.gateway.fix.session.settings import Limits
-from ordinal.times import Instant
+from ordinal.runtime.times import Instant
 from tests.kit.wire import member_settings
 from tests.simulation.hosting import PASSWORD
 from tests.simulation.world import SimulatedProcess

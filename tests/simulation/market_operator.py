@@ -32,7 +32,7 @@ from ordinal.exchange.records.trading.operator_commands import (
 )
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.reference.venue_state import VenueState
-from ordinal.times import UtcNs
+from ordinal.runtime.times import UtcNs
 from tests.simulation.checkers.evidence import ObservedRecord
 from tests.simulation.hosting import CONTRACT, FRACTIONAL, QUOTE, TRADERS
 

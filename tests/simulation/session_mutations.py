@@ -18,7 +18,7 @@ from ordinal.gateway.sessions.delivery.feed_reader import FeedReader
 from ordinal.gateway.sessions.journal import JournalState, SessionJournal
 from ordinal.gateway.sessions.owned_session import OwnedSession
 from ordinal.gateway.sessions.replayer import Replayer
-from ordinal.times import LogTimeNs
+from ordinal.runtime.times import LogTimeNs
 from tests.simulation.hosting import Replacement
 from tests.simulation.world import World
 

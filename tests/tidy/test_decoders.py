@@ -35,7 +35,7 @@ def decoder_files() -> list[Path]:
         "ordinal.exchange.market_data.standing_trades",
         "ordinal.exchange.market_data.state",
         "ordinal.exchange.market_data.summary",
-        "ordinal.times",
+        "ordinal.runtime.times",
     )
     return [path for name, path in modules().items() if within(name, *packages)]
 

@@ -33,7 +33,7 @@ SANS_IO_MODULES = (
     "ordinal.fix_tools.replay.player",
     "ordinal.supervisor.restarts",
     "ordinal.testing.faults",
-    "ordinal.times",
+    "ordinal.runtime.times",
 )
 
 

@@ -18,7 +18,6 @@ from pathlib import Path
 from typing import NamedTuple
 
 from ordinal import exchange
-from ordinal.api.tasks import log_failure, spawn, start_awaited
 from ordinal.exchange.decoding.checkpoints.compression import Compressed
 from ordinal.exchange.decoding.checkpoints.forked_encoding import ChildFailedError
 from ordinal.exchange.decoding.checkpoints.restore import SnapshotReader, read_recent_checkpoints
@@ -50,9 +49,10 @@ from ordinal.exchange.records.positions import End
 from ordinal.exchange.streams.api import StreamClient, retry_until_connected
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.reasons import kind_and_reason, reason_of
 from ordinal.exchange.telemetry.status import CheckpointStatus
-from ordinal.times import MonotonicSeconds
+from ordinal.runtime.reasons import kind_and_reason, reason_of
+from ordinal.runtime.tasks import log_failure, spawn, start_awaited
+from ordinal.runtime.times import MonotonicSeconds
 
 _MAX_UNSETTLED_BYTES = 512 * 1024
 """Publishing waits when more snapshot bytes than this are unsettled, because orders share the disk."""

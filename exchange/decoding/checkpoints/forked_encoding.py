@@ -22,7 +22,7 @@ from ordinal.exchange.decoding.checkpoints.stored_snapshot import NO_REUSE, Enco
 from ordinal.exchange.decoding.decoder import Part
 from ordinal.exchange.operating_system import close_descriptors, die_with_parent
 from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.reasons import system_reason_of
+from ordinal.runtime.reasons import system_reason_of
 
 log = logger()
 

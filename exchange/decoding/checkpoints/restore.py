@@ -31,7 +31,7 @@ from ordinal.exchange.records.platform.checkpoints import (
 from ordinal.exchange.records.positions import End, Record, StreamPosition
 from ordinal.exchange.streams.api import History, LogError, ReadGapError, StreamClient
 from ordinal.exchange.telemetry.log import Logger, logger
-from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.runtime.reasons import reason_of
 
 _State = TypeVar("_State")
 _MAX_READ_AHEAD = 1_024

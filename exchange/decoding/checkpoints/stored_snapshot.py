@@ -25,7 +25,7 @@ from ordinal.exchange.decoding.runner import Cut
 from ordinal.exchange.records.codec import DECODE_ERRORS, encode
 from ordinal.exchange.records.platform.checkpoints import Checkpoint, SnapshotPart, decode_snapshot_part
 from ordinal.exchange.records.positions import Destination, End, StreamPosition
-from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.runtime.reasons import reason_of
 
 PIECE_BYTES = 128 * 1024
 """Parts are split into pieces of this size to stay within the record size limit."""

@@ -10,7 +10,7 @@ from ordinal.exchange.records.ledger.transactions import Alert, AlertReason, Sta
 from ordinal.exchange.records.positions import End, Position, StreamEnd
 from ordinal.exchange.streams.api import ReadGapError, ReadRun
 from ordinal.exchange.telemetry.log import logger
-from ordinal.times import SECOND_NS, UtcNs
+from ordinal.runtime.times import SECOND_NS, UtcNs
 
 _ALERT_INTERVAL_NS = 60 * SECOND_NS
 """The minimum sequencing time between two log events for one kind of alert. Every trade may raise one."""

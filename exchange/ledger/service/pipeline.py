@@ -16,7 +16,7 @@ from ordinal.exchange.ledger.service.errors import OutcomeUnknownError
 from ordinal.exchange.ledger.service.limits import LedgerServiceLimits
 from ordinal.exchange.records.ledger.transactions import Transaction, decode_transaction
 from ordinal.exchange.streams.api import Publication, ReadGapError
-from ordinal.times import SECOND_NS, MonotonicSeconds
+from ordinal.runtime.times import SECOND_NS, MonotonicSeconds
 
 _FIRST = attrgetter("first")
 MAX_OVERTAKEN_S = 60

@@ -25,7 +25,7 @@ from ordinal.exchange.records.ledger.transactions import FunctionChanged, Hold, 
 from ordinal.exchange.records.partitions import CLEARING
 from ordinal.exchange.records.positions import StreamPosition, skip_lost
 from ordinal.exchange.streams.api import History, HistoryRemovedError, LogError, ReadGapError, StreamClient
-from ordinal.times import SECOND_NS, MonotonicNs, MonotonicSeconds, UtcNs
+from ordinal.runtime.times import SECOND_NS, MonotonicNs, MonotonicSeconds, UtcNs
 
 _MAX_CHARGE_NS = 20_000_000
 """The most that one read counts against `ledger_read_percent`. Any longer time is mostly spent in a queue."""

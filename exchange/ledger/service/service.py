@@ -38,9 +38,9 @@ from ordinal.exchange.records.ledger.transactions import Status, Transaction
 from ordinal.exchange.records.partitions import CLEARING
 from ordinal.exchange.records.trading.rules import Rules
 from ordinal.exchange.streams.api import SEQUENCED, SETTLED, StreamClient, Subscription, retry_until_connected
-from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.exchange.telemetry.status import LedgerIndexes, LedgerStatus
-from ordinal.times import SECOND_NS, MonotonicSeconds
+from ordinal.runtime.reasons import reason_of
+from ordinal.runtime.times import SECOND_NS, MonotonicSeconds
 
 _SOLE_HOLDER = "the caller"
 _SHUTTING_DOWN = "the ledger service is shutting down"

@@ -28,7 +28,7 @@ from ordinal.exchange.records.trading.credit import (
     RecallBudget,
 )
 from ordinal.exchange.records.trading.rules import Rules
-from ordinal.times import SECOND_NS, UtcNs
+from ordinal.runtime.times import SECOND_NS, UtcNs
 
 MAX_RECALL_NS = 2 * SECOND_NS
 """How long anything waits for a recall, so that a stopped partition cannot block the funds outside its budget."""

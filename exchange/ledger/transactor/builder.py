@@ -23,7 +23,7 @@ from ordinal.exchange.records.ledger.transactions import (
     FunctionRun,
     Status,
 )
-from ordinal.times import UtcNs
+from ordinal.runtime.times import UtcNs
 
 _NEW_ACCOUNT = Account()
 

@@ -15,7 +15,7 @@ from ordinal.exchange.decoding.decoder import Part
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.ledger.operations import MAX_CLOCK_LEAD_S, Chain, Forced, Operation, Reversal
 from ordinal.exchange.records.ledger.transactions import Status
-from ordinal.times import SECOND_NS, UtcNs
+from ordinal.runtime.times import SECOND_NS, UtcNs
 
 PAGE_OPERATIONS = 8_192
 

@@ -29,7 +29,7 @@ from ordinal.exchange.records.ledger.transactions import (
 )
 from ordinal.exchange.records.trading.reference_data import REMEMBERED_TRADES
 from ordinal.exchange.records.trading.rules import Rules
-from ordinal.times import UtcNs
+from ordinal.runtime.times import UtcNs
 
 _PART = "booked-trades"
 

@@ -58,7 +58,7 @@ from ordinal.exchange.records.trading.credit import ParticipantChanged
 from ordinal.exchange.records.trading.entities import Instrument, Participant, parse_decimal
 from ordinal.exchange.records.trading.reference_data import REMEMBERED_TRADES, InstrumentSet, ParticipantSet
 from ordinal.exchange.records.trading.rules import RULES, Rules
-from ordinal.times import SECOND_NS
+from ordinal.runtime.times import SECOND_NS
 
 _LIMIT_NAMES = (*(field.name for field in fields(LedgerLimits)), REMEMBERED_TRADES)
 

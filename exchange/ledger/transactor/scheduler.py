@@ -13,7 +13,7 @@ from ordinal.exchange.ledger.transactor.ledger import SUBMISSIONS, FundsKey, Led
 from ordinal.exchange.ledger.transactor.wait_list import WaitingSubmission
 from ordinal.exchange.records.codec import try_decode
 from ordinal.exchange.records.ledger.operations import FreezeAccount, Submission, decode_submission, read_options
-from ordinal.times import UtcNs
+from ordinal.runtime.times import UtcNs
 
 MayWait = Callable[[FundsKey], bool]
 """Returns whether a submission that lacks the given funds may wait for their recall."""

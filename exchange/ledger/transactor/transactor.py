@@ -65,7 +65,7 @@ from ordinal.exchange.records.trading import clock, reference_data
 from ordinal.exchange.records.trading.credit import BlockAccount, BudgetReport
 from ordinal.exchange.records.trading.reference_data import ParticipantSet
 from ordinal.exchange.records.trading.rules import Rules
-from ordinal.times import SECOND_NS, UtcNs
+from ordinal.runtime.times import SECOND_NS, UtcNs
 
 VERSION = 9
 """Increment this when output or snapshot bytes change for any input (docs/internals/decoder-versions.md)."""

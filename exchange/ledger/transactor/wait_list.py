@@ -8,7 +8,7 @@ import msgspec
 from ordinal.exchange.ledger.footprint import HOLD, Subject
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.ledger.operations import PlaceHold
-from ordinal.times import UtcNs
+from ordinal.runtime.times import UtcNs
 
 _MAX_PARTIES = 16
 """The accounts kept for one hold name. There are more than two only if several waiting holds compete for the name."""

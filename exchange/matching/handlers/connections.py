@@ -9,7 +9,7 @@ from ordinal.exchange.matching.order_types import OVERNIGHT
 from ordinal.exchange.matching.tape_writer import TapeWriter
 from ordinal.exchange.records.trading.order_entry import DisconnectCompleted, SessionConnected, SessionDisconnected
 from ordinal.exchange.records.trading.trade_tape import CancelReason
-from ordinal.times import UtcNs
+from ordinal.runtime.times import UtcNs
 
 
 class ConnectionStateHandler:

@@ -40,7 +40,7 @@ from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.reject_reasons import Reject, RejectReason
 from ordinal.exchange.records.trading.rules import Rules
 from ordinal.exchange.records.trading.trade_tape import CancelReason
-from ordinal.times import MILLISECOND_NS, SECOND_NS, UtcNs
+from ordinal.runtime.times import MILLISECOND_NS, SECOND_NS, UtcNs
 
 MAX_WAIT_NS = 5 * SECOND_NS
 """How long a request may stay parked, unless `stall_timeout_ms` is shorter."""

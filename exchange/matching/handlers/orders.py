@@ -69,7 +69,7 @@ from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.reject_reasons import ADMISSION_REJECTS, UNIT_REJECTS, Reject, RejectReason
 from ordinal.exchange.records.trading.rules import Rules
 from ordinal.exchange.records.trading.trade_tape import CancelReason, Requester
-from ordinal.times import MILLISECOND_NS, UtcNs
+from ordinal.runtime.times import MILLISECOND_NS, UtcNs
 
 _ORDERS = Work.ORDERS
 _MIN_DELAY_NS = -MAX_CLOCK_STEP_NS

@@ -18,7 +18,7 @@ from ordinal.exchange.records.trading.phases import Schedule, TradingPhase
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.exchange.records.trading.trade_tape import CancelReason
 from ordinal.exchange.reference.trading_calendar import find_period
-from ordinal.times import SECOND_NS, UtcNs
+from ordinal.runtime.times import SECOND_NS, UtcNs
 
 _SUSPENDED = (TradingPhase.HALTED, TradingPhase.DELISTED)
 

@@ -13,7 +13,7 @@ from ordinal.exchange.records.codec import MAX_INT, Options, Payload
 from ordinal.exchange.records.kinds import Kind
 from ordinal.exchange.records.ledger.names import Text
 from ordinal.exchange.records.trading.reference_data import InstrumentSet, LimitSet, ParticipantSet
-from ordinal.times import DAY_S, UtcNs
+from ordinal.runtime.times import DAY_S, UtcNs
 
 MAX_BINARY_BYTES = 60 * 1024
 """Leaves room for the rest of a Submission within MAX_PAYLOAD_BYTES."""

@@ -9,7 +9,7 @@ from ordinal.exchange.records.codec import Payload
 from ordinal.exchange.records.kinds import Kind
 from ordinal.exchange.records.ledger.names import Text
 from ordinal.exchange.records.trading.credit import BudgetReport
-from ordinal.times import UtcNs
+from ordinal.runtime.times import UtcNs
 
 
 class InstrumentListed(Payload, frozen=True, tag=Kind.INSTRUMENT_LISTED.value):

@@ -35,7 +35,7 @@ from ordinal.exchange.records.trading.credit import (
     RelayedEffect,
 )
 from ordinal.exchange.records.trading.ids import format_trade_id
-from ordinal.times import UtcNs
+from ordinal.runtime.times import UtcNs
 
 OWN_SOURCE = "transactor"
 """The `source` of the transactions that adjust budgets or convert positions, which have no input record.

@@ -11,7 +11,7 @@ import msgspec
 from ordinal.exchange.records.codec import Payload
 from ordinal.exchange.records.kinds import Kind
 from ordinal.exchange.records.partitions import PartitionKind
-from ordinal.times import UtcNs
+from ordinal.runtime.times import UtcNs
 
 STREAM = "epochs"
 LOSS_STREAM = "operator"

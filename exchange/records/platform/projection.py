@@ -4,7 +4,7 @@ from typing import NamedTuple
 
 from ordinal.exchange.records.codec import Payload
 from ordinal.exchange.records.kinds import Kind
-from ordinal.times import UtcNs
+from ordinal.runtime.times import UtcNs
 
 STREAMS = "projection/"
 """The name prefix of projection streams. No decoder reads them."""

@@ -12,7 +12,7 @@ import msgspec
 
 from ordinal.exchange.records.codec import Payload
 from ordinal.exchange.records.kinds import Kind
-from ordinal.times import UtcNs
+from ordinal.runtime.times import UtcNs
 
 STATE_EVERY = 256
 """Every multiple of this stream position holds a SessionState, so any sequence number is found in a few reads."""

@@ -9,7 +9,7 @@ import msgspec
 
 from ordinal.exchange.records.codec import Payload, try_decode
 from ordinal.exchange.records.kinds import Kind
-from ordinal.times import DAY_NS, UtcNs
+from ordinal.runtime.times import DAY_NS, UtcNs
 
 STREAM = "_time"
 """The stream of ClockAccepted in every partition. Retention never removes it. No CompID has such a name."""

@@ -10,7 +10,7 @@ import msgspec
 
 from ordinal.exchange.records.codec import Payload
 from ordinal.exchange.records.kinds import Kind
-from ordinal.times import UtcNs
+from ordinal.runtime.times import UtcNs
 
 STREAM = "clock"
 TICK_PAYLOAD = b""

@@ -17,7 +17,7 @@ from msgspec import Meta, structs
 from ordinal.api.schemas import matching
 from ordinal.exchange.records.codec import MAX_INT, MAX_SCALE, decimal_text
 from ordinal.exchange.records.tables import ACCEPTS_DATE_TIME, ACCEPTS_INTEGER, Problem, Table, list_keys, not_allowed
-from ordinal.times import DAY_S, MICROSECOND_NS, SECOND_NS, UtcNs
+from ordinal.runtime.times import DAY_S, MICROSECOND_NS, SECOND_NS, UtcNs
 
 Units = tuple[int, int, int, int]
 """(tick mantissa, tick decimals, lot mantissa, lot decimals): a tick of 0.05 and a lot of 1 are (5, 2, 1, 0)."""

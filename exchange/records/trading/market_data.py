@@ -15,7 +15,7 @@ from ordinal.exchange.records.trading.order_entry import Side
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.terms import Terms
 from ordinal.exchange.records.trading.trade_tape import Notional
-from ordinal.times import UtcNs
+from ordinal.runtime.times import UtcNs
 
 STREAM = "market-data"
 DECODER = "marketdata"

@@ -15,7 +15,7 @@ import msgspec
 from ordinal.exchange.records.codec import Payload
 from ordinal.exchange.records.kinds import Kind
 from ordinal.exchange.records.trading.operator_commands import NEWS_STREAM
-from ordinal.times import UtcNs
+from ordinal.runtime.times import UtcNs
 
 STREAM = NEWS_STREAM
 MAILBOX_SUFFIX = "/news"

@@ -15,7 +15,7 @@ from ordinal.exchange.records.kinds import Kind
 from ordinal.exchange.records.platform.epochs import RecordsLost
 from ordinal.exchange.records.trading.order_entry import Side
 from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.times import UtcNs
+from ordinal.runtime.times import UtcNs
 
 STREAM = "operator"
 EMERGENCY_STREAMS = "emergency/"

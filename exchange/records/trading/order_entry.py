@@ -18,7 +18,7 @@ from ordinal.exchange.records.codec import MAX_INT, Options, Payload
 from ordinal.exchange.records.kinds import Kind
 from ordinal.exchange.records.trading.reference_data import ValidUnits
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.times import UtcNs
+from ordinal.runtime.times import UtcNs
 
 NO_ORDER = -1
 """The order position of a ClOrdID that never identified an order, or of a malformed OrderID(37)."""

@@ -2,7 +2,7 @@
 
 from ordinal.exchange.records.codec import Options
 from ordinal.exchange.records.trading.entities import Instrument
-from ordinal.times import UtcNs
+from ordinal.runtime.times import UtcNs
 
 
 class Terms(Options, frozen=True):

@@ -23,7 +23,7 @@ from ordinal.exchange.records.trading.phases import TradingPhase as TradingPhase
 from ordinal.exchange.records.trading.reference_data import ValidUnits
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.exchange.records.trading.terms import Terms
-from ordinal.times import UtcNs
+from ordinal.runtime.times import UtcNs
 
 STREAM = "tape"
 

@@ -22,7 +22,7 @@ from ordinal.exchange.records.trading.trade_tape import (
     ReportPayload,
     TapeRecord,
 )
-from ordinal.times import UtcNs
+from ordinal.runtime.times import UtcNs
 
 
 class Liquidity(IntEnum):

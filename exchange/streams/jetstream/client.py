@@ -36,8 +36,8 @@ from ordinal.exchange.streams.jetstream.stream_reader import StreamReader
 from ordinal.exchange.streams.jetstream.tailer import RETRY_S, JetStreamSubscription, LogTailer
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.reasons import reason_of
-from ordinal.times import MonotonicSeconds
+from ordinal.runtime.reasons import reason_of
+from ordinal.runtime.times import MonotonicSeconds
 
 _LINGER_S = 2.0
 """How long `close` waits for staged records to settle."""

@@ -18,7 +18,6 @@ from nats.aio.client import Client
 from nats.aio.msg import Msg
 from nats.errors import Error as NatsError
 
-from ordinal.api.tasks import log_failure, spawn
 from ordinal.exchange.streams.address import JetStreamAddress
 from ordinal.exchange.streams.api import is_unexpected
 from ordinal.exchange.streams.jetstream.servers import (
@@ -30,7 +29,8 @@ from ordinal.exchange.streams.jetstream.servers import (
 )
 from ordinal.exchange.streams.jetstream.subjects import Subjects
 from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.runtime.reasons import reason_of
+from ordinal.runtime.tasks import log_failure, spawn
 
 _RETRY_S = 0.1
 _BEAT_S = 0.5

@@ -16,7 +16,7 @@ from ordinal.exchange.streams.jetstream.messages import Append, Attempt, Claim, 
 from ordinal.exchange.streams.jetstream.subjects import is_permanent_stream
 from ordinal.exchange.streams.positional_rule import absorbed_count
 from ordinal.exchange.streams.venue_time import VenueClock
-from ordinal.times import LogTimeNs
+from ordinal.runtime.times import LogTimeNs
 
 EPOCH = Epoch(1)
 """The only epoch. Readers see only committed messages, so a leader election never removes a record."""

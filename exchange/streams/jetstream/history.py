@@ -25,7 +25,7 @@ from ordinal.exchange.streams.jetstream.log_admin import deleted_log_error, list
 from ordinal.exchange.streams.jetstream.log_info import LogInfo
 from ordinal.exchange.streams.jetstream.log_reader import BATCH_MESSAGES, Floor, LogMissingError, NatsLogReader
 from ordinal.exchange.streams.jetstream.messages import NatsLogEntry
-from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.runtime.reasons import reason_of
 
 _CURSORS, _NEAR_RECORDS = 4, 2048
 """The ends of recent reads that are kept per partition, and how far before the next read one may be to be reused."""

@@ -22,7 +22,6 @@ from ordinal.exchange.streams.record_counts import StreamCounts
 from ordinal.exchange.streams.retention import Retention
 from ordinal.exchange.streams.venue_time import TOLERANCE_NS
 from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.exchange.telemetry.status import (
     IndexerStatus,
     LinkStatus,
@@ -31,7 +30,8 @@ from ordinal.exchange.telemetry.status import (
     ReplicationStatus,
     StoreStatus,
 )
-from ordinal.times import MonotonicSeconds
+from ordinal.runtime.reasons import reason_of
+from ordinal.runtime.times import MonotonicSeconds
 
 _POLL_S = 0.1
 """Shorter than the connection's beat, so that all logs are polled together at each one."""

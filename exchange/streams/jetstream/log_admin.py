@@ -19,7 +19,7 @@ from ordinal.exchange.streams.jetstream.log_reader import LogMissingError, NatsL
 from ordinal.exchange.streams.jetstream.parts import ENVELOPE_BYTES, Head, encode_head, split_into_parts
 from ordinal.exchange.streams.jetstream.publication import MESSAGE_BYTES
 from ordinal.exchange.streams.jetstream.subjects import Subjects
-from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.runtime.reasons import reason_of
 
 _TIMEOUT_S, _STORE_TIMEOUT_S = 1.0, 10.0
 _NOT_ENABLED = (10039, 10076)

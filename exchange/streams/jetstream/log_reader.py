@@ -34,8 +34,8 @@ from ordinal.exchange.streams.jetstream.messages import (
 from ordinal.exchange.streams.jetstream.parts import decode_head, is_index_entry, join_parts
 from ordinal.exchange.streams.jetstream.subjects import is_permanent_stream
 from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.reasons import reason_of
-from ordinal.times import SECOND_NS, LogTimeNs, UtcNs
+from ordinal.runtime.reasons import reason_of
+from ordinal.runtime.times import SECOND_NS, LogTimeNs, UtcNs
 
 BATCH_MESSAGES, BATCH_BYTES = 1024, 1024 * 1024
 """A batch ends with the message that reaches either limit."""

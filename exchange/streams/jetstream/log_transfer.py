@@ -11,7 +11,6 @@ from functools import partial
 from itertools import chain
 from typing import BinaryIO, TypeVar
 
-from ordinal.api.tasks import start_awaited
 from ordinal.exchange.records.partitions import COMMAND
 from ordinal.exchange.streams.api import LogError, LogNotFoundError, Progress, ignore_progress
 from ordinal.exchange.streams.jetstream.connection import Connection
@@ -29,8 +28,9 @@ from ordinal.exchange.streams.jetstream.log_reader import RESTORING, Floor, LogM
 from ordinal.exchange.streams.jetstream.messages import ORIGINAL_TIME, Attempt, NatsLogEntry, encode_attempt
 from ordinal.exchange.streams.jetstream.parts import ENVELOPE_BYTES, PART
 from ordinal.exchange.streams.jetstream.saved_log import MessageKind, SavedLog, SavedLogWriter, SavedMessage
-from ordinal.exchange.telemetry.reasons import reason_of
-from ordinal.times import LogTimeNs
+from ordinal.runtime.reasons import reason_of
+from ordinal.runtime.tasks import start_awaited
+from ordinal.runtime.times import LogTimeNs
 
 _RETRY_S, _CUT_S, _PUBLISH_TIMEOUT_S = 0.1, 30.0, 10.0
 _WINDOW_MESSAGES, _WINDOW_BYTES = 1024, 4 * 1024 * 1024

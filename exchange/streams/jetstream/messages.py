@@ -6,7 +6,7 @@ from typing import Annotated
 import msgspec
 
 from ordinal.exchange.records.positions import StreamPosition
-from ordinal.times import LogTimeNs
+from ordinal.runtime.times import LogTimeNs
 
 FORMAT, RESTORED_FORMAT = "1", "2"
 """The version of these messages, of the fold and of index entries. Each log's metadata records it.

@@ -26,7 +26,7 @@ from ordinal.exchange.streams.jetstream.messages import Attempt, Difference, enc
 from ordinal.exchange.streams.jetstream.publication import JetStreamPublication
 from ordinal.exchange.streams.jetstream.tailer import RETRY_S, LogTailer
 from ordinal.exchange.telemetry.log import logger
-from ordinal.times import MonotonicSeconds
+from ordinal.runtime.times import MonotonicSeconds
 
 RESEND_S = 0.5
 """The time without progress after which a message counts as lost."""

@@ -14,7 +14,7 @@ from ordinal.exchange.streams.api import (
 )
 from ordinal.exchange.streams.jetstream.fold import StreamFold
 from ordinal.exchange.streams.jetstream.messages import Append
-from ordinal.times import LogTimeNs, MonotonicSeconds
+from ordinal.runtime.times import LogTimeNs, MonotonicSeconds
 
 MESSAGE_BYTES = 256 * 1024
 """The size of a message with several records. It is well below the server's default `max_payload` of 1 MiB."""

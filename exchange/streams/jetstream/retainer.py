@@ -41,8 +41,8 @@ from ordinal.exchange.streams.retention import (
     parse_checkpoint_stream,
 )
 from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.reasons import reason_of
-from ordinal.times import SECOND_NS, UtcNs
+from ordinal.runtime.reasons import reason_of
+from ordinal.runtime.times import SECOND_NS, UtcNs
 
 _MIN_POLL_S, _MAX_POLL_S = 2, 60
 """The bounds of the interval between passes, which is otherwise `history_s`."""

@@ -38,7 +38,7 @@ from ordinal.exchange.streams.jetstream.parts import (
     split_into_parts,
 )
 from ordinal.exchange.streams.jetstream.publication import MESSAGE_BYTES
-from ordinal.times import LogTimeNs
+from ordinal.runtime.times import LogTimeNs
 
 SUFFIX = ".messages"
 _MAGIC = b"ORDNATS1"

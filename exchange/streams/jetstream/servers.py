@@ -19,13 +19,13 @@ from nats.aio.msg import Msg
 from nats.errors import Error as NatsError
 from nats.errors import NoServersError
 
-from ordinal.api.tasks import start_awaited
 from ordinal.exchange.streams.address import OLDEST_SERVER, JetStreamAddress
 from ordinal.exchange.streams.api import StreamClientError
 from ordinal.exchange.streams.jetstream.log_info import INFO_API, LogInfo
 from ordinal.exchange.streams.jetstream.subjects import Subjects
 from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.runtime.reasons import reason_of
+from ordinal.runtime.tasks import start_awaited
 
 PING_INTERVAL_S, _MISSED_PINGS = 0.5, 3
 CLOSE_TIMEOUT_S = 1.0

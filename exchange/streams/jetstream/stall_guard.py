@@ -10,7 +10,6 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from pathlib import Path
 
-from ordinal.api.tasks import start_awaited
 from ordinal.exchange.operating_system import find_process, resume_process, suspend_process, sync_data
 from ordinal.exchange.streams.jetstream.connection import Connection
 from ordinal.exchange.streams.jetstream.stall_policy import ROUND_S, StallPolicy, is_dispensable
@@ -18,6 +17,7 @@ from ordinal.exchange.streams.jetstream.store_checks import StoreWatcher
 from ordinal.exchange.streams.jetstream.tailer import LogTailer
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.status import DiskStall, StallResponse
+from ordinal.runtime.tasks import start_awaited
 
 _PROGRAM = "nats-server"
 _INSTANCE = "disk"

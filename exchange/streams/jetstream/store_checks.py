@@ -26,7 +26,7 @@ from ordinal.exchange.streams.jetstream.log_reader import STORED_OVERHEAD_BYTES
 from ordinal.exchange.streams.jetstream.tailer import LogTailer
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.status import LogDamage, StoreStatus
-from ordinal.times import MonotonicSeconds
+from ordinal.runtime.times import MonotonicSeconds
 
 _BATCH_MESSAGES, _BATCH_BYTES = 256, 64 * 1024
 _LEAST_BYTES = 8 * 1024

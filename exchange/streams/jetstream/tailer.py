@@ -21,7 +21,7 @@ from ordinal.exchange.streams.jetstream.log_info import LogInfo
 from ordinal.exchange.streams.jetstream.log_reader import NatsLogReader
 from ordinal.exchange.streams.jetstream.messages import NatsLogEntry
 from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.runtime.reasons import reason_of
 
 _SILENCE_S = 1.25
 """The time without a message after which the leader is probed. The default clock tick makes probes unnecessary."""

@@ -31,7 +31,7 @@ from ordinal.exchange.streams.local.protocol.block import (
 from ordinal.exchange.streams.local.storage.log_table import LoggedPartition
 from ordinal.exchange.streams.positional_rule import absorbed_count
 from ordinal.exchange.streams.record_counts import StreamCounts
-from ordinal.times import LogTimeNs
+from ordinal.runtime.times import LogTimeNs
 
 _CHECKSUMS_KEPT = 256
 _COMPACT_FROM = 1024

@@ -17,7 +17,6 @@ from typing import TypeVar, cast
 
 from msgspec.msgpack import Decoder, decode
 
-from ordinal.api.tasks import log_failure, spawn
 from ordinal.exchange.operating_system import unix_address
 from ordinal.exchange.records.positions import Epoch, Position, StreamPosition
 from ordinal.exchange.streams.address import SequencerAddress
@@ -68,8 +67,9 @@ from ordinal.exchange.streams.local.protocol.wire import (
 from ordinal.exchange.streams.local.stream_writer import OwnedWriter, StreamWriter
 from ordinal.exchange.streams.tls import streams_context
 from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.reasons import kind_and_reason, reason_of
-from ordinal.times import UtcNs
+from ordinal.runtime.reasons import kind_and_reason, reason_of
+from ordinal.runtime.tasks import log_failure, spawn
+from ordinal.runtime.times import UtcNs
 
 _NO_LIMIT = 2**32
 _FIRST_RETRY_S = 0.02

@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from ordinal.exchange.streams.api import NEXT_TOKEN, ClaimRejectReason
 from ordinal.exchange.streams.local.appender import Appender, Stream, Writer
-from ordinal.times import LogTimeNs, MonotonicSeconds
+from ordinal.runtime.times import LogTimeNs, MonotonicSeconds
 
 
 def claim(

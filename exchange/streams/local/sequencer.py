@@ -41,7 +41,7 @@ from ordinal.exchange.streams.venue_time import VenueClock
 from ordinal.exchange.telemetry.histogram import Histogram
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.status import LogStatus, PartitionStatus, ReplicaDifference, SequencerStatus
-from ordinal.times import MICROSECOND_NS, LogTimeNs, UtcNs
+from ordinal.runtime.times import MICROSECOND_NS, LogTimeNs, UtcNs
 
 _SYNC_SAMPLES = 1024
 _UPDATES_PER_TURN = 10

@@ -36,7 +36,7 @@ from ordinal.exchange.streams.local.protocol.wire import (
 from ordinal.exchange.streams.local.sequencer import Sequencer
 from ordinal.exchange.streams.local.storage.log_reader import TURN_COST
 from ordinal.exchange.streams.local.subscription import ServedSubscription, take_level_updates
-from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.runtime.reasons import reason_of
 
 HELLO_S = 5.0
 _DELIVERY_BUDGET_BYTES = 512 * 1024

@@ -15,7 +15,7 @@ from ordinal.exchange.streams.api import (
     Publication,
 )
 from ordinal.exchange.streams.local.protocol.block import RECORD_OVERHEAD, RUN_OVERHEAD, Run
-from ordinal.times import LogTimeNs, UtcNs
+from ordinal.runtime.times import LogTimeNs, UtcNs
 
 _RUN_RECORDS = 4096
 """Maximum records per run, because a reader handles a whole run in one call."""

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from ordinal.gateway.fix.dictionary.tags import CREDENTIAL_TAGS
 from ordinal.gateway.fix.reject_reasons import SessionRejectReason
-from ordinal.times import MICROSECOND_NS, SECOND_NS, UtcNs, UtcSeconds
+from ordinal.runtime.times import MICROSECOND_NS, SECOND_NS, UtcNs, UtcSeconds
 
 Fields = dict[bytes, bytes]
 """Raw tags and values. The value of a group's count tag is a Group."""

@@ -14,7 +14,7 @@ from ordinal.gateway.fix.codec.garbled import explain_garbled, has_trailer
 from ordinal.gateway.fix.codec.layouts import Layout
 from ordinal.gateway.fix.dictionary.tags import SEQUENCE_RESET
 from ordinal.gateway.fix.reject_reasons import Reason, SessionRejectReason
-from ordinal.times import UtcNs
+from ordinal.runtime.times import UtcNs
 
 _BEGIN = b"8=FIX"
 _BEGIN_STRING_BYTES = 16

@@ -24,7 +24,7 @@ from ordinal.gateway.fix.session.settings import Limits, SessionSettings
 from ordinal.gateway.fix.session.state import ProtocolState, SessionPhase, SessionTrigger
 from ordinal.gateway.fix.session.validator import MessageValidator
 from ordinal.gateway.fix.session.writer import MessageWriter, encode_text
-from ordinal.times import DAY_NS, SECOND_NS, DeadlineNs, Instant
+from ordinal.runtime.times import DAY_NS, SECOND_NS, DeadlineNs, Instant
 
 _MAX_LOGON_SKEW_NS = DAY_NS
 """A larger SendingTime offset indicates a replayed Logon rather than clock skew, so the peer gets no reply."""

@@ -4,7 +4,7 @@ from typing import NamedTuple
 
 from ordinal.gateway.fix.codec.fields import Fields, FieldViolation
 from ordinal.gateway.fix.dictionary.tags import Tag
-from ordinal.times import MonotonicNs
+from ordinal.runtime.times import MonotonicNs
 
 _TRANSMISSION_TAGS = frozenset(
     (Tag.BODY_LENGTH, Tag.CHECK_SUM, Tag.POSS_DUP_FLAG, Tag.SENDING_TIME, Tag.POSS_RESEND, Tag.ORIG_SENDING_TIME)

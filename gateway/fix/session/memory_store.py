@@ -4,7 +4,7 @@ from collections import deque
 
 from ordinal.gateway.fix.session.sent_messages import SeqNumsReset, StoredMessageSent
 from ordinal.gateway.fix.session.session import Session
-from ordinal.times import Instant
+from ordinal.runtime.times import Instant
 
 STORED_MESSAGES = 100_000
 """The default number of messages kept."""

@@ -38,7 +38,7 @@ from ordinal.gateway.fix.session.validator import (
     validate_resend_request,
 )
 from ordinal.gateway.fix.session.writer import MessageWriter
-from ordinal.times import MILLISECOND_NS, SECOND_NS, DeadlineNs, Instant
+from ordinal.runtime.times import MILLISECOND_NS, SECOND_NS, DeadlineNs, Instant
 
 _FATAL_REJECTS = (SessionRejectReason.COMP_ID_PROBLEM, SessionRejectReason.SENDING_TIME_ACCURACY)
 GARBLED_WAIT_MS = 200

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from ordinal.times import DeadlineNs, UtcNs
+from ordinal.runtime.times import DeadlineNs, UtcNs
 
 _MAX_OPEN_REQUESTS = 128
 """Maximum unanswered TestRequests that are remembered. A slow peer's reply still counts after newer requests."""

@@ -34,7 +34,7 @@ from ordinal.gateway.fix.session.settings import Limits, SessionSettings
 from ordinal.gateway.fix.session.state import ProtocolState, SequenceState, SessionPhase, SessionProgress
 from ordinal.gateway.fix.session.validator import MessageValidator
 from ordinal.gateway.fix.session.writer import MessageWriter
-from ordinal.times import SECOND_NS, DeadlineNs, Instant, MonotonicNs, UtcNs
+from ordinal.runtime.times import SECOND_NS, DeadlineNs, Instant, MonotonicNs, UtcNs
 
 _GRACE_NS = SECOND_NS * 6 // 5
 """Silence allowed per second of HeartBtInt, with 20% for transmission. A TestRequest's reply gets as long again."""

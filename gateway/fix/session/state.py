@@ -21,7 +21,7 @@ from ordinal.gateway.fix.session.inbound_gap import InboundGap, InboundMessage
 from ordinal.gateway.fix.session.outbound_gap import OutboundGap
 from ordinal.gateway.fix.session.sent_messages import AckTracker, Resends, SentEntry, SeqNumsReset
 from ordinal.gateway.fix.session.settings import SessionSettings
-from ordinal.times import SECOND_NS, DeadlineNs, Instant, MonotonicNs
+from ordinal.runtime.times import SECOND_NS, DeadlineNs, Instant, MonotonicNs
 
 
 class SessionPhase(Enum):

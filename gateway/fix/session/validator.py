@@ -16,7 +16,7 @@ from ordinal.gateway.fix.dictionary.tags import (
 from ordinal.gateway.fix.reject_reasons import SessionRejectReason
 from ordinal.gateway.fix.session.inbound_gap import InboundMessage
 from ordinal.gateway.fix.session.settings import SessionSettings
-from ordinal.times import SECOND_NS, Instant
+from ordinal.runtime.times import SECOND_NS, Instant
 
 _RESEND_TAGS: Final = frozenset((Tag.POSS_DUP_FLAG, Tag.POSS_RESEND, Tag.ORIG_SENDING_TIME))
 """Header tags that are accepted anywhere, because some engines, such as asyncfix, append them on a resend."""

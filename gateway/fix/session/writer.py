@@ -21,7 +21,7 @@ from ordinal.gateway.fix.session.outbound_gap import PeerPosition
 from ordinal.gateway.fix.session.sent_messages import AdministrativeSent, GapFill, SentEntry, StoredMessageSent
 from ordinal.gateway.fix.session.settings import SessionSettings
 from ordinal.gateway.fix.session.state import ProtocolState
-from ordinal.times import Instant, UtcNs
+from ordinal.runtime.times import Instant, UtcNs
 
 _REF_MSG_TYPE_BYTES = 8
 """A longer MsgType(35) is not repeated in RefMsgType(372)."""

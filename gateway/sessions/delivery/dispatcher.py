@@ -56,7 +56,7 @@ from ordinal.gateway.messages.value_texts import UTC_DATES, TradeDates
 from ordinal.gateway.sessions.context import SessionContext
 from ordinal.gateway.sessions.delivery.stall_detector import StallDetector
 from ordinal.gateway.sessions.order_latency import MessageKey
-from ordinal.times import Instant, MonotonicNs, UtcNs
+from ordinal.runtime.times import Instant, MonotonicNs, UtcNs
 
 Records = Sequence[UserFeedPayload]
 

@@ -11,7 +11,7 @@ from ordinal.exchange.streams.api import HistoryRemovedError, ReadRun, StreamCli
 from ordinal.exchange.streams.search import LogSearch
 from ordinal.gateway.sessions.delivery.dispatcher import Feed, Records, ReportDispatcher
 from ordinal.gateway.sessions.journal_reader import find_first_retained
-from ordinal.times import UtcNs
+from ordinal.runtime.times import UtcNs
 
 _NO_LIMIT = 2**63
 _LEVEL_POLL_S = 0.02

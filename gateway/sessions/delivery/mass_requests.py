@@ -27,7 +27,7 @@ from ordinal.gateway.fix.dictionary.tags import EXECUTION_REPORT, ORDER_MASS_CAN
 from ordinal.gateway.fix.reject_reasons import OTHER
 from ordinal.gateway.limits import DEFAULT_GATEWAY_LIMITS
 from ordinal.gateway.messages.rejects import format_request_reject
-from ordinal.times import SECOND_NS, DeadlineNs, MonotonicNs
+from ordinal.runtime.times import SECOND_NS, DeadlineNs, MonotonicNs
 
 MAX_STATE_BYTES = 32_768
 """Maximum bytes of open requests in the session state. The state is one record, and thousands may be open."""

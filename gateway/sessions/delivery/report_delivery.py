@@ -25,7 +25,7 @@ from ordinal.gateway.sessions.context import SessionContext
 from ordinal.gateway.sessions.delivery.dispatcher import Feed, Records, ReportBatch, ReportDispatcher
 from ordinal.gateway.sessions.delivery.feed_reader import FeedReader
 from ordinal.gateway.sessions.owned_session import OwnedSession
-from ordinal.times import Instant, UtcNs
+from ordinal.runtime.times import Instant, UtcNs
 
 log = logger()
 

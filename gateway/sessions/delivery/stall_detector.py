@@ -10,7 +10,7 @@ from typing import Protocol
 from ordinal.gateway.fix.codec.messages import Message
 from ordinal.gateway.messages.news import news
 from ordinal.gateway.messages.value_texts import join_symbols
-from ordinal.times import MILLISECOND_NS, DeadlineNs, MonotonicNs, UtcNs
+from ordinal.runtime.times import MILLISECOND_NS, DeadlineNs, MonotonicNs, UtcNs
 
 _REOPEN_DELAY_NS = 250 * MILLISECOND_NS
 """The least time from the first timely heartbeat of a stalled partition to the reopening of the gate.

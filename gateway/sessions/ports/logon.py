@@ -27,7 +27,7 @@ from ordinal.gateway.transport.acceptor import RejectedLogons
 from ordinal.gateway.transport.allowance import BULK_COST
 from ordinal.gateway.transport.fix_connection import FixConnection, PauseReason
 from ordinal.gateway.transport.reject_history import RejectHistory
-from ordinal.times import SECOND_NS, Instant, MonotonicNs
+from ordinal.runtime.times import SECOND_NS, Instant, MonotonicNs
 
 NEW_PASSWORD_BYTES = 8
 """Minimum length of NewPassword(925) in bytes. A Logon with a shorter one is rejected."""

@@ -6,7 +6,6 @@ from collections.abc import Callable
 from functools import partial
 from typing import Protocol
 
-from ordinal.api.tasks import log_failure, spawn
 from ordinal.exchange.records.platform.epochs import RecordsLost
 from ordinal.exchange.records.trading.entities import Session
 from ordinal.exchange.telemetry.log import logger
@@ -21,7 +20,8 @@ from ordinal.gateway.sessions.journal import LOSS_NOTICE, Resets
 from ordinal.gateway.sessions.owned_session import OwnedSession
 from ordinal.gateway.transport.allowance import Allowance
 from ordinal.gateway.transport.fix_connection import FixConnection
-from ordinal.times import SECOND_NS, Instant
+from ordinal.runtime.tasks import log_failure, spawn
+from ordinal.runtime.times import SECOND_NS, Instant
 
 log = logger()
 

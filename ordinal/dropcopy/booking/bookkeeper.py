@@ -26,7 +26,7 @@ from ordinal.dropcopy.booking.orders import OrderTotals
 from ordinal.dropcopy.booking.rules import BookingRules
 from ordinal.dropcopy.database.schema import Fees
 from ordinal.dropcopy.remedies import format_accept_loss, format_reconcile
-from ordinal.times import SECOND_NS, UtcNs
+from ordinal.runtime.times import SECOND_NS, UtcNs
 
 _ASK_VENUE = "ask the venue which is right"
 _MAX_CANDIDATES = 1000

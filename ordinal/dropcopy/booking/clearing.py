@@ -22,7 +22,7 @@ from ordinal.dropcopy.booking.fields import (
 from ordinal.dropcopy.config import DropCopyConfig
 from ordinal.dropcopy.database.schema import Fees
 from ordinal.dropcopy.errors import InvalidInputError, reason_of
-from ordinal.times import UtcNs
+from ordinal.runtime.times import UtcNs
 
 _REQUIRED = ("exec_id", "transact_time", "account", "symbol", "side", "quantity", "price")
 _OPTIONAL = (

@@ -43,7 +43,7 @@ from ordinal.dropcopy.config import DropCopyConfig
 from ordinal.dropcopy.database.log import CONTRACT_SETTLED, SETTLEMENT_TEXT
 from ordinal.dropcopy.database.schema import Fees, format_amount
 from ordinal.gateway.fix.dictionary.tags import Tag
-from ordinal.times import DAY_NS
+from ordinal.runtime.times import DAY_NS
 
 _Actions = dict[str, Action | None]
 

@@ -15,7 +15,7 @@ from ordinal.dropcopy.booking.entry import EXACT, NO_ORDER, ZERO, JournalEntry, 
 from ordinal.dropcopy.booking.rules import BookingRules
 from ordinal.dropcopy.database.bulk import insert_rows, is_among
 from ordinal.dropcopy.database.schema import epochs, format_amount, orders
-from ordinal.times import UtcNs
+from ordinal.runtime.times import UtcNs
 
 _UNBOUNDED = Decimal("Infinity")
 _LOG_START = select(epochs.c.started_at).filter_by(epoch=1)

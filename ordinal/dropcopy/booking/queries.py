@@ -11,8 +11,8 @@ from ordinal.dropcopy.database.log import DATA_LOST, parse_losses
 from ordinal.dropcopy.database.schema import Fees, fill_journal, format_amount, holes, net_positions, orders
 from ordinal.dropcopy.errors import InvalidInputError
 from ordinal.dropcopy.remedies import format_accept_loss, format_reconcile
-from ordinal.remedies import format_command
-from ordinal.times import SECOND_NS, UtcNs
+from ordinal.runtime.remedies import format_command
+from ordinal.runtime.times import SECOND_NS, UtcNs
 
 MAX_MISMATCHES = 100
 

@@ -40,8 +40,8 @@ from ordinal.dropcopy.database.schema import clearing_records, fill_journal, hol
 from ordinal.dropcopy.database.store import Database
 from ordinal.dropcopy.errors import IngestionError, InvalidInputError, reason_of
 from ordinal.dropcopy.remedies import format_accept_loss
-from ordinal.remedies import format_command
-from ordinal.times import DAY_NS, SECOND_NS, UtcNs
+from ordinal.runtime.remedies import format_command
+from ordinal.runtime.times import DAY_NS, SECOND_NS, UtcNs
 
 TOLERANCE_NS = 30 * SECOND_NS
 """How far a TransactTime may be from the arrival of its message, through the delay and the venue's clock."""

@@ -6,7 +6,7 @@ from ordinal.dropcopy.booking.entry import ONE, ZERO, BookingError, Identity, Jo
 from ordinal.dropcopy.config import DropCopyConfig, InstrumentTerms, to_nanoseconds
 from ordinal.dropcopy.remedies import format_reconcile
 from ordinal.gateway.fix.dictionary.tags import Tag
-from ordinal.times import UtcNs
+from ordinal.runtime.times import UtcNs
 
 _FX_TYPES = ("FOR", "FXSPOT", "FXFWD", "FXNDF", "FXSWAP")  # SecurityType(167)
 _PER_UNIT, _PERCENT = "2", "1"  # PriceType(423)

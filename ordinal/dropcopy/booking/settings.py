@@ -26,8 +26,8 @@ from ordinal.dropcopy.database.schema import (
     net_positions,
 )
 from ordinal.dropcopy.remedies import format_accept_loss
-from ordinal.remedies import format_command
-from ordinal.times import UtcNs
+from ordinal.runtime.remedies import format_command
+from ordinal.runtime.times import UtcNs
 
 CONFIG_CHANGED = "CONFIG_CHANGED"
 READING_KEYS = (

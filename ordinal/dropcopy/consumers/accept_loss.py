@@ -14,8 +14,8 @@ from ordinal.dropcopy.database.log import read_open_holes, record_decision, reso
 from ordinal.dropcopy.database.schema import consumer_watermarks, dropcopy_log, fill_journal, holes, resolutions
 from ordinal.dropcopy.database.store import Database
 from ordinal.dropcopy.errors import IngestionError
-from ordinal.remedies import format_command
-from ordinal.times import UtcNs
+from ordinal.runtime.remedies import format_command
+from ordinal.runtime.times import UtcNs
 
 
 def accept_hole(database: Database, hole_id: int, who: str, why: str, now: UtcNs) -> str:

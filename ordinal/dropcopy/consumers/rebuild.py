@@ -46,7 +46,7 @@ from ordinal.dropcopy.database.schema import (
 from ordinal.dropcopy.database.store import Database, RoleLock, ScratchDatabase
 from ordinal.dropcopy.errors import IngestionError, InvalidInputError, reason_of
 from ordinal.dropcopy.remedies import format_accept_loss
-from ordinal.times import SECOND_NS, UtcNs
+from ordinal.runtime.times import SECOND_NS, UtcNs
 
 RESTATE = "pass `--clearing CSV` with the reconciled records as the new config would name them"
 

@@ -21,9 +21,9 @@ from ordinal.dropcopy.database.log import LogRow, read_log, read_watermark
 from ordinal.dropcopy.database.schema import dropcopy_log
 from ordinal.dropcopy.database.store import Database
 from ordinal.dropcopy.errors import IngestionError, InvalidInputError, reason_of
-from ordinal.files import make_directory, sync_directory, sync_file
 from ordinal.gateway.fix.dictionary.tags import Tag
-from ordinal.times import UtcNs
+from ordinal.runtime.files import make_directory, sync_directory, sync_file
+from ordinal.runtime.times import UtcNs
 
 FILE_ROWS = 10_000
 REPORTING_WRITE_FAILED = "REPORTING_WRITE_FAILED"

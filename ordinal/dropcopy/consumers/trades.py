@@ -16,7 +16,7 @@ from ordinal.dropcopy.consumers.loop import PAGE_ROWS, ConsumerStopError
 from ordinal.dropcopy.database.log import LogRow
 from ordinal.dropcopy.database.schema import source
 from ordinal.dropcopy.errors import reason_of
-from ordinal.times import SECOND_NS, UtcNs
+from ordinal.runtime.times import SECOND_NS, UtcNs
 
 SWEPT_ORDERS = 100
 _log = logging.getLogger(__name__)

@@ -8,7 +8,7 @@ from sqlalchemy import Connection, Row, insert, select
 
 from ordinal.dropcopy.database.schema import consumer_watermarks, dropcopy_log, holes, resolutions
 from ordinal.gateway.fix.codec.fields import parse_timestamp
-from ordinal.times import UtcNs
+from ordinal.runtime.times import UtcNs
 
 ResolutionKind = Literal["proved_empty", "recovered", "reconciled", "accepted"]
 

@@ -27,8 +27,8 @@ from sqlalchemy.exc import ArgumentError
 
 from ordinal.dropcopy.database.schema import VERSION, create_tables, roles, schema_version, source
 from ordinal.dropcopy.errors import DatabaseUnavailableError, InvalidInputError, RoleLockError, reason_of
-from ordinal.files import make_directory
-from ordinal.remedies import format_command
+from ordinal.runtime.files import make_directory
+from ordinal.runtime.remedies import format_command
 
 LOCK_TIMEOUT_S = 30
 _ALLOWED = "allowed: sqlite:///PATH or postgresql://USER@HOST/NAME"

@@ -5,7 +5,7 @@ from enum import StrEnum, auto
 from typing import NamedTuple
 
 from ordinal.dropcopy.database.log import LogRow, ResolutionKind
-from ordinal.times import UtcNs
+from ordinal.runtime.times import UtcNs
 
 
 class HoleKind(StrEnum):

@@ -30,7 +30,7 @@ from ordinal.dropcopy.errors import USE_NEW_DATABASE
 from ordinal.dropcopy.recorder.batch import Hole, HoleKind, Resolution, decode_text
 from ordinal.gateway.fix.codec.fields import Fields, parse_seq_num, parse_timestamp, parse_unsigned, timestamp_text
 from ordinal.gateway.fix.dictionary.tags import Tag
-from ordinal.times import MILLISECOND_NS, SECOND_NS, UtcNs
+from ordinal.runtime.times import MILLISECOND_NS, SECOND_NS, UtcNs
 
 _REPLAY_MARGIN_NS = 5 * SECOND_NS
 """How far a replay starts before the last verified clock tick, which travels in another stream than the reports."""

@@ -10,7 +10,6 @@ from dataclasses import fields
 
 from sqlalchemy import insert, select, update
 
-from ordinal.api.tasks import report_long_wait, start_awaited
 from ordinal.dropcopy.config import DropCopyConfig, encode_values
 from ordinal.dropcopy.database.bulk import insert_rows
 from ordinal.dropcopy.database.log import read_open_holes, resolve_hole
@@ -26,7 +25,8 @@ from ordinal.gateway.fix.session.events import Event, LoggedOn
 from ordinal.gateway.fix.session.settings import Limits, SessionSettings
 from ordinal.gateway.fix.session.state import SequenceState
 from ordinal.gateway.initiator import Initiator
-from ordinal.times import SECOND_NS
+from ordinal.runtime.tasks import report_long_wait, start_awaited
+from ordinal.runtime.times import SECOND_NS
 
 _log = logging.getLogger(__name__)
 

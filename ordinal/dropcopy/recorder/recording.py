@@ -39,7 +39,7 @@ from ordinal.gateway.fix.session.events import (
     SeqNumTooLow,
 )
 from ordinal.gateway.fix.session.state import SequenceState
-from ordinal.times import SECOND_NS, UtcNs
+from ordinal.runtime.times import SECOND_NS, UtcNs
 
 _HARMLESS_TYPES = ADMIN_MSG_TYPES - {SEQUENCE_RESET}
 """Messages that cannot affect the books. A SequenceReset may stand in for one that does."""

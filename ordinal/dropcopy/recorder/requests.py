@@ -17,7 +17,7 @@ from ordinal.gateway.fix.dictionary.tags import (
     TRADE_CAPTURE_REPORT_REQUEST_ACK,
     Tag,
 )
-from ordinal.times import MICROSECOND_NS, SECOND_NS, UtcNs
+from ordinal.runtime.times import MICROSECOND_NS, SECOND_NS, UtcNs
 
 PROBES_PER_LIMIT = 3
 """Probes per staleness limit on a quiet feed, so that one slow answer does not close the order gate."""

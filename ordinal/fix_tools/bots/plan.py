@@ -13,8 +13,8 @@ from ordinal.config.venue import BOTS, Process, Venue
 from ordinal.errors import UsageError
 from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.records.trading.entities import Instrument
-from ordinal.files import write_private_file
 from ordinal.fix_tools.bots.market_model import BotInstrument
+from ordinal.runtime.files import write_private_file
 
 BOTS_MODULE = "ordinal.fix_tools.bots.run_bots"
 _DEFAULT_SIZE_LOTS = 100

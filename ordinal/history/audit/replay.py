@@ -44,7 +44,6 @@ from ordinal.exchange.records.ledger.names import TRANSACTIONS
 from ordinal.exchange.records.partitions import CLEARING, COMMAND
 from ordinal.exchange.records.positions import Destination, End, Outputs, Position, Record, StreamPosition
 from ordinal.exchange.streams.api import History, LogError, ReadRun
-from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.history.audit.bookkeeping import BookkeepingAudit, BookkeepingError
 from ordinal.history.audit.continuation import Anchor, AuditedState, JoinedHistory, PreviousAudit, name_pair
 from ordinal.history.audit.digests import DigestPlan, DigestReport, DigestRequest
@@ -57,7 +56,8 @@ from ordinal.history.venue_log import (
     observer_config,
     read_log,
 )
-from ordinal.times import LogTimeNs
+from ordinal.runtime.reasons import reason_of
+from ordinal.runtime.times import LogTimeNs
 
 _REPORT_EVERY = 10_000
 

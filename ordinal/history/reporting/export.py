@@ -17,8 +17,6 @@ from msgspec.structs import astuple
 from ordinal.errors import CheckFailedError, UsageError
 from ordinal.exchange.record_text import escape_cell, time_text
 from ordinal.exchange.records.trading.trade_tape import Trade, TradeAmended
-from ordinal.exchange.telemetry.reasons import system_reason_of
-from ordinal.files import make_directory, sync_directory, sync_file
 from ordinal.history.reporting.merged_tape import TapeEvent
 from ordinal.history.reporting.rows import (
     DecimalText,
@@ -32,7 +30,9 @@ from ordinal.history.reporting.rows import (
     build_order_rows,
     build_trade_row,
 )
-from ordinal.times import MICROSECOND_NS, UtcNs
+from ordinal.runtime.files import make_directory, sync_directory, sync_file
+from ordinal.runtime.reasons import system_reason_of
+from ordinal.runtime.times import MICROSECOND_NS, UtcNs
 
 BATCH_ROWS = 32_768
 """The rows of one file that are held in memory, and the size of a Parquet row group."""

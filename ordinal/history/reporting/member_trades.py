@@ -32,8 +32,8 @@ from ordinal.history.reporting.merged_tape import Coverage, MergedTape, TapeEven
 from ordinal.history.reporting.rows import MemberTradeRow, build_member_row, build_settlement_row
 from ordinal.history.trace import CLOCK_MARGIN_NS
 from ordinal.history.venue_log import read_state
-from ordinal.remedies import format_command
-from ordinal.times import UtcNs
+from ordinal.runtime.remedies import format_command
+from ordinal.runtime.times import UtcNs
 
 
 class MemberTrades:

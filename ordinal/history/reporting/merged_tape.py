@@ -38,8 +38,8 @@ from ordinal.exchange.streams.merge import Merge
 from ordinal.exchange.streams.search import find_first
 from ordinal.exchange.streams.venue_time import Timeline, find_by_time
 from ordinal.history.audit.workers import Progress
-from ordinal.remedies import format_command
-from ordinal.times import LogTimeNs, UtcNs
+from ordinal.runtime.remedies import format_command
+from ordinal.runtime.times import LogTimeNs, UtcNs
 
 _CUT_ENTRY = re.compile(r"([^=]+)=([0-9]{1,19})")
 _PROGRESS_POSITIONS = 10_000

@@ -39,7 +39,7 @@ from ordinal.exchange.records.trading.trade_tape import (
 )
 from ordinal.exchange.records.trading.user_feed import Fill, FillAmended, Liquidity
 from ordinal.history.reporting.merged_tape import TapeEvent
-from ordinal.times import UtcNs
+from ordinal.runtime.times import UtcNs
 
 Time = Annotated[UtcNs, "time"]
 OptionalTime = Annotated[UtcNs | None, "time"]

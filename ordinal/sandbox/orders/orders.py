@@ -47,6 +47,7 @@ from ordinal.gateway.fix.dictionary.tags import (
     Tag,
 )
 from ordinal.gateway.messages.dictionary.echo import PATCH_TAG
+from ordinal.runtime.times import UtcNs
 from ordinal.sandbox.groups import split_group
 from ordinal.sandbox.orders.holdings import Holdings
 from ordinal.sandbox.orders.instruments import Instruments, describe, may_mean
@@ -58,7 +59,6 @@ from ordinal.sandbox.release_1_1 import find_old_message
 from ordinal.sandbox.rules.requests import Address, Request, read_request
 from ordinal.sandbox.rules.rules import ACCEPT
 from ordinal.sandbox.wire import Frame, index_fields, split_fields, to_fix_4_4
-from ordinal.times import UtcNs
 
 _BUYING_SIDES = (b"1", b"3", b"B")
 """Buy, buy minus, and a multileg order as it is defined."""

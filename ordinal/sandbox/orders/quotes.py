@@ -18,9 +18,9 @@ from ordinal.exchange.records.trading.order_entry import (
 from ordinal.exchange.records.trading.scripts import COUNTERPARTY, ReleaseRequest
 from ordinal.exchange.records.trading.trade_tape import MassCanceled, OrderRejected, OrderReport, Report
 from ordinal.exchange.records.trading.user_feed import FillAmended
+from ordinal.runtime.times import UtcNs
 from ordinal.sandbox.orders.amounts import measure_units
 from ordinal.sandbox.run_ids import new_id
-from ordinal.times import UtcNs
 
 QUOTE_SIZE = 1_000_000_000
 """The quantity on each side of a quote, unless the instrument's largest order is smaller."""

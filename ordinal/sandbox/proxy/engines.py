@@ -4,8 +4,8 @@ from ordinal.gateway.fix.codec.fields import timestamp_text
 from ordinal.gateway.fix.codec.garbled import TLS_HANDSHAKE
 from ordinal.gateway.fix.dictionary.tags import LOGON, LOGOUT, REJECT, Tag
 from ordinal.gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
+from ordinal.runtime.times import UtcNs
 from ordinal.sandbox.wire import DUPLICATE_TEXT, Frame
-from ordinal.times import UtcNs
 
 _SUPPORTED = b"use FIX.4.2, FIX.4.4, or FIXT.1.1 with FIX 5.0, 5.0 SP1 or 5.0 SP2"
 _FIX_5_0_VERSIONS = (b"7", b"8", b"9")

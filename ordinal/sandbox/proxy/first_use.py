@@ -22,8 +22,8 @@ from ordinal.exchange.records.trading.entities import NO_IDENTIFIERS, Instrument
 from ordinal.exchange.records.trading.reference_data import SessionSet
 from ordinal.exchange.records.trading.scripts import COUNTERPARTY
 from ordinal.exchange.reference.venue_state import VenueState
-from ordinal.files import write_private_file
 from ordinal.http.tokens import DEMO, hash_token
+from ordinal.runtime.files import write_private_file
 from ordinal.sandbox.orders.instruments import Description, Instruments, Listing, Use, build_alias
 from ordinal.sandbox.wire import from_wire_text
 

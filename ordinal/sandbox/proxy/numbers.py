@@ -22,9 +22,9 @@ from ordinal.gateway.sessions.context import SessionContext
 from ordinal.gateway.sessions.handler import SessionHandler
 from ordinal.gateway.sessions.owned_session import OwnedSession
 from ordinal.gateway.sessions.ports.registry import Application
+from ordinal.runtime.times import Instant
 from ordinal.sandbox.proxy.first_use import MAX_SESSIONS, Identity
 from ordinal.sandbox.wire import Frame
-from ordinal.times import Instant
 
 _SMALL_GAP = 1_000
 """The most by which a first guess exceeds the client's own number, and the rise from there to the second guess."""

@@ -21,7 +21,6 @@ from itertools import chain
 from typing import NamedTuple, Protocol
 
 from ordinal.api.errors import ApiError
-from ordinal.api.tasks import log_failure, spawn
 from ordinal.errors import CommandError
 from ordinal.exchange.records.tables import read_table
 from ordinal.exchange.records.trading.entities import Purpose, find_token_name
@@ -56,6 +55,8 @@ from ordinal.gateway.messages.rejects import GatewayRejectReason
 from ordinal.gateway.run_gateway import Gateway
 from ordinal.gateway.sessions.context import SessionContext
 from ordinal.gateway.sessions.handler import ConnectionEnd
+from ordinal.runtime.tasks import log_failure, spawn
+from ordinal.runtime.times import MonotonicSeconds
 from ordinal.sandbox.groups import Field
 from ordinal.sandbox.orders.driver import RuleDriver
 from ordinal.sandbox.patches import apply_patch
@@ -103,7 +104,6 @@ from ordinal.sandbox.wire import (
     rename,
     take_frames,
 )
-from ordinal.times import MonotonicSeconds
 
 LOOPBACK = "127.0.0.1"
 LOGON_TIMEOUT_S = 120

@@ -24,7 +24,6 @@ from ordinal.exchange.records.tables import (
     not_allowed,
     read_table,
 )
-from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.gateway.fix.codec.fields import Fields
 from ordinal.gateway.fix.dictionary.tags import (
     ADMIN_MSG_TYPES,
@@ -45,6 +44,7 @@ from ordinal.gateway.fix.dictionary.tags import (
 )
 from ordinal.gateway.market_data.requests import REQUEST_ID_TAGS
 from ordinal.gateway.messages.dictionary.echo import PATCH_TAG
+from ordinal.runtime.reasons import reason_of
 from ordinal.sandbox.rules.templates import TemplateError, check_placeholders, parse_template
 from ordinal.sandbox.wire import decode_text, to_wire_text
 

@@ -20,10 +20,10 @@ from ordinal.gateway.fix.dictionary.tags import (
     Tag,
 )
 from ordinal.gateway.messages.dictionary.echo import PATCH_TAG
+from ordinal.runtime.times import DAY_NS, SECOND_NS, UtcNs
 from ordinal.sandbox.groups import MEMBERS, Field, join_group, split_group
 from ordinal.sandbox.run_ids import new_id
 from ordinal.sandbox.wire import Frame, decode_text, split_fields
-from ordinal.times import DAY_NS, SECOND_NS, UtcNs
 
 LookUp = Callable[[bytes, Fields], bytes | None]
 """Gives `order_id`, `bid`, `ask`, or a tag of the order's state, from the fields of the request or of an entry."""

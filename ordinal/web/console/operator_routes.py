@@ -9,6 +9,7 @@ from ordinal.api.ledger.responses import OverdrawnAccount, Page
 from ordinal.api.public_messages import Settled
 from ordinal.api.schemas import Request
 from ordinal.client.ledger import LedgerClient
+from ordinal.exchange.hosting.polling import group_rejected_logons, list_statuses, select_statuses
 from ordinal.exchange.record_text import printable, time_text
 from ordinal.exchange.records.trading.entities import TokenRole
 from ordinal.exchange.records.trading.reference_data import PaymentHeld
@@ -31,7 +32,6 @@ from ordinal.monitor.idle_sessions import list_all_sessions
 from ordinal.monitor.market_state import list_active_switches, select_markets
 from ordinal.monitor.monitor import Monitor
 from ordinal.monitor.pipeline import Pipeline
-from ordinal.polling import group_rejected_logons, list_statuses, select_statuses
 from ordinal.web.console.log_queries import BookQuery, MessagesQuery, OrdersQuery, TraceQuery, answer_log_query
 from ordinal.web.console.operator_responses import (
     AccountRow,

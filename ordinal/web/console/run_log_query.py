@@ -13,6 +13,7 @@ from ordinal.api.errors import ApiError
 from ordinal.api.public_messages import Level, Status
 from ordinal.errors import CheckFailedError, UnreachableError, UsageError
 from ordinal.exchange.hosting.engine import select_engine
+from ordinal.exchange.hosting.polling import PartitionPoller
 from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.hosting.status_client import open_status_client
 from ordinal.exchange.ledger.service.errors import HistoryUnavailableError
@@ -29,7 +30,6 @@ from ordinal.exchange.reference.published_calendar import PublishedCalendar, rea
 from ordinal.exchange.streams.api import History, HistoryRemovedError, LogError
 from ordinal.exchange.streams.search import read_last
 from ordinal.exchange.streams.venue_time import find_by_time
-from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.gateway.message_log.files import (
     ChunkKind,
     MessageLogEntry,
@@ -43,8 +43,8 @@ from ordinal.history.order_search import Reach, find_orders, parse_until, start_
 from ordinal.history.trace import trace_order
 from ordinal.history.venue_log import find_partitions, read_log_with_ends
 from ordinal.http.limits import HttpLimits
-from ordinal.polling import PartitionPoller
-from ordinal.times import MICROSECOND_NS, UtcNs
+from ordinal.runtime.reasons import reason_of
+from ordinal.runtime.times import MICROSECOND_NS, UtcNs
 from ordinal.web.console.log_queries import BalancesQuery, BookQuery, CalendarQuery, LogQuery, MessagesQuery, TraceQuery
 from ordinal.web.console.operator_responses import (
     MatchRow,

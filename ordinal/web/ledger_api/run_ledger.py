@@ -18,7 +18,6 @@ from msgspec.structs import replace
 from ordinal.api.errors import ApiError
 from ordinal.api.ledger.calls import LedgerCall, RelayedReply
 from ordinal.api.ledger.responses import Error
-from ordinal.api.tasks import start_awaited
 from ordinal.exchange.hosting.engine import Relay, select_engine
 from ordinal.exchange.hosting.process_config import LedgerServiceEntry, ProcessConfig, SupervisionLimits
 from ordinal.exchange.hosting.safe_mode_request import has_request
@@ -49,6 +48,7 @@ from ordinal.http.routes import CsvFile, Route
 from ordinal.http.sites import Site, list_hosts
 from ordinal.http.tokens import Tokens, authenticate
 from ordinal.http.wrong_tokens import WrongTokens
+from ordinal.runtime.tasks import start_awaited
 from ordinal.web.ledger_api.routes import ROUTES, Context, answer_call, build_document, convert_ledger_errors
 from ordinal.web.ledger_api.statement_job import StatementBuilder
 

@@ -27,7 +27,7 @@ from ordinal.exchange.records.trading.entities import Token
 from ordinal.exchange.reference.published_calendar import read_calendar
 from ordinal.exchange.streams.api import History, HistoryRemovedError, LogError
 from ordinal.exchange.streams.venue_time import Timeline, find_by_time
-from ordinal.times import UtcNs
+from ordinal.runtime.times import UtcNs
 
 
 class _Row(NamedTuple):

@@ -16,7 +16,6 @@ from aiohttp import WSCloseCode, WSMsgType, web
 from ordinal.api import member_messages as messages
 from ordinal.api.errors import TEMPORARY_CODES, ApiError
 from ordinal.api.member_messages import REMEDIES, Authenticate, Identifier, OrderRequest, RequestError
-from ordinal.api.tasks import start_awaited
 from ordinal.exchange.fair_queue import PacedQueue
 from ordinal.exchange.records.trading.news import NewsDelivered
 from ordinal.exchange.records.trading.user_feed import NotDelivered, UserFeedPayload, decode_user_feed
@@ -25,6 +24,7 @@ from ordinal.http.application import attempt_secret, to_api_error
 from ordinal.http.connections import MeteredWebSocket, gather_output, get_share, renew_connection
 from ordinal.http.schemas import decode_body
 from ordinal.http.tokens import check_role, name_holder
+from ordinal.runtime.tasks import start_awaited
 from ordinal.web.member_api.members import TokenAccess, present_member
 from ordinal.web.member_api.order_desk import OrderDesk
 from ordinal.web.member_api.presenter import present_event, present_loss, present_news

@@ -17,10 +17,10 @@ from ordinal.config.venue import Venue
 from ordinal.exchange.hosting.engine import Relay
 from ordinal.exchange.operating_system import connect_unix
 from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.gateway.transport.hop import HOP_INSTANCE, Hello, TunnelOffer, Welcome, locate_hop_socket
 from ordinal.gateway.transport.tunnel import KEY_BYTES, Tunnel, Tunnels
 from ordinal.monitor.monitor import Monitor
+from ordinal.runtime.reasons import reason_of
 
 log = logger()
 

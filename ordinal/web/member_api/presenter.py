@@ -24,7 +24,7 @@ from ordinal.exchange.records.trading.order_entry import (
 )
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.gateway.messages.value_texts import UNIT_TEXTS, average_price
-from ordinal.times import MICROSECOND_NS
+from ordinal.runtime.times import MICROSECOND_NS
 from ordinal.web.member_api.reject_texts import describe_reject, explain_scripted_reject
 
 OrderState = tape.OrderReport | tape.OrderRejected

@@ -36,7 +36,7 @@ from ordinal.exchange.streams.api import (
     retry_until_connected,
 )
 from ordinal.gateway.sessions.journal_reader import find_first_retained, read_records, read_retained
-from ordinal.times import UtcNs
+from ordinal.runtime.times import UtcNs
 from ordinal.web.member_api.presenter import OrderState, describe_loss, present_loss
 
 MEMBER_HISTORY = 1_000

@@ -10,7 +10,7 @@ from ordinal.gateway.fix.codec.messages import Message
 from ordinal.gateway.fix.dictionary import tags
 from ordinal.gateway.fix.dictionary.tags import Tag
 from ordinal.gateway.messages.value_texts import ORDER_TYPE_CODES
-from ordinal.times import UtcNs
+from ordinal.runtime.times import UtcNs
 from ordinal.web.member_api.presenter import ORDER_TYPES, SELF_TRADE_MODES, SELL_SIDES, TIMES_IN_FORCE
 
 _SIDES = {None: None, "buy": "1", "sell": "2"}

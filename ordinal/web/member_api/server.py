@@ -17,7 +17,7 @@ from ordinal.http.limits import HttpLimits, RequestLimits
 from ordinal.http.routes import CsvFile, Route
 from ordinal.http.tokens import authenticate, check_role, read_secret
 from ordinal.monitor.monitor import Monitor
-from ordinal.times import MonotonicNs
+from ordinal.runtime.times import MonotonicNs
 from ordinal.web.member_api.connection import MEMBER_MESSAGE_BYTES, MemberConnection
 from ordinal.web.member_api.members import Members, TokenAccess
 from ordinal.web.member_api.news import NEWS_ROUTE, NewsContext

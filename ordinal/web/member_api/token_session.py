@@ -6,10 +6,8 @@ from contextlib import contextmanager
 from typing import NamedTuple, cast
 
 from ordinal.api.errors import ApiError
-from ordinal.api.tasks import log_failure, spawn
 from ordinal.exchange.record_text import printable
 from ordinal.exchange.records.trading import trade_tape as tape
-from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.gateway.fix.codec.fields import MICROSECOND_DECIMALS
 from ordinal.gateway.fix.codec.messages import Message
 from ordinal.gateway.fix.dictionary.data_dictionary import DataDictionary
@@ -21,6 +19,8 @@ from ordinal.gateway.fix.session.state import SequenceState
 from ordinal.gateway.initiator import Initiator
 from ordinal.gateway.sessions.credentials import TOKEN_HASH_PREFIX
 from ordinal.gateway.transport.tunnel import Tunnel
+from ordinal.runtime.reasons import reason_of
+from ordinal.runtime.tasks import log_failure, spawn
 from ordinal.web.member_api.gateways import Gateways
 from ordinal.web.member_api.reject_texts import translate
 from ordinal.web.member_api.reports import MemberReports

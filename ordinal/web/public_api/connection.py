@@ -9,7 +9,6 @@ from contextlib import suppress
 from aiohttp import WSCloseCode, WSMsgType, web
 
 from ordinal.api.errors import ApiError
-from ordinal.api.tasks import start_awaited
 from ordinal.exchange.operating_system import set_send_timeout
 from ordinal.exchange.records.trading.entities import Token
 from ordinal.exchange.telemetry.log import logger
@@ -17,6 +16,7 @@ from ordinal.http.connections import MeteredWebSocket, get_share, renew_connecti
 from ordinal.http.disconnects import Disconnect, Disconnects
 from ordinal.http.limits import HttpLimits
 from ordinal.http.tokens import SUBPROTOCOL, name_holder
+from ordinal.runtime.tasks import start_awaited
 from ordinal.web.public_api.subscriptions import WebSocketSubscriber, parse_message
 from ordinal.web.public_api.whole_books import WholeBooks
 

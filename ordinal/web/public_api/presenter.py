@@ -21,7 +21,7 @@ from ordinal.exchange.records.trading.order_entry import Side
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.http.routes import encode_slice
-from ordinal.times import SECOND_NS
+from ordinal.runtime.times import SECOND_NS
 
 SLICE_LEVELS = 1_000
 """The most price levels of one side that are presented at once."""

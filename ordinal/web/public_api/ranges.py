@@ -21,7 +21,7 @@ from ordinal.exchange.market_data.summary import RECENT_TRADES
 from ordinal.exchange.record_text import time_text
 from ordinal.exchange.records.trading.entities import Units
 from ordinal.exchange.records.trading.market_data import PublicTrade
-from ordinal.times import SECOND_NS, UtcNs
+from ordinal.runtime.times import SECOND_NS, UtcNs
 from ordinal.web.public_api.presenter import (
     INTERVALS,
     MarketPresenter,

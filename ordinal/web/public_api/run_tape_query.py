@@ -22,7 +22,7 @@ from ordinal.exchange.reference.amendments import find_amendment, read_amendment
 from ordinal.exchange.streams.api import History, HistoryRemovedError, LogError
 from ordinal.exchange.streams.search import find_first
 from ordinal.exchange.streams.venue_time import Timeline
-from ordinal.times import UtcNs
+from ordinal.runtime.times import UtcNs
 from ordinal.web.public_api.presenter import INTERVALS, present_candle, present_trade
 from ordinal.web.public_api.ranges import Place, TapeQuery, TapeSource
 from ordinal.web.public_api.stored_candles import CheckpointReader, StoredCandles

@@ -6,7 +6,6 @@ from collections.abc import Awaitable, Callable, Mapping
 from contextlib import AsyncExitStack
 
 from ordinal.api.errors import ApiError
-from ordinal.api.tasks import start_awaited
 from ordinal.api.time_limits import MEMBER_QUERY_TIMEOUT_S
 from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.market_data.feed import Listener, MarketDataFeed, MarketDataLimits
@@ -14,9 +13,10 @@ from ordinal.exchange.market_data.updates import InstrumentUpdate
 from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.streams.api import StreamClient, is_unexpected
 from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.reasons import kind_and_reason
 from ordinal.http.child_query import QueryRunner
-from ordinal.times import MonotonicNs
+from ordinal.runtime.reasons import kind_and_reason
+from ordinal.runtime.tasks import start_awaited
+from ordinal.runtime.times import MonotonicNs
 from ordinal.web.public_api.presenter import MarketPresenter
 from ordinal.web.public_api.ranges import TapeQuery
 from ordinal.web.public_api.run_tape_query import encode_page

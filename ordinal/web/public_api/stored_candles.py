@@ -22,7 +22,7 @@ from ordinal.exchange.reference.amendments import AmendmentIndex, find_amendment
 from ordinal.exchange.streams.api import History, LogError
 from ordinal.exchange.streams.search import find_first
 from ordinal.exchange.streams.venue_time import Timeline
-from ordinal.times import UtcNs
+from ordinal.runtime.times import UtcNs
 from ordinal.web.public_api.ranges import TapeQuery, TapeSource
 
 

@@ -13,9 +13,9 @@ from ordinal.api.errors import ApiError
 from ordinal.exchange.market_data.state import FULL_DEPTH
 from ordinal.exchange.market_data.updates import InstrumentUpdate
 from ordinal.exchange.record_text import time_text
-from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.gateway.transport.eviction import site_of
-from ordinal.times import UtcNs
+from ordinal.runtime.reasons import reason_of
+from ordinal.runtime.times import UtcNs
 from ordinal.web.public_api.presenter import InstrumentPresenter, MarketPresenter
 
 WEBSOCKET_UPDATE_WORK = 20_000

@@ -18,7 +18,7 @@ from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.local.client import LocalClient
 from ordinal.exchange.streams.local.sequencer import Sequencer
 from ordinal.exchange.streams.local.storage.disk import DISK, Disk
-from ordinal.times import SECOND_NS
+from ordinal.runtime.times import SECOND_NS
 from tests.exchange.decoding.echo import Echo
 from tests.kit.local_streams import address, append, sequencer, started
 from tests.kit.waiting import until

@@ -2,7 +2,7 @@
 
 from ordinal.exchange.decoding.runner import CutSchedule
 from ordinal.exchange.records.positions import Position
-from ordinal.times import LogTimeNs
+from ordinal.runtime.times import LogTimeNs
 
 SECOND = 1_000_000_000
 

@@ -8,7 +8,7 @@ from ordinal.exchange.decoding.decisions import NO_DECISIONS, Decisions, Version
 from ordinal.exchange.decoding.runner import under_quarantine
 from ordinal.exchange.records.platform.decoder_commands import DecoderActivated, DecoderSuspended, PositionQuarantined
 from ordinal.exchange.records.positions import End, Position, Record, StreamPosition
-from ordinal.times import LogTimeNs
+from ordinal.runtime.times import LogTimeNs
 from tests.exchange.decoding.echo import Echo
 from tests.exchange.decoding.echo_venue import echo_replica, echo_venue
 from tests.kit.decoders import rederive

@@ -5,7 +5,7 @@ import pytest
 from ordinal.exchange.decoding.runner import DecoderCrashedError, Output, Runner
 from ordinal.exchange.records.positions import End, Position, Record, StreamPosition
 from ordinal.exchange.streams.api import ReadRun
-from ordinal.times import LogTimeNs
+from ordinal.runtime.times import LogTimeNs
 from tests.exchange.decoding.echo import Echo
 from tests.kit.decoders import Derived, rederive
 

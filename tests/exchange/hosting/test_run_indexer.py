@@ -20,8 +20,8 @@ from ordinal.exchange.streams.jetstream.connection import Connection
 from ordinal.exchange.streams.jetstream.log_admin import build_log_config, call_api, prepare_logs
 from ordinal.exchange.streams.jetstream.messages import Append, Difference
 from ordinal.exchange.telemetry.status import IndexerStatus, LinkStatus, ReplicaDifference
+from ordinal.runtime.times import LogTimeNs
 from ordinal.supervisor.node import write_process_config
-from ordinal.times import LogTimeNs
 from tests.exchange.streams.jetstream.logs import LogWriter
 from tests.kit.nats_cluster import ADMIN, NatsCluster
 

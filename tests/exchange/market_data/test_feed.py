@@ -19,7 +19,7 @@ from ordinal.exchange.records.trading.market_data import (
 from ordinal.exchange.records.trading.order_entry import Side
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.streams.api import ReadRun
-from ordinal.times import MonotonicNs
+from ordinal.runtime.times import MonotonicNs
 
 SECOND = 10**9
 CENTS = InstrumentDefined("ALFA", (1, 2, 1, 0), 100, None, "ALFA", "USD")

@@ -14,7 +14,7 @@ from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.reference_data import InstrumentDelisted, LimitSet
 from ordinal.exchange.records.trading.rules import LATEST_RULES, RULES, Rules
 from ordinal.exchange.records.trading.trade_tape import Trade
-from ordinal.times import SECOND_NS
+from ordinal.runtime.times import SECOND_NS
 from tests.exchange.market_data.market import Market
 from tests.kit.decoders import decode_snapshot, encode_snapshot
 from tests.kit.records import UNITS, instrument_set, participant_set

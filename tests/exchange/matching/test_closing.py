@@ -20,7 +20,7 @@ from ordinal.exchange.records.trading.reference_data import (
 )
 from ordinal.exchange.records.trading.rules import LATEST_RULES, RULES, Rules
 from ordinal.exchange.records.trading.terms import Terms
-from ordinal.times import DAY_NS, SECOND_NS
+from ordinal.runtime.times import DAY_NS, SECOND_NS
 from tests.exchange.market_data.market import Market
 from tests.kit.records import UNITS, calendar_set, instrument_set, participant_set
 from tests.kit.symbol_partition import BUY, DAY, LIMIT, MARKET, SELL, time_of

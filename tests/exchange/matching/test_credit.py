@@ -15,7 +15,7 @@ from ordinal.exchange.records.trading.order_entry import (
     SessionConnected,
     SessionDisconnected,
 )
-from ordinal.times import DAY_NS, SECOND_NS
+from ordinal.runtime.times import DAY_NS, SECOND_NS
 from tests.exchange.matching.credit_market import ORDERS, CreditMarket, texts
 from tests.kit.records import UNITS, day_end_at, instrument_set, participant_set
 from tests.kit.symbol_partition import BUY, FOK, IOC, SELL, CreditPartition, exact, outcomes, shortfall

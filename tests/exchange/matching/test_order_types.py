@@ -16,7 +16,7 @@ from ordinal.exchange.records.trading.order_entry import (
 from ordinal.exchange.records.trading.reference_data import InstrumentDelisted
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.exchange.records.trading.trade_tape import CancelReason, OrderCanceled, OrderTriggered, Trade
-from ordinal.times import DAY_NS
+from ordinal.runtime.times import DAY_NS
 from tests.kit.records import UNITS, day_end_at, instrument_set, participant_set
 from tests.kit.symbol_partition import (
     BUY,

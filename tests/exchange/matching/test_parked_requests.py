@@ -20,7 +20,7 @@ from ordinal.exchange.records.trading.order_entry import (
     TimeInForce,
 )
 from ordinal.exchange.records.trading.reference_data import InstrumentDelisted, LimitSet, ResultAnnounced
-from ordinal.times import DAY_NS, SECOND_NS
+from ordinal.runtime.times import DAY_NS, SECOND_NS
 from tests.exchange.matching.credit_market import ORDERS, CreditMarket, texts
 from tests.kit.records import day_end_at, instrument_set, new_order, participant_set
 from tests.kit.symbol_partition import BUY, DAY, GTC, IOC, LIMIT, SELL

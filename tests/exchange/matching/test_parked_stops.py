@@ -10,7 +10,7 @@ from ordinal.exchange.records.trading.operator_commands import (
 )
 from ordinal.exchange.records.trading.order_entry import OrdStatus
 from ordinal.exchange.records.trading.rules import Rules
-from ordinal.times import SECOND_NS
+from ordinal.runtime.times import SECOND_NS
 from tests.exchange.matching.credit_market import CreditMarket, texts
 from tests.kit.records import participant_set
 from tests.kit.symbol_partition import BUY, DAY, FOK, SELL

@@ -15,7 +15,7 @@ from ordinal.exchange.records.trading.order_entry import CancelOrder, PossDupReq
 from ordinal.exchange.records.trading.reference_data import InstrumentDelisted, LimitSet
 from ordinal.exchange.records.trading.trade_tape import Trade, decode_tape
 from ordinal.exchange.records.trading.user_feed import Fill
-from ordinal.times import LogTimeNs
+from ordinal.runtime.times import LogTimeNs
 from tests.kit.records import TRADE, half, new_order
 from tests.laws.programs import apply_all, program
 

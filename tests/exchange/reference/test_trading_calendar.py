@@ -14,7 +14,7 @@ from ordinal.exchange.records.kinds import Kind
 from ordinal.exchange.records.trading.phases import ZoneOffsets
 from ordinal.exchange.records.trading.reference_data import CalendarSet, decode_reference_data
 from ordinal.exchange.reference.trading_calendar import TradingCalendar, to_date_number
-from ordinal.times import DAY_NS
+from ordinal.runtime.times import DAY_NS
 from tests.kit.records import calendar_set
 
 HOUR = DAY_NS // 24

@@ -16,7 +16,7 @@ from ordinal.gateway.fix.dictionary.tags import Version
 from ordinal.gateway.messages.dictionary.wire_format import Dialect
 from ordinal.gateway.sessions.delivery.feed_reader import CommitLevels
 from ordinal.gateway.sessions.owned_session import OwnedSession
-from ordinal.times import DAY_NS
+from ordinal.runtime.times import DAY_NS
 from tests.gateway.drop_copy.copies import as_resent, report, trade
 from tests.kit.dictionaries import own_dictionaries, stock_dictionaries, validate_frame
 from tests.kit.fix_client import LOGON, FixClient, numbers, values

@@ -13,7 +13,7 @@ from ordinal.exchange.streams.api import LogError
 from ordinal.exchange.telemetry.status import UnreadReports
 from ordinal.gateway.clock import instant
 from ordinal.gateway.drop_copy import application, unread
-from ordinal.times import DAY_NS, SECOND_NS, Instant
+from ordinal.runtime.times import DAY_NS, SECOND_NS, Instant
 from tests.gateway.drop_copy.copies import trade
 from tests.gateway.sessions.delivery.segments import remove, report_only_segments, reports_in_closed_segments
 from tests.kit.fix_client import FixClient, values

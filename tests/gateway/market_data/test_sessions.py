@@ -13,7 +13,7 @@ from ordinal.exchange.records.trading import clock, operator_commands, reference
 from ordinal.exchange.records.trading.operator_commands import InstrumentHalted
 from ordinal.gateway.market_data import application
 from ordinal.gateway.run_gateway import Gateway
-from ordinal.times import SECOND_NS, Instant
+from ordinal.runtime.times import SECOND_NS, Instant
 from tests.gateway.market_data.books import BID, RebuiltBook, parse_refresh
 from tests.kit.fix_client import FixClient, numbers
 from tests.kit.in_process_venue import NEVER_STALE_MS, PASSWORD_HASH, Venue, venue

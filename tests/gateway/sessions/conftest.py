@@ -4,7 +4,7 @@ import pytest
 
 from ordinal.gateway import run_gateway
 from ordinal.gateway.clock import instant
-from ordinal.times import Instant
+from ordinal.runtime.times import Instant
 
 _A_DAY_NS = 86_400 * 1_000_000_000
 

@@ -5,7 +5,7 @@ from structlog.testing import CapturingLogger
 
 from ordinal.exchange.telemetry.status import RejectedLogon
 from ordinal.gateway.transport import reject_history
-from ordinal.times import SECOND_NS
+from ordinal.runtime.times import SECOND_NS
 
 
 def test_log_lines_are_bounded_for_each_session_and_code(monkeypatch: pytest.MonkeyPatch) -> None:

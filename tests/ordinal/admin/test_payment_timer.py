@@ -9,10 +9,10 @@ import pytest
 from ordinal.admin import service
 from ordinal.admin.result_rules import plan_due_results
 from ordinal.config.deployment import Deployment
+from ordinal.exchange.hosting.polling import PollResult
 from ordinal.exchange.records.trading.reference_data import InstrumentDelisted, RefdataRecord, ResultAnnounced
 from ordinal.exchange.telemetry.status import KillSwitchStatus, TradingStatus
-from ordinal.polling import PollResult
-from ordinal.times import SECOND_NS
+from ordinal.runtime.times import SECOND_NS
 from tests.kit.configs import demo_venue
 from tests.ordinal.monitor.demo_status import round_at
 from tests.ordinal.web.applications import create_monitor

@@ -15,7 +15,7 @@ from ordinal.exchange.records.trading.entities import Instrument
 from ordinal.exchange.records.trading.reference_data import InstrumentDelisted, PaymentHeld, ResultAnnounced
 from ordinal.exchange.records.trading.rules import LATEST_RULES, Rules
 from ordinal.exchange.reference.venue_state import VenueState
-from ordinal.times import SECOND_NS
+from ordinal.runtime.times import SECOND_NS
 from tests.kit.configs import demo_venue
 
 NOW_S = 1_800_000_000

@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from ordinal.backup import hash_files
+from ordinal.backup.commands import hash_files
 from ordinal.cli.app import run_command
 from ordinal.exchange.hosting.engine import open_local_history
 from ordinal.exchange.hosting.local_storage import find_unaccepted_damage
@@ -112,7 +112,7 @@ def test_last_of_five_backups_is_restored_alone(ordinal: Command, history: str) 
 @pytest.mark.long
 def test_workers_continue_the_audit(ordinal: Command, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("ordinal.history.audit.workers.MIN_RECORDS", 0)
-    monkeypatch.setattr("ordinal.backup.count_usable_cpus", lambda: 4)
+    monkeypatch.setattr("ordinal.backup.commands.count_usable_cpus", lambda: 4)
     run_day()
     assert count_compared(back_up(ordinal, 2)) == ONE_DAY
 

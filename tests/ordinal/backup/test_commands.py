@@ -11,7 +11,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from ordinal.backup import hash_files
+from ordinal.backup.commands import hash_files
 from ordinal.cli.app import run_command
 from ordinal.config.loader import load_venue
 from ordinal.errors import UnreachableError
@@ -42,7 +42,7 @@ def ordinal(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.Capt
         return code, "".join(capsys.readouterr())
 
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr("ordinal.backup.count_usable_cpus", lambda: 1)
+    monkeypatch.setattr("ordinal.backup.commands.count_usable_cpus", lambda: 1)
     write_demo(tmp_path)
     asyncio.run(write_derived_log(tmp_path / "data", []))
     with Path("data", SEGMENT).open("ab") as segment:
@@ -139,7 +139,7 @@ def test_backup_waits_until_its_records_are_settled(
         epoch, levels = first_epoch + reply[0] - 1, {"committed:1": reply[1]}
         return [PartitionStatus(name="sym-1", epoch=epoch, levels=levels, streams=1, last_append=0)]
 
-    monkeypatch.setattr("ordinal.backup.fetch_partitions", fetch_partitions)
+    monkeypatch.setattr("ordinal.backup.commands.fetch_partitions", fetch_partitions)
     code, output = ordinal("backup", "venue.toml", "second", "--data", "data")
     assert (code, output.startswith(error), list(pending)) == (1 if error else 0, True, [])
 
@@ -195,7 +195,7 @@ def test_interrupted_restore_must_be_repeated(ordinal: Command, monkeypatch: pyt
         raise OSError(errno.ENOSPC, "No space left on device")
 
     with monkeypatch.context() as patch:
-        patch.setattr("ordinal.backup.save_accepted_losses", fill_disk)
+        patch.setattr("ordinal.backup.commands.save_accepted_losses", fill_disk)
         assert ordinal(*RESTORE)[0] == 1
     assert ordinal("run", "venue.toml", "--data", "restored") == (
         2, "--data restored: its restore was interrupted; repeat ordinal restore\n",
@@ -211,7 +211,7 @@ def test_restore_checks_the_config_and_the_clock(
     assert ordinal(*RESTORE) == (2, 'venue.toml: venue.name: "other", but backup is a backup of "demo"\n')
     write_demo(tmp_path, ('tick = "0.01"', 'tick = "0.05"'))
     with monkeypatch.context() as patch:
-        patch.setattr("ordinal.backup.time", SimpleNamespace(time_ns=lambda: 1))
+        patch.setattr("ordinal.backup.commands.time", SimpleNamespace(time_ns=lambda: 1))
         assert "which is ahead of the clock" in ordinal(*RESTORE)[1]
     assert "venue.toml has changed since the backup; the earlier one is in backup/config\n" in ordinal(*RESTORE)[1]
 

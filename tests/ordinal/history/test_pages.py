@@ -15,7 +15,7 @@ from ordinal.exchange.streams.local.replication.repair import AcceptedLoss
 from ordinal.exchange.streams.retention import ARCHIVE, REMOVE
 from ordinal.history import pages
 from ordinal.history.pages import PageReader
-from ordinal.times import LogTimeNs
+from ordinal.runtime.times import LogTimeNs
 from tests.exchange.streams.contract.conftest import engine
 from tests.exchange.streams.contract.engines import STREAM, Engine, LocalEngine
 from tests.exchange.streams.local.storage import sealed_log

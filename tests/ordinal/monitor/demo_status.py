@@ -3,6 +3,7 @@
 from pathlib import Path
 
 from ordinal.config.process_plan import plan_processes
+from ordinal.exchange.hosting.polling import NOT_POLLED, PollResult
 from ordinal.exchange.hosting.process_config import ProcessConfig, Role
 from ordinal.exchange.hosting.status_client import NODE
 from ordinal.exchange.records.trading.rules import LATEST_RULES
@@ -23,7 +24,6 @@ from ordinal.exchange.telemetry.status import (
     SequencerStatus,
     SessionStatus,
 )
-from ordinal.polling import NOT_POLLED, PollResult
 from tests.kit.configs import demo_venue
 
 ACME_SESSION = SessionStatus("ACME-1", "gateway-1", "ACME", "order_entry", "sym-1", False, None, None, 0)

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import plan_processes
+from ordinal.exchange.hosting.polling import PollResult
 from ordinal.exchange.telemetry.status import (
     ChildStatus,
     DecoderHostStatus,
@@ -31,7 +32,6 @@ from ordinal.exchange.telemetry.status import (
 from ordinal.monitor.health import HealthEvaluator
 from ordinal.monitor.metrics import VenueCollector
 from ordinal.monitor.pipeline import PipelineObserver
-from ordinal.polling import PollResult
 from tests.kit.configs import CONFIGS
 from tests.ordinal.monitor.demo_status import decoder_status, process_status
 

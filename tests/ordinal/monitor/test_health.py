@@ -8,6 +8,7 @@ from functools import partial
 import pytest
 from msgspec import structs, to_builtins
 
+from ordinal.exchange.hosting.polling import PollResult
 from ordinal.exchange.hosting.process_config import CommitterEntry, Role
 from ordinal.exchange.hosting.status_client import NODE
 from ordinal.exchange.telemetry.status import (
@@ -27,7 +28,6 @@ from ordinal.exchange.telemetry.status import (
     ReplicaDifference,
 )
 from ordinal.monitor.health import HealthEvaluator
-from ordinal.polling import PollResult
 from tests.ordinal.monitor.demo_status import decoder_status, monitor_config, process_status, round_at
 
 Round = dict[str, PollResult]

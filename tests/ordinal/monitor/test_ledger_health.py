@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import plan_processes
+from ordinal.exchange.hosting.polling import PollResult
 from ordinal.exchange.records.ledger.names import SYSTEM_ACCOUNTS
 from ordinal.exchange.telemetry.status import (
     DecoderHostStatus,
@@ -18,7 +19,6 @@ from ordinal.exchange.telemetry.status import (
 )
 from ordinal.monitor.health import HealthEvaluator
 from ordinal.monitor.metrics import VenueCollector
-from ordinal.polling import PollResult
 from tests.kit.configs import LEDGER, demo_venue
 from tests.ordinal.monitor.demo_status import decoder_status, monitor_config, process_status, sequencer_status
 

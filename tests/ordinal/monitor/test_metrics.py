@@ -6,6 +6,7 @@ import pytest
 from msgspec.structs import replace
 from prometheus_client import CollectorRegistry, generate_latest
 
+from ordinal.exchange.hosting.polling import PollResult
 from ordinal.exchange.telemetry.status import (
     CheckpointStatus,
     DecoderHostStatus,
@@ -18,7 +19,6 @@ from ordinal.exchange.telemetry.status import (
 from ordinal.gateway.messages.rejects import CODES
 from ordinal.monitor.health import HealthEvaluator
 from ordinal.monitor.metrics import VenueCollector
-from ordinal.polling import PollResult
 from tests.ordinal.monitor.demo_status import ACME_SESSION, monitor_config, round_at
 
 

@@ -8,12 +8,12 @@ from msgspec.structs import replace
 
 from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import plan_processes
+from ordinal.exchange.hosting.polling import NOT_POLLED, PollResult
 from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.hosting.status_client import NODE
 from ordinal.exchange.telemetry.status import ChildStatus, NodeStatus, ProcessState
 from ordinal.monitor.health import HealthEvaluator
 from ordinal.monitor.pipeline import Component, Pipeline, PipelineObserver
-from ordinal.polling import NOT_POLLED, PollResult
 from tests.kit.configs import CLEARING_DEMO, LEDGER, PROJECTIONS, write_demo
 from tests.ordinal.monitor.demo_status import ACME_SESSION, monitor_config, round_at
 

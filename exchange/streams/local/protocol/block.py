@@ -15,8 +15,8 @@ from ordinal.exchange.records.codec import MAX_INT
 from ordinal.exchange.records.platform.bindings import StreamBound, decode_binding
 from ordinal.exchange.records.positions import Count, End, Epoch, Position, StreamEnd, StreamPosition
 from ordinal.exchange.streams.api import ReadGapError, ReadRun
-from ordinal.exchange.telemetry.reasons import reason_of
-from ordinal.times import LogTimeNs
+from ordinal.runtime.reasons import reason_of
+from ordinal.runtime.times import LogTimeNs
 
 FORMAT_VERSION = 1
 BINDING_STREAM = "streams"

@@ -7,7 +7,6 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Protocol, cast
 
-from ordinal.api.tasks import spawn
 from ordinal.exchange.operating_system import unix_address
 from ordinal.exchange.records.positions import End
 from ordinal.exchange.streams.api import LogError
@@ -24,8 +23,9 @@ from ordinal.exchange.streams.local.protocol.wire import (
 )
 from ordinal.exchange.streams.local.storage.log_table import LogState, SequencerStart, shared_end
 from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.reasons import reason_of, system_reason_of
 from ordinal.exchange.telemetry.status import CommitterLinkStatus
+from ordinal.runtime.reasons import reason_of, system_reason_of
+from ordinal.runtime.tasks import spawn
 
 _FIRST_RETRY_S = 0.02
 _MAX_RETRY_S = 0.5

@@ -31,8 +31,8 @@ from ordinal.exchange.streams.local.storage.log_table import (
 )
 from ordinal.exchange.streams.venue_time import TOLERANCE_NS
 from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.reasons import reason_of
-from ordinal.times import MICROSECOND_NS, SECOND_NS, LogTimeNs, UtcNs
+from ordinal.runtime.reasons import reason_of
+from ordinal.runtime.times import MICROSECOND_NS, SECOND_NS, LogTimeNs, UtcNs
 
 _HAS_RUN = "has-run"
 """A marker file beside the log of a venue that has started successfully."""

@@ -12,7 +12,7 @@ from ordinal.exchange.streams.local.storage.log import Log
 from ordinal.exchange.streams.local.storage.log_reader import LogReader
 from ordinal.exchange.streams.local.storage.log_table import SequencerStart
 from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.runtime.reasons import reason_of
 
 CATALOG_FILE = "catalog"
 _POLL_S = 10.0

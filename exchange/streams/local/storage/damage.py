@@ -23,7 +23,7 @@ from ordinal.exchange.streams.local.storage.segment import (
     read_blocks,
     segment_header,
 )
-from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.runtime.reasons import reason_of
 
 _SEARCH_BYTES = 64 * 1024
 _MARKER = re.compile(r"\.lost-(\d+)-(\d+)")

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from ordinal.exchange.operating_system import sync_data
-from ordinal.files import make_directory, sync_directory
+from ordinal.runtime.files import make_directory, sync_directory
 
 
 class Worker:

@@ -24,7 +24,7 @@ from ordinal.exchange.streams.local.storage.segment import (
     segment_path,
 )
 from ordinal.exchange.telemetry.log import logger
-from ordinal.times import LogTimeNs
+from ordinal.runtime.times import LogTimeNs
 
 RESTORING_MARKER = "filling"
 """A marker file that exists while a log is being restored from another disk."""

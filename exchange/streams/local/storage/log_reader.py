@@ -42,7 +42,7 @@ from ordinal.exchange.streams.local.storage.segment import (
     read_blocks,
     read_index_file,
 )
-from ordinal.exchange.telemetry.reasons import reason_of
+from ordinal.runtime.reasons import reason_of
 
 TURN_COST = 512 * 1024
 """The `read_cost` after which the sequencer interrupts one reader, and serves the others."""

@@ -21,7 +21,7 @@ import msgspec
 from ordinal.exchange.records.platform.bindings import StreamOwned, decode_binding
 from ordinal.exchange.records.positions import End, Epoch, Position, StreamEnd, StreamPosition, skip_lost
 from ordinal.exchange.streams.local.protocol.block import BINDING_NUMBER, BINDING_STREAM, HEADER_SIZE, BlockHeader, Run
-from ordinal.times import LogTimeNs
+from ordinal.runtime.times import LogTimeNs
 
 INDEX_GRAIN = 64 * 1024
 """An index has at most one entry per partition or stream in this many bytes of log."""

@@ -38,9 +38,9 @@ from ordinal.exchange.streams.retention import (
     parse_checkpoint_stream,
 )
 from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.exchange.telemetry.status import RetentionStatus
-from ordinal.times import SECOND_NS, UtcNs
+from ordinal.runtime.reasons import reason_of
+from ordinal.runtime.times import SECOND_NS, UtcNs
 
 POLL_S = 10.0
 log = logger()

@@ -13,13 +13,13 @@ from pathlib import Path
 
 import msgspec
 
-from ordinal.api.tasks import wait_for_first
 from ordinal.exchange.streams.local.storage.damage import Damage, verify_segment
 from ordinal.exchange.streams.local.storage.hints import load_hint, save_hint
 from ordinal.exchange.streams.local.storage.log_reader import LogReader
 from ordinal.exchange.streams.local.storage.segment import Segment
 from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.reasons import kind_and_reason
+from ordinal.runtime.reasons import kind_and_reason
+from ordinal.runtime.tasks import wait_for_first
 
 _STEP_BYTES = 8 * 1024
 """Bytes verified between pauses. The scrub shares its loop with the order path."""

@@ -4,7 +4,7 @@ import pytest
 
 from ordinal.exchange.records.positions import End, Position, StreamPosition
 from ordinal.exchange.streams.api import SETTLED, StreamClient
-from ordinal.times import LogTimeNs
+from ordinal.runtime.times import LogTimeNs
 from tests.exchange.streams.contract.engines import Engine
 from tests.kit.local_streams import Recorder
 

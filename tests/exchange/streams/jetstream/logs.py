@@ -27,7 +27,7 @@ from ordinal.exchange.streams.jetstream.retainer import NatsRetainer
 from ordinal.exchange.streams.jetstream.tailer import LogTailer
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.retention import REMOVE, Retention
-from ordinal.times import LogTimeNs
+from ordinal.runtime.times import LogTimeNs
 from tests.kit.nats_cluster import ADMIN
 
 PARTITIONS = ("command", "state", "session", "sym-1", "user-1")

@@ -9,7 +9,7 @@ import pytest
 from ordinal.exchange.records.positions import StreamPosition
 from ordinal.exchange.streams.jetstream.cut import READINGS, Writers, find_crossing, select_ends
 from ordinal.exchange.streams.jetstream.messages import Append, Claim, NatsLogEntry
-from ordinal.times import LogTimeNs
+from ordinal.runtime.times import LogTimeNs
 
 PARTITIONS = ("command", "state", "session", "sym-1", "sym-2", "user-1", "clearing")
 INPUTS = {"tape": "sym-1", "reports": "sym-1", "trades": "sym-1", "credit": "clearing"}

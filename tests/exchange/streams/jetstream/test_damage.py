@@ -17,7 +17,7 @@ from ordinal.exchange.streams.jetstream.log_admin import call_api
 from ordinal.exchange.streams.jetstream.messages import Append, Claim
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.retention import Retention
-from ordinal.times import LogTimeNs
+from ordinal.runtime.times import LogTimeNs
 from tests.exchange.streams.jetstream.logs import LogWriter, reading_client
 from tests.kit.local_streams import Recorder
 from tests.kit.nats_cluster import ADMIN, NatsCluster, flip_bit

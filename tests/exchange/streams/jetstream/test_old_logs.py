@@ -30,7 +30,7 @@ from ordinal.exchange.streams.jetstream.messages import Append, Share
 from ordinal.exchange.streams.jetstream.retainer import NatsRetainer
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.retention import REMOVE, Retention
-from ordinal.times import LogTimeNs
+from ordinal.runtime.times import LogTimeNs
 from tests.exchange.streams.jetstream.logs import (
     PARTITIONS,
     LogWriter,

@@ -15,7 +15,7 @@ from ordinal.exchange.streams.jetstream.messages import Append, Claim
 from ordinal.exchange.streams.jetstream.store_checks import NatsScrubber
 from ordinal.exchange.telemetry.status import LogDamage
 from ordinal.history.pages import PageReader
-from ordinal.times import LogTimeNs
+from ordinal.runtime.times import LogTimeNs
 from tests.exchange.streams.jetstream.logs import (
     CHECKPOINTS,
     HOUR_NS,

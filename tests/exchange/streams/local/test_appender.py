@@ -9,7 +9,7 @@ from ordinal.exchange.streams.local import appender as appender_module
 from ordinal.exchange.streams.local.appender import Appender, RejectedRun, epoch_payloads
 from ordinal.exchange.streams.local.protocol.block import HEADER_SIZE, Run, parse_runs
 from ordinal.exchange.streams.local.storage.log_table import LoggedPartition
-from ordinal.times import LogTimeNs
+from ordinal.runtime.times import LogTimeNs
 
 
 def appender_at(end: int = 0, recent_bytes: int = 1_000_000, committers: int = 1) -> Appender:

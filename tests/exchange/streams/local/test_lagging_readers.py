@@ -17,7 +17,7 @@ from ordinal.exchange.streams.local.protocol.block import (
     parse_runs,
 )
 from ordinal.exchange.streams.local.storage.log_table import LoggedPartition
-from ordinal.times import LogTimeNs
+from ordinal.runtime.times import LogTimeNs
 from tests.kit.disks import HeldDisk
 from tests.kit.local_streams import Recorder, client, sequencer
 from tests.kit.waiting import until

@@ -10,7 +10,7 @@ from ordinal.exchange.records.positions import End, Position
 from ordinal.exchange.streams.api import SETTLED
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.local.replication.repair import AcceptedLoss
-from ordinal.times import LogTimeNs
+from ordinal.runtime.times import LogTimeNs
 from tests.kit.local_streams import Recorder, client, publish, sequencer
 
 NEXT = 1_700_000_000_000_000

@@ -25,7 +25,7 @@ from ordinal.exchange.streams.local.protocol.wire import (
     reply_frame,
 )
 from ordinal.exchange.streams.local.sequencer_peer import Peer
-from ordinal.times import LogTimeNs
+from ordinal.runtime.times import LogTimeNs
 from tests.kit.disks import HeldDisk
 from tests.kit.local_streams import Recorder, address, client, sequencer
 from tests.kit.macos import needs_linux

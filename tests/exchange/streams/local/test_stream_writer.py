@@ -8,7 +8,7 @@ from ordinal.exchange.records.positions import StreamEnd, StreamPosition
 from ordinal.exchange.streams.api import ForeignRecordsError
 from ordinal.exchange.streams.local.protocol.block import RECORD_OVERHEAD, RUN_OVERHEAD, Run
 from ordinal.exchange.streams.local.stream_writer import LostRecordsError, StreamWriter
-from ordinal.times import LogTimeNs
+from ordinal.runtime.times import LogTimeNs
 from tests.kit.local_streams import IdleConnection, client, sequencer
 
 NOW = LogTimeNs(1)

@@ -20,7 +20,7 @@ from ordinal.gateway.fix.session.settings import Limits
 from ordinal.gateway.fix.session.state import IllegalTriggerError
 from ordinal.gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
 from ordinal.gateway.messages.venue_session import create_session
-from ordinal.times import Instant
+from ordinal.runtime.times import Instant
 from tests.kit.dictionaries import validate_frame
 from tests.kit.wire import ORDER, ORDER_ENTRY, Venue, at, framed, frames, from_client, from_venue, soh, text, with_text
 

@@ -5,7 +5,7 @@ from hypothesis import strategies as st
 
 from ordinal.gateway.fix.codec.fields import Fields
 from ordinal.gateway.fix.session.events import Event, LoggedOn, ResendRequested
-from ordinal.times import Instant
+from ordinal.runtime.times import Instant
 from tests.kit.wire import ORDER, Venue, at, framed, from_client, soh
 from tests.soak import count_examples
 

@@ -10,7 +10,7 @@ from ordinal.exchange.records.trading.user_feed import FeedHeartbeat
 from ordinal.exchange.streams.api import StreamBatch
 from ordinal.gateway.limits import GatewayLimits
 from ordinal.gateway.sessions.delivery.dispatcher import ReportDispatcher
-from ordinal.times import Instant
+from ordinal.runtime.times import Instant
 from tests.gateway.sessions.delivery.detector import MS, make_detector
 
 

@@ -11,7 +11,7 @@ from ordinal.gateway.sessions.acquirer import SessionProfile
 from ordinal.gateway.sessions.context import SessionContext
 from ordinal.gateway.sessions.handler import ConnectionEnd, SessionHandler
 from ordinal.gateway.sessions.owned_session import OwnedSession
-from ordinal.times import Instant
+from ordinal.runtime.times import Instant
 from tests.kit.fix_client import values
 from tests.kit.in_process_venue import Venue
 

@@ -10,7 +10,7 @@ from ordinal.dropcopy.consumers.retention import prune
 from ordinal.dropcopy.database.schema import epochs, orders, resolutions
 from ordinal.dropcopy.errors import IngestionError
 from ordinal.dropcopy.health import assess_health, read_facts
-from ordinal.times import DAY_NS
+from ordinal.runtime.times import DAY_NS
 from tests.ordinal.dropcopy.booking.books import NOON, Books, bust, correct, fill, frame
 from tests.ordinal.dropcopy.rig import NOW
 

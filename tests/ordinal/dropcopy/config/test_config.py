@@ -9,7 +9,7 @@ import pytest
 from ordinal.dropcopy.config import ResetCalendar, load_config
 from ordinal.dropcopy.database.store import Database
 from ordinal.dropcopy.errors import InvalidInputError
-from ordinal.times import SECOND_NS
+from ordinal.runtime.times import SECOND_NS
 from tests.ordinal.dropcopy.rig import CONFIG, NOW, make_config
 
 

@@ -6,7 +6,7 @@ from ordinal.dropcopy.recorder.recorder import build_settings
 from ordinal.dropcopy.recorder.recording import Recording
 from ordinal.gateway.fix.codec.fields import timestamp_text
 from ordinal.gateway.fix.session.session import Session
-from ordinal.times import Instant
+from ordinal.runtime.times import Instant
 from tests.kit.fix_client import framed
 from tests.ordinal.dropcopy.rig import NOW, make_config
 

@@ -17,7 +17,7 @@ from ordinal.exchange.streams.local.protocol.block import (
     parse_runs,
     seal_block,
 )
-from ordinal.times import LogTimeNs
+from ordinal.runtime.times import LogTimeNs
 
 RUN_OF_THREE = Run(7, StreamPosition(5), LogTimeNs(11), [b"one", b"", b"three"], 2)
 BODY = b"\x91\x95\x07\x05\x0b\x93\xc4\x03one\xc4\x00\xc4\x05three\x02"

@@ -14,7 +14,7 @@ from ordinal.exchange.streams.api import COMMITTED_1, SETTLED, LogError
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.local.replication.repair import AcceptedLoss, LogLostError
 from ordinal.exchange.streams.local.storage.disk import Disk
-from ordinal.times import LogTimeNs
+from ordinal.runtime.times import LogTimeNs
 from tests.kit.disks import DeferredDisk, FullDisk, HeldDisk
 from tests.kit.local_streams import Recorder, client, committer, publish, sequencer, tape_of, written_size
 from tests.kit.waiting import until

@@ -5,7 +5,7 @@ import pytest
 from ordinal.exchange.records.positions import Epoch
 from ordinal.exchange.streams.local.replication.repair import LogLostError, choose_source
 from ordinal.exchange.streams.local.storage.log_table import LogState, SequencerStart, latest, shared_end
-from ordinal.times import LogTimeNs
+from ordinal.runtime.times import LogTimeNs
 
 FIRST, SECOND, THIRD = (SequencerStart(Epoch(epoch), 100 * (epoch - 1), LogTimeNs(epoch), 3) for epoch in (1, 2, 3))
 OLD = LogState((FIRST, SECOND), 250)

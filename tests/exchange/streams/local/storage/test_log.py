@@ -24,7 +24,7 @@ from ordinal.exchange.streams.local.storage.segment import (
     segment_header,
     segment_path,
 )
-from ordinal.times import LogTimeNs
+from ordinal.runtime.times import LogTimeNs
 from tests.kit.disks import DeferredDisk, FullDisk
 from tests.kit.local_streams import open_log
 from tests.kit.macos import needs_linux

@@ -9,9 +9,9 @@ import pytest
 import uvloop
 
 from ordinal.api.errors import ApiError
-from ordinal.api.tasks import log_failure, report_long_wait, spawn, wait_for_first, watch_process
 from ordinal.client.local_book import BookFeed
 from ordinal.exchange.hosting.clock_driver import ClockDriver
+from ordinal.runtime.tasks import log_failure, report_long_wait, spawn, wait_for_first, watch_process
 from tests.kit.waiting import until
 
 REASON = "unexpected AttributeError: fault; see its traceback in the log"

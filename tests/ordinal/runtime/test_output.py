@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from ordinal.output import OutputQueue
+from ordinal.runtime.output import OutputQueue
 from tests.kit.configs import write_demo
 from tests.kit.running_venue import RunningVenue
 from tests.kit.waiting import DEADLINE_S

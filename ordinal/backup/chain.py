@@ -26,8 +26,8 @@ from ordinal.exchange.streams.api import History, HistoryRemovedError, LogError,
 from ordinal.history.audit.continuation import AuditedState, PreviousAudit
 from ordinal.history.audit.digests import Digest, begin_digest, extend_digest
 from ordinal.history.audit.replay import UnprovedRange, audit_venue, count_progress
+from ordinal.runtime.times import UtcNs
 from ordinal.supervisor.data_directory import BACKUP_MARKER
-from ordinal.times import UtcNs
 
 AUDIT_FILE = "audit.json"
 PREVIOUS_REMEDY = "name another backup, or omit --previous"

@@ -15,7 +15,7 @@ from pathlib import Path
 import msgspec
 
 from ordinal.admin.attribution import Attribution
-from ordinal.backup_chain import (
+from ordinal.backup.chain import (
     AUDIT_FILE,
     PREVIOUS_REMEDY,
     PreviousBackup,
@@ -53,10 +53,11 @@ from ordinal.exchange.streams.access import AccessTable
 from ordinal.exchange.streams.address import JetStreamAddress
 from ordinal.exchange.streams.api import History, LogError, LogNotFoundError, Progress, ignore_progress
 from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.exchange.telemetry.reasons import reason_of, system_reason_of
-from ordinal.files import make_directory, sync_directory
 from ordinal.history.venue_log import DATA_DIR_HINT, fetch_partitions, observer_config, read_log
-from ordinal.remedies import format_command
+from ordinal.runtime.files import make_directory, sync_directory
+from ordinal.runtime.reasons import reason_of, system_reason_of
+from ordinal.runtime.remedies import format_command
+from ordinal.runtime.times import LogTimeNs, UtcNs
 from ordinal.supervisor.data_directory import (
     BACKUP_MARKER,
     RESTORE_MARKER,
@@ -65,7 +66,6 @@ from ordinal.supervisor.data_directory import (
     prepare_data_dir,
 )
 from ordinal.supervisor.node import lock_data_dir
-from ordinal.times import LogTimeNs, UtcNs
 
 CONFIG_DIR = "config"
 """The subdirectory of a backup that holds the config and the credentials file."""

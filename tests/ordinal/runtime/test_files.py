@@ -18,7 +18,7 @@ from ordinal.config.loader import load_venue
 from ordinal.dropcopy.database.store import Database
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.local.storage.log import Log
-from ordinal.files import write_private_file
+from ordinal.runtime.files import write_private_file
 from ordinal.supervisor.node import lock_data_dir
 from tests.kit.configs import CONFIGS, write_cluster, write_demo
 from tests.kit.running_venue import running_venue

@@ -13,12 +13,10 @@ from typing import TypeVar
 
 from msgspec import Struct
 
-from ordinal.api.tasks import start_awaited
 from ordinal.exchange.hosting.engine import MessageTooLargeError, select_engine
 from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.hosting.status_client import TIMEOUT_S, NodeUnreachableError, StatusClient, name_supervisor
 from ordinal.exchange.streams.address import JETSTREAM
-from ordinal.exchange.telemetry.reasons import reason_of
 from ordinal.exchange.telemetry.status import (
     Check,
     DiskStall,
@@ -33,7 +31,9 @@ from ordinal.exchange.telemetry.status import (
     find_part,
     select_parts,
 )
-from ordinal.times import MonotonicSeconds
+from ordinal.runtime.reasons import reason_of
+from ordinal.runtime.tasks import start_awaited
+from ordinal.runtime.times import MonotonicSeconds
 
 INTERVAL_S = 0.5
 _Status = TypeVar("_Status", bound=ProcessStatus)

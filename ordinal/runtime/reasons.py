@@ -3,9 +3,10 @@
 from pathlib import Path
 from traceback import walk_tb
 
-from ordinal.api.errors import reason_of
 
-__all__ = ["kind_and_reason", "location_of", "reason_of", "system_reason_of"]
+def reason_of(error: BaseException) -> str:
+    """Return the exception's message, or its type name if the message is empty."""
+    return str(error) or type(error).__name__
 
 
 def system_reason_of(error: OSError) -> str:

@@ -17,7 +17,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from ordinal.times import UtcNs
+from ordinal.runtime.times import UtcNs
 
 _FILES_PER_CHECK = 32
 _RECORD = "ordinal_exchange-*.dist-info/RECORD"
@@ -71,5 +71,5 @@ def _hash(path: Path, algorithm: str) -> str:
     return f"{algorithm}={base64.urlsafe_b64encode(digest).rstrip(b'=').decode()}"
 
 
-INSTALLATION = Installation(Path(__file__).parents[1])
+INSTALLATION = Installation(Path(__file__).parents[2])
 """That of this process."""

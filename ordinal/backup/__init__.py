@@ -1,0 +1,1 @@
+"""Backups of a venue, their verification, and restores."""
