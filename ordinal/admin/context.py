@@ -7,12 +7,12 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TypeVar
 
-from ordinal.admin.emergency import PartitionNames
-from ordinal.admin.log_queries import LogQueries
+from ordinal.admin.controls.emergency import PartitionNames
 from ordinal.admin.news import NewsPublisher
 from ordinal.admin.operator_peer import TIMEOUT_S, OperatorPeer, operator_peer, repeat_until_timeout
-from ordinal.admin.stream_source import StreamSource
-from ordinal.admin.writer import VenueWriter
+from ordinal.admin.plans.writer import VenueWriter
+from ordinal.admin.queries.log_queries import LogQueries
+from ordinal.admin.queries.stream_source import StreamSource
 from ordinal.api.errors import ApiError
 from ordinal.api.schemas import Request
 from ordinal.config.deployment import Deployment

@@ -3,12 +3,12 @@
 import time
 
 from ordinal.admin.attribution import encode_checked
-from ordinal.admin.clock import estimate_venue_time
 from ordinal.admin.context import Context, wait_for_tokens
-from ordinal.admin.entity_routes import claim_venue, publish_plan
-from ordinal.admin.payments import plan_end_of_hold
-from ordinal.admin.result_rules import describe_payment, list_due
-from ordinal.admin.safe_mode import enter_if_requested, tell_members
+from ordinal.admin.entities.entity_routes import claim_venue, publish_plan
+from ordinal.admin.maintenance.clock import estimate_venue_time
+from ordinal.admin.maintenance.safe_mode import enter_if_requested, tell_members
+from ordinal.admin.plans.result_rules import describe_payment, list_due
+from ordinal.admin.results.payments import plan_end_of_hold
 from ordinal.errors import CheckFailedError, UsageError
 from ordinal.exchange.hosting.safe_mode_request import remove_request
 from ordinal.exchange.record_text import time_text

@@ -20,7 +20,7 @@ from ordinal.admin.operator_peer import (
     operator_peer,
     repeat_until_timeout,
 )
-from ordinal.admin.writer import VenueWriter
+from ordinal.admin.plans.writer import VenueWriter
 from ordinal.api.admin_messages import KEY_HEADER, PublishNews
 from ordinal.api.errors import ApiError
 from ordinal.config.deployment import Deployment

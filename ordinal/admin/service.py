@@ -8,26 +8,26 @@ from contextlib import asynccontextmanager, contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 
-from ordinal.admin.command_routes import COMMAND_ROUTES, URGENT_HANDLERS
 from ordinal.admin.context import Context
-from ordinal.admin.entity_routes import ENTITY_ROUTES, add_known_token, claim_venue
+from ordinal.admin.entities.entity_routes import ENTITY_ROUTES, add_known_token, claim_venue
+from ordinal.admin.entities.joining import JOINING, JOINING_ROUTES, Applicant, admit
 from ordinal.admin.idempotency import RequestJournal, check_key
-from ordinal.admin.joining import JOINING, JOINING_ROUTES, Applicant, admit
 from ordinal.admin.leave_safe_mode import leave_safe_mode
-from ordinal.admin.list_routes import LIST_ROUTES
-from ordinal.admin.log_queries import create_queries
+from ordinal.admin.maintenance.safe_mode import enter_if_requested
 from ordinal.admin.news import NewsPublisher
-from ordinal.admin.news_routes import NEWS_ROUTES, publish_news
 from ordinal.admin.operator_peer import OperatorPeer
-from ordinal.admin.payments import handle_due_results
-from ordinal.admin.plan import name_entity
-from ordinal.admin.result_routes import RESULT_ROUTES
-from ordinal.admin.result_rules import plan_due_results
-from ordinal.admin.rules import adopt_latest_rules
-from ordinal.admin.safe_mode import enter_if_requested
-from ordinal.admin.stream_routes import STREAM_ROUTES
-from ordinal.admin.stream_source import StreamSource
-from ordinal.admin.writer import VenueWriter
+from ordinal.admin.plans.plan import name_entity
+from ordinal.admin.plans.result_rules import plan_due_results
+from ordinal.admin.plans.rules import adopt_latest_rules
+from ordinal.admin.plans.writer import VenueWriter
+from ordinal.admin.queries.log_queries import create_queries
+from ordinal.admin.queries.stream_source import StreamSource
+from ordinal.admin.results.payments import handle_due_results
+from ordinal.admin.results.result_routes import RESULT_ROUTES
+from ordinal.admin.routes.command_routes import COMMAND_ROUTES, URGENT_HANDLERS
+from ordinal.admin.routes.list_routes import LIST_ROUTES
+from ordinal.admin.routes.news_routes import NEWS_ROUTES, publish_news
+from ordinal.admin.routes.stream_routes import STREAM_ROUTES
 from ordinal.api.admin_messages import AdminCall
 from ordinal.api.errors import ApiError
 from ordinal.config.deployment import Deployment
@@ -141,7 +141,7 @@ class OperatorService:
             return await self._journal.run_once(context, call, run, route.handler in URGENT_HANDLERS)
 
     async def admit(self, applicants: Sequence[Applicant]) -> list[str | ApiError]:
-        """See `admit` in ordinal.admin.joining. All joins share one author's turns among the changes of entities."""
+        """See `admit` in entities/joining.py. All joins share one author's turns among the changes of entities."""
         return await admit(replace(self._context, who=JOINING), applicants)
 
     async def add_known_token(self, who: str, token: Token, secret: str, why: str) -> None:

@@ -8,12 +8,12 @@ from pathlib import Path
 from msgspec import structs
 
 from ordinal.admin.attribution import Attribution
+from ordinal.admin.maintenance.safe_mode import enter_if_requested, enter_safe_mode, tell_members
 from ordinal.admin.operator_peer import operator_peer
-from ordinal.admin.plan import Wanted, list_absent, plan_changes
-from ordinal.admin.rules import check_upgrade_supported
-from ordinal.admin.safe_mode import enter_if_requested, enter_safe_mode, tell_members
-from ordinal.admin.token_references import shares_by_default
-from ordinal.admin.writer import VenueWriter
+from ordinal.admin.plans.plan import Wanted, list_absent, plan_changes
+from ordinal.admin.plans.rules import check_upgrade_supported
+from ordinal.admin.plans.token_references import shares_by_default
+from ordinal.admin.plans.writer import VenueWriter
 from ordinal.config.demo_credentials import check_stored_credentials
 from ordinal.config.entity_checks import Entities, check_entities, list_names
 from ordinal.config.instrument_defaults import complete_instruments

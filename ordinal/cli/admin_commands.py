@@ -11,7 +11,7 @@ import typer
 from msgspec import structs
 
 from ordinal.admin.attribution import build_attribution
-from ordinal.admin.loss import accept_loss
+from ordinal.admin.maintenance.loss import accept_loss
 from ordinal.api.admin_messages import (
     DEFAULT_MAX_JOINED,
     MAX_JOINED,

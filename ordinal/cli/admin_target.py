@@ -15,7 +15,7 @@ import typer
 import uvloop
 
 from ordinal.admin.attribution import Attribution, build_attribution
-from ordinal.admin.pending import is_pending_halt
+from ordinal.admin.controls.pending import is_pending_halt
 from ordinal.admin.service import OperatorService
 from ordinal.api.admin_messages import (
     PREFIX,

@@ -15,8 +15,8 @@ import msgspec
 import typer
 import uvloop
 
-from ordinal.admin.activation import activate_installed
-from ordinal.admin.safe_mode import fetch_safe_mode
+from ordinal.admin.maintenance.activation import activate_installed
+from ordinal.admin.maintenance.safe_mode import fetch_safe_mode
 from ordinal.admin.start import publish_reference_data
 from ordinal.cli import completion
 from ordinal.cli.admin_commands import admin_app

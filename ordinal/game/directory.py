@@ -5,7 +5,7 @@ from typing import TypeVar
 
 import msgspec
 
-from ordinal.admin.joining import generate_code
+from ordinal.admin.entities.joining import generate_code
 from ordinal.config.loader import default_credentials_file
 from ordinal.game.case import CURRENCY, Case, parse_case
 from ordinal.game.messages import Results

@@ -14,7 +14,7 @@ from pathlib import Path
 from aiohttp import web
 from aiohttp.typedefs import Handler, Middleware
 
-from ordinal.admin.joining import normalize_code
+from ordinal.admin.entities.joining import normalize_code
 from ordinal.admin.service import OperatorService
 from ordinal.api.errors import ApiError
 from ordinal.api.member_messages import JOIN_PATH

@@ -11,8 +11,8 @@ from pathlib import Path
 
 from aiohttp import web
 
-from ordinal.admin.activation import activate_installed
-from ordinal.admin.clock import check_clock
+from ordinal.admin.maintenance.activation import activate_installed
+from ordinal.admin.maintenance.clock import check_clock
 from ordinal.admin.service import OperatorService
 from ordinal.admin.start import publish_reference_data
 from ordinal.config.entity_checks import Entities

@@ -7,8 +7,8 @@ from collections.abc import Callable, Iterable, Mapping
 from contextlib import ExitStack
 from pathlib import Path
 
-from ordinal.admin.clock import check_clock
-from ordinal.admin.safe_mode import fetch_safe_mode
+from ordinal.admin.maintenance.clock import check_clock
+from ordinal.admin.maintenance.safe_mode import fetch_safe_mode
 from ordinal.config.checks import is_loopback
 from ordinal.config.process_plan import run_dir
 from ordinal.config.venue import BOTS, Venue

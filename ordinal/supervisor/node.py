@@ -11,10 +11,10 @@ from functools import partial
 from pathlib import Path
 from typing import BinaryIO
 
-from ordinal.admin.activation import activate_installed
 from ordinal.admin.attribution import Attribution
-from ordinal.admin.clock import check_clock
-from ordinal.admin.safe_mode import fetch_safe_mode
+from ordinal.admin.maintenance.activation import activate_installed
+from ordinal.admin.maintenance.clock import check_clock
+from ordinal.admin.maintenance.safe_mode import fetch_safe_mode
 from ordinal.admin.start import publish_reference_data
 from ordinal.config.ports import PORTS
 from ordinal.config.process_plan import (

@@ -10,9 +10,9 @@ from typing import NamedTuple
 
 from aiohttp import web
 
-from ordinal.admin.display_names import normalize_name
-from ordinal.admin.joining import WRONG_CODE, Applicant, Places, check_code, find_earlier_join, normalize_code
+from ordinal.admin.entities.joining import WRONG_CODE, Applicant, Places, check_code, find_earlier_join, normalize_code
 from ordinal.admin.operator_peer import repeat_until_timeout
+from ordinal.admin.plans.display_names import normalize_name
 from ordinal.admin.service import OperatorService
 from ordinal.api.errors import ApiError
 from ordinal.api.member_messages import JOIN_PATH, Join, Joined

@@ -10,7 +10,7 @@ from typing import Protocol
 
 from aiohttp import web
 
-from ordinal.admin.clock import follow_clock
+from ordinal.admin.maintenance.clock import follow_clock
 from ordinal.admin.service import ADMIN_ROUTES, OperatorService
 from ordinal.config.deployment import admin_socket, deployment_path, load_deployment
 from ordinal.config.venue import Venue

@@ -158,7 +158,7 @@ class SansIoVenue:
         self._unread = [unread for unread in self._unread if unread[0] in self.lags_on]
 
     def move(self, symbol: str, source: str, target: str, units: Units = CENT) -> None:
-        """Publish the records of a move, as `ordinal.admin.instrument_move` does, and resume trading."""
+        """Publish the records of a move, as `ordinal.admin.plans.instrument_move` does, and resume trading."""
         self.sequence(source, reference_data.STREAM, encode(InstrumentDelisted(symbol, moved_to=target)))
         for record in self._plain_matchers[source].export_cl_ord_ids(symbol):
             self.sequence(target, moved_orders.STREAM, encode(record))

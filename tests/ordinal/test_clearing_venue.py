@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from ordinal.admin.activation import check_input_retained
+from ordinal.admin.maintenance.activation import check_input_retained
 from ordinal.api.ledger.operations import CallFunction, Chain, RegisterFunction
 from ordinal.client.ledger import connect
 from ordinal.errors import CheckFailedError

@@ -5,7 +5,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from ordinal.admin import payments
+from ordinal.admin.results import payments
 from ordinal.exchange.decoding.driver import DecoderDriver
 from ordinal.exchange.ledger.service import view
 from ordinal.exchange.ledger.service.pipeline import SubmissionPipeline, WaitLevel

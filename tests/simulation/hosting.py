@@ -23,7 +23,11 @@ import ordinal.gateway.run_gateway
 import ordinal.gateway.sessions.credentials
 import ordinal.gateway.sessions.delivery.dispatcher
 import ordinal.gateway.transport.fix_connection
-from ordinal.admin import clock, halts, operator_peer, result_routes, result_rules
+from ordinal.admin import operator_peer
+from ordinal.admin.controls import halts
+from ordinal.admin.maintenance import clock
+from ordinal.admin.plans import result_rules
+from ordinal.admin.results import result_routes
 from ordinal.config.process_plan import OBSERVER, peer_config, plan_processes
 from ordinal.config.venue import Process, Venue
 from ordinal.exchange.decoding import driver

@@ -9,8 +9,8 @@ from typing import Any
 
 from msgspec import structs
 
-from ordinal.admin.close_out import BalanceReading, build_close_out
-from ordinal.admin.plan import Wanted
+from ordinal.admin.credit.close_out import BalanceReading, build_close_out
+from ordinal.admin.plans.plan import Wanted
 from ordinal.api.admin_messages import CloseOutOrder
 from ordinal.api.errors import ApiError
 from ordinal.api.ledger.presenter import Presenter

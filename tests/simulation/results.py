@@ -9,10 +9,10 @@ from contextlib import suppress
 from functools import partial
 from typing import cast
 
-from ordinal.admin.clock import fetch_venue_time
+from ordinal.admin.maintenance.clock import fetch_venue_time
 from ordinal.admin.operator_peer import operator_peer
+from ordinal.admin.plans.writer import VenueWriter
 from ordinal.admin.service import OperatorService
-from ordinal.admin.writer import VenueWriter
 from ordinal.api.admin_messages import Result
 from ordinal.api.errors import ApiError
 from ordinal.client.admin import AdminClient

@@ -14,12 +14,12 @@ from typing import Any
 
 from msgspec import structs
 
-from ordinal.admin.clock import estimate_venue_time, fetch_venue_time
-from ordinal.admin.close_out import list_used_sessions
+from ordinal.admin.credit.close_out import list_used_sessions
+from ordinal.admin.maintenance.clock import estimate_venue_time, fetch_venue_time
 from ordinal.admin.operator_peer import operator_peer
-from ordinal.admin.result_rules import list_due, restart_delay
+from ordinal.admin.plans.result_rules import list_due, restart_delay
+from ordinal.admin.plans.writer import VenueWriter
 from ordinal.admin.start import publish_reference_data
-from ordinal.admin.writer import VenueWriter
 from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError, UnreachableError
 from ordinal.exchange.decoding.driver import DecoderDriver

@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 from msgspec import msgpack
 
-from ordinal.admin.activation import ReplicaPair, _replica_start_times
-from ordinal.admin.quarantine import QuarantineTarget, _check_replicas_paused
+from ordinal.admin.maintenance.activation import ReplicaPair, _replica_start_times
+from ordinal.admin.maintenance.quarantine import QuarantineTarget, _check_replicas_paused
 from ordinal.client import ApiError, Deposit, LedgerClient, Outcome, Withdrawal
 from ordinal.client.ledger_operator import call_ledger
 from ordinal.config.loader import load_venue

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from ordinal import AsyncClient
-from ordinal.admin.emergency import run_emergency_command
+from ordinal.admin.controls.emergency import run_emergency_command
 from ordinal.admin.operator_peer import Confirmation, OperatorPeer, operator_peer
 from ordinal.admin.service import OperatorService
 from ordinal.api.admin_messages import PREFIX, AdminCall, CorrectTrade

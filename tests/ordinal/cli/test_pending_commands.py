@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from ordinal.admin import emergency, pending
 from ordinal.admin import operator_peer as peers
-from ordinal.admin.emergency import run_emergency_command
+from ordinal.admin.controls import emergency, pending
+from ordinal.admin.controls.emergency import run_emergency_command
 from ordinal.cli.app import run_command
 from ordinal.config.deployment import resolve_deployment
 from ordinal.config.loader import load_venue

@@ -6,8 +6,8 @@ from unittest.mock import AsyncMock
 import pytest
 
 from ordinal.admin.operator_peer import operator_peer
+from ordinal.admin.plans.writer import VenueWriter
 from ordinal.admin.start import select_from_config
-from ordinal.admin.writer import VenueWriter
 from ordinal.config.loader import load_venue
 from tests.kit.configs import write_demo
 from tests.kit.fix_client import summarize_reports, values
@@ -81,7 +81,7 @@ async def test_interrupted_move_is_completed(venue: RunningVenue, monkeypatch: p
     assert summarize_reports(await acme.frames(1)) == [("0", "")]
     edit_config(venue.config, ('"BETA"\npartition = "sym-1"', '"BETA"\npartition = "sym-3"'))
     assert admin(venue, "instrument", "halt", "BETA") == (0, "BETA halted: sym-1 position N\n")
-    monkeypatch.setattr("ordinal.admin.writer.carry_instruments", AsyncMock(side_effect=InterruptedError))
+    monkeypatch.setattr("ordinal.admin.plans.writer.carry_instruments", AsyncMock(side_effect=InterruptedError))
     edited = load_venue(venue.config)
     writer = VenueWriter(edited, venue.data)
     async with operator_peer(edited, venue.data) as peer:

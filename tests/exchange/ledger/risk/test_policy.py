@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from ordinal.admin.budgets import list_affected
+from ordinal.admin.controls.budgets import list_affected
 from ordinal.exchange.ledger.state import LedgerState
 from ordinal.exchange.ledger.transactor.plain import build_plain_movement
 from ordinal.exchange.records.amounts import to_exact

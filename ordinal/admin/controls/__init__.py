@@ -1,0 +1,1 @@
+"""Kill switches, halts and the suspension of credit budgets."""

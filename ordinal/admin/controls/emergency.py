@@ -1,0 +1,333 @@
+"""Sends kill switches and halts on the emergency streams (decision 81).
+
+No step waits for all partitions, for another writer or for a status, so a fault of any of them does not delay it.
+A command that a partition does not take promptly is also made pending (ordinal.admin.controls.pending).
+"""
+
+import asyncio
+from collections.abc import Callable, Mapping
+from contextlib import AsyncExitStack
+from dataclasses import dataclass, field
+from functools import partial
+
+from ordinal.admin.attribution import encode_checked
+from ordinal.admin.controls.pending import CommandKeeper, lift_command
+from ordinal.admin.operator_peer import TIMEOUT_S, Authority, Authorize, Confirmation, OperatorPeer
+from ordinal.admin.stream_summary import StreamSummary
+from ordinal.config.deployment import Deployment
+from ordinal.config.entity_checks import list_names
+from ordinal.config.process_plan import OPERATOR
+from ordinal.errors import CheckFailedError, CommandError, RejectedError, UnknownNameError, UnreachableError, UsageError
+from ordinal.exchange.hosting.polling import PartitionPoller
+from ordinal.exchange.hosting.status_client import open_status_client
+from ordinal.exchange.records.partitions import PartitionKind
+from ordinal.exchange.records.trading import reference_data
+from ordinal.exchange.records.trading.operator_commands import (
+    EmergencyCommand,
+    InstrumentHalted,
+    KillScope,
+    KillSwitchSet,
+    emergency_stream,
+)
+from ordinal.exchange.records.trading.reference_data import SessionSet, decode_reference_data
+from ordinal.exchange.records.trading.reject_reasons import RejectReason
+from ordinal.exchange.records.trading.trade_tape import CommandRejected, KillSwitchChanged
+from ordinal.exchange.reference.venue_state import VenueState
+from ordinal.exchange.streams.api import (
+    LogError,
+    retry_until_connected,
+)
+from ordinal.history.venue_log import explain_stop, name_venue
+from ordinal.runtime.remedies import format_command
+from ordinal.runtime.tasks import start_awaited
+
+_Outcome = Confirmation | CommandError
+
+_SESSION = "order-entry session"
+_STREAM = emergency_stream(OPERATOR)
+_SPARE_STREAMS = tuple(f"{_STREAM}/{number}" for number in range(2, 9))
+"""A hung command keeps the stream that it has opened."""
+_PATIENCE_S = 0.5
+"""How long a command waits for a session's home partition before it asks another."""
+_CONNECTING_S = 0.25
+"""How long a command tries to connect before it also checks whether the venue is stopped."""
+_LISTING_S = 1.0
+"""How long the reply to a kill switch, which is in effect by then, waits for the list of partitions."""
+_UNCONNECTED_S, _UNSETTLED_S = 1.0, 3.0
+"""When a command becomes pending in a partition that is not connected, and in one that has not settled it.
+
+It does not wait for its timeouts, because the venue may return before then, with orders that would get ahead of it.
+"""
+
+
+@dataclass(slots=True)
+class _Names:
+    venue: VenueState = field(default_factory=VenueState)
+    sessions: dict[str, None] = field(default_factory=dict)
+    """Every order-entry session that has existed. A removed one may still have orders."""
+
+
+class PartitionNames(StreamSummary[_Names]):
+    """The names in a partition's reference data. Unlike a plan, a kill switch ignores records that it cannot read."""
+
+    def __init__(self, partition: str) -> None:
+        super().__init__(partition, reference_data.STREAM, _Names)
+
+    async def read(self, peer: OperatorPeer, command: EmergencyCommand) -> list[str]:
+        """Return the names of the kind that a command has."""
+        names = await self.update(peer)
+        if isinstance(command, InstrumentHalted):
+            return list(names.venue.instruments)
+        return list(names.venue.participants if command.scope is KillScope.PARTICIPANT else names.sessions)
+
+    def _apply(self, payload: bytes) -> None:
+        record = decode_reference_data(payload)
+        self.state.venue.apply(record)
+        if isinstance(record, SessionSet) and record.session.purpose == "order_entry":
+            self.state.sessions[record.session.comp_id] = None
+
+
+class _Delivery:
+    """How far one command has got. Each partition has its own connection, so that its failure affects no other."""
+
+    def __init__(self, deployment: Deployment, authority: Authority) -> None:
+        self.authority = authority
+        self.partitions = deployment.venue.symbol_partitions
+        """Those that need the command. For a halt, that is only one, once it is known."""
+        self.peers = {name: OperatorPeer(deployment.venue, deployment.data_dir, authority) for name in self.partitions}
+        self.is_name_checked = False
+        self.may_be_repeat = False
+        """Whether a sequencer may have taken the command from the pending ones first."""
+        self.is_settled: dict[str, Callable[[], bool]] = {}
+
+    def list_unconnected(self) -> list[str]:
+        return [name for name in self.partitions if self.peers[name].client(name).epoch(name) is None]
+
+    def list_unsettled(self) -> list[str]:
+        return [name for name in self.partitions if name not in self.is_settled or not self.is_settled[name]()]
+
+
+async def run_emergency_command(
+    deployment: Deployment,
+    command: EmergencyCommand,
+    names: dict[str, PartitionNames] | None = None,
+    authorize: Authorize = lambda: None,
+) -> str:
+    """Send a kill switch to every partition, or a halt to the instrument's, and return a summary.
+
+    Raises CommandError unless every partition has confirmed it, and then says whether it is pending. Repeating a
+    command is safe. A caller that sends many keeps `names` between them, which starts empty, so that each reads only
+    the new reference data.
+    """
+    venue = deployment.venue
+    if not venue.symbol_partitions:
+        raise UsageError(f"{venue.file}: has no symbol partition, and so no orders to block")
+    encode_checked(command)  # an invalid command must neither become pending nor remove one that is
+    delivery = _Delivery(deployment, Authority(authorize))
+    names = {} if names is None else names
+    names |= {name: PartitionNames(name) for name in venue.symbol_partitions if name not in names}
+    deliver = partial(_deliver, deployment, command, names, delivery)
+    if isinstance(command, KillSwitchSet) and not command.active:
+        authorize()  # removing a pending command needs no peer
+        return await lift_command(deployment, command, deliver)
+    return await _deliver_or_keep(start_awaited(deliver()), delivery, CommandKeeper(deployment, command))
+
+
+async def _deliver_or_keep(delivering: asyncio.Future[str], delivery: _Delivery, keeper: CommandKeeper) -> str:
+    async def keep(partitions: list[str]) -> None:
+        if partitions and keeper.has_store:
+            delivery.authority.exercise()
+            delivery.may_be_repeat = True
+        await keeper.keep(partitions)
+
+    try:
+        await asyncio.wait((delivering,), timeout=_UNCONNECTED_S)
+        if not delivering.done():
+            await keep(delivery.list_unconnected())
+            await asyncio.wait((delivering,), timeout=_UNSETTLED_S - _UNCONNECTED_S)
+        if not delivering.done():
+            await keep(delivery.list_unsettled())
+        summary = await delivering
+    except (UnknownNameError, RejectedError) as error:
+        if not keeper.has_kept:
+            raise
+        note = f"the command was pending meanwhile, and may have taken effect that way; see {format_command('status')}"
+        raise type(error)([*error.lines, note, *await keeper.discard()]) from error
+    except (CheckFailedError, UnreachableError) as error:
+        if not (unsettled := delivery.list_unsettled()):
+            raise type(error)([*error.lines, *await keeper.discard()]) from error
+        await keep(unsettled)
+        raise type(error)([*error.lines, *await keeper.explain(delivery.is_name_checked)]) from error
+    finally:
+        delivering.cancel()
+        await asyncio.gather(delivering, return_exceptions=True)
+    notes = ["  it was pending meanwhile; what it did then is not counted here"] if keeper.has_kept else []
+    return "\n".join((summary, *notes, *await keeper.discard()))
+
+
+async def _deliver(
+    deployment: Deployment, command: EmergencyCommand, names: Mapping[str, PartitionNames], delivery: _Delivery
+) -> str:
+    venue = deployment.venue
+    sending = start_awaited(_send_to_partitions(delivery, names, command))
+    watching = start_awaited(_wait_for_stop(deployment, delivery.peers))
+    listing = start_awaited(_list_running_partitions(deployment, command))
+    try:
+        await asyncio.wait((sending, watching), return_when=asyncio.FIRST_COMPLETED)
+        if not sending.done() and (reason := watching.result()):
+            raise UnreachableError(reason)
+        outcomes = await sending
+        await asyncio.wait((listing,), timeout=_LISTING_S)
+        running = listing.result() if listing.done() else []
+    finally:
+        for task in (sending, watching, listing):
+            task.cancel()
+        await asyncio.gather(sending, watching, listing, return_exceptions=True)
+    if isinstance(command, InstrumentHalted):
+        (outcome,) = outcomes.values()
+        if isinstance(outcome, CommandError):
+            raise outcome
+        if outcome.rejection and not (delivery.may_be_repeat and _has_no_effect(outcome)):
+            raise RejectedError(outcome.rejection)
+        return f"{command.symbol} halted: {outcome.location}"
+    for name in PartitionKind.SYMBOL.select(running):
+        outcomes.setdefault(name, UnreachableError(f"{name}: is running, but missing from {venue.file}; restore it"))
+    return _summarize_kill_switch(command, outcomes)
+
+
+def _has_no_effect(confirmation: Confirmation) -> bool:
+    response = confirmation.response
+    return isinstance(response, CommandRejected) and response.reject_reason is RejectReason.NOTHING_TO_DO
+
+
+async def _wait_for_stop(deployment: Deployment, peers: Mapping[str, OperatorPeer]) -> str:
+    """Return why the peers certainly cannot connect, or "". This only saves waiting for their timeouts."""
+
+    def has_connected() -> bool:
+        return any(peer.client(name).epoch(name) is not None for name, peer in peers.items())
+
+    venue, data_dir = deployment.venue, deployment.data_dir
+    await asyncio.sleep(_CONNECTING_S)
+    try:
+        reason = "" if has_connected() else await explain_stop(venue, data_dir)
+    except UnreachableError as error:
+        return "" if has_connected() else str(error)
+    # A cluster's servers store a command even while no node runs, and a node may only be unable to say that it does.
+    return f"{name_venue(venue, data_dir)}: {reason}" if reason and not venue.nodes and not has_connected() else ""
+
+
+async def _list_running_partitions(deployment: Deployment, command: EmergencyCommand) -> list[str]:
+    """Return the venue's partitions if a status has them, to notice any that an outdated config lacks."""
+    if isinstance(command, InstrumentHalted):
+        return []
+    async with open_status_client(deployment.observer) as client:
+        return [partition.name for partition in await PartitionPoller(client, deployment.observer).poll() or ()]
+
+
+async def _send_to_partitions(
+    delivery: _Delivery, names: Mapping[str, PartitionNames], command: EmergencyCommand
+) -> dict[str, _Outcome]:
+    payload, peers = encode_checked(command), delivery.peers
+    async with AsyncExitStack() as stack:
+        for name, peer in peers.items():
+            peer.start([name])
+            stack.push_async_callback(peer.close)
+        if isinstance(command, InstrumentHalted):
+            delivery.partitions = (await _find_name(peers, names, command),)
+        elif command.active and command.scope is not KillScope.VENUE:  # a switch can outlive its session
+            await _find_name(peers, names, command)
+        delivery.is_name_checked = True
+        outcomes = await asyncio.gather(*(_send(delivery, name, payload) for name in delivery.partitions))
+    return dict(zip(delivery.partitions, outcomes, strict=True))
+
+
+async def _send(delivery: _Delivery, partition: str, payload: bytes) -> _Outcome:
+    peer = delivery.peers[partition]
+    try:
+        with peer.convert_errors(partition):
+            stream = await peer.open(partition, _STREAM, _SPARE_STREAMS)
+            position = peer.end(partition, stream)
+            delivery.is_settled[partition] = lambda: peer.settled_end(partition, stream) > position
+            return await peer.publish(partition, stream, [payload], await_matcher=True, repeatable=True)
+    except CommandError as error:
+        return error
+    except LogError as error:
+        return CheckFailedError(f"{partition}: {error}")
+
+
+def _summarize_kill_switch(command: KillSwitchSet, outcomes: Mapping[str, _Outcome]) -> str:
+    """Return a heading and a line per partition. Raise CheckFailedError if one failed, or there was nothing to lift."""
+    state = "active" if command.active else "lifted"
+
+    def describe(canceled_orders: int) -> str:
+        return f"{state}, canceled orders: {canceled_orders}" if command.active else state
+
+    lines, failed, canceled = [], [], []
+    for partition, outcome in outcomes.items():
+        match outcome:
+            case Confirmation(response=KillSwitchChanged(orders=orders)):
+                lines.append(f"  {outcome.location}: {describe(orders)}")
+                canceled.append(orders)
+            case Confirmation() if _has_no_effect(outcome):
+                lines.append(f"  {partition}: already {state}")
+            case _:
+                lines.append(f"  {outcome.rejection if isinstance(outcome, Confirmation) else outcome}")
+                failed.append(partition)
+    if failed:
+        heading = f"kill switch of {command.target} NOT CONFIRMED in {', '.join(failed)}; repeat the command"
+        is_unsent = all(isinstance(outcome, UnreachableError) for outcome in outcomes.values())
+        raise (UnreachableError if is_unsent else CheckFailedError)((heading, *lines))
+    if not command.active and not canceled:
+        raise RejectedError(
+            f"no kill switch of {command.target} is active; `{format_command('status')}` lists those that are"
+        )
+    return "\n".join((f"kill switch of {command.target} {describe(sum(canceled))}", *lines))
+
+
+async def _find_name(
+    peers: Mapping[str, OperatorPeer], names: Mapping[str, PartitionNames], command: EmergencyCommand
+) -> str:
+    """Return the first partition to confirm that it has what a command names.
+
+    Raises UnknownNameError, or UnreachableError if only a partition that does not respond could know the name.
+    """
+    if isinstance(command, InstrumentHalted):
+        kind, name = "instrument", command.symbol
+    else:
+        kind, name = "participant" if command.scope is KillScope.PARTICIPANT else _SESSION, command.name
+    known: dict[str, list[str]] = {}
+    silent: list[str] = []
+
+    async def read(partition: str) -> str:
+        peer = peers[partition]
+        try:
+            with peer.convert_errors(partition):
+                async with asyncio.timeout(TIMEOUT_S):
+                    known[partition] = await retry_until_connected(partial(names[partition].read, peer, command))
+                    if kind == _SESSION and name not in known[partition]:
+                        await asyncio.sleep(_PATIENCE_S)
+                        if len(known) < len(peers):  # only its home partition defines a session
+                            known[partition] += await retry_until_connected(partial(_list_sessions, peer, partition))
+        except (CommandError, LogError) as error:
+            silent.append(str(error))
+        return partition
+
+    reads = [start_awaited(read(partition)) for partition in peers]
+    try:
+        for next_read in asyncio.as_completed(reads):
+            if name in known.get(partition := await next_read, ()):
+                return partition
+    finally:
+        for task in reads:
+            task.cancel()
+    if silent:
+        problem = f"cannot look up the {kind} {name}, because a partition does not respond"
+        raise UnreachableError([problem, *silent])  # the keeper adds whether the command must be repeated
+    allowed = dict.fromkeys(each for partition in peers for each in known[partition])
+    raise UnknownNameError(f"no {kind} {name}; allowed: {list_names(allowed)}")
+
+
+async def _list_sessions(peer: OperatorPeer, partition: str) -> list[str]:
+    """Return the sessions that have an order stream, which a Logon creates in every symbol partition."""
+    streams = await peer.stream_ends(partition)
+    return [stream.rpartition("/")[2] for stream in streams if stream.startswith("orders/")]

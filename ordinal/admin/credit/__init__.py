@@ -1,0 +1,1 @@
+"""Overdraft checks and close-outs."""

@@ -1,0 +1,195 @@
+"""Closes an overdrawn member's position with an IOC order (docs/internals/credit.md, close-outs).
+
+Docstrings of handlers appear in the OpenAPI document.
+"""
+
+import re
+import time
+from collections.abc import Container
+from contextlib import suppress
+from decimal import Decimal, localcontext
+from typing import NamedTuple
+
+from ordinal.admin.attribution import encode_checked
+from ordinal.admin.context import ByName, Context, find_instrument, find_participant
+from ordinal.admin.credit.overdrafts import read_booked_balances
+from ordinal.admin.operator_peer import OperatorPeer
+from ordinal.api.admin_messages import CloseOutOrder, Result
+from ordinal.api.errors import ApiError
+from ordinal.api.ledger.responses import Balances
+from ordinal.config.process_plan import OPERATOR
+from ordinal.errors import CommandError, RejectedError, UsageError
+from ordinal.exchange.record_text import quantity_text
+from ordinal.exchange.records.partitions import SESSION
+from ordinal.exchange.records.trading import operator_commands
+from ordinal.exchange.records.trading.entities import (
+    Instrument,
+    find_recipient,
+    find_token_name,
+    name_close_out_session,
+)
+from ordinal.exchange.records.trading.ids import format_order_id
+from ordinal.exchange.records.trading.operator_commands import DECIMAL_PATTERN, CloseOut
+from ordinal.exchange.records.trading.order_entry import Side
+from ordinal.exchange.records.trading.rules import Rules
+from ordinal.exchange.records.trading.trade_tape import (
+    CommandRejected,
+    InputRejected,
+    OrderCanceled,
+    TapePayload,
+    Trade,
+)
+from ordinal.exchange.reference.venue_state import VenueState
+from ordinal.gateway.messages.value_texts import average_price
+from ordinal.runtime.remedies import format_command
+from ordinal.runtime.times import UtcNs
+
+_STREAM = operator_commands.emergency_stream(f"{OPERATOR}/close-out")
+_DIGITS = 80
+"""Enough for exact sums of the ledger's 128-bit amounts."""
+
+
+class BalanceReading(NamedTuple):
+    """A member's balances at `time`. They include the trades below `end` of the instrument's partition."""
+
+    balances: Balances
+    end: int
+    time: UtcNs
+
+
+async def close_out_participant(context: Context, parameters: ByName, body: CloseOutOrder) -> Result:
+    """Enter an IOC order that sells an overdrawn member's long position, or buys its short position back.
+
+    The member gets the reports. Its freeze and its kill switch do not prevent the order, but a halt does. The response
+    says how much has traded, which may be nothing.
+    """
+    for key, value in (("price", body.price), ("quantity", body.quantity)):
+        if value is not None and not (re.match(DECIMAL_PATTERN, value) and value.strip("0.")):
+            raise UsageError(f'{key}: {value!a} is not allowed; pass a positive decimal number, such as "10" or "0.85"')
+    name = parameters.name
+    async with context.connect() as peer:
+        state = await context.writer.log.update(peer)
+        find_participant(state, name)
+        partition = find_instrument(state, body.symbol).partition
+        if state.rules < Rules.RELEASE_1_2:
+            raise ApiError("conflict", f"close-out: {Rules.RELEASE_1_2.requirement}")
+        if not state.participants[name].participant.credit_check:
+            raise ApiError("conflict", f"{name} is not credit-checked, so it is never overdrawn")
+        # Two partitions can trade the same asset. Holding the stream in all lets one close-out run at a time.
+        for each in context.venue.symbol_partitions:
+            await peer.open(each, _STREAM)
+        used = await list_used_sessions(peer)
+        end = await peer.partition_end(partition)
+        balances = await read_booked_balances(context, name, await_blocks=True) or Balances(name, {})
+        command = build_close_out(state, BalanceReading(balances, end, time.time_ns()), body, context.who, used)
+        confirmation = await peer.publish(
+            partition, _STREAM, [encode_checked(command)], await_matcher=True, is_response=_ends_order
+        )
+        if confirmation.rejection:
+            raise RejectedError(confirmation.rejection)
+    outcome = _describe_order(partition, command, confirmation.response)
+    lines = [f"{outcome}: {confirmation.location}", await _describe_debt(context, name)]
+    if (recipient := find_recipient(command.session)) and (recipient not in used or recipient in state.disabled):
+        lines.append(f"WARNING: no enabled order-entry session of {name} has ever logged on, so inform {name} yourself")
+    return Result("\n".join(lines))
+
+
+async def list_used_sessions(peer: OperatorPeer) -> set[str]:
+    """Return the sessions that have ever logged on. A session gets no report from before its first Logon."""
+    return {name for name, end in (await peer.stream_ends(SESSION)).items() if end}
+
+
+def build_close_out(
+    state: VenueState, reading: BalanceReading, order: CloseOutOrder, who: str, used_sessions: Container[str]
+) -> CloseOut:
+    """Return the command for the matcher. Raises ApiError if the balances do not allow the order."""
+    balances, instrument = reading.balances, find_instrument(state, order.symbol)
+    name = balances.account
+    if not balances.overdrawn:
+        raise ApiError("conflict", f"{name} is not overdrawn; a close-out is only for an overdrawn member")
+    with localcontext(prec=_DIGITS):
+        position = _find_position(balances, instrument)
+        largest = abs(position) // Decimal(instrument.lot) * Decimal(instrument.lot)
+        cash = _find_cash(balances, instrument.quote_asset)
+    if not largest:
+        problem = f"{name} has no position of a whole lot in {instrument.base_asset}, apart from any holds"
+        raise ApiError("conflict", f"symbol: {problem}; choose an instrument that it holds")
+    if order.quantity is not None and Decimal(order.quantity) > largest:
+        problem = f"{order.quantity} exceeds the position of {name}"
+        raise ApiError("conflict", f"quantity: {problem}; allowed: at most {largest:f}")
+    recipient = _select_recipient(state, name, used_sessions)
+    return CloseOut(
+        participant=name,
+        session=name_close_out_session(recipient),
+        symbol=order.symbol,
+        side=Side.SELL if position > 0 else Side.BUY,
+        price=order.price,
+        quantity=order.quantity or f"{min(largest, Decimal(instrument.largest_order)):f}",
+        cash=f"{cash:f}",
+        read_end=reading.end,
+        read_at=reading.time,
+        who=who,
+        why=order.why,
+        account=_select_account(state, name, recipient),
+    )
+
+
+def _find_position(balances: Balances, instrument: Instrument) -> Decimal:
+    """Return what an account owes of the base asset, which is negative, or else what it has outside its holds."""
+    if (balance := balances.balances.get(instrument.base_asset)) is None:
+        return Decimal(0)
+    total = Decimal(balance.total)
+    return total if total < 0 else max(Decimal(0), total - Decimal(balance.held) - Decimal(balance.collateral))
+
+
+def _find_cash(balances: Balances, asset: str) -> Decimal:
+    """Return what a buy may spend. Reservations do not count, because the block has canceled their orders."""
+    if (it := balances.balances.get(asset)) is None:
+        return Decimal(0)
+    return max(Decimal(0), Decimal(it.total) - Decimal(it.held) - Decimal(it.collateral) + Decimal(it.credit_line))
+
+
+def _select_recipient(state: VenueState, name: str, used_sessions: Container[str]) -> str:
+    """Return the one FIX session that gets the reports, if any. With several, a member could book a fill twice."""
+    candidates = (
+        (comp_id not in used_sessions, comp_id in state.disabled, it.session.read_only, comp_id)
+        for comp_id, it in state.sessions.items()
+        if it.session.participant == name and it.session.purpose == "order_entry" and find_token_name(comp_id) is None
+    )
+    return min(candidates, default=(False, False, False, ""))[3]
+
+
+def _select_account(state: VenueState, name: str, recipient: str) -> str | None:
+    """Return the Account(1) that the member's own order would have, so that a drop copy of it has the fills."""
+    if recipient and (account := state.sessions[recipient].session.default_account):
+        return account
+    registered = [account for account, it in state.accounts.items() if it.account.participant == name]
+    return registered[0] if len(registered) == 1 else None
+
+
+def _ends_order(record: TapePayload) -> bool:
+    """Return whether a record of a close-out's cause is its outcome. Others can be about expiries or stop orders."""
+    if isinstance(record, Trade):
+        return record.taker.order_position == record.cause and not record.taker.leaves_qty
+    if isinstance(record, OrderCanceled):
+        return record.order_position == record.cause
+    return isinstance(record, CommandRejected | InputRejected)
+
+
+def _describe_order(partition: str, command: CloseOut, last: TapePayload | None) -> str:
+    assert isinstance(last, Trade | OrderCanceled)
+    totals = last.taker if isinstance(last, Trade) else last
+    verb, filled = "bought" if command.side is Side.BUY else "sold", quantity_text(totals.cum_qty, last.units)
+    price = f"an average of {average_price(totals.notional, totals.cum_qty, last.units)}"
+    terms = f"at {price}" if totals.cum_qty else f"because no order was within the limit {command.price}"
+    order_id = format_order_id(partition, last.cause)
+    return f"{command.participant} {verb} {filled} of {command.quantity} {command.symbol} {terms}, in order {order_id}"
+
+
+async def _describe_debt(context: Context, name: str) -> str:
+    """Say what is still owed. The order has executed, so a failure to read that is no error."""
+    with suppress(ApiError, CommandError):
+        if (balances := await read_booked_balances(context, name)) is not None:
+            debts = ", ".join(f"{amount} {asset}" for asset, amount in balances.overdrawn.items())
+            return f"{name} is still overdrawn by {debts}" if debts else f"{name} is no longer overdrawn"
+    return f"the ledger has not booked it yet; see `{format_command('ledger', 'overdrawn')}`"

@@ -1,0 +1,1 @@
+"""Requests that change members, sessions, tokens and instruments, and their checks."""

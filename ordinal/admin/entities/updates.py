@@ -1,0 +1,164 @@
+"""Reads the tables of a request against the venue's state: as replacements, or as merge patches.
+
+A patch is merged while the plan log is claimed, so that concurrent changes cannot overwrite each other. Replacements
+remain because a config file must be able to remove a key, and TOML has no null.
+"""
+
+from collections.abc import Collection, Iterable, Mapping
+from typing import Any, TypeVar, cast
+
+import msgspec
+
+from ordinal.admin.entities.risk_controls import find_loosened
+from ordinal.admin.plans.plan import format_setting
+from ordinal.api.admin_messages import Keys
+from ordinal.config.entity_checks import VenueFacts, add_participant_defaults
+from ordinal.config.instrument_defaults import add_defaults, select_defaults
+from ordinal.exchange.records.tables import LISTED_PROBLEMS, InvalidKeysError, Problem, Table, merge_patch, read_table
+from ordinal.exchange.records.trading.entities import (
+    Account,
+    Asset,
+    Calendar,
+    Instrument,
+    InstrumentDefaults,
+    Participant,
+    Session,
+    Token,
+)
+from ordinal.exchange.reference.venue_state import VenueState
+
+_Table = TypeVar("_Table", bound=Table)
+_REMEDY = "state its value, or repeat the command with `confirm` (--confirm)"
+_VALUE_REMEDY = "keep the venue's value, or repeat the command with `confirm` (--confirm)"
+
+NAME_KEYS: Mapping[type[Table], str] = {
+    Instrument: "symbol",
+    Participant: "name",
+    Account: "name",
+    Session: "comp_id",
+    Asset: "name",
+    Token: "name",
+}
+"""The key that names each kind of entity."""
+
+
+def find_entity(state: VenueState, model: type[Table], name: object) -> Table | None:
+    """Return the entity of this kind and name, which may be a delisted instrument."""
+    if not isinstance(name, str):
+        return None
+    if model is Instrument:
+        return state.last_settings.get(name)
+    table = model.__name__.lower()
+    record = getattr(state, f"{table}s").get(name)
+    return None if record is None else getattr(record, table)
+
+
+class UpdateReader:
+    """Turns tables into entities. Use it while holding the claim, so that no other change comes between.
+
+    `problems` collects what is invalid, and `loosened` the risk controls that the tables loosen without naming them.
+    `loosened_by_value` has those that they loosen with a stated value.
+    `dropped_lines` has the assets of the credit lines that checked participants lose in that way, by participant.
+    `notes` tell which defaults new instruments have got.
+    """
+
+    def __init__(self, state: VenueState, facts: VenueFacts) -> None:
+        self._state = state
+        self._facts = facts
+        self._instrument_defaults = state.instrument_defaults
+        self.notes: list[str] = []
+        self.problems: list[Problem] = []
+        self.loosened: list[Problem] = []
+        self.loosened_by_value: list[Problem] = []
+        self.dropped_lines: dict[str, list[str]] = {}
+
+    def read(self, model: type[_Table], tables: Iterable[Keys], merges: bool = False) -> tuple[_Table, ...]:
+        """Return the valid entities. With `merges`, each table is a merge patch of the entity that has its name."""
+        entities = []
+        for number, table in enumerate(tables, 1):
+            if len(self.problems) > LISTED_PROBLEMS:
+                break
+            name = table.get(NAME_KEYS[model], number)
+            key, old = f"{model.__name__.lower()}[{str(name)[:64]}]", find_entity(self._state, model, name)
+            if (entity := self.read_one(model, key, old, table, merges)) is not None:
+                entities.append(entity)
+        return tuple(entities)
+
+    def read_one(
+        self, model: type[_Table], key: str, old: Table | None, table: Keys, merges: bool = False
+    ) -> _Table | None:
+        """Return the entity that takes the place of `old`, if it is valid. Its problems start with `key`."""
+        try:
+            return self._read(model, key, old, table, merges)
+        except InvalidKeysError as error:
+            self.problems += (Problem(f"{key}.{each.key}", each.message) for each in error.problems)
+            return None
+
+    def read_calendar(self, table: Keys, merges: bool) -> Calendar | None:
+        """Return the calendar if it is valid. Problems have the keys of a config file, in [venue] and [schedule]."""
+        calendar = self.read_one(Calendar, "venue", self._state.calendar.calendar, table, merges)
+        for problems in (self.problems, self.loosened, self.loosened_by_value):
+            problems[:] = [it._replace(key=it.key.replace("venue.schedule", "schedule", 1)) for it in problems]
+        return calendar
+
+    def read_instrument_defaults(self, table: Keys, merges: bool) -> InstrumentDefaults | None:
+        """Return the defaults if they are valid. They apply to the instruments that are read afterwards."""
+        defaults = self.read_one(InstrumentDefaults, "instrument_defaults", self._instrument_defaults, table, merges)
+        self._instrument_defaults = defaults or self._instrument_defaults
+        return defaults
+
+    def _add_defaults(self, key: str, old: Instrument | None, new: Instrument, table: Keys) -> Instrument:
+        selected = select_defaults(self._instrument_defaults, new, old, table)
+        if old is None and selected:
+            values = ", ".join(f"{name} = {format_setting(value)}" for name, value in selected.items())
+            self.notes.append(f"{new.symbol} has the venue's defaults: {values}")
+        for name, value in selected.items():
+            if old is not None and (before := getattr(old, name)) != value:
+                change = f"from {format_setting(before)} to the venue's default {format_setting(value)}"
+                self.loosened.append(
+                    Problem(f"{key}.{name}", f"omitted, which would change it {change}; {_REMEDY}", True)
+                )
+        return add_defaults(new, selected)
+
+    def _read(self, model: type[_Table], key: str, old: Table | None, table: Keys, merges: bool) -> _Table:
+        values = merge_patch(model, {} if old is None else msgspec.to_builtins(old), table) if merges else table
+        if model is Participant:
+            facts = self._facts
+            values = add_participant_defaults(values, facts.requires_credit_check, facts.self_trade_prevention)
+        new, first = read_table(model, values), len(self.loosened)
+        if isinstance(new, Instrument) and isinstance(old, Instrument | None):
+            new = cast(_Table, self._add_defaults(key, old, new, table))
+        if old is not None and old != new:
+            stated = _omit_nulls(table) if merges else table
+            for path, before, after in find_loosened(old, new, self._state):
+                name = ".".join((key, *path))
+                change = f"would loosen it from {format_setting(before)} to {format_setting(after)}"
+                if _is_stated(stated, path):
+                    self.loosened_by_value.append(Problem(name, f"this {change}; {_VALUE_REMEDY}", is_conflict=True))
+                elif all(it.key != name for it in self.loosened[first:]):  # else the venue's default has replaced it
+                    self.loosened.append(Problem(name, f"omitted, which {change}; {_REMEDY}", is_conflict=True))
+            if isinstance(old, Participant) and isinstance(new, Participant) and stated.get("credit_lines") != {}:
+                dropped = [asset for asset in old.credit_lines if asset not in new.credit_lines]
+                if dropped and new.credit_check:
+                    self.dropped_lines[new.name] = dropped
+        return new
+
+    def ignore_loosened(self, symbols: Collection[str]) -> None:
+        """Forget what the tables of these instruments loosen, because they will not be applied."""
+        keys = tuple(f"instrument[{symbol}]." for symbol in symbols)
+        for problems in (self.loosened, self.loosened_by_value):
+            problems[:] = [it for it in problems if not it.key.startswith(keys)]
+
+
+def _omit_nulls(patch: Mapping[str, Any]) -> Keys:
+    """Return the keys that a patch gives a value. A null comes from an empty cell, which may be an oversight."""
+    given = {key: value for key, value in patch.items() if value is not None}
+    return given | ({"schedule": _omit_nulls(given["schedule"])} if "schedule" in given else {})
+
+
+def _is_stated(table: Keys, path: tuple[str, ...]) -> bool:
+    """Return whether a table gives a value for a key, or for a key within it. An empty map states all its entries."""
+    name, *inner = path
+    if name not in table or not inner:
+        return name in table
+    return inner[0] in table[name] if table[name] else name != "schedule"

@@ -1,0 +1,121 @@
+"""`ordinal admin CONFIG quarantine`: make a decoder reject a poison record without processing it.
+
+A record can be quarantined only while no output of it, or of a later record, has been published. After that, a
+quarantine would change history.
+"""
+
+from pathlib import Path
+from typing import NamedTuple
+
+from ordinal.admin.attribution import Attribution
+from ordinal.admin.controls.budgets import list_affected, suspend_budgets
+from ordinal.admin.maintenance.replicas import fetch_replica_status, poll_replica_status
+from ordinal.admin.operator_peer import TIMEOUT_S, OperatorPeer, repeat_until_timeout
+from ordinal.admin.queries.log_queries import LogQueries
+from ordinal.admin.queries.replays import FindPublishedEnd, ReadSettledRecord
+from ordinal.config.venue import Venue
+from ordinal.errors import CheckFailedError, UnreachableError, UsageError
+from ordinal.exchange.decoding.decisions import decisions_about
+from ordinal.exchange.hosting.status_client import StatusClient
+from ordinal.exchange.record_text import payload_text
+from ordinal.exchange.records.codec import encode
+from ordinal.exchange.records.partitions import COMMAND
+from ordinal.exchange.records.platform.decoder_commands import STREAM, PositionQuarantined, decode_decision
+from ordinal.exchange.records.positions import Record
+from ordinal.exchange.reference.venue_state import VenueState
+from ordinal.history.venue_log import explain_silence, fetch_settled_ends
+from ordinal.runtime.remedies import format_command
+
+
+class QuarantineTarget(NamedTuple):
+    """An input position of one decoder kind."""
+
+    kind: str
+    partition: str
+    position: int
+
+    def __str__(self) -> str:
+        return f"{self.partition} position {self.position}"
+
+
+async def quarantine(
+    peer: OperatorPeer, queries: LogQueries, state: VenueState, target: QuarantineTarget, who: str, why: str
+) -> str:
+    """Publish the quarantine, wait until every running replica has passed the position, and return a summary.
+
+    The participants whose credit the record concerns are suspended first. Raises UsageError if the position cannot be
+    quarantined, and CheckFailedError if a replica does not resume.
+    """
+    venue, data_dir = peer.venue, peer.data_dir
+    record = await _record_at(venue, data_dir, queries, target)
+    await peer.open(COMMAND, STREAM)  # locks out other operators
+    decision_records = map(decode_decision, await peer.read(COMMAND, STREAM))
+    if target.position in decisions_about(target.kind, target.partition, decision_records).quarantined:
+        raise UsageError(f"{target}: is already quarantined")
+    running = await _check_replicas_paused(venue, peer.statuses, target)
+    checkpoint, end = await queries.run(FindPublishedEnd(target.kind, target.partition, target.position))
+    if checkpoint is not None:
+        raise _usage_error(target, f"a replica has already applied it and has a checkpoint at {checkpoint}")
+    if end > target.position:
+        raise _usage_error(target, f"the output of position {end - 1} is already published and cannot change")
+    if affected := list_affected(state, target.kind, record):
+        await suspend_budgets(peer, affected, Attribution(who, why))
+    payload = encode(PositionQuarantined(target.kind, target.partition, target.position, who, why))
+    publication = await peer.publish(COMMAND, STREAM, [payload])
+    decision = f"{target} quarantined: {publication.location}"
+    await _wait_until_passed(venue, peer.statuses, target, running, decision)
+    lines = [decision, f"skipped record: {record.stream}[{record.stream_position}] {payload_text(record.payload)}"]
+    for name in affected:
+        remedy = format_command("admin", f"reset-budgets {name}")
+        lines.append(f"{name} is suspended until: {remedy}")
+    return "\n".join(lines)
+
+
+async def _record_at(venue: Venue, data_dir: Path, queries: LogQueries, target: QuarantineTarget) -> Record:
+    """Read the target record. It must be settled, or a new epoch could assign its position to another record."""
+    read = dict.fromkeys(partition for _, partition in venue.decoder_pairs)
+    if target.partition not in read:
+        raise UsageError(f"{target.partition} has no decoders; allowed: {', '.join(read)}")
+    kinds = [kind for kind, partition in venue.decoder_pairs if partition == target.partition]
+    if target.kind not in kinds:
+        raise UsageError(f"--decoder: {target.partition} has no {target.kind}; allowed: {', '.join(kinds)}")
+    settled = await fetch_settled_ends(venue, data_dir)
+    if settled is None:
+        raise UnreachableError(f"{await explain_silence(venue, data_dir)}; nothing was published")
+    record = await queries.run(ReadSettledRecord(target.partition, target.position, settled))
+    if not venue.decoders[target.kind].factory(target.partition).reads(record.stream):
+        raise _usage_error(target, f"belongs to {record.stream}, which no {target.kind} reads")
+    return record
+
+
+async def _check_replicas_paused(venue: Venue, client: StatusClient, target: QuarantineTarget) -> list[str]:
+    """Return the roles of the live replicas, after checking that each is paused at the position.
+
+    No replica may be past the position, or reach it without having read the quarantine.
+    """
+    replicas = await fetch_replica_status(venue, client, target.kind, target.partition)
+    if not any(replicas.values()):  # otherwise a paused replica shows that one on a lost node cannot pass either
+        replicas = await fetch_replica_status(venue, client, target.kind, target.partition, needs_all_nodes=True)
+    running = {role: replica for role, replica in replicas.items() if replica is not None}
+    for role, replica in running.items():
+        if replica.status.position != target.position or not replica.status.stopped:
+            state = "is paused" if replica.status.stopped else "is running"
+            raise _usage_error(target, f"{role} {state} at position {replica.status.position}")
+    return list(running)
+
+
+async def _wait_until_passed(
+    venue: Venue, client: StatusClient, target: QuarantineTarget, replicas: list[str], decision: str
+) -> None:
+    pending = set(replicas)
+    async for _ in repeat_until_timeout():
+        found = await poll_replica_status(venue, client, target.kind, target.partition)
+        pending -= {role for role, replica in found.items() if replica and replica.status.position > target.position}
+        if not pending:
+            return
+    names = ", ".join(sorted(pending))
+    raise CheckFailedError(f"{decision}; {names} has not passed it in {TIMEOUT_S:g} s: see {format_command('status')}")
+
+
+def _usage_error(target: QuarantineTarget, reason: str) -> UsageError:
+    return UsageError(f"{target}: {reason}; allowed: the position at which every {target.kind} is paused")

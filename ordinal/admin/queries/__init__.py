@@ -1,0 +1,1 @@
+"""What the operator service reads from the log and the ledger."""

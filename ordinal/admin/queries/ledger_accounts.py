@@ -1,0 +1,58 @@
+"""Reads the ledger's accounts and assets, before a change of entities that would affect them."""
+
+from collections.abc import Awaitable, Callable, Collection
+from contextlib import suppress
+from typing import TypeVar
+
+from ordinal.admin.queries.log_queries import LogQueries
+from ordinal.admin.queries.replays import BalancesByAccount, ReadBalances, ReadScales
+from ordinal.api.errors import ApiError
+from ordinal.client.ledger import LedgerClient
+from ordinal.client.ledger_operator import call_ledger
+from ordinal.config.process_plan import OPERATOR, peer_config
+
+_MAX_QUERIES = 200
+"""For more names, one replay of the ledger from its checkpoint replaces the queries."""
+_TIMEOUT_S = 2
+
+_Result = TypeVar("_Result")
+
+
+async def read_balances(queries: LogQueries, names: Collection[str], service: str = "") -> BalancesByAccount:
+    """Return the balances of those names that the ledger has as accounts.
+
+    `service` is the ledger service to ask, by default any. Raises CommandError if the ledger cannot be read.
+    """
+    if not names or not queries.deployment.venue.has_ledger:
+        return {}
+
+    async def ask(ledger: LedgerClient) -> BalancesByAccount:
+        found = {}
+        for name in names:
+            try:
+                found[name] = (await ledger.get_balances(name)).balances
+            except ApiError as error:
+                if error.code != "unknown_account":
+                    raise
+        return found
+
+    if len(names) <= _MAX_QUERIES:
+        with suppress(ApiError):  # the log has the answer too
+            return await _ask_service(queries, ask, service)
+    return await queries.run(ReadBalances(list(names)))
+
+
+async def read_scales(queries: LogQueries) -> dict[str, int]:
+    """Return the scale of each asset that the ledger has. Raises CommandError if it cannot be read."""
+    if queries.runner is not None:  # otherwise a replay is as quick, and needs no running service
+        with suppress(ApiError):
+            return {it.asset: it.scale for it in await _ask_service(queries, LedgerClient.list_assets)}
+    return await queries.run(ReadScales())
+
+
+async def _ask_service(
+    queries: LogQueries, ask: Callable[[LedgerClient], Awaitable[_Result]], service: str = ""
+) -> _Result:
+    venue, data_dir = queries.deployment.venue, queries.deployment.data_dir
+    services = [service] if service else [process.name for process in venue.processes_running("ledger")]
+    return await call_ledger(peer_config(venue, data_dir, OPERATOR), services, ask, _TIMEOUT_S)

@@ -1,0 +1,90 @@
+"""Runs the operator service's queries of the log outside any interpreter that carries orders (decision 176)."""
+
+import asyncio
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Protocol, TypeVar
+
+from ordinal.admin.operator_peer import repeat_until_timeout
+from ordinal.admin.queries.replays import NotSettledError
+from ordinal.api.errors import ApiError
+from ordinal.api.time_limits import QUERY_TIMEOUT_S
+from ordinal.config.deployment import Deployment, deployment_path, load_deployment
+from ordinal.errors import CheckFailedError, CommandError, UnreachableError
+from ordinal.exchange.hosting.process_config import ProcessConfig
+from ordinal.exchange.streams.api import LogError
+from ordinal.http.child_query import QueryRunner
+from ordinal.runtime.times import MonotonicSeconds
+
+_Result = TypeVar("_Result", covariant=True)
+
+
+class Query(Protocol[_Result]):
+    """One of the queries in `replays.py`."""
+
+    def run(self, deployment: Deployment) -> _Result:
+        """Compute the result, which blocks."""
+
+
+@dataclass(frozen=True, slots=True)
+class LogQueries:
+    """Runs queries in the name of `holder`.
+
+    Without a `runner` they run in a thread, which suits only a command or a supervisor: a thread keeps the interpreter
+    from all other work.
+    """
+
+    deployment: Deployment
+    runner: QueryRunner | None = None
+    holder: str = "the venue"
+    since: MonotonicSeconds | None = None
+    """The arrival of the request whose time limit the queries share. By default, each query has its own."""
+
+    async def run(self, query: Query[_Result]) -> _Result:
+        """Return a query's result, once the log has its records.
+
+        Raises CommandError or LogError, and ApiError if the holder has too many queries.
+        """
+        lines: tuple[str, ...] = ()
+        async for _ in repeat_until_timeout():
+            try:
+                return await self._run_once(query)
+            except NotSettledError as error:
+                lines = error.lines
+        raise UnreachableError(lines)
+
+    async def _run_once(self, query: Query[_Result]) -> _Result:
+        if self.runner is None:
+            return await asyncio.to_thread(query.run, self.deployment)
+        try:
+            result = await self.runner.run(self.holder, _answer, query, self.since)
+        except ApiError as error:
+            if error.code == "overloaded":
+                raise
+            raise UnreachableError(f"the log cannot be read: {error.message}") from error
+        if isinstance(result, CommandError):
+            raise result
+        return result
+
+    async def close(self) -> None:
+        """End the child processes."""
+        if self.runner is not None:
+            await self.runner.close()
+
+
+def create_queries(deployment: Deployment, config_path: Path | None) -> LogQueries:
+    """Return queries with slots of their own, whose children read the process config in `config_path`, if given."""
+    runner = None if config_path is None else QueryRunner(config_path, QUERY_TIMEOUT_S, is_background=False)
+    return LogQueries(deployment, runner)
+
+
+def _answer(config: ProcessConfig, query: Query[_Result]) -> _Result | CommandError:
+    data_dir = Path(config.data_dir)
+    if (deployment := load_deployment(data_dir)) is None:
+        return UnreachableError(f"{deployment_path(data_dir)}: cannot be read; restart the venue")
+    try:
+        return query.run(deployment)
+    except CommandError as error:
+        return error
+    except LogError as error:
+        return CheckFailedError(str(error).split("\n"))

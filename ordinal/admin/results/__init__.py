@@ -1,0 +1,1 @@
+"""The announcement and payment of a contract's result."""

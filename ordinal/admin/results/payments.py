@@ -1,0 +1,132 @@
+"""Pays announced results, and holds their payments. ordinal.admin.plans.result_rules has the rules.
+
+Whoever pays, replaces or withdraws a result holds the claim of the plan log, so that log alone decides which comes
+first (decision 184). The kill switch is not in that log, because it must wait for no claim. The payer therefore looks
+for it while holding the claim, and the kill switch takes the claim afterwards, before it says what it holds.
+"""
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
+
+from ordinal.admin.context import Context
+from ordinal.admin.controls.halts import is_venue_killed
+from ordinal.admin.entities.entity_routes import claim_venue
+from ordinal.admin.maintenance.clock import estimate_venue_time, fetch_venue_time
+from ordinal.admin.operator_peer import OperatorPeer
+from ordinal.admin.plans.result_rules import describe_payment, list_due, plan_due_results, restart_delay
+from ordinal.api.errors import ApiError
+from ordinal.errors import CommandError
+from ordinal.exchange.hosting.safe_mode_request import has_request
+from ordinal.exchange.records.trading.reference_data import RefdataRecord
+from ordinal.exchange.streams.api import ForeignRecordsError, LogError
+from ordinal.runtime.reasons import reason_of
+from ordinal.runtime.times import UtcNs
+
+_CLAIM_S = 2.0
+"""How long the venue's kill switch waits for the plan log. It is set and lifted without it too."""
+_LISTED_RESULTS = 20
+_FAILURES = (ApiError, CommandError, ForeignRecordsError, LogError, ConnectionError, TimeoutError)
+
+
+async def find_hold(context: Context, peer: OperatorPeer) -> str:
+    """Return what holds the timed payments, or "". Raises UnreachableError if that cannot be known."""
+    if context.writer.log.state.safe_mode is not None or has_request(context.data_dir):
+        return "safe mode"
+    return "the venue's kill switch" if await is_venue_killed(peer) else ""
+
+
+async def handle_due_results(context: Context, up_since: UtcNs, held_until: float) -> list[RefdataRecord]:
+    """Pay, hold or postpone each announced result that is due. Return the records. See `plan_due_results`."""
+
+    async def plan(peer: OperatorPeer) -> list[RefdataRecord]:
+        now = await fetch_venue_time(context.venue, context.data_dir)
+        is_held = bool(await find_hold(context, peer))
+        return plan_due_results(context.writer.log.state, now, is_held, up_since, held_until)
+
+    async with context.connect() as peer:  # first without the claim, because a dead matcher makes this slow
+        await context.writer.log.update(peer)
+        if not await plan(peer):
+            return []
+    async with claim_venue(context) as peer:
+        records = await plan(peer)
+        await context.writer.commit(peer, records)
+        await context.writer.reconcile(peer)
+    return records
+
+
+def plan_end_of_hold(context: Context, now: UtcNs) -> list[RefdataRecord]:
+    """Return the records that give every due result a new delay. Commit them under the claim that ends a hold.
+
+    A monitor does the same for the payments that it has recorded as held, but none may have been running.
+    """
+    state = context.writer.log.state
+    return [restart_delay(state, result, now) for result in list_due(state, now)]
+
+
+async def report_held_payments(context: Context) -> list[str]:
+    """Return the lines that say what the venue's kill switch holds. Call this once it is active."""
+    async with _claim_if_announced(context) as peer:
+        state = context.writer.log.state
+        if not state.announced:
+            return []
+        if peer is None:
+            return ["timed payments are held, but the plan log is busy, so one that was due just now may be under way"]
+        return _shorten([f"{it.symbol}: the payment at {it.price} is held" for it in state.announced.values()])
+
+
+@asynccontextmanager
+async def restart_delays_afterwards(context: Context) -> AsyncIterator[list[str]]:
+    """Keep monitors from paying while the block lifts the venue's kill switch, and then restart the overdue delays.
+
+    The list that it yields then has the lines to print.
+    """
+    lines: list[str] = []
+    async with _claim_if_announced(context) as peer:
+        if peer is not None:
+            await _record_hold(context, peer)
+        yield lines
+        if not context.writer.log.state.announced or context.writer.log.state.safe_mode is not None:
+            return
+        if peer is None:
+            lines.append("the plan log is busy or down, so a monitor will give the held payments their new delay")
+            return
+        try:
+            records = plan_end_of_hold(context, await estimate_venue_time(context.venue, context.data_dir))
+            await context.writer.commit(peer, records)
+            await context.writer.reconcile(peer)
+        except _FAILURES as error:
+            lines.append(f"a monitor will give the held payments their new delay, because of: {reason_of(error)}")
+        else:
+            lines += _shorten([*map(describe_payment, context.writer.log.state.announced.values())])
+
+
+async def _record_hold(context: Context, peer: OperatorPeer) -> None:
+    """Record the due payments as held, which no monitor may have done yet.
+
+    If the command dies just after it has lifted the kill switch, a monitor would otherwise pay them at once.
+    """
+    with suppress(*_FAILURES):
+        async with asyncio.timeout(_CLAIM_S):
+            now = await estimate_venue_time(context.venue, context.data_dir)
+            held = plan_due_results(context.writer.log.state, now, is_held=True, up_since=now)
+            await context.writer.commit(peer, held)
+
+
+@asynccontextmanager
+async def _claim_if_announced(context: Context) -> AsyncIterator[OperatorPeer | None]:
+    """Yield a peer with the claim of the plan log, or None if no result is announced or that takes too long."""
+    async with AsyncExitStack() as stack:
+        claimant = None
+        with suppress(*_FAILURES):
+            async with asyncio.timeout(_CLAIM_S):
+                if (await context.read_state()).announced:
+                    peer = await stack.enter_async_context(context.connect())
+                    await context.writer.claim(peer)
+                    claimant = peer
+        yield claimant
+
+
+def _shorten(lines: list[str]) -> list[str]:
+    more = len(lines) - _LISTED_RESULTS
+    return lines if more <= 0 else [*lines[:_LISTED_RESULTS], f"and {more} more announced results"]

@@ -1,0 +1,1 @@
+"""The routes that command the market, publish news or only read."""

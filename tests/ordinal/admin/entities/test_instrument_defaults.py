@@ -1,0 +1,125 @@
+"""Which instruments get the venue's defaults, and what a start makes of a config that has them."""
+
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import pytest
+
+from ordinal.admin.entities.updates import UpdateReader
+from ordinal.admin.plans.plan import Wanted, plan_changes
+from ordinal.admin.start import list_differences
+from ordinal.cli.app import run_command
+from ordinal.config.entity_checks import Entities
+from ordinal.config.loader import load_venue
+from ordinal.config.venue import Venue
+from ordinal.errors import ConfigError
+from ordinal.exchange.records.tables import InvalidKeysError, read_table
+from ordinal.exchange.records.trading.entities import Instrument, InstrumentDefaults
+from ordinal.exchange.records.trading.reference_data import InstrumentDefaultsSet, InstrumentSet
+from ordinal.exchange.records.trading.rules import LATEST_RULES, Rules
+from ordinal.exchange.reference.venue_state import VenueState
+from tests.kit.configs import demo_venue, replace_once
+from tests.kit.records import instrument_set, participant_set
+
+FACTS = demo_venue(clearing=True).facts
+SPOT = {"symbol": "X", "tick": "0.5", "lot": "1", "largest_order": "10"}
+FUTURE = SPOT | {"cash_settled": True}
+CONTRACT = FUTURE | {"max_price": "100"}
+FOR_ALL = {"price_protection": "10%", "taker_fee": "1", "max_position": "10000"}
+DEFAULTS = FOR_ALL | {"fee_basis": "symmetric", "min_settlement_delay_s": 600}
+
+
+def read(table: dict[str, Any], old: dict[str, Any] | None = None, merges: bool = False) -> tuple[Any, list[str]]:
+    """Return the keys of the instrument that a table gives, and its problems, including those that need `confirm`."""
+    state = VenueState([InstrumentDefaultsSet(read_table(InstrumentDefaults, DEFAULTS))])
+    state.apply(None if old is None else InstrumentSet(read_table(Instrument, old)))
+    reader = UpdateReader(state, FACTS)
+    instruments = reader.read(Instrument, [table], merges)
+    keys = msgspec.to_builtins(instruments[0]) if instruments else {}
+    problems = [f"{it.key}: {it.message}" for it in (*reader.problems, *reader.loosened)]
+    return {key: value for key, value in keys.items() if key in DEFAULTS}, problems
+
+
+@pytest.mark.parametrize("merges", [False, True])
+@pytest.mark.parametrize(
+    ("table", "expected"),
+    [
+        (CONTRACT, DEFAULTS),
+        (CONTRACT | dict.fromkeys(DEFAULTS), DEFAULTS),
+        (CONTRACT | {"taker_fee": "0", "fee_basis": "value"}, DEFAULTS | {"taker_fee": "0", "fee_basis": "value"}),
+        (FUTURE, FOR_ALL | {"min_settlement_delay_s": 600}),
+        (SPOT, FOR_ALL),
+    ],
+)
+def test_new_instrument_gets_the_defaults_that_fit_it(table: dict[str, Any], expected: Any, merges: bool) -> None:
+    assert read(table, merges=merges) == (expected, [])
+
+
+def test_default_that_does_not_fit_the_lot_is_named() -> None:
+    (problem,) = read(CONTRACT | {"lot": "3", "largest_order": "9"})[1]
+    assert problem.startswith("instrument[X].max_position: 10000 is not allowed; allowed: a multiple of the lot size")
+    assert problem.endswith("; that value is from instrument_defaults, so state another")
+
+
+@pytest.mark.parametrize("merges", [False, True])
+@pytest.mark.parametrize("held", [{}, DEFAULTS])
+def test_existing_instrument_stays_as_it_is(held: dict[str, Any], merges: bool) -> None:
+    assert read(CONTRACT, CONTRACT | held, merges) == (held, [])
+
+
+def test_omitting_another_value_needs_confirm_and_a_null_removes_it() -> None:
+    old = CONTRACT | {"taker_fee": "2"}
+    keys, (problem,) = read(CONTRACT, old)
+    assert keys == {"taker_fee": "1"}
+    assert problem.startswith(
+        'instrument[X].taker_fee: omitted, which would change it from "2" to the venue\'s default'
+    )
+    assert read(CONTRACT | {"taker_fee": None}, old) == ({}, [])
+
+
+@pytest.mark.parametrize(
+    ("entities", "key"),
+    [
+        (Entities(instrument_defaults=InstrumentDefaults(taker_fee="1")), "instrument_defaults"),
+        (Entities((read_table(Instrument, SPOT | {"price_protection": "5%"}),)), "instrument[X].price_protection"),
+        (Entities((read_table(Instrument, CONTRACT | {"fee_basis": "value"}),)), "instrument[X].fee_basis"),
+    ],
+)
+def test_new_settings_wait_for_the_rules_of_release_1_2(entities: Entities, key: str) -> None:
+    with pytest.raises(InvalidKeysError) as error:
+        plan_changes(VenueState(), Wanted(entities, rules=Rules.RELEASE_1_1), FACTS, 0)
+    assert [it.key for it in error.value.problems] == [key]
+
+
+def write_template(directory: Path, template: str, *changes: tuple[str, str]) -> Venue:
+    assert run_command(["init", str(directory), "--template", template]) == 0
+    config = directory / "venue.toml"
+    config.write_text(replace_once(config.read_text(), *changes))
+    return load_venue(config)
+
+
+@pytest.mark.parametrize(("template", "protection"), [("spot", "5%"), ("prediction", "10%")])
+def test_templates_protect_their_first_and_later_instruments(template: str, protection: str, tmp_path: Path) -> None:
+    entities = write_template(tmp_path, template).entities
+    assert entities.instrument_defaults is not None
+    assert [it.price_protection for it in (*entities.instruments, entities.instrument_defaults)] == [protection] * 2
+
+
+def test_config_is_checked_with_its_defaults(tmp_path: Path) -> None:
+    write_template(tmp_path / "a", "prediction", ('lot = "1"', 'lot = "1"\nmaker_fee = "-1"'))
+    with pytest.raises(ConfigError, match=r"instrument\[RAIN].price_protection: .* from instrument_defaults"):
+        write_template(tmp_path / "b", "prediction", ('"10%"', '"0.005"'))
+
+
+def test_start_reports_only_what_the_file_is_expected_to_have(tmp_path: Path) -> None:
+    venue = replace(write_template(tmp_path, "prediction"), tokens={})
+    state = VenueState(plan_changes(VenueState(), Wanted(venue.entities, rules=LATEST_RULES), venue.facts, 0).records)
+    for record in (participant_set("ada"), instrument_set("SNOW")):
+        state.apply(msgspec.structs.replace(record, who="user:ana"))
+    assert list_differences(venue, state) == []
+    assert list_differences(replace(venue, instruments=(), instrument_defaults=None), state) == [
+        "instrument[RAIN] is not in the file",
+        "instrument_defaults is not in the file",
+    ]

@@ -1,0 +1,575 @@
+"""The plan log and its writer, in one process, on both engines. No decoder runs."""
+
+import asyncio
+from collections.abc import AsyncIterator, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager, closing
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import Any
+from unittest.mock import AsyncMock
+
+import msgpack
+import pytest
+from msgspec import structs
+
+from ordinal.admin import leave_safe_mode as leaving
+from ordinal.admin import operator_peer as peers
+from ordinal.admin import start as starts
+from ordinal.admin.attribution import Attribution
+from ordinal.admin.entities import entity_routes
+from ordinal.admin.maintenance.safe_mode import fetch_safe_mode
+from ordinal.admin.operator_peer import Confirmation, OperatorPeer, operator_peer
+from ordinal.admin.plans.plan import Wanted
+from ordinal.admin.plans.rules import adopt_latest_rules
+from ordinal.admin.plans.writer import VenueWriter
+from ordinal.admin.service import OperatorService
+from ordinal.admin.start import publish_reference_data
+from ordinal.client import AdminClient, ApiError, Apply
+from ordinal.config.deployment import resolve_deployment
+from ordinal.config.entity_checks import Entities
+from ordinal.config.process_plan import OPERATOR, access_table, peer_config
+from ordinal.config.venue import Venue
+from ordinal.errors import CheckFailedError, ConfigError, UnreachableError, UsageError
+from ordinal.exchange.hosting.safe_mode_request import SafeModeRequest, has_request, save_request
+from ordinal.exchange.records.codec import encode
+from ordinal.exchange.records.platform.decoder_commands import DecoderActivated
+from ordinal.exchange.records.platform.epochs import RecordsLost
+from ordinal.exchange.records.trading import news
+from ordinal.exchange.records.trading.entities import Instrument, Participant, Session, Token
+from ordinal.exchange.records.trading.reference_data import (
+    LimitSet,
+    ParticipantSet,
+    ResultAnnounced,
+    SafeModeSet,
+    decode_reference_data,
+)
+from ordinal.exchange.records.trading.rules import Rules
+from ordinal.exchange.reference.venue_state import VenueState
+from ordinal.exchange.telemetry.status import HostStatus
+from ordinal.exchange.telemetry.status_socket import serve_status
+from ordinal.http.tokens import hash_token
+from tests.kit.configs import PASSWORD_HASH, demo_venue
+from tests.kit.local_streams import address, sequencer
+from tests.kit.nats_cluster import NatsCluster
+
+VENUE = demo_venue()
+
+
+@pytest.fixture(params=["local", pytest.param("jetstream", marks=pytest.mark.long)])
+def engine(request: pytest.FixtureRequest) -> str:
+    return str(request.param)
+
+
+@asynccontextmanager
+async def running(engine: str, directory: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[None]:
+    config = peer_config(VENUE, directory, OPERATOR)
+    if engine == "local":
+        config = replace(config, sequencers={"sequencer": address(directory)})
+        monkeypatch.setattr(peers, "peer_config", lambda *_: config)
+        async with sequencer(directory, partitions=tuple(VENUE.partitions), access=access_table(VENUE)):
+            yield
+    else:
+        cluster = NatsCluster(directory, 1, [OPERATOR])
+        config = replace(config, sequencers={}, jetstream=cluster.address())
+        monkeypatch.setattr(peers, "peer_config", lambda *_: config)
+        with cluster.running():
+            for partition in ("command", *VENUE.symbol_partitions):
+                await cluster.create_log(partition)
+            yield
+
+
+def onboarding(name: str) -> Wanted:
+    instrument = Instrument(symbol=name, partition="sym-2", tick="0.01", lot="1", largest_order="10")
+    entities = Entities((instrument,), (Participant(name=name),), (), (Session(comp_id=name, participant=name),))
+    return Wanted(entities, {name: "hash"})
+
+
+async def change(directory: Path, wanted: Wanted) -> None:
+    writer = VenueWriter(VENUE, directory)
+    async with operator_peer(VENUE, directory) as peer:
+        await writer.claim(peer)
+        await writer.commit(peer, (await writer.plan(wanted, "user:ana")).records)
+        await writer.reconcile(peer)
+
+
+async def find(directory: Path, name: str) -> list[bool]:
+    """Return whether the partitions have each of the four records of `onboarding`."""
+    async with operator_peer(VENUE, directory) as peer:
+        one = VenueState(map(decode_reference_data, await peer.read("sym-1", "refdata")))
+        two = VenueState(map(decode_reference_data, await peer.read("sym-2", "refdata")))
+    return [name in each for each in (one.participants, one.sessions, two.participants, two.instruments)]
+
+
+async def test_change_interrupted_after_any_record_leaves_the_old_or_the_new_state(
+    engine: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    publish, allowed = OperatorPeer.publish, 0
+
+    async def crash(peer: OperatorPeer, partition: str, stream: str, payloads: Sequence[bytes], **options: Any) -> Any:
+        nonlocal allowed
+        sent, allowed = payloads[:allowed], max(0, allowed - len(payloads))
+        confirmation: Confirmation = await publish(peer, partition, stream, sent, **options)
+        if not allowed:
+            raise InterruptedError
+        return confirmation
+
+    async with running(engine, tmp_path, monkeypatch):
+        assert await publish_reference_data(VENUE, tmp_path)
+        outcomes = []
+        for count in range(9):  # three records, the commit, and four records in the partitions
+            allowed = count
+            with monkeypatch.context() as patch, pytest.raises(InterruptedError):
+                patch.setattr(OperatorPeer, "publish", crash)
+                await change(tmp_path, onboarding(f"N{count}"))
+            assert not await publish_reference_data(VENUE, tmp_path)
+            outcomes.append(await find(tmp_path, f"N{count}"))
+        assert outcomes == [[False] * 4] * 4 + [[True] * 4] * 5
+        assert await find(tmp_path, "N3") == [False] * 4, "later commits do not revive an abandoned plan"
+
+
+async def test_fenced_writer_commits_nothing(engine: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with running(engine, tmp_path, monkeypatch):
+        await publish_reference_data(VENUE, tmp_path)
+        writer = VenueWriter(VENUE, tmp_path)
+        async with operator_peer(VENUE, tmp_path) as stale:
+            await writer.claim(stale)
+            plan = await writer.plan(onboarding("OLD"))
+            async with operator_peer(VENUE, tmp_path) as other:
+                with monkeypatch.context() as patch, pytest.raises(UnreachableError, match="another operator"):
+                    patch.setattr(peers, "TIMEOUT_S", 0.2)
+                    await other.claim("command", "venue")
+                await other.client("command").claim("command", "venue", 2**50)
+            with pytest.raises(CheckFailedError, match="taken over"):
+                await writer.commit(stale, plan.records)
+        await change(tmp_path, onboarding("NEW"))
+        assert (await find(tmp_path, "OLD"), await find(tmp_path, "NEW")) == ([False] * 4, [True] * 4)
+
+
+async def test_command_says_that_another_has_written_while_it_was_disconnected(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The venue restarts during a command, such as `activate`, and its start publishes to the same stream."""
+    first, second = tmp_path / "a", tmp_path / "b"
+    first.mkdir()
+
+    async def run_command() -> None:
+        async with AsyncExitStack() as stack:
+            async with running("local", first, monkeypatch):
+                stale = await stack.enter_async_context(operator_peer(VENUE, first))
+                await stale.open("command", "operator")
+            first.rename(second)  # so that the command cannot reconnect yet
+            async with running("local", second, monkeypatch), operator_peer(VENUE, second) as other:
+                await other.open("command", "operator")
+                await other.publish("command", "operator", [b"activation"])
+            second.rename(first)
+            async with running("local", first, monkeypatch):
+                await stale.publish("command", "operator", [b"rollback"])
+
+    with pytest.raises(CheckFailedError, match="another command, or a start of the venue, has taken over"):
+        await run_command()
+
+
+async def test_concurrent_writers_take_turns(engine: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with running(engine, tmp_path, monkeypatch):
+        assert sorted(await asyncio.gather(*(publish_reference_data(VENUE, tmp_path) for _ in "ab"))) == [False, True]
+        await asyncio.gather(*(change(tmp_path, onboarding(name)) for name in "ABC"))
+        assert [await find(tmp_path, name) for name in "ABC"] == [[True] * 4] * 3
+
+
+async def activate(peer: OperatorPeer, matcher_version: str | None = None) -> None:
+    """Activate the installed version of every decoder, or the given one for the matchers."""
+    await peer.open("command", "operator")
+    for kind, partition in VENUE.decoder_pairs:
+        installed = VENUE.decoders[kind].factory(partition).version
+        version = matcher_version if matcher_version and kind == "matcher" else installed
+        await peer.publish("command", "operator", [encode(DecoderActivated(kind, partition, 0, version, "", "", ""))])
+
+
+async def test_new_venue_has_the_latest_rules_before_anything_else(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with running("local", tmp_path, monkeypatch):
+        await publish_reference_data(VENUE, tmp_path)
+        async with operator_peer(VENUE, tmp_path) as peer:
+            assert decode_reference_data((await peer.read("sym-2", "refdata"))[0]) == LimitSet("rules", 4)
+
+
+async def test_existing_venue_adopts_the_latest_rules_once_every_reader_knows_them(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    dune, run = Participant(name="DUNE", credit_check=True), tmp_path / "run"
+    writer = VenueWriter(VENUE, tmp_path)
+    run.mkdir(exist_ok=True)
+    async with running("local", tmp_path, monkeypatch), operator_peer(VENUE, tmp_path) as peer:
+        with monkeypatch.context() as patch:
+            patch.setattr(starts, "LATEST_RULES", Rules.RELEASE_1_0)
+            await publish_reference_data(VENUE, tmp_path)
+        await publish_reference_data(VENUE, tmp_path)  # a start of this release, which must not set them yet
+        await writer.claim(peer)
+        await writer.commit(peer, [ParticipantSet(dune)])
+        await writer.reconcile(peer)
+        before = len(await peer.read("sym-1", "refdata"))
+        adopt = partial(adopt_latest_rules, peer, writer)
+        old_status = partial(HostStatus, ready=True, services={}, known_rules=3)
+        waiting = "the rules of release 1.0 still apply; those of 1.3 follow once you "
+
+        too_old = await serve_status(run / "sequencer.sock", "sequencer", partial(old_status, known_rules=1))
+        with closing(too_old), pytest.raises(UsageError, match=r"beside release 1\.0, which runs in sequencer; stop"):
+            await publish_reference_data(VENUE, tmp_path)
+        with closing(await serve_status(run / "sequencer.sock", "sequencer", old_status)):
+            await activate(peer, matcher_version="11")
+            version = VENUE.decoders["matcher"].factory("sym-1").version
+            assert await adopt() == waiting + ", ".join(f"activate matcher sym-{n} --version {version}" for n in (1, 2))
+            await activate(peer)
+            with closing(await serve_status(run / "gateway-1.sock", "gateway-1", old_status)):
+                assert await adopt() == waiting + "restart gateway-1"
+            with closing(await serve_status(run / "gateway-1.sock", "gateway-1", partial(old_status, known_rules=4))):
+                assert [await adopt(), await adopt()] == ["", ""]
+        published = [*map(decode_reference_data, (await peer.read("sym-1", "refdata"))[before:])]
+    why = "rules of release 1.3"
+    assert published == [
+        LimitSet("remembered_order_days", 4),
+        LimitSet("rules", 4, why=why),
+        ParticipantSet(dune, why=why),
+    ]
+
+
+async def test_token_option_of_a_later_release_waits_for_its_rules(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    venue = replace(VENUE, tokens={"hash": Token(name="bank", role="treasury", shared_references=True)})
+    async with running("local", tmp_path, monkeypatch):
+        with monkeypatch.context() as patch:
+            patch.setattr(starts, "LATEST_RULES", Rules.RELEASE_1_0)
+            await publish_reference_data(VENUE, tmp_path)
+        with pytest.raises(ConfigError, match=r"token\[bank\].shared_references: needs the rules of release 1.1"):
+            await publish_reference_data(venue, tmp_path)
+        await change(tmp_path, Wanted(rules=Rules.RELEASE_1_1))
+        await publish_reference_data(venue, tmp_path)
+
+
+async def test_new_token_that_moves_funds_shares_references_and_an_old_one_keeps_its_own(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def add_to_file(**roles: Any) -> Venue:
+        return replace(VENUE, tokens={hash_token(name): Token(name=name, role=it) for name, it in roles.items()})
+
+    async def list_sharing() -> list[str]:
+        return sorted((await client.list_tokens()).shared_references)
+
+    async with running("local", tmp_path, monkeypatch):
+        client = AdminClient(partial(OperatorService(resolve_deployment(VENUE, tmp_path)).call, "user:ana"))
+        with monkeypatch.context() as patch:  # as a venue of an earlier release
+            patch.setattr(starts, "LATEST_RULES", Rules.RELEASE_1_0)
+            await publish_reference_data(VENUE, tmp_path)
+        await publish_reference_data(add_to_file(old="treasury"), tmp_path)
+        await client.set_token(Token(name="bank", role="treasury"))
+        await change(tmp_path, Wanted(rules=Rules.RELEASE_1_1))
+
+        venue = add_to_file(old="treasury", new="administrator", own="treasury", reader="viewer")
+        for _ in range(2):
+            await publish_reference_data(replace(venue, unshared_tokens=("own",)), tmp_path)
+            for token in (Token(name="bank", role="treasury"), Token(name="hook", role="treasury")):
+                await client.set_token(token)
+            assert await list_sharing() == ["hook", "new"]
+
+        await client.revoke_token("bank")
+        for name, role in (("bank", "treasury"), ("reader", "treasury"), ("new", "viewer")):
+            await client.set_token(Token(name=name, role=role))
+        await client.set_token(Token(name="hook", role="treasury"), own_references=True)
+        assert await list_sharing() == ["bank", "reader"]
+
+
+async def test_new_wording_is_sent_as_news_by_whoever_completes_its_plan(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def reword(**keys: Any) -> Wanted:
+        terms = {"symbol": "RAIN", "tick": "1", "lot": "1", "largest_order": "1", "cash_settled": True}
+        return Wanted(Entities(instruments=(Instrument(**terms | keys),)))
+
+    async def list_news() -> list[tuple[str, str]]:
+        async with operator_peer(VENUE, tmp_path) as peer:
+            return [(it.headline, it.text) for it in map(news.decode_published, await peer.read("sym-1", news.STREAM))]
+
+    monkeypatch.setitem(globals(), "VENUE", demo_venue(clearing=True))  # a contract needs a ledger
+    monkeypatch.setattr("ordinal.admin.plans.writer.read_scales", AsyncMock(return_value={}))
+    old, new, writer = "a" * 1_000, "b" * 1_000, VenueWriter(VENUE, tmp_path)
+    async with running("local", tmp_path, monkeypatch):
+        await publish_reference_data(VENUE, tmp_path)
+        await change(tmp_path, reword(description=old))
+        async with operator_peer(VENUE, tmp_path) as peer:  # this writer dies after its commit
+            await writer.claim(peer)
+            await writer.commit(peer, (await writer.plan(reword(description=new, name="Rain"))).records)
+        successor = VenueWriter(VENUE, tmp_path)
+        async with operator_peer(VENUE, tmp_path) as peer:
+            await successor.claim(peer)
+            with monkeypatch.context() as patch, pytest.raises(UnreachableError):
+                patch.setattr(
+                    "ordinal.admin.plans.writer.publish_notices", AsyncMock(side_effect=UnreachableError("down"))
+                )
+                await successor.reconcile(peer)
+        successor = VenueWriter(VENUE, tmp_path)  # the previous one has died after the change had taken effect
+        async with operator_peer(VENUE, tmp_path) as peer:
+            assert not await successor.is_reconciled(peer)
+            await successor.claim(peer)
+            for _ in range(2):
+                await successor.reconcile(peer)
+            assert await VenueWriter(VENUE, tmp_path).is_reconciled(peer)
+        effect = "The open orders were canceled. Positions stay, and the new text applies to them."
+        assert await list_news() == [
+            ("RAIN: the description has changed (1 of 2)", f"Old: {old}"),
+            ("RAIN: the description has changed (2 of 2)", f"New: {new}\n\n{effect}"),
+            ("RAIN: the name has changed", "Old: (none)\n\nNew: Rain"),
+        ]
+
+
+async def test_start_refuses_the_rules_of_a_later_release(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with running("local", tmp_path, monkeypatch):
+        await publish_reference_data(VENUE, tmp_path)
+        async with operator_peer(VENUE, tmp_path) as peer:
+            await peer.claim("command", "venue")
+            await peer.publish("command", "venue", [msgpack.packb([39, 99, "config", ""]), msgpack.packb([187, 1])])
+        with pytest.raises(CheckFailedError, match="cannot read; install the latest release that has run this venue"):
+            await publish_reference_data(VENUE, tmp_path)
+
+
+async def test_listing_that_a_start_completes_after_a_loss_is_halted(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with running("local", tmp_path, monkeypatch):
+        await publish_reference_data(VENUE, tmp_path)
+        writer = VenueWriter(VENUE, tmp_path)
+        async with operator_peer(VENUE, tmp_path) as peer:
+            await writer.claim(peer)
+            await writer.commit(peer, (await writer.plan(onboarding("LATE"))).records)
+            await peer.open("sym-2", "operator")
+            await peer.publish("sym-2", "operator", [encode(RecordsLost("ada", "it burnt", 0, 0, 0))])
+        await publish_reference_data(VENUE, tmp_path)
+        async with operator_peer(VENUE, tmp_path) as peer:
+            listings = (await writer.folds["sym-2"].update(peer)).instruments
+    assert {symbol: it.halted for symbol, it in listings.items()} == {"GAMA": False, "DLTA": False, "LATE": True}
+
+
+async def test_only_the_first_start_applies_entities_and_needs_passwords(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with running("local", tmp_path, monkeypatch):
+        with pytest.raises(ConfigError, match=r"session\[ACME-1\].password: missing"):
+            await publish_reference_data(replace(VENUE, password_hashes={}), tmp_path)
+        assert await publish_reference_data(VENUE, tmp_path)
+        session = structs.replace(VENUE.sessions[0], throttle=True)
+        await change(tmp_path, Wanted(Entities(sessions=(session,)), {session.comp_id: "set by command"}))
+        edited = replace(VENUE, participants=(*VENUE.participants, Participant(name="DUNE")))
+        for venue in (edited, replace(VENUE, password_hashes={})):
+            assert not await publish_reference_data(venue, tmp_path)
+        async with operator_peer(VENUE, tmp_path) as peer:
+            state = await VenueWriter(VENUE, tmp_path).claim(peer)
+    stored = state.sessions[session.comp_id]
+    assert (stored.session.throttle, stored.password_hash, "DUNE" in state.participants) == (
+        True,
+        "set by command",
+        False,
+    )
+
+
+async def test_token_follows_the_credentials_file_until_a_command_changes_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def start(*names: str) -> dict[str, str]:
+        await publish_reference_data(
+            replace(VENUE, tokens={it.lower(): Token(name=it, role="administrator") for it in names}), tmp_path
+        )
+        async with operator_peer(VENUE, tmp_path) as peer:
+            return {name: it.token.role for name, it in (await VenueWriter(VENUE, tmp_path).claim(peer)).tokens.items()}
+
+    async with running("local", tmp_path, monkeypatch):
+        assert await start("a", "b", "c") == dict.fromkeys("abc", "administrator")
+        await change(tmp_path, Wanted(Entities(tokens=(Token(name="a", role="viewer"),)), revoked_tokens=("b",)))
+        assert await start("a", "b", "d") == {"a": "viewer", "d": "administrator"}
+        assert await start("B") == {"a": "viewer"}  # the revoked secret under a new name
+
+
+async def test_no_name_or_reason_makes_a_token_follow_the_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    venue = replace(VENUE, tokens={hash_token("secret"): Token(name="config", role="administrator")})
+    async with running("local", tmp_path, monkeypatch):
+        await publish_reference_data(venue, tmp_path)
+        service = OperatorService(resolve_deployment(venue, tmp_path))
+        for name, who in (("a", "token:config"), ("b", "user:config")):
+            await AdminClient(partial(service.call, who)).set_token(Token(name=name, role="viewer"), why="config")
+        await publish_reference_data(replace(venue, tokens={}), tmp_path)
+        assert list((await service.read_state()).tokens) == ["a", "b"]
+
+
+async def test_a_start_skips_a_member_token_without_its_participant(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    tokens = {name: Token(name=name, role="trader", participant=name) for name in ("ACME", "NONE")}
+    async with running("local", tmp_path, monkeypatch):
+        await publish_reference_data(replace(VENUE, tokens=tokens), tmp_path)
+        async with operator_peer(VENUE, tmp_path) as peer:
+            assert list((await VenueWriter(VENUE, tmp_path).claim(peer)).tokens) == ["ACME"]
+
+
+async def test_demo_password_in_the_log_is_refused_off_loopback(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with running("local", tmp_path, monkeypatch):
+        await publish_reference_data(VENUE, tmp_path)
+        exposed = replace(VENUE, password_hashes={}, host="0.0.0.0", refuses_demo_credentials=True)
+        with pytest.raises(ConfigError, match=r"session\[ACME-1\].* the log has the published demo password"):
+            await publish_reference_data(exposed, tmp_path)
+
+
+async def test_demo_token_in_the_log_is_refused_behind_a_proxy(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with running("local", tmp_path, monkeypatch):
+        tokens = {hash_token("demo"): Token(name="demo", role="administrator")}
+        proxied = replace(VENUE, tokens=tokens, http_hosts=("venue.test",), refuses_demo_credentials=True)
+        with pytest.raises(ConfigError, match=r": token\[demo\]: the log has .* not allowed on venue.test"):
+            await publish_reference_data(proxied, tmp_path)
+        await publish_reference_data(replace(proxied, tokens={}), tmp_path)
+
+
+async def test_api_refuses_the_demo_password_off_loopback(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with running("local", tmp_path, monkeypatch):
+        await publish_reference_data(VENUE, tmp_path)
+        exposed = replace(VENUE, host="0.0.0.0", refuses_demo_credentials=True)
+        client = AdminClient(partial(OperatorService(resolve_deployment(exposed, tmp_path)).call, "user:ana"))
+        before = await client.list_commands()
+        session = {"comp_id": "NEW-1", "participant": "ACME"}
+        for request in (
+            partial(client.set_session, Session(**session), "demo"),
+            partial(client.change_password, "ACME-1", "demo"),
+            partial(client.apply, Apply(session=[session], password_hashes={"NEW-1": PASSWORD_HASH})),
+        ):
+            with pytest.raises(
+                ApiError, match=r"invalid_request: .*password.* demo password is not allowed on 0.0.0.0"
+            ):
+                await request()
+        assert await client.list_commands() == before
+
+
+async def test_another_service_knows_keys_and_completes_a_plan(
+    engine: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with running(engine, tmp_path, monkeypatch):
+        await publish_reference_data(VENUE, tmp_path)
+        services = [OperatorService(resolve_deployment(VENUE, tmp_path)) for _ in "ab"]
+        one, other = (AdminClient(partial(service.call, "user:ana"), "key") for service in services)
+        first = await one.set_token(Token(name="desk", role="treasury"))
+        repeated = await other.set_token(Token(name="desk", role="treasury"))
+        assert (first.message, repeated.message, repeated.secret) == ("token desk added", "token desk added", None)
+        writer = VenueWriter(VENUE, tmp_path)
+        async with operator_peer(VENUE, tmp_path) as peer:
+            await writer.claim(peer)
+            await writer.commit(peer, (await writer.plan(onboarding("LATE"))).records)
+        committed = asyncio.Event()
+        committed.set()
+        following = asyncio.create_task(services[1].complete_plans(committed))
+        try:
+            async with asyncio.timeout(60):
+                while await find(tmp_path, "LATE") != [True] * 4:  # noqa: ASYNC110 - it polls the log
+                    await asyncio.sleep(0.1)
+        finally:
+            following.cancel()
+            await asyncio.wait([following])
+
+
+async def test_start_that_requires_the_credit_check_names_who_lacks_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with running("local", tmp_path, monkeypatch):
+        await publish_reference_data(VENUE, tmp_path)
+        with pytest.raises(
+            ConfigError, match=r"require_credit_check: .* have no credit check: ACME, BOLT, CRUX; start"
+        ):
+            await publish_reference_data(replace(VENUE, require_credit_check=True), tmp_path)
+
+
+async def test_requested_safe_mode_reaches_each_partition_before_all_that_the_start_changes(
+    engine: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    save_request(tmp_path, SafeModeRequest("user:ana", "it burnt"))
+    async with running(engine, tmp_path, monkeypatch), operator_peer(VENUE, tmp_path) as peer:
+        assert await publish_reference_data(VENUE, tmp_path)
+        await publish_reference_data(VENUE, tmp_path, safe_mode=Attribution("user:bo", "again"))
+        for partition in ("sym-1", "sym-2"):
+            first, *others = map(decode_reference_data, await peer.read(partition, "refdata"))
+            assert (first, SafeModeSet in map(type, others)) == (SafeModeSet(True, "user:ana", "it burnt"), False)
+
+
+async def test_members_hear_once_of_the_safe_mode_that_the_restore_of_a_cluster_has_recorded(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with running("local", tmp_path, monkeypatch):
+        await publish_reference_data(VENUE, tmp_path)
+        async with operator_peer(VENUE, tmp_path) as peer:
+            writer = VenueWriter(VENUE, tmp_path)
+            await writer.claim(peer)
+            await writer.commit(peer, [SafeModeSet(True, "user:ana", "it burnt")])
+        for _ in ("n1", "n2"):
+            await publish_reference_data(VENUE, tmp_path)
+        async with operator_peer(VENUE, tmp_path) as peer:
+            items = map(news.decode_published, await peer.read("sym-1", news.STREAM))
+        assert [item.headline for item in items] == ["SAFE_MODE"]
+
+
+async def test_safe_mode_is_refused_while_a_process_of_an_earlier_release_runs(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    enter = partial(publish_reference_data, VENUE, tmp_path, safe_mode=Attribution("user:ana", ""))
+    (tmp_path / "run").mkdir(exist_ok=True)
+    async with running("local", tmp_path, monkeypatch):
+        with monkeypatch.context() as patch:
+            patch.setattr(starts, "LATEST_RULES", Rules.RELEASE_1_1)
+            await publish_reference_data(VENUE, tmp_path)
+        old_status = partial(HostStatus, ready=True, services={}, known_rules=3)
+        with (
+            closing(await serve_status(tmp_path / "run" / "gateway-1.sock", "gateway-1", old_status)),
+            pytest.raises(UsageError, match=r"earlier release would ignore it; first restart gateway-1\."),
+        ):
+            await enter()
+        assert await fetch_safe_mode(VENUE, tmp_path) is None
+        await enter()
+        assert await fetch_safe_mode(VENUE, tmp_path) is not None
+
+
+async def test_token_that_a_lagging_monitor_has_admitted_can_only_restrict(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    venue = replace(VENUE, tokens={hash_token("secret"): Token(name="demo", role="administrator")})
+    async with running("local", tmp_path, monkeypatch):
+        await publish_reference_data(venue, tmp_path, safe_mode=Attribution("user:ana", ""))
+        client = AdminClient(partial(OperatorService(resolve_deployment(VENUE, tmp_path)).call, "token:demo"))
+        with pytest.raises(ApiError, match="safe_mode: the venue has entered safe mode"):
+            await client.set_token(Token(name="foothold", role="treasury"))
+        assert (await client.revoke_token("demo")).message == "token demo revoked"
+
+
+async def test_request_covers_lagging_servers_until_safe_mode_is_left(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    save_request(tmp_path, SafeModeRequest("user:ana", ""))
+    monkeypatch.setattr(leaving, "estimate_venue_time", AsyncMock(return_value=1))
+    monkeypatch.setattr(entity_routes, "wait_for_gateways", AsyncMock())
+    async with running("local", tmp_path, monkeypatch):
+        await publish_reference_data(VENUE, tmp_path)
+        assert has_request(tmp_path)
+        await OperatorService(resolve_deployment(VENUE, tmp_path)).leave_safe_mode("user:ana", "", False)
+        await publish_reference_data(VENUE, tmp_path)
+        assert (has_request(tmp_path), await fetch_safe_mode(VENUE, tmp_path)) == (False, None)
+
+
+async def test_result_is_due_although_venue_time_is_still_that_of_an_old_backup(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(leaving, "estimate_venue_time", AsyncMock(return_value=1))
+    monkeypatch.setattr(entity_routes, "wait_for_gateways", AsyncMock())
+    async with running("local", tmp_path, monkeypatch):
+        await publish_reference_data(VENUE, tmp_path, safe_mode=Attribution("user:ana", ""))
+        writer = VenueWriter(VENUE, tmp_path)
+        async with operator_peer(VENUE, tmp_path) as peer:
+            await writer.claim(peer)
+            await writer.commit(peer, [ResultAnnounced(symbol="ALFA", price="1", settles_at=2)])
+        with pytest.raises(UsageError, match="ALFA: the announced result 1 has been due since"):
+            await OperatorService(resolve_deployment(VENUE, tmp_path)).leave_safe_mode("user:ana", "", False)
