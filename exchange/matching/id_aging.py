@@ -8,7 +8,10 @@ precede the start of its younger one. Clock ticks note the day on which they fir
 still the younger one after `remembered_order_days` further whole days, the older one is evicted.
 
 Days are counted, and not calculated from dates. An outage, a step of the clock or a scheduled holiday gives a member no
-chance to ask about an order, so it must not use up the time for that.
+chance to ask about an order, so it must not use up the time for that. Any step to a later date counts as one day.
+
+A participant's latest IDs are kept at any age, and the order of the history says which these are. The move of an
+instrument breaks that order, because it appends IDs of any age. So aging pauses until enough new IDs follow them.
 """
 
 from collections import deque
@@ -37,6 +40,8 @@ class AgingState(msgspec.Struct, forbid_unknown_fields=True):
     date: int = 0
     first_seen: dict[str, tuple[int, int]] = {}
     """The number of the younger generation and its first `day`, for each participant that has IDs to forget."""
+    paused: dict[str, tuple[int, int]] = {}
+    """The number and the size of the younger generation after a move, for each participant whose aging pauses."""
 
 
 class IdAging:
@@ -53,24 +58,34 @@ class IdAging:
         self.state = self.state or AgingState(days)
         self.state.limit_days = days
 
+    def pause(self, participant: str) -> None:
+        """Stop aging the IDs of a participant that has just adopted some from another partition."""
+        if self.state is not None:
+            younger = self._participants[participant].younger
+            self.state.paused[participant] = younger.number, len(younger.positions)
+
     def on_tick(self, tick: int, date: int, remembered_orders: int) -> None:
         """Examine the next few participants. Call this only while the schedule is open, with the trading day's date."""
         state, participants = self.state, self._participants.items()
         if state is None or not participants:
             return
-        if date != state.date:
-            state.day, state.date = state.day + 1, date
+        if date > state.date:
+            state.day += 1
+        state.date = date
         kept = min(AGELESS_IDS, remembered_orders)
         first = tick * _PARTICIPANTS_PER_TICK % len(participants)
         end = first + min(_PARTICIPANTS_PER_TICK, len(participants))
         for name, ids in islice(chain(participants, participants), first, end):
-            if len(ids.older.positions) + len(ids.younger.positions) <= kept:
+            if name in state.paused and _count_since(ids, *state.paused[name]) >= kept:
+                del state.paused[name]
+            if name in state.paused or len(ids.older.positions) + len(ids.younger.positions) <= kept:
                 state.first_seen.pop(name, None)
                 continue
             number, first_day = state.first_seen.get(name, (None, 0))
-            if number == ids.younger.number and state.day - first_day > state.limit_days:
-                self._evicted += ids.evict_older(kept)
             if number != ids.younger.number:
+                state.first_seen[name] = ids.younger.number, state.day
+            elif state.day - first_day > state.limit_days:
+                self._evicted += ids.evict_older(kept)
                 state.first_seen[name] = ids.younger.number, state.day
         self._free_evicted()
 
@@ -82,3 +97,12 @@ class IdAging:
             for entries in (self._evicted[0].positions, self._evicted[0].terminal_records):
                 for _ in range(min(remaining, len(entries))):
                     entries.popitem()
+
+
+def _count_since(ids: ClOrdIds, number: int, size: int) -> int:
+    """Return how many of the remembered IDs were added after generation `number` had `size` of them."""
+    return sum(
+        len(generation.positions) - (size if generation.number == number else 0)
+        for generation in (ids.older, ids.younger)
+        if generation.number >= number
+    )

@@ -125,6 +125,7 @@ class ListingHandler:
         elif isinstance(record, ClOrdIdsMoved) and (ids := market.participants.get(record.participant)) is not None:
             ids.adopt(record.orders, MOVED_ORDER)
             ids.adopt(record.others, NO_ORDER)
+            market.id_aging.pause(record.participant)
         else:
             self._tape.write_input_rejected(moved_orders.STREAM)
 

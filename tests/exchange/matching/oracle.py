@@ -367,6 +367,7 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
                 used.younger.append((cl_ord_id, position))
                 used.moved.append(used.younger[-1])
                 used.moved_in += 1
+        used.since_move = 0 if self.remembered_order_days else None
 
     def on_reference_data(self, added: Any) -> None:
         match added:

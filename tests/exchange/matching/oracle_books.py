@@ -4,6 +4,7 @@ from collections import Counter
 from dataclasses import dataclass, field
 from enum import Enum
 from fractions import Fraction
+from itertools import pairwise
 from typing import Any
 from unittest.mock import ANY
 
@@ -266,6 +267,8 @@ class UsedIds:
     """The positions of the ended orders that have stayed in `older` when old ids were forgotten."""
     first_day: int | None = None
     """The counted day on which a tick first saw `younger`."""
+    since_move: int | None = None
+    """The number of ids since the last move, while that pauses aging."""
 
     def all(self) -> list[tuple[str, int | None]]:
         return self.older + self.younger
@@ -306,6 +309,8 @@ class SlowBooks:
         """Remember a ClOrdID. Each full generation of N evicts the previous one."""
         used = self.used[participant]
         used.younger.append((cl_ord_id, order_position))
+        if used.since_move is not None:
+            used.since_move += 1
         if len(used.younger) - used.moved_in >= self.remembered_orders:
             used.older, used.younger, used.moved_in, used.first_day = used.younger, [], 0, None
             used.copied = set()
@@ -314,9 +319,12 @@ class SlowBooks:
         """Apply `remembered_order_days`. The programs have so few participants that each tick examines them all."""
         if self.counted_dates[-1:] != [date]:
             self.counted_dates.append(date)
-        today, kept = len(self.counted_dates), min(1_000, self.remembered_orders)
+        today = sum(earlier < later for earlier, later in pairwise(self.counted_dates))
+        kept = min(1_000, self.remembered_orders)
         for used in self.used.values():
-            if len(used.all()) <= kept:
+            if used.since_move is not None and min(used.since_move, len(used.all())) >= kept:
+                used.since_move = None
+            if used.since_move is not None or len(used.all()) <= kept:
                 used.first_day = None
             elif used.first_day is None:
                 used.first_day = today

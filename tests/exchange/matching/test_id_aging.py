@@ -4,10 +4,12 @@ import tracemalloc
 
 import pytest
 
+from ordinal.exchange.records.platform.venue_time import ClockAccepted
+from ordinal.exchange.records.trading.moved_orders import ClOrdIdsMoved
 from ordinal.exchange.records.trading.order_entry import StatusRequest
 from ordinal.exchange.records.trading.reference_data import LimitSet
 from ordinal.exchange.records.trading.rules import Rules
-from tests.exchange.matching.auction_venue import Venue, scheduled_venue, stream_of
+from tests.exchange.matching.auction_venue import Venue, at, scheduled_venue, stream_of
 from tests.kit.records import participant_set
 from tests.kit.symbol_partition import BUY, GTC, IOC
 
@@ -74,6 +76,42 @@ def test_weekends_of_a_schedule_and_outages_do_not_count() -> None:
     assert look_up(venue, "A0") == ["CANCELED"]
     pass_days(venue, 701)
     assert look_up(venue, "A0") == ["UNKNOWN_ORDER"]
+
+
+def test_a_clock_that_is_set_back_uses_up_no_day() -> None:
+    venue = start_aging(Venue(), days=1)
+    venue.send("refdata", LimitSet("remembered_orders", 1_001))
+    finish_orders(venue, "A", 1_001)
+    venue.tick_at(700 * 24)
+    venue.set_time(13)
+    venue.send("_time", ClockAccepted(at(700 * 24), "ana", ""))
+    venue.tick_at(14)
+    assert venue.order("A0", BUY, 1, 1) == ["DUPLICATE_CL_ORD_ID"]
+    pass_days(venue, 1)
+    assert look_up(venue, "A0") == ["UNKNOWN_ORDER"]
+
+
+def test_ids_of_a_moved_instrument_do_not_displace_the_latest_orders() -> None:
+    venue = start_aging(Venue(), days=1)
+    finish_orders(venue, "HERE", 1)
+    old_rejects = tuple(f"R{number}" for number in range(1_000))
+    venue.send("moved-orders", ClOrdIdsMoved("ALFA", "sym-2", "ACME", ("THERE",), old_rejects))
+    pass_days(venue, *range(1, 7))
+    assert venue.order("HERE0", BUY, 1, 1) + venue.order("THERE", BUY, 1, 1) == ["DUPLICATE_CL_ORD_ID"] * 2
+    finish_orders(venue, "A", 1_000)
+    pass_days(venue, *range(7, 11))
+    assert look_up(venue, "HERE0", "THERE", "A0") == ["UNKNOWN_ORDER", "UNKNOWN_ORDER", "CANCELED"]
+
+
+def test_an_order_that_has_rested_for_weeks_is_remembered_from_its_end() -> None:
+    venue = start_aging(Venue())
+    venue.order("OLD", BUY, 1, 1, GTC)
+    finish_orders(venue, "A", 1_001)
+    pass_days(venue, *range(1, 20))
+    venue.cancel("OLD", BUY)
+    finish_orders(venue, "B", 1_001)
+    pass_days(venue, 20, 21, 22, 23)
+    assert look_up(venue, "OLD", "A0") == ["CANCELED", "UNKNOWN_ORDER"]
 
 
 def test_a_log_without_the_limit_forgets_nothing() -> None:
