@@ -15,13 +15,20 @@ from typing import BinaryIO
 
 from ordinal.exchange.records.platform.venue_time import MAX_CLOCK_STEP_NS
 from ordinal.exchange.streams.api import HistoryRemovedError, LogError, LogNotFoundError, Progress, ignore_progress
-from ordinal.exchange.streams.local.protocol.block import HEADER_SIZE, DamagedBlockError, parse_runs
+from ordinal.exchange.streams.local.protocol.block import DamagedBlockError
 from ordinal.exchange.streams.local.replication.repair import AcceptedLoss, load_log_state, save_accepted_loss
 from ordinal.exchange.streams.local.storage.catalog_keeper import CATALOG_FILE, is_catalog_misleading
 from ordinal.exchange.streams.local.storage.damage import Damage, verify_segment
 from ordinal.exchange.streams.local.storage.disk import DISK
 from ordinal.exchange.streams.local.storage.log import RESTORING_MARKER
-from ordinal.exchange.streams.local.storage.log_reader import LoadedLog, LogReader, load_log, load_more, log_directory
+from ordinal.exchange.streams.local.storage.log_reader import (
+    LoadedLog,
+    LogReader,
+    index_block,
+    load_log,
+    load_more,
+    log_directory,
+)
 from ordinal.exchange.streams.local.storage.log_table import LogTable, SegmentIndex, TableError
 from ordinal.exchange.streams.local.storage.segment import (
     SEGMENT_HEADER_SIZE,
@@ -301,7 +308,7 @@ def find_misleading_file(data_dir: Path, progress: Progress = ignore_progress, t
                 before, skipped = load_index(DISK, skipped), None
                 table = None if before is None else before[1]
             stored = load_index(DISK, segment)
-            index = None if table is None else _rebuild_index(segment, stop, table)
+            index = None if table is None else _index_if_intact(segment, stop, table)
             if index is None or table is None:
                 table = None if stored is None else stored[1]
             elif stored is not None and not _is_same_index(*stored, index, table):
@@ -313,14 +320,12 @@ def find_misleading_file(data_dir: Path, progress: Progress = ignore_progress, t
     return ""
 
 
-def _rebuild_index(segment: Segment, stop: int, table: LogTable) -> SegmentIndex | None:
+def _index_if_intact(segment: Segment, stop: int, table: LogTable) -> SegmentIndex | None:
     """Index a sealed segment and apply its blocks to `table`. Return None if some are damaged or removed."""
     index = SegmentIndex()
     try:
         for offset, header, block in read_blocks(DISK, segment, segment.base, stop):
-            runs = parse_runs(block, HEADER_SIZE) if header.record_count else []
-            table.apply(header, block[HEADER_SIZE:], runs)
-            index.add(offset, header, runs)
+            index_block(table, index, offset, header, block)
     except TableError as error:
         raise LogError(f"{segment.path}: {error}") from error
     except (DamagedBlockError, LogError):

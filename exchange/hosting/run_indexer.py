@@ -8,6 +8,7 @@ from ordinal.exchange.hosting.service import EXIT_NO_RESTART, Service, exit_code
 from ordinal.exchange.records.trading.plans import decode_plan_record
 from ordinal.exchange.records.trading.reference_data import RulesSet
 from ordinal.exchange.records.trading.rules import Rules
+from ordinal.exchange.reference.venue_state import PlanBuffer
 from ordinal.exchange.streams.api import HistoryRemovedError, LogError, StreamClientError
 from ordinal.exchange.streams.jetstream.indexer import Indexer
 from ordinal.exchange.streams.limits import StreamLimits
@@ -19,7 +20,9 @@ log = logger()
 
 def allows_release_1_2(plan_log: Iterable[bytes]) -> bool:
     """Return whether the plan log selects rules under which processes of release 1.2 can still run."""
-    selected = [record.rules for record in map(decode_plan_record, plan_log) if isinstance(record, RulesSet)]
+    buffer = PlanBuffer()
+    committed = (it for record in filter(None, map(decode_plan_record, plan_log)) for it in buffer.add(record))
+    selected = [record.rules for record in committed if isinstance(record, RulesSet)]
     return bool(selected) and selected[-1] < Rules.RELEASE_1_3
 
 

@@ -85,7 +85,14 @@ async def run_sequencer(
     cataloging = spawn(keeper.run())
     scrubber = Scrubber(lambda: sequencer.log.reader, limits.scrub_bytes_per_s)
     scrubbing = spawn(scrubber.run())
-    service.report(lambda: replace(sequencer.status(), retention=retainer.status(), scrub_failure=scrubber.failure))
+    service.report(
+        lambda: replace(
+            sequencer.status(),
+            retention=retainer.status(),
+            scrub_failure=scrubber.failure,
+            index_failure=keeper.failures.lasting_reason,
+        )
+    )
     await asyncio.wait((service.stop_requested, sequencer.stopped), return_when=asyncio.FIRST_COMPLETED)
     if memory is not None:
         memory.close()

@@ -128,6 +128,8 @@ class SequencerStatus(ProcessStatus, tag="sequencer"):
     retention: RetentionStatus | None = None
     scrub_failure: str = ""
     """Why the background verification of the log has stopped. Empty while it runs."""
+    index_failure: str = ""
+    """Why the log's catalog keeps failing to be stored, or ""."""
 
 
 class ReplicationStatus(Struct):
@@ -191,6 +193,10 @@ class IndexerStatus(ProcessStatus, tag="indexer"):
     store: StoreStatus | None = None
     """None if the node has no server of its own."""
     stall: DiskStall | None = None
+    index_failure: str = ""
+    """Why index entries or excerpts keep failing to be stored, or ""."""
+    retention_failure: str = ""
+    """Why retention keeps failing, or ""."""
 
 
 class FollowerStatus(Struct):

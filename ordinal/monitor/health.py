@@ -189,7 +189,7 @@ class HealthEvaluator:
         clock = _check_clock(polled)
         checks += tuple(filter(None, (*damaged.values(), clock, _check_budgets(polled), *_check_certificates(polled))))
         checks += (*_check_scrubs(polled), *_check_installations(polled))
-        checks += (*_check_retention(polled), *_check_checkpoints(polled))
+        checks += (*_check_retention(polled), *_check_indexes(polled), *_check_checkpoints(polled))
         checks += tuple(check_capacity(list_statuses(polled, LedgerStatus), self._ledger_limits, self.member_streams))
         checks += tuple(check_memory(self._list_resident_bytes(polled), self._host_memory_bytes))
         states = tuple(self._states.differences.values())
@@ -481,11 +481,24 @@ def _check_installations(polled: Mapping[str, PollResult]) -> Iterator[Check]:
 
 
 def _check_retention(polled: Mapping[str, PollResult]) -> Iterator[Check]:
-    """Yield a failing check for each sequencer that cannot archive its next segment."""
+    """Yield a failing check for each sequencer or indexer that cannot archive or remove old history."""
     for process, status in select_statuses(polled, SequencerStatus).items():
         if status.retention is not None and status.retention.failure:
             reason = f"retention has stopped at {status.retention.failure}"
             yield Check(f"{process} retention", True, True, False, 0.0, reason)
+    for process, indexer in select_statuses(polled, IndexerStatus).items():
+        if indexer.retention_failure:
+            reason = f"retention keeps failing: {indexer.retention_failure}"
+            yield Check(f"{process} retention", True, True, False, 0.0, reason)
+
+
+def _check_indexes(polled: Mapping[str, PollResult]) -> Iterator[Check]:
+    """Yield a failing check for each process that keeps failing to store a log's catalog, index or excerpts."""
+    for process, result in polled.items():
+        status = find_part(result.status, SequencerStatus) or find_part(result.status, IndexerStatus)
+        if status is not None and status.index_failure:
+            reason = f"the log's index cannot be updated, so starts get slower: {status.index_failure}"
+            yield Check(f"{process} index", True, True, False, 0.0, reason)
 
 
 def _check_checkpoints(polled: Mapping[str, PollResult]) -> Iterator[Check]:

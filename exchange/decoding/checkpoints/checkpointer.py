@@ -48,6 +48,7 @@ from ordinal.exchange.records.platform.checkpoints import (
 from ordinal.exchange.records.positions import End
 from ordinal.exchange.streams.api import StreamClient, retry_until_connected
 from ordinal.exchange.streams.limits import StreamLimits
+from ordinal.exchange.telemetry.failure_streak import FailureStreak
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.status import CheckpointStatus
 from ordinal.runtime.reasons import kind_and_reason, reason_of
@@ -66,8 +67,6 @@ _MAX_OUTPUTS_BYTES = StreamLimits().record_bytes - 512
 """What the other fields of a checkpoint record leave for its outputs."""
 _OVERDUE_S = 300
 """A checkpoint that takes longer degrades health, because no other can start meanwhile."""
-_REPORTED_FAILURES = 3
-"""This many failed checkpoints in a row degrade health. The next checkpoint makes up for a single one."""
 _DIGESTS_KEPT = 16
 
 Encode = Callable[[Iterable[Part], Reusable], Awaitable[Sequence[EncodedPart]]]
@@ -142,8 +141,7 @@ class Checkpointer:
         self._task: asyncio.Task[None] | None = None
         self._abandoned = 0
         self._child_failures = 0
-        self._failures_in_a_row = 0
-        self._last_failure = ""
+        self._failures = FailureStreak()
         self._full_snapshot_every = max(1, min(max_reuse, _MAX_REUSE))
         self._digests: dict[int, str] = {}
         self._log = logger(decoder=kind, partition=partition, tag=tag)
@@ -276,20 +274,18 @@ class Checkpointer:
         except Exception as error:
             self._note_failure(cut, error)
         else:
-            self._failures_in_a_row = 0
+            self._failures.clear()
         self._task = None
 
     def _note_failure(self, cut: Cut, error: Exception) -> None:
         if isinstance(error, ChildFailedError):
             self._child_failures += 1
         if isinstance(error, ChildFailedError | ConnectionError):
-            self._failures_in_a_row += 1
-            self._last_failure = reason_of(error)
-            self._log.warning("checkpoint failed", position=cut.end, reason=self._last_failure)
+            self._failures.add(reason_of(error))
+            self._log.warning("checkpoint failed", position=cut.end, reason=self._failures.reason)
         else:  # the next checkpoint will probably meet the same fault, so health shows it at once
-            self._failures_in_a_row = _REPORTED_FAILURES
-            self._last_failure = kind_and_reason(error)
-            self._log.error("checkpoint failed", position=cut.end, reason=self._last_failure, exc_info=error)
+            self._failures.add(kind_and_reason(error), is_lasting=True)
+            self._log.error("checkpoint failed", position=cut.end, reason=self._failures.reason, exc_info=error)
 
     async def _publish(self, cut: Cut, version: str, parts: Sequence[EncodedPart], reusable: Reusable) -> None:
         # Release 1.2 cannot run with more outputs than fit in a record, so those need not wait for the new rules.
@@ -373,7 +369,7 @@ class Checkpointer:
 
     def status(self, longest_pause_ns: int) -> CheckpointStatus:
         """Return the checkpoint status, with the longest pause that the driver has measured."""
-        failure = self._last_failure if self._failures_in_a_row >= _REPORTED_FAILURES else ""
+        failure = self._failures.lasting_reason
         if self._task is not None and self._task.get_loop().time() - self._started_at > _OVERDUE_S:
             failure = f"the latest has not been stored after {_OVERDUE_S} s"
         return CheckpointStatus(

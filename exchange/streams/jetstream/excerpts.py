@@ -8,7 +8,6 @@ the excerpts, which each index entry lists. An excerpt is only a cache: without 
 import asyncio
 from bisect import bisect_left, bisect_right
 from collections.abc import Collection, Mapping, Sequence
-from functools import partial
 from itertools import takewhile
 
 import msgspec
@@ -17,7 +16,7 @@ from msgspec.structs import replace
 
 from ordinal.exchange.records.partitions import COMMAND
 from ordinal.exchange.records.positions import End, Position
-from ordinal.exchange.streams.api import ReadRun, retry_until_connected
+from ordinal.exchange.streams.api import ReadRun
 from ordinal.exchange.streams.jetstream.connection import Connection
 from ordinal.exchange.streams.jetstream.fold import Excerpt, PartitionFold, Placement, place_records
 from ordinal.exchange.streams.jetstream.log_admin import store_in_index
@@ -42,6 +41,10 @@ class PlacedAppend(msgspec.Struct, array_like=True, frozen=True, gc=False):
         """Return the appended records."""
         placement = self.placement
         return place_records(self.attempt, placement.count, placement.position, placement.sequencing_time)
+
+
+_Batch = tuple[list[PlacedAppend], End]
+"""Some messages, and the partition position up to which no other is needed."""
 
 
 def is_startup_stream(partition: str, stream: str) -> bool:
@@ -74,7 +77,8 @@ class StartupReader:
 
     async def read(self, log: NatsLogReader) -> list[PlacedAppend]:
         """Return the next batch, which may be empty. Its first message may start before `position`."""
-        found, end = await self._fetch(log)
+        # The sources are tried in the order of their cost.
+        found, end = await self._try_excerpts(log) or await self._try_placements(log) or await self._search(log)
         first, self.position = self.position, min(max(self.position, end), self._view.end)
         return [it for it in found if it.attempt.stream in self._ends and first < it.placement.end <= self.position]
 
@@ -89,29 +93,32 @@ class StartupReader:
             found += await self.read(log)
         return found
 
-    async def _fetch(self, log: NatsLogReader) -> tuple[list[PlacedAppend], End]:
-        """Return messages from the cheapest source that has the next ones, and the position that they lead to."""
+    async def _try_excerpts(self, log: NatsLogReader) -> _Batch | None:
+        """Read the excerpt at `position`. Return None if the next records may be in no readable excerpt."""
         excerpt = next((it for it in self._view.excerpts if it.end > self.position), None)
         if excerpt is None:
-            if self._is_excerpted:
-                return [], self._view.end
-        elif self._ends.keys().isdisjoint(excerpt.stream_ends):
+            return ([], self._view.end) if self._is_excerpted else None
+        if self._ends.keys().isdisjoint(excerpt.stream_ends):
             return [], excerpt.end
-        elif excerpt is not self._missing:
-            if found := await _fetch_excerpt(log, excerpt):
-                return found, excerpt.end
-            self._missing = excerpt
-        if all(map(is_permanent_stream, self._ends)):
-            if self._view.places(self.position):
-                self._placing = self._view
-            elif not self._placing.places(self.position):
-                self._placing = await log.find_fold(lambda fold: fold.placed_from <= self.position)
-            if self._placing.places(self.position):
-                found = await _fetch_placed(log, self._placing.placements, self.position)
-                return found, found[-1].placement.end if found else self._placing.end
-        return await self._search(log)
+        if excerpt is not self._missing and (found := await _fetch_excerpt(log, excerpt)):
+            return found, excerpt.end
+        self._missing = excerpt
+        return None
 
-    async def _search(self, log: NatsLogReader) -> tuple[list[PlacedAppend], End]:
+    async def _try_placements(self, log: NatsLogReader) -> _Batch | None:
+        """Read the original messages by their sequence numbers. Return None if no index entry lists those."""
+        if not all(map(is_permanent_stream, self._ends)):
+            return None
+        if self._view.places(self.position):
+            self._placing = self._view
+        elif not self._placing.places(self.position):
+            self._placing = await log.find_fold(lambda fold: fold.placed_from <= self.position)
+        if not self._placing.places(self.position):
+            return None
+        found = await _fetch_placed(log, self._placing.placements, self.position)
+        return found, found[-1].placement.end if found else self._placing.end
+
+    async def _search(self, log: NatsLogReader) -> _Batch:
         """Fold one batch, from the last index entry before the next record."""
         if self._cursor is None:
             self._cursor = await log.find_fold(lambda it: it.end <= self.position)
@@ -219,10 +226,11 @@ async def update_excerpts(connection: Connection, log: NatsLogReader, fold: Part
     content: list[PlacedAppend] = []
     content_bytes = 0
     while not reader.is_done:
-        for placed in await retry_until_connected(partial(reader.read, log)):
+        for placed in await reader.read(log):
             size = len(msgspec.msgpack.encode(placed))
             if content and content_bytes + size > MESSAGE_BYTES:
                 excerpts.append(await _store_excerpt(connection, log, content))
+                fold.excerpts = list(excerpts)  # after a failure, the next attempt continues from here
                 content, content_bytes = [], 0
             content.append(placed)
             content_bytes += size

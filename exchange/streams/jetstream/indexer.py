@@ -10,7 +10,13 @@ from ordinal.exchange.streams.api import COMMITTED_1, SEQUENCED, LogError, ReadR
 from ordinal.exchange.streams.jetstream.connection import Connection
 from ordinal.exchange.streams.jetstream.excerpts import has_expired_excerpts, needs_excerpts, update_excerpts
 from ordinal.exchange.streams.jetstream.fold import EPOCH, encode_index_entry
-from ordinal.exchange.streams.jetstream.log_admin import SuspectedLogError, check_server, fit_in_message, prepare_logs
+from ordinal.exchange.streams.jetstream.log_admin import (
+    SuspectedLogError,
+    check_server,
+    fit_in_message,
+    prepare_logs,
+    store_in_index,
+)
 from ordinal.exchange.streams.jetstream.log_reader import STORED_OVERHEAD_BYTES
 from ordinal.exchange.streams.jetstream.messages import Append, Difference, NatsLogEntry
 from ordinal.exchange.streams.jetstream.retainer import NatsRetainer, PlanLogTest
@@ -21,6 +27,7 @@ from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.record_counts import StreamCounts
 from ordinal.exchange.streams.retention import Retention
 from ordinal.exchange.streams.venue_time import TOLERANCE_NS
+from ordinal.exchange.telemetry.failure_streak import FailureStreak
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.status import (
     IndexerStatus,
@@ -45,6 +52,8 @@ _LOG_BYTES_PER_INDEX_BYTE = 10
 """Index entries take at most a tenth of the log."""
 _IDLE_S = 3600.0
 """An idle log gets an index entry this often, so that its next record is not taken for a step of the clock."""
+_EXCERPT_RETRY_S = 30.0
+"""The interval between attempts to store excerpts. Each attempt also appends an index entry."""
 log = logger()
 
 
@@ -56,6 +65,8 @@ class _IndexedPartition:
         self.appended, self.absorbed = StreamCounts(name), StreamCounts(name)
         self.differences: dict[str, int] = {}
         """The first position at which replicas differed, by stream."""
+        self.entry_failures, self.excerpt_failures = FailureStreak(), FailureStreak()
+        self._retry_excerpts_at: MonotonicSeconds = 0.0
         self._connection = connection
         self._shortened_at: MonotonicSeconds | None = None
         self._messages = self._bytes = self._index_bytes = 0
@@ -106,9 +117,10 @@ class _IndexedPartition:
             else:
                 log.error("clock disagrees", partition=self.tailer.fold.partition, reason=clock.explain())
 
-    def check_excerpts(self) -> None:
-        """Have the excerpts written again if retention is about to remove them."""
-        if has_expired_excerpts(self.tailer.fold, self.tailer.log.floor.fold):
+    def check_excerpts(self, now: MonotonicSeconds) -> None:
+        """Have the excerpts written again after a failure, or if retention is about to remove them."""
+        is_retry_due = self.excerpt_failures.reason and now >= self._retry_excerpts_at
+        if is_retry_due or has_expired_excerpts(self.tailer.fold, self.tailer.log.floor.fold):
             self._is_entry_due.set()
 
     async def index_forever(self) -> None:
@@ -118,26 +130,38 @@ class _IndexedPartition:
             self._is_entry_due.set()  # the log has been restored, or an earlier release has indexed it
         while True:
             await self._is_entry_due.wait()
+            await self._update_excerpts()
             try:
                 await self._append_index_entry()
             except ConnectionError as error:
                 log.warning("index entry not stored", partition=reader.partition, reason=reason_of(error))
+                self.entry_failures.add(reason_of(error))
                 await asyncio.sleep(_CHECK_S)
             else:
+                self.entry_failures.clear()
                 self._is_entry_due.clear()
+
+    async def _update_excerpts(self) -> None:
+        """Try once to store the excerpts. They are only a cache, so an unreadable message must not stop the index."""
+        fold = self.tailer.fold
+        try:
+            await update_excerpts(self._connection, self.tailer.log, fold)
+        except (LogError, ConnectionError) as error:
+            log.warning("excerpts not stored", partition=fold.partition, reason=reason_of(error))
+            self.excerpt_failures.add(reason_of(error))
+            self._retry_excerpts_at = time.monotonic() + _EXCERPT_RETRY_S
+            if has_expired_excerpts(fold, self.tailer.log.floor.fold):
+                fold.excerpts = []
+        else:
+            self.excerpt_failures.clear()
+            fold.trim_placements()
 
     async def _append_index_entry(self) -> None:
         connection, fold = self._connection, self.tailer.fold
-        try:
-            await update_excerpts(connection, self.tailer.log, fold)
-            fold.trim_placements()
-        except LogError as error:  # the scrubber reports a lost message, which must not stop the indexing
-            log.warning("excerpts not stored", partition=fold.partition, reason=reason_of(error))
-            fold.excerpts = [] if has_expired_excerpts(fold, self.tailer.log.floor.fold) else fold.excerpts
         entry = encode_index_entry(fold)
         self._messages, self._bytes, self._index_bytes = 0, 0, len(entry)
         message = await fit_in_message(connection, fold.partition, entry)
-        connection.publish(connection.subjects.index(fold.partition), message)
+        await store_in_index(connection, fold.partition, message)
 
     def check_end(self, now: MonotonicSeconds) -> None:
         """Raise LogError if the log has lost its last messages, as when an old backup has been restored."""
@@ -226,7 +250,7 @@ class Indexer:
             for partition in self._partitions.values():
                 partition.check_end(time.monotonic())
                 partition.check_clock(time.monotonic(), self._accepts_clock)
-                partition.check_excerpts()
+                partition.check_excerpts(time.monotonic())
 
     async def _open(self, partitions: Sequence[str]) -> None:
         """Create the logs of new partitions, and wait until each has been read to its end. Raises LogError."""
@@ -281,4 +305,10 @@ class Indexer:
             damage=[] if self._scrubber is None else self._scrubber.list_damage(),
             store=self._store,
             stall=None if self._guard is None else self._guard.status,
+            index_failure="; ".join(
+                f"{name}: {failure}"
+                for name, partition in opened.items()
+                if (failure := partition.entry_failures.lasting_reason or partition.excerpt_failures.lasting_reason)
+            ),
+            retention_failure=self._retainer.failures.lasting_reason,
         )

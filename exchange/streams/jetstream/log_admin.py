@@ -110,9 +110,9 @@ async def store_in_index(connection: Connection, partition: str, data: bytes) ->
     return stored.seq
 
 
-async def fit_in_message(connection: Connection, partition: str, content: bytes) -> bytes:
-    """Return `content` if it fits in a message. Otherwise store its parts, and return their head."""
-    parts = split_into_parts(content, connection.max_payload)
+async def fit_in_message(connection: Connection, partition: str, content: bytes, *, is_split: bool = False) -> bytes:
+    """Return `content` if it fits in a message, unless `is_split`. Otherwise store its parts, and return their head."""
+    parts = split_into_parts(content, connection.max_payload, is_forced=is_split)
     sequences = [await store_in_index(connection, partition, part) for part in parts]
     return encode_head(Head(sequences, len(content))) if parts else content
 

@@ -422,35 +422,51 @@ class NatsLogReader:
         floor = await self.fetch_floor()
         if floor.fold.sequence and not accepts(floor.fold):
             raise floor.removed_error()
-        best, low, step = floor.fold, max(after, floor.fold.sequence) + 1, min(BATCH_MESSAGES, self.reach)
-        found = await self._get(last_by_subj=self._index_subject) if before is None else []
-        middle = high = _sequence_of(found[0]) if found else before or 0
+        best = await self._search_index(accepts, max(after, floor.fold.sequence) + 1, before)
+        return best if best is not None and best.sequence >= floor.fold.sequence else copy_fold(floor.fold)
+
+    async def _search_index(
+        self, accepts: Callable[[PartitionFold], bool], low: int, high: int | None
+    ) -> PartitionFold | None:
+        """Return the latest accepted state in the entries from sequence number `low` to `high`, or to the log's end.
+
+        Each round examines the first entry from `probe` on. If that is accepted, the search continues above the entry,
+        and otherwise below `probe`.
+        """
+        best: PartitionFold | None = None
+        entry: Msg | None = None
+        if high is None:
+            entry = next(iter(await self._get(last_by_subj=self._index_subject)), None)
+            high = 0 if entry is None else _sequence_of(entry)
+        probe, step = high, min(BATCH_MESSAGES, self.reach)
         while low <= high:
-            is_inside = bool(found) and _sequence_of(found[0]) <= high
-            fold = await self._decode_entry(found[0]) if is_inside else None
-            if fold is not None and accepts(fold):
-                # Concurrent indexers can append their entries out of order.
-                best, low = fold if fold.sequence >= best.sequence else best, _sequence_of(found[0]) + 1
+            if entry is not None and (fold := await self._decode_entry(entry)) is not None and accepts(fold):
+                low = _sequence_of(entry) + 1
+                if best is None or fold.sequence >= best.sequence:  # concurrent indexers can append out of order
+                    best = fold
             else:
-                high = middle - 1
+                high = probe - 1
             # If the upper half has no entry, the lower half has few, and one request may end the search.
-            is_close = not is_inside and best is not floor.fold
-            middle = low if is_close else max((low + high) // 2, high - step)
+            is_close = entry is None and best is not None
+            probe = low if is_close else max((low + high) // 2, high - step)
             step *= _STEP_FACTOR
-            found = await self._get_entry(middle) if low <= high else []
-        return copy_fold(best) if best is floor.fold else best
+            entry = await self._get_entry(probe, high) if low <= high else None
+        return best
 
     async def find_next_fold(self, sequence: int) -> PartitionFold | None:
         """Return the state in the first index entry from a sequence number on, unless it is missing or malformed."""
-        found = await self._get_entry(sequence)
-        return await self._decode_entry(found[0]) if found else None
+        entry = await self._get_entry(sequence)
+        return None if entry is None else await self._decode_entry(entry)
 
-    async def _get_entry(self, first: int) -> list[Msg]:
-        while True:
-            found = await self._get(seq=first, next_by_subj=self._index_subject)
-            if not found or is_index_entry(found[0].data):
-                return found
+    async def _get_entry(self, first: int, last: int | None = None) -> Msg | None:
+        """Return the first index entry from `first` to `last`, skipping the parts and excerpts on its subject."""
+        while found := await self._get(seq=first, next_by_subj=self._index_subject):
+            if last is not None and _sequence_of(found[0]) > last:
+                break
+            if is_index_entry(found[0].data):
+                return found[0]
             first = _sequence_of(found[0]) + 1
+        return None
 
     async def _decode_entry(self, message: Msg) -> PartitionFold | None:
         fold = decode_index_entry(await self._join(message))

@@ -18,10 +18,10 @@ class Head(msgspec.Struct, array_like=True, frozen=True):
     size: int
 
 
-def split_into_parts(content: bytes, max_payload: int) -> list[bytes]:
-    """Return the messages that hold the parts of `content`, or none if it fits in one message."""
+def split_into_parts(content: bytes, max_payload: int, *, is_forced: bool = False) -> list[bytes]:
+    """Return the messages that hold the parts of `content`, or none if it fits in one and is not `is_forced`."""
     size = max_payload - ENVELOPE_BYTES
-    if len(content) <= size:
+    if len(content) <= size and not is_forced:
         return []
     return [PART + content[start : start + size] for start in range(0, len(content), size)]
 

@@ -40,6 +40,7 @@ from ordinal.exchange.streams.retention import (
     find_pin,
     parse_checkpoint_stream,
 )
+from ordinal.exchange.telemetry.failure_streak import FailureStreak
 from ordinal.exchange.telemetry.log import logger
 from ordinal.runtime.reasons import reason_of
 from ordinal.runtime.times import SECOND_NS, UtcNs
@@ -53,6 +54,8 @@ _STEPS = 16
 
 However little a request purges, the server reads every file that has the subject, including those that it keeps.
 """
+_INLINE_FLOOR_BYTES = 4096
+"""A larger floor is stored in parts. Readers check for a new floor after each batch, and then fetch only its head."""
 _TIMEOUT_S = 10.0
 _WRONG_LAST_SEQUENCE = (10071, 10164)
 log = logger()
@@ -87,6 +90,7 @@ class NatsRetainer:
     ) -> None:
         self._allows_release_1_2 = allows_release_1_2
         self.retention = retention
+        self.failures = FailureStreak()
         self._connection = connection
         self._tailers = tailers
         self._seen: dict[str, Floor] = {}
@@ -105,6 +109,9 @@ class NatsRetainer:
                 # A problem with old history must not stop the indexing.
                 is_unexpected = not isinstance(error, LogError | ConnectionError)
                 log.warning("history not removed", reason=reason_of(error), exc_info=is_unexpected)
+                self.failures.add(reason_of(error))
+            else:
+                self.failures.clear()
 
     async def apply(self, now_ns: UtcNs) -> None:
         """Purge up to the floors of the previous pass, which every server has stored by now, and raise the floors.
@@ -159,11 +166,12 @@ class NatsRetainer:
             return
         tails = await _find_tails(tailer, current, fold) if reader.partition == SESSION else {}
         data = encode_floor(Floor(await _complete_placements(reader, current, fold), tails))
-        if len(data) + ENVELOPE_BYTES > self._connection.max_payload and await self._may_run_release_1_2():
+        is_split = len(data) > _INLINE_FLOOR_BYTES and not await self._may_run_release_1_2()
+        if len(data) + ENVELOPE_BYTES > self._connection.max_payload and not is_split:
             reason = f"a floor of {len(data)} bytes needs the rules of release 1.3; complete the upgrade"
             log.warning("history not removed", partition=reader.partition, reason=reason)
             return
-        data = await fit_in_message(self._connection, reader.partition, data)
+        data = await fit_in_message(self._connection, reader.partition, data, is_split=is_split)
         # The server rejects the floor if another indexer has published one meanwhile, so a floor never falls.
         expected = {"Nats-Expected-Last-Subject-Sequence": str(current_at)}
         subject = self._connection.subjects.floor(reader.partition)

@@ -135,19 +135,24 @@ class StreamReader:
         return None if await self._is_below_floor(stream, sequence) else entries
 
     async def _fetch(self, span: _Span, *, is_merging: bool) -> list[NatsLogEntry]:
-        """Return the first entries of a span. Any of other streams have no attempt."""
+        """Return the first entries of a span. Any of other streams have no attempt.
+
+        Near the log's end, a server selects the stream's messages. Further back, batches have all streams' messages, so
+        a sparse stream is read one message at a time. `is_merging` asks for what a damaged server may have skipped.
+        """
         log, (sequence, state), ahead = self._log, span.start, span.ahead
         count = min(BATCH_MESSAGES, max(_MIN_MESSAGES, span.wanted_end - state.end))
         if ahead is None:
             fetch = log.fetch_merged if is_merging else log.fetch
             return await fetch(sequence + 1, log.subject_of(span.stream), count)
         is_dense = ahead.sequence - sequence <= (ahead.state.end - state.end) * MESSAGES_PER_REQUEST
-        if (is_dense or is_merging) and sequence >= log.floor.fold.sequence:
-            entries = await log.fetch_next(sequence, min(ahead.sequence, sequence + count * MESSAGES_PER_REQUEST))
-        elif is_merging:
-            entries = await log.fetch_merged(sequence + 1)
-        else:
+        is_complete = sequence >= log.floor.fold.sequence  # below the floor, retention leaves gaps
+        if not is_merging and not (is_dense and is_complete):
             return await self._fetch_singly(span, ahead)
+        if is_complete:  # `fetch_next` notices a skipped message, and asks the other servers for it
+            entries = await log.fetch_next(sequence, min(ahead.sequence, sequence + count * MESSAGES_PER_REQUEST))
+        else:
+            entries = await log.fetch_merged(sequence + 1)
         return [it if it.attempt and it.attempt.stream == span.stream else replace(it, attempt=None) for it in entries]
 
     async def _fetch_singly(self, span: _Span, ahead: StreamCursor) -> list[NatsLogEntry]:

@@ -264,6 +264,15 @@ def test_a_stopped_scrub_is_degraded() -> None:
     )
 
 
+def test_an_index_that_cannot_be_stored_is_degraded() -> None:
+    results = round_at(1.0)
+    results["sequencer"].status.index_failure = "catalog: Is a directory"
+    health = HealthEvaluator(monitor_config()).evaluate(results, 1.0)
+    reason = "the log's index cannot be updated, so starts get slower: catalog: Is a directory"
+    assert health.status == "degraded"
+    assert unhealthy(health) == [Check("sequencer index", True, True, False, 0.0, reason)]
+
+
 def test_failing_retention_and_checkpoints_are_degraded() -> None:
     results = round_at(1.0)
     results["sequencer"].status.retention.failure = "segment-00000002.log: Permission denied"

@@ -11,6 +11,7 @@ from ordinal.exchange.streams.local.storage.hints import load_hint, save_hint
 from ordinal.exchange.streams.local.storage.log import Log
 from ordinal.exchange.streams.local.storage.log_reader import LogReader
 from ordinal.exchange.streams.local.storage.log_table import SequencerStart
+from ordinal.exchange.telemetry.failure_streak import FailureStreak
 from ordinal.exchange.telemetry.log import logger
 from ordinal.runtime.reasons import reason_of
 
@@ -66,7 +67,7 @@ class CatalogKeeper:
     def __init__(self, source: Log, patterns: tuple[str, ...]) -> None:
         self._reader = source.reader
         self._path = source.directory / CATALOG_FILE
-        self._failure = ""
+        self.failures = FailureStreak()
         saved = load_catalog(self._reader, self._path)
         self._reader.catalog = saved if saved is not None and saved.patterns == patterns else Catalog(patterns)
         self._saved_segments = self._reader.catalog.segments
@@ -80,7 +81,7 @@ class CatalogKeeper:
     async def update(self) -> None:
         """Add the sealed segments that the catalog lacks, and save it.
 
-        A failure is only logged, because a read uses the segments' own indexes wherever the catalog ends.
+        A failure only degrades health, because a read uses the segments' own indexes wherever the catalog ends.
         """
         catalog = self._reader.catalog
         if self._saved_segments == self._reader.last_written:
@@ -90,8 +91,9 @@ class CatalogKeeper:
                 await asyncio.sleep(0)
             save_hint(self._reader.disk, self._path, _SavedCatalog(_identify(self._reader, catalog.segments), catalog))
         except (LogError, OSError) as error:
-            if reason_of(error) != self._failure:
+            if reason_of(error) != self.failures.reason:
                 log.warning("log catalog not updated; starts may be slower", reason=reason_of(error))
-            self._failure = reason_of(error)
+            self.failures.add(reason_of(error))
         else:
-            self._saved_segments, self._failure = catalog.segments, ""
+            self._saved_segments = catalog.segments
+            self.failures.clear()

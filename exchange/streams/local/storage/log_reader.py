@@ -135,12 +135,17 @@ def _last_indexed(disk: Disk, segments: list[Segment]) -> tuple[int, LogTable] |
     return None
 
 
+def index_block(table: LogTable, index: SegmentIndex, offset: int, header: BlockHeader, block: bytes) -> None:
+    """Add the block at a log offset to the table and to its segment's index. Raises TableError or DamagedBlockError."""
+    runs = parse_runs(block, HEADER_SIZE) if header.record_count else []
+    table.apply(header, block[HEADER_SIZE:], runs)
+    index.add(offset, header, runs)
+
+
 def _scan(segment: Segment, loaded: LoadedLog, start: int) -> None:
     try:
         for offset, header, block in read_blocks(loaded.disk, segment, start):
-            runs = parse_runs(block, HEADER_SIZE) if header.record_count else []
-            loaded.table.apply(header, block[HEADER_SIZE:], runs)
-            loaded.active_index.add(offset, header, runs)
+            index_block(loaded.table, loaded.active_index, offset, header, block)
             loaded.end = offset + header.size
             loaded.synced = header.synced
     except DamagedBlockError as error:
@@ -512,9 +517,7 @@ class LogReader:
             check_index_is_rebuildable(self.disk, segment)
             index = SegmentIndex()
             for offset, header, block in self._read(segment, segment.base, following.base):
-                runs = parse_runs(block, HEADER_SIZE) if header.record_count else []
-                table.apply(header, block[HEADER_SIZE:], runs)
-                index.add(offset, header, runs)
+                index_block(table, index, offset, header, block)
         return encode_index(index, table)
 
     def _drop_indexes(self) -> None:

@@ -47,6 +47,7 @@ pytestmark = pytest.mark.long
 
 ENGINE = "ordinal.exchange.streams.jetstream"
 REACH = 40
+COMMIT = encode(plans.PlanCommitted(1))
 
 
 class Gets:
@@ -283,14 +284,45 @@ async def test_entry_and_floor_beyond_max_payload_are_split(venue: Venue, tmp_pa
     await writer.append("refdata", [b"kept"])
     await writer.send(*(Share("user-1", choose.randbytes(1200).hex()) for _ in range(1000)))
     assert len(fold.encode_index_entry(await let_index(venue, writer))) > venue.admin.max_payload
-    await venue.writers["command"].append("venue", [encode(RulesSet(Rules.RELEASE_1_2))])
+    await venue.writers["command"].append("venue", [encode(RulesSet(Rules.RELEASE_1_2)), COMMIT])
+    await venue.writers["command"].append("venue", [encode(RulesSet(Rules.RELEASE_1_3))])
     await venue.retain()
     assert await venue.floors() == {}, "a process of release 1.2 could not read the floor"
-    await venue.writers["command"].append("venue", [encode(RulesSet(Rules.RELEASE_1_3))])
+    await venue.writers["command"].append("venue", [COMMIT])
     await venue.retain()
     assert await venue.floors() == {"user-1": 1}
     assert await venue.count_messages("user-1") < 12
     await check_backup(venue, writer, "refdata", tmp_path)
+
+
+@pytest.mark.parametrize(("rules", "is_small"), [(Rules.RELEASE_1_2, False), (Rules.RELEASE_1_3, True)])
+async def test_check_for_a_new_floor_fetches_little(venue: Venue, rules: Rules, is_small: bool) -> None:
+    writer, choose = venue.writers["user-1"], random.Random(0)
+    await venue.writers["command"].append("venue", [encode(RulesSet(rules)), COMMIT])
+    await writer.send(*(Share("user-1", choose.randbytes(100).hex()) for _ in range(100)))
+    await venue.write_blocks("user-1", "reports", 1)
+    await venue.retain()
+    assert await venue.floors() == {"user-1": 10}
+    assert (len(await writer.log.fetch_content(writer.log.floor_sequence)) < 100) is is_small
+
+
+async def test_unreadable_command_is_reported_and_stops_no_index(venue: Venue, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def fail(*_: object) -> None:
+        raise ConnectionError("its server is down")
+
+    writer = venue.writers["sym-1"]
+    await writer.append("refdata", [b"kept"])
+    await writer.index()
+    await writer.append("tape", [b"later"])
+    monkeypatch.setattr(f"{ENGINE}.indexer._CHECK_S", 0.05)
+    monkeypatch.setattr(f"{ENGINE}.indexer._EXCERPT_RETRY_S", 0)
+    async with running_indexer(venue) as indexer:
+        with monkeypatch.context() as outage:
+            outage.setattr(f"{ENGINE}.excerpts._fetch_placed", fail)
+            await until(lambda: indexer.status().index_failure == "sym-1: its server is down")
+            assert (await writer.log.find_fold()).end == 2
+        await until(lambda: not indexer.status().index_failure)
+    assert len((await writer.log.find_fold()).excerpts) == 1
 
 
 async def test_release_1_2_reads_an_entry_only_if_it_has_all_placements(venue: Venue) -> None:

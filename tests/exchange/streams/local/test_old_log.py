@@ -269,6 +269,20 @@ def test_only_the_owner_of_a_log_stores_an_index_that_it_had_to_rebuild(tmp_path
     assert index.read_bytes() == intact
 
 
+async def test_a_catalog_that_cannot_be_saved_is_reported_from_the_third_attempt(tmp_path: Path) -> None:
+    write(tmp_path, [("sym-1", "refdata", b"")] * 4)
+    (catalog := tmp_path / "log/catalog").mkdir()
+    with own_log(tmp_path) as log:
+        keeper = CatalogKeeper(log, PERMANENT)
+        for _ in range(3):
+            assert keeper.failures.lasting_reason == ""
+            await keeper.update()
+        assert "Is a directory" in keeper.failures.lasting_reason
+        catalog.rmdir()
+        await keeper.update()
+    assert keeper.failures.lasting_reason == ""
+
+
 async def test_damage_to_a_command_is_not_skipped_with_a_catalog(tmp_path: Path) -> None:
     write(tmp_path, [("sym-1", name, b"") for name in ("refdata", "refdata", "tape", "tape")])
     flip_bit(tmp_path / "log/segment-00000004.log", 80)

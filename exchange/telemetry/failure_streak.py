@@ -1,0 +1,25 @@
+"""Distinguishes background work that keeps failing from work that a short outage has interrupted."""
+
+_LASTING_FAILURES = 3
+
+
+class FailureStreak:
+    """The failures of some repeated work since its last success. `reason` is that of the latest, or ""."""
+
+    def __init__(self) -> None:
+        self.reason = ""
+        self._count = 0
+
+    def add(self, reason: str, *, is_lasting: bool = False) -> None:
+        """Note a failure. Set `is_lasting` if another attempt is unlikely to help."""
+        self.reason = reason
+        self._count += _LASTING_FAILURES if is_lasting else 1
+
+    def clear(self) -> None:
+        """Note a success."""
+        self.reason, self._count = "", 0
+
+    @property
+    def lasting_reason(self) -> str:
+        """The reason for health to report. It is "" until three attempts in a row have failed."""
+        return self.reason if self._count >= _LASTING_FAILURES else ""
