@@ -85,7 +85,7 @@ def parsers(message: bytes) -> dict[str, Callable[[], Any]]:
         return [parsed.get(tag) for tag in READ_TAGS]
 
     def with_quickfix() -> list[str]:
-        parsed = quickfix.Message(text, True)
+        parsed = quickfix.Message(text, True)  # noqa: FBT003 - the binding has no keywords
         return [parsed.getField(tag) for tag in READ_TAGS]
 
     def with_fixcore() -> list[str]:

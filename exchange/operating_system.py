@@ -132,7 +132,7 @@ def connect_unix(path: Path) -> socket.socket:
     """Return a non-blocking connection to the socket at `path`. Raise OSError on failure."""
     connection = socket.socket(socket.AF_UNIX)
     try:
-        connection.setblocking(False)
+        connection.setblocking(False)  # noqa: FBT003
         with unix_address(path) as address:
             connection.connect(address)  # on a Unix socket, this completes or fails at once
     except OSError:

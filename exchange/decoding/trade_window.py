@@ -117,7 +117,7 @@ class TradeWindow:
     def parts(self) -> Iterator[Part]:
         """Yield one snapshot part per closed page."""
         for number, page in enumerate(self._pages, self._first_page):
-            yield Part(f"{self._name}/{number}", True, page.__bytes__)
+            yield Part(f"{self._name}/{number}", immutable=True, encode=page.__bytes__)
 
     def restore(self, state: WindowSnapshot, parts: Mapping[str, bytes]) -> None:
         """Restore from the results of `state` and `parts`."""

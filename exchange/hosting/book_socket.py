@@ -156,7 +156,7 @@ class _BookServer:
             return b""
         instrument = cast("Matcher", driver.decoder).instruments.get(symbol)
         encode = partial(_encode_present_book, epoch, instrument, symbol, End(driver.status().position))
-        (part,) = await encode_in_child([Part(_PART, False, encode)])
+        (part,) = await encode_in_child([Part(_PART, immutable=False, encode=encode)])
         assert part.data is not None
         return Compressed(part.data).decompress()
 

@@ -151,7 +151,7 @@ def _record_loss(
 
     append(COMMAND, epochs.STREAM, loss)
     # Not a request in a data directory, as on one host: any node may be the first to start.
-    append(COMMAND, plans.STREAM, SafeModeSet(True, loss.who, loss.why), plans.PlanCommitted(1))
+    append(COMMAND, plans.STREAM, SafeModeSet(active=True, who=loss.who, why=loss.why), plans.PlanCommitted(1))
     for name, fold in folds.items():
         if has_consumers(name):
             added[name].append(Skip(name, epochs.LOSS_STREAM, next_id))

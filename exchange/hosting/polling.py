@@ -238,7 +238,7 @@ def check_stores(polled: Mapping[str, PollResult]) -> Iterator[Check]:
                 f"replace this server's store ({_RUNBOOK}, A damaged store)"
             )
     for server in sorted(reasons):
-        yield Check(f"server {server}", True, True, False, 0.0, "; ".join(reasons[server]))
+        yield Check.from_fault(f"server {server}", "; ".join(reasons[server]))
 
 
 def _describe_space(store: StoreStatus) -> str:
@@ -255,7 +255,7 @@ def check_lost_messages(polled: Mapping[str, PollResult]) -> list[Check]:
     """Return a failing check for each partition with a message that no server has."""
     remedy = f"restore the logs from a backup ({_RUNBOOK}, A damaged store)"
     return [
-        Check(f"{it.partition} log", True, True, False, 0.0, f"no server has message {it.sequence}: {remedy}")
+        Check.from_fault(f"{it.partition} log", f"no server has message {it.sequence}: {remedy}")
         for it in list_damage(polled)
         if it.server is None
     ]

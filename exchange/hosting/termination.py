@@ -24,7 +24,7 @@ def exit_with_supervisor() -> None:
     """
     supervisor = os.environ.pop(SUPERVISOR_PID, None)
     if supervisor is not None:
-        hide_routine_events(True)  # the supervisor reports the start
+        hide_routine_events(is_hidden=True)  # the supervisor reports the start
         die_with_parent(int(supervisor))
         if os.getppid() != int(supervisor):
             sys.exit(f"the supervisor, pid {supervisor}, exited while this process was starting")

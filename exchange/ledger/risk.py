@@ -54,7 +54,7 @@ class RiskDecoder:
 
     def snapshot(self) -> Iterator[Part]:
         """Yield an empty part, because there is no state."""
-        yield Part("state", False, lambda: encode(()))
+        yield Part("state", immutable=False, encode=lambda: encode(()))
 
     def restore(self, parts: Mapping[str, bytes]) -> None:
         """Do nothing, because there is no state."""

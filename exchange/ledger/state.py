@@ -475,7 +475,7 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
 
     def snapshot(self) -> Part:
         """Return the state as a snapshot part."""
-        return Part(STATE_PART, False, lambda: msgspec.msgpack.encode(self))
+        return Part(STATE_PART, immutable=False, encode=lambda: msgspec.msgpack.encode(self))
 
 
 def restore_state(parts: Mapping[str, bytes]) -> LedgerState:

@@ -214,7 +214,7 @@ class MarketDataDecoder:
     def snapshot(self) -> Iterator[Part]:
         """Yield the public state, which readers also restore, the resting orders, the trades and the marks."""
         yield from snapshot_state(self.state)
-        yield Part(_PRIVATE_PART, False, lambda: msgspec.msgpack.encode(self._private))
+        yield Part(_PRIVATE_PART, immutable=False, encode=lambda: msgspec.msgpack.encode(self._private))
         yield from self._trades.snapshot()
         yield from self._marks.snapshot()
 

@@ -164,7 +164,7 @@ class Marks:
 
     def snapshot(self) -> Iterator[Part]:
         """Yield the part of a snapshot."""
-        yield Part(_PART, False, self._encode)
+        yield Part(_PART, immutable=False, encode=self._encode)
 
     def _encode(self) -> bytes:
         self.summarize()

@@ -146,8 +146,10 @@ class StandingTrades:
 
     def snapshot(self) -> Iterator[Part]:
         """Yield the parts of a snapshot. The summaries are JSON, because their numbers can exceed 64 bits."""
-        yield Part(_WINDOW_PART, False, lambda: msgspec.msgpack.encode((self._window.state(), self._state)))
-        yield Part(_FINAL_PART, False, lambda: msgspec.json.encode(self._final))
+        yield Part(
+            _WINDOW_PART, immutable=False, encode=lambda: msgspec.msgpack.encode((self._window.state(), self._state))
+        )
+        yield Part(_FINAL_PART, immutable=False, encode=lambda: msgspec.json.encode(self._final))
         yield from self._window.parts()
 
     def restore(self, parts: Mapping[str, bytes]) -> None:

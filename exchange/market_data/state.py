@@ -243,8 +243,8 @@ class MarketState(msgspec.Struct):
 
 def snapshot_state(state: MarketState) -> Iterator[Part]:
     """Yield the snapshot parts. They are JSON, because a total quantity can exceed the 64 bits of MessagePack."""
-    yield Part(MARKET_PART, False, lambda: msgspec.json.encode(structs.replace(state, time=0)))
-    yield Part(_TIME_PART, False, lambda: msgspec.json.encode(state.time))
+    yield Part(MARKET_PART, immutable=False, encode=lambda: msgspec.json.encode(structs.replace(state, time=0)))
+    yield Part(_TIME_PART, immutable=False, encode=lambda: msgspec.json.encode(state.time))
 
 
 def restore_state(parts: Mapping[str, bytes]) -> MarketState:

@@ -108,7 +108,7 @@ class Generation:
     def parts(self, participant: str) -> Iterator[Part]:
         """Yield one snapshot part per page."""
         for page, data in enumerate(self.pages):
-            yield Part(f"{participant}/{self.number}/{page}", True, data.__bytes__)
+            yield Part(f"{participant}/{self.number}/{page}", immutable=True, encode=data.__bytes__)
 
     def state(self) -> GenerationSnapshot:
         """Return the snapshot state that is not in a page."""

@@ -135,8 +135,8 @@ class MarketSnapshot(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=T
 
 def snapshot_market(market: Market) -> Iterator[Part]:
     """Yield the parts of a snapshot."""
-    yield Part(_STATE, False, partial(_encode_state, market))
-    yield Part(_CONNECTIONS, False, partial(msgspec.msgpack.encode, market.connections))
+    yield Part(_STATE, immutable=False, encode=partial(_encode_state, market))
+    yield Part(_CONNECTIONS, immutable=False, encode=partial(msgspec.msgpack.encode, market.connections))
     for participant, ids in market.participants.items():
         yield from ids.older.parts(participant)
         yield from ids.younger.parts(participant)

@@ -153,7 +153,7 @@ class ClearingPartitioner:
 
     def snapshot(self) -> Iterator[Part]:
         """Yield the instruments and their assets, in creation order."""
-        yield Part(_STATE, False, self._encode_state)
+        yield Part(_STATE, immutable=False, encode=self._encode_state)
 
     def _encode_state(self) -> bytes:
         return encode([msgspec.structs.astuple(listed) for listed in self._instruments.values()])

@@ -138,7 +138,7 @@ class Projection:
 
     def snapshot(self) -> Iterator[Part]:
         """Yield the state."""
-        yield Part(_STATE, False, lambda: encode(msgspec.structs.astuple(self._state)))
+        yield Part(_STATE, immutable=False, encode=lambda: encode(msgspec.structs.astuple(self._state)))
 
     def restore(self, parts: Mapping[str, bytes]) -> None:
         """Restore the state from a snapshot."""

@@ -151,7 +151,7 @@ class UserPartitioner:
 
     def snapshot(self) -> Iterator[Part]:
         """Yield the mapping of participants to user partitions, in creation order."""
-        yield Part(_STATE, False, self._encode_state)
+        yield Part(_STATE, immutable=False, encode=self._encode_state)
 
     def _encode_state(self) -> bytes:
         return encode([(participant, partition) for participant, (partition, _) in self._destinations.items()])

@@ -107,7 +107,7 @@ class VenueState:
         """The participants that have joined with a code."""
         self.safe_mode: SafeModeSet | None = None
         """The record that has entered safe mode. None outside safe mode."""
-        self.safe_mode_end = SafeModeSet(False)
+        self.safe_mode_end = SafeModeSet(active=False)
         """The record that has last left it."""
         for record in records:
             self.apply(record)

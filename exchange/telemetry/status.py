@@ -580,6 +580,11 @@ class Check(Struct, frozen=True):
     age_s: float
     reason: str
 
+    @classmethod
+    def from_fault(cls, name: str, reason: str) -> "Check":
+        """Return the failing check of something that responds and has no position, such as a disk."""
+        return cls(name, connected=True, caught_up=True, current=False, age_s=0.0, reason=reason)
+
     @property
     def alive(self) -> bool:
         """Whether the component is working, even if it lags. Each replica pair needs one that is."""

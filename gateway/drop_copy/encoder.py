@@ -90,7 +90,7 @@ class DropCopyEncoder:
 
         A drop copy uses those tags to identify the originating session.
         """
-        return render(record, self.symbol_partition, session, False, self._dates)
+        return render(record, self.symbol_partition, session, False, self._dates)  # noqa: FBT003 - the order path
 
     def add_sequence_fields(self, position: int, message: Message) -> Message:
         """Add ApplID and ApplSeqNum to a message that is not a session's report."""

@@ -165,7 +165,11 @@ def read_session(gateway_dirs: Iterable[Path], session: str) -> Iterator[Message
         unidentified = list(_read_log(directory, UNIDENTIFIED, is_authenticated=False))
         related = {entry.connection for entry in unidentified if sender.search(entry.data)}
         logons = [entry for entry in unidentified if entry.connection in related]
-        logons = unidentified if session == UNIDENTIFIED else [*logons, *_read_log(directory, session, False)]
+        logons = (
+            unidentified
+            if session == UNIDENTIFIED
+            else [*logons, *_read_log(directory, session, is_authenticated=False)]
+        )
         logs += [sorted(logons, key=_BY_TIME), _read_log(directory, session, is_authenticated=True)]
     return heapq.merge(*logs, key=_BY_TIME)
 

@@ -175,11 +175,11 @@ async def find_first_retained(read: Callable[[int], Awaitable[object]], removed:
     for position in search:
         try:
             await read(position)
-            search.answer(True)
+            search.answer(is_reached=True)
         except RecordsLostError as error:
             if position == removed:
                 return min(error.end, end)
-            search.answer(True)  # a separate gap, which may have intact records before it
+            search.answer(is_reached=True)  # a separate gap, which may have intact records before it
         except HistoryRemovedError:
             search.skip_removed()
     return search.found

@@ -287,12 +287,12 @@ class FixConnection(asyncio.Protocol):
     def pause_writing(self) -> None:
         self.writable.clear()
         if self.handler is not None:
-            self.handler.on_writable(False)
+            self.handler.on_writable(is_writable=False)
 
     def resume_writing(self) -> None:
         self.writable.set()
         if self.handler is not None:
-            self.handler.on_writable(True)
+            self.handler.on_writable(is_writable=True)
 
     # --- tasks and the timer
 

@@ -71,10 +71,12 @@ class HopAcceptor(Acceptor):
     def welcome(self, hello: Hello, problem: str) -> Welcome:
         """Return the reply to a monitor. `problem` is the gateway's, as in `Welcome`."""
         if not self.is_open:
-            return Welcome(False, "is starting or stopping")
+            return Welcome(is_accepted=False, problem="is starting or stopping")
         if hello.monitor and len(self.connections) >= self._limits.connections:
-            return Welcome(False, f"serves {len(self.connections)} tokens already: raise limits.connections")
-        return Welcome(True, problem)
+            return Welcome(
+                is_accepted=False, problem=f"serves {len(self.connections)} tokens already: raise limits.connections"
+            )
+        return Welcome(is_accepted=True, problem=problem)
 
     def accept(self, monitor: str) -> FixConnection:
         """Return the protocol for a monitor's connection. Its `address` is the name of that monitor."""
@@ -132,13 +134,13 @@ async def _greet_through_nats(
     try:
         hello = msgspec.json.decode(request, type=Hello)
     except ValueError:
-        return msgspec.json.encode(Welcome(False, "cannot decode the request"))
+        return msgspec.json.encode(Welcome(is_accepted=False, problem="cannot decode the request"))
     if (offer := hello.tunnel) is None:
         return msgspec.json.encode(acceptor.welcome(Hello(), find_problem()))
     # Every NATS user of the venue can send a Hello under any name. Only that monitor's user can read this subject.
     peer = tunnels.relay.subjects.owner(hello.monitor, offer.instance)
     if not await tunnels.is_known_at(peer, offer.key) or offer.key in tunnels.by_key:
-        return msgspec.json.encode(Welcome(False, f"got no confirmation from {hello.monitor}"))
+        return msgspec.json.encode(Welcome(is_accepted=False, problem=f"got no confirmation from {hello.monitor}"))
     welcome = acceptor.welcome(hello, find_problem())
     if welcome.is_accepted:
         Tunnel(tunnels, offer.key, acceptor.accept(hello.monitor)).start(peer)

@@ -107,7 +107,7 @@ class MeteredSocket(asyncio.BufferedProtocol, asyncio.Transport):
         except OSError:  # nothing has arrived yet
             needs_more = True
         if needs_more and may_wait:
-            asyncio.get_running_loop().call_later(_PEEK_AGAIN_S, self._peek, False)
+            asyncio.get_running_loop().call_later(_PEEK_AGAIN_S, lambda: self._peek(may_wait=False))
 
     def _start_opening(self) -> None:
         if self._is_in_crowd and has_hung_up(self._socket):  # nobody would read the response

@@ -27,7 +27,7 @@ async def leave_safe_mode(context: Context, why: str, confirm: bool) -> list[str
 
     Raises UsageError if an announced result is due, unless `confirm` is set, and another CommandError on failure.
     """
-    record = SafeModeSet(False, context.who, why)
+    record = SafeModeSet(active=False, who=context.who, why=why)
     encode_checked(record)
     async with claim_venue(context) as peer:
         await enter_if_requested(peer, context.writer)

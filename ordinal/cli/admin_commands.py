@@ -465,7 +465,7 @@ async def kill(admin: AdminClient, scope: Scope, name: ScopeName = "", why: Why 
     directory. On a single host, a switch that cannot be sequenced stays pending.
     """
     _check_scope(scope, name)
-    return await _send_emergency_command(admin.set_kill_switch(scope, name, True, why))
+    return await _send_emergency_command(admin.set_kill_switch(scope, name, active=True, why=why))
 
 
 @api_command(admin_app, "unkill", 'participant ACME --why "algorithm stopped"', is_direct=True)
@@ -475,7 +475,7 @@ async def unkill(admin: AdminClient, scope: Scope, name: ScopeName = "", why: Wh
     Removes a pending switch, even while the venue is down.
     """
     _check_scope(scope, name)
-    return await admin.set_kill_switch(scope, name, False, why)
+    return await admin.set_kill_switch(scope, name, active=False, why=why)
 
 
 @api_command(admin_app, "quarantine", 'sym-1 1234 --why "crashes matchers, see the log"')

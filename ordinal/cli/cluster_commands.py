@@ -59,7 +59,7 @@ def run_cluster(
         print_banner(venue.name, lines, in_force, clock)
 
     set_command_target(build_command_target(venue, data_dir))
-    hide_routine_events(True)
+    hide_routine_events(is_hidden=True)
     set_up_server_logging("cluster")
     uvloop.run(run_local_cluster(venue, data_dir, program, announce, bot_plan, safe_mode))
 

@@ -77,7 +77,7 @@ def game(
         print_banner("the game", lines, in_force, clock)
 
     set_command_target(build_command_target(venue, data_dir))
-    hide_routine_events(True)
+    hide_routine_events(is_hidden=True)
     set_up_server_logging(NODE)
     uvloop.run(run_venue(venue, data_dir, announce, host_module=_SERVER_MODULE))
 

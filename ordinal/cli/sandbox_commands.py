@@ -91,7 +91,7 @@ def _run(
         rules = Rules(load_example() if rules_file is None else _read_file(rules_file))
     except InvalidRulesError as error:
         raise UsageError(f"{rules_file}: {line}" for line in str(error).splitlines()) from error
-    hide_routine_events(True)
+    hide_routine_events(is_hidden=True)
     set_up_server_logging("sandbox")
     # By default, the requests in flight would count as long-lived, and keep causing scans of all remembered orders.
     # The older generations get low thresholds, because only a full collection frees the venue that a reset replaces.

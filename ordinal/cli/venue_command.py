@@ -96,7 +96,7 @@ def serve_venue(
         print_banner(name, lines, in_force, clock)
 
     set_command_target(build_command_target(venue, data_dir))
-    hide_routine_events(True)
+    hide_routine_events(is_hidden=True)
     set_up_server_logging(NODE if node is None else f"{NODE}-{node}")
     uvloop.run(run_venue(venue, data_dir, announce, bot_plan, node, safe_mode=attribute_safe_mode(safe_mode)))
 

@@ -134,7 +134,7 @@ class AdminClient:
 
     async def set_account(self, account: Account, why: str = "") -> Result:
         """Reserve a value of Account(1) for one participant. This is not a ledger account."""
-        return await self._put(Result, "/accounts/{name}", account, {"why": why}, False, False)
+        return await self._put(Result, "/accounts/{name}", account, {"why": why}, only_new=False, confirm=False)
 
     async def set_session(
         self,

@@ -70,7 +70,7 @@ async def serve_http(probe: HealthProbe, monitoring: Monitoring) -> AsyncIterato
     """Serve the endpoints and yield the bound address. Raise InvalidInputError if it cannot be bound."""
 
     async def live(_: web.Request) -> web.Response:
-        return _respond({"status": "ok"}, True)
+        return _respond({"status": "ok"}, healthy=True)
 
     async def ready(_: web.Request) -> web.Response:
         health = await probe.read_health()

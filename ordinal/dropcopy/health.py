@@ -173,14 +173,27 @@ def add_changed_files(health: IngestionHealth, change: str) -> IngestionHealth:
     if not change:
         return health
     reason = f"{change}; restart this process, or install its release again"
-    check = ComponentCheck("installation", True, True, False, None, "FILES_CHANGED", reason)
+    check = ComponentCheck(
+        "installation", connected=True, caught_up=True, current=False, age_s=None, code="FILES_CHANGED", reason=reason
+    )
     return replace(health, status="degraded" if health.is_ready else "failed", checks=(*health.checks, check))
 
 
 def report_outage(reason: str) -> IngestionHealth:
     """Return the health of a pipeline whose database cannot be read."""
     return IngestionHealth(
-        "failed", (ComponentCheck("database", False, False, False, None, "DATABASE_UNAVAILABLE", reason),)
+        "failed",
+        (
+            ComponentCheck(
+                "database",
+                connected=False,
+                caught_up=False,
+                current=False,
+                age_s=None,
+                code="DATABASE_UNAVAILABLE",
+                reason=reason,
+            ),
+        ),
     )
 
 

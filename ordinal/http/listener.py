@@ -96,7 +96,7 @@ class HttpListener:
         self._proxies = application.get(PROXIES, NO_PROXIES)
         self._logged_mistakes: set[Mistake] = set()
         self._table = ConnectionTable(limits, port, disconnects or Disconnects(), get_tokens, is_invited, self._proxies)
-        listening.setblocking(False)
+        listening.setblocking(False)  # noqa: FBT003
         self._accepting = spawn(self._accept_forever())
 
     async def close(self) -> None:

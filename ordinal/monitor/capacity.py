@@ -34,7 +34,7 @@ def check_capacity(
         if 100 * used >= WARNING_PERCENT * allowed
     ]
     if reasons:
-        yield Check("capacity", True, True, False, 0.0, "; ".join(reasons))
+        yield Check.from_fault("capacity", "; ".join(reasons))
 
 
 def check_memory(resident_bytes: Mapping[str, int], host_bytes: int) -> Iterator[Check]:
@@ -46,4 +46,4 @@ def check_memory(resident_bytes: Mapping[str, int], host_bytes: int) -> Iterator
             f"the venue uses {used_bytes >> 20} of this host's {host_bytes >> 20} MiB, and process {largest} the most; "
             "add memory, or lower limits.remembered_order_days (docs/venue/capacity.md)"
         )
-        yield Check("memory", True, True, False, 0.0, reason)
+        yield Check.from_fault("memory", reason)

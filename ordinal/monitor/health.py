@@ -243,7 +243,14 @@ class HealthEvaluator:
             f"the disk is nearly full: {log.free_bytes} bytes free" if log.free_bytes_low else "",
             *_differences(status, name),
         ]
-        return Check(name, True, caught_up, current, tracker.age_s(now), _join_reasons(reasons))
+        return Check(
+            name,
+            connected=True,
+            caught_up=caught_up,
+            current=current,
+            age_s=tracker.age_s(now),
+            reason=_join_reasons(reasons),
+        )
 
     def _list_resident_bytes(self, polled: Mapping[str, PollResult]) -> dict[str, int]:
         """Return the memory of each process on the monitor's own host."""
@@ -265,7 +272,7 @@ class HealthEvaluator:
             for name in sorted(directories.keys() & supervisor.disk_waits):
                 runbook = "docs/venue/storage.md, Recover from a stalled disk"
                 reason = f"the disk of {directories[name]} has stalled ({runbook})"
-                yield Check(f"{name} disk", True, True, False, 0.0, reason)
+                yield Check.from_fault(f"{name} disk", reason)
 
     def _is_advancing(self, partition: str, now: MonotonicSeconds) -> bool:
         return now <= self._without_ticks.get(partition, -math.inf) or not self._tracker(partition).stale(now)
@@ -294,7 +301,14 @@ class HealthEvaluator:
             *(f"follower {server} has not caught up" for server in lagging),
             *_differences(indexer, name),
         ]
-        return Check(name, True, not lagging, current, tracker.age_s(now), _join_reasons(reasons))
+        return Check(
+            name,
+            connected=True,
+            caught_up=not lagging,
+            current=current,
+            age_s=tracker.age_s(now),
+            reason=_join_reasons(reasons),
+        )
 
     def _check_nodes(self, polled: Mapping[str, PollResult], node: Mapping[str, str]) -> Iterator[Check]:
         """Check the supervisor and the indexer of each node of a cluster."""
@@ -316,7 +330,9 @@ class HealthEvaluator:
         tracker.observe(decoder.position, now)
         partition = self._tracker(role.partition)
         if decoder.stopped:
-            return Check(name, True, False, False, tracker.age_s(now), decoder.stopped)
+            return Check(
+                name, connected=True, caught_up=False, current=False, age_s=tracker.age_s(now), reason=decoder.stopped
+            )
         required_end = partition.earlier_end if role.kind != "clock" else 0
         progress = self._check_progress(name, tracker, required_end, partition, now)
         states = self._states.differences.get((role.kind, role.partition))
@@ -349,7 +365,14 @@ class HealthEvaluator:
         if down_reason or status is None:
             readings = [tracker for key, tracker in self._trackers.items() if key.startswith(f"{name} ")]
             age_s = max((tracker.age_s(now) for tracker in readings), default=0.0)
-            return Check(name, False, False, False, age_s, down_reason or f"{name} is not a gateway")
+            return Check(
+                name,
+                connected=False,
+                caught_up=False,
+                current=False,
+                age_s=age_s,
+                reason=down_reason or f"{name} is not a gateway",
+            )
         checks = []
         for partition, reading in status.user_partitions.items():
             tracker = self._tracker(f"{name} {partition}")
@@ -357,20 +380,28 @@ class HealthEvaluator:
             source = self._tracker(partition)
             checks.append(self._check_progress(partition, tracker, source.earlier_end, source, now))
         stalled = "is stalled: orders are rejected"
-        checks += [Check(partition, True, True, False, 0.0, stalled) for partition in status.stalled_partitions]
-        checks += [Check(each, True, True, True, 0.0, "has stale market data") for each in status.stale_market_data]
+        checks += [Check.from_fault(partition, stalled) for partition in status.stalled_partitions]
+        checks += [
+            Check(each, connected=True, caught_up=True, current=True, age_s=0.0, reason="has stale market data")
+            for each in status.stale_market_data
+        ]
         full = "accepts no connections: raise RLIMIT_NOFILE or limits.connections"
-        checks += [Check(f"port {port}", True, True, True, 0.0, full) for port in status.full_ports]
+        checks += [
+            Check(f"port {port}", connected=True, caught_up=True, current=True, age_s=0.0, reason=full)
+            for port in status.full_ports
+        ]
         if status.unmeasured_drop_copies:
             unmeasured = 'cannot be measured, so it raises no alert: see the log line "drop copy cannot be measured"'
-            checks.append(Check("a drop copy", True, True, True, 0.0, unmeasured))
+            checks.append(
+                Check("a drop copy", connected=True, caught_up=True, current=True, age_s=0.0, reason=unmeasured)
+            )
         return Check(
             name,
-            True,
-            all(check.caught_up for check in checks),
-            all(check.current for check in checks),
-            max((check.age_s for check in checks), default=0.0),
-            _join_reasons(f"{check.name} {check.reason}" for check in checks if check.reason),
+            connected=True,
+            caught_up=all(check.caught_up for check in checks),
+            current=all(check.current for check in checks),
+            age_s=max((check.age_s for check in checks), default=0.0),
+            reason=_join_reasons(f"{check.name} {check.reason}" for check in checks if check.reason),
         )
 
     def _check_ledger(
@@ -389,7 +420,9 @@ class HealthEvaluator:
             return _disconnected_check(name, tracker, reason, now)
         tracker.observe(status.position, now)
         if not status.ready:
-            return Check(name, True, False, False, tracker.age_s(now), status.reason)
+            return Check(
+                name, connected=True, caught_up=False, current=False, age_s=tracker.age_s(now), reason=status.reason
+            )
         progress = self._check_progress(name, tracker, source.earlier_end, source, now)
         waited_s = status.in_flight_age_ns / SECOND_NS
         stalls = [
@@ -410,7 +443,14 @@ class HealthEvaluator:
             "" if current else f"position {tracker.end} has not moved for {tracker.age_s(now):.1f} s",
             "" if caught_up else f"position {tracker.end} of {source.end}",
         ]
-        return Check(name, True, caught_up, current, tracker.age_s(now), _join_reasons(reasons))
+        return Check(
+            name,
+            connected=True,
+            caught_up=caught_up,
+            current=current,
+            age_s=tracker.age_s(now),
+            reason=_join_reasons(reasons),
+        )
 
     def _disconnect_reason(
         self, process: str, service: str, polled: Mapping[str, PollResult], node: Mapping[str, str]
@@ -437,7 +477,7 @@ class HealthEvaluator:
 
 
 def _disconnected_check(name: str, tracker: _PositionTracker, reason: str, now: MonotonicSeconds) -> Check:
-    return Check(name, False, False, False, tracker.age_s(now), reason)
+    return Check(name, connected=False, caught_up=False, current=False, age_s=tracker.age_s(now), reason=reason)
 
 
 def _connection_check(name: str, reason: str) -> Check:
@@ -457,7 +497,7 @@ def _log_damage(process: str, polled: Mapping[str, PollResult]) -> Check | None:
     if not damage:
         return None
     remedy = "restore the file or accept the loss (docs/venue/storage.md, Damaged segments)"
-    return Check(f"{process} log", True, True, False, 0.0, _join_reasons([*damage, remedy]))
+    return Check.from_fault(f"{process} log", _join_reasons([*damage, remedy]))
 
 
 def _check_scrubs(polled: Mapping[str, PollResult]) -> Iterator[Check]:
@@ -466,18 +506,18 @@ def _check_scrubs(polled: Mapping[str, PollResult]) -> Iterator[Check]:
         logs = (find_part(result.status, SequencerStatus), find_part(result.status, CommitterStatus))
         if failure := _join_reasons(log.scrub_failure for log in logs if log is not None):
             reason = f"the log is no longer checked for damage: {failure}; restart {process}"
-            yield Check(f"{process} scrub", True, True, False, 0.0, reason)
+            yield Check.from_fault(f"{process} scrub", reason)
 
 
 def _check_installations(polled: Mapping[str, PollResult]) -> Iterator[Check]:
     """Yield a check that names the processes that are too old, or whose files have been replaced or removed."""
     statuses = select_statuses(polled, ProcessStatus)
     if problem := explain_old_processes({name: result.status for name, result in polled.items()}):
-        yield Check("installation", True, True, False, 0.0, problem)
+        yield Check.from_fault("installation", problem)
     elif changes := {name: status.changed_files for name, status in statuses.items() if status.changed_files}:
         problem = f"the files of {', '.join(changes)} have changed since their start ({next(iter(changes.values()))})"
         remedy = "restart them, or install their release again (docs/venue/upgrade.md, Install the release)"
-        yield Check("installation", True, True, False, 0.0, f"{problem}; {remedy}")
+        yield Check.from_fault("installation", f"{problem}; {remedy}")
 
 
 def _check_retention(polled: Mapping[str, PollResult]) -> Iterator[Check]:
@@ -485,11 +525,11 @@ def _check_retention(polled: Mapping[str, PollResult]) -> Iterator[Check]:
     for process, status in select_statuses(polled, SequencerStatus).items():
         if status.retention is not None and status.retention.failure:
             reason = f"retention has stopped at {status.retention.failure}"
-            yield Check(f"{process} retention", True, True, False, 0.0, reason)
+            yield Check.from_fault(f"{process} retention", reason)
     for process, indexer in select_statuses(polled, IndexerStatus).items():
         if indexer.retention_failure:
             reason = f"retention keeps failing: {indexer.retention_failure}"
-            yield Check(f"{process} retention", True, True, False, 0.0, reason)
+            yield Check.from_fault(f"{process} retention", reason)
 
 
 def _check_indexes(polled: Mapping[str, PollResult]) -> Iterator[Check]:
@@ -498,7 +538,7 @@ def _check_indexes(polled: Mapping[str, PollResult]) -> Iterator[Check]:
         status = find_part(result.status, SequencerStatus) or find_part(result.status, IndexerStatus)
         if status is not None and status.index_failure:
             reason = f"the log's index cannot be updated, so starts get slower: {status.index_failure}"
-            yield Check(f"{process} index", True, True, False, 0.0, reason)
+            yield Check.from_fault(f"{process} index", reason)
 
 
 def _check_checkpoints(polled: Mapping[str, PollResult]) -> Iterator[Check]:
@@ -510,7 +550,7 @@ def _check_checkpoints(polled: Mapping[str, PollResult]) -> Iterator[Check]:
             if replica.checkpoint is not None and replica.checkpoint.failure
         )
         if reason:
-            yield Check(f"{process} checkpoints", True, True, False, 0.0, reason)
+            yield Check.from_fault(f"{process} checkpoints", reason)
 
 
 def _check_budgets(polled: Mapping[str, PollResult]) -> Check | None:
@@ -522,7 +562,7 @@ def _check_budgets(polled: Mapping[str, PollResult]) -> Check | None:
     names = ", ".join(suspended)
     problem = f"the orders of {names} are rejected, because a record about their credit was quarantined"
     remedy = format_command("admin", f"reset-budgets {suspended[0]}")
-    return Check("budgets", True, True, False, 0.0, f"{problem}: {remedy}")
+    return Check.from_fault("budgets", f"{problem}: {remedy}")
 
 
 def _check_certificates(polled: Mapping[str, PollResult]) -> Iterator[Check]:
@@ -531,7 +571,7 @@ def _check_certificates(polled: Mapping[str, PollResult]) -> Iterator[Check]:
         problems = [part.certificate_problem for part in select_parts(result.status, GatewayStatus)]
         problems += (part.certificate_problem for part in select_parts(result.status, HttpServerStatus))
         if reason := _join_reasons(dict.fromkeys(problems)):
-            yield Check(f"{process} certificate", True, True, False, 0.0, reason)
+            yield Check.from_fault(f"{process} certificate", reason)
 
 
 def _check_clock(polled: Mapping[str, PollResult]) -> Check | None:
@@ -541,7 +581,7 @@ def _check_clock(polled: Mapping[str, PollResult]) -> Check | None:
     for name, status in select_statuses(polled, IndexerStatus).items():
         reasons += (_explain_cluster_clock(name, status, partition) for partition in status.partitions)
     reason = next(filter(None, reasons), None)
-    return None if reason is None else Check(CLOCK_CHECK, True, True, False, 0.0, reason)
+    return None if reason is None else Check.from_fault(CLOCK_CHECK, reason)
 
 
 def _explain_cluster_clock(indexer: str, status: IndexerStatus, partition: PartitionStatus) -> str:

@@ -62,7 +62,14 @@ _TRANSITION_S = 30.0
 """How long a start or an orderly stop may affect health before that is logged."""
 _OVERDUE_S = 10
 """How long after its time an announced result may be unpaid before that affects health."""
-_TOKENS_UNREAD = Check("tokens", False, False, False, 0.0, "the monitor has not read the plan log yet")
+_TOKENS_UNREAD = Check(
+    "tokens",
+    connected=False,
+    caught_up=False,
+    current=False,
+    age_s=0.0,
+    reason="the monitor has not read the plan log yet",
+)
 
 
 class HealthLog:
@@ -241,7 +248,10 @@ class Monitor:
         if self.tokens is None:
             return Health(FAILED, (*health.checks, _TOKENS_UNREAD), health.state_differences)
         if self._has_member_tokens and (outage := self.describe_member_outage()):
-            checks = (*health.checks, Check("member API", False, False, False, 0.0, outage))
+            checks = (
+                *health.checks,
+                Check("member API", connected=False, caught_up=False, current=False, age_s=0.0, reason=outage),
+            )
             health = Health(FAILED, checks, health.state_differences)
         if self._plan_log_failure:
             health = _degrade(health, "tokens", f"changes of tokens do not reach the monitor: {self._plan_log_failure}")
@@ -299,5 +309,5 @@ def _describe_overdue(entities: VenueState, now: UtcNs, is_held: bool) -> str:
 
 
 def _degrade(health: Health, name: str, reason: str) -> Health:
-    checks = (*health.checks, Check(name, True, True, False, 0.0, reason))
+    checks = (*health.checks, Check.from_fault(name, reason))
     return Health(DEGRADED if health.status == OK else health.status, checks, health.state_differences)

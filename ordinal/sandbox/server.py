@@ -203,7 +203,7 @@ class Sandbox:
 
     async def _accept_forever(self, purpose: Purpose) -> None:
         listening = self._sockets[purpose]
-        listening.setblocking(False)
+        listening.setblocking(False)  # noqa: FBT003
         while True:
             try:
                 client, _ = await asyncio.get_running_loop().sock_accept(listening)

@@ -288,7 +288,7 @@ class _Node:
         self._is_open = True
         event = "venue waits for its clock" if clock is not None and clock.is_behind else "venue open"
         self._log.info(event, data=str(self._data_dir), new=is_new)
-        hide_routine_events(False)
+        hide_routine_events(is_hidden=False)
         if self._bots is not None:
             self._tasks.append(spawn(self._bots.keep_running()))
         announce(is_new, self._safe_mode, clock)
@@ -351,7 +351,7 @@ class _Node:
         grace_s = self._venue.limits.select(SupervisionLimits).stop_grace_ms / 1000
         self._is_open = False
         self._log.info("venue stopping")
-        hide_routine_events(True)
+        hide_routine_events(is_hidden=True)
         if self._bots is not None:
             await self._bots.stop(grace_s, self._force_stop)
         for rank in reversed(range(len(SERVICES))):

@@ -106,7 +106,7 @@ def encode_part(part: Part, reusable: Reusable = NO_REUSE) -> EncodedPart:
 
 def build_outputs_part(ends: Mapping[Destination, int]) -> Part:
     """Return the part that holds these ends of output streams."""
-    return Part(OUTPUTS, False, lambda: msgspec.msgpack.encode(ends))
+    return Part(OUTPUTS, immutable=False, encode=lambda: msgspec.msgpack.encode(ends))
 
 
 def read_cut(checkpoint: Checkpoint, parts: Mapping[str, Compressed]) -> Cut:

@@ -67,7 +67,7 @@ class FunctionRegistry:
     def snapshot(self, versions: Mapping[str, FunctionChanged]) -> Iterator[Part]:
         """Yield one immutable part per binary. Encoding it does not use wasmtime, so it is safe after a fork."""
         for name, binary in sorted(self._binaries.items()):
-            yield Part(_format_part_name(versions[name]), True, partial(bytes, binary))
+            yield Part(_format_part_name(versions[name]), immutable=True, encode=partial(bytes, binary))
 
     def restore(self, versions: Mapping[str, FunctionChanged], parts: Mapping[str, bytes]) -> None:
         """Restore a new registry. Raises ValueError if a binary is missing or does not have its digest."""

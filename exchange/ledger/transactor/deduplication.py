@@ -174,10 +174,14 @@ class DeduplicationWindow:
     def snapshot(self) -> Iterator[Part]:
         """Yield one immutable part for each closed page, and then the open page and the times."""
         for page in self._pages:
-            yield Part(_PAGE_PART.format(page.end), True, partial(self._encode_page, page.keys))
+            yield Part(_PAGE_PART.format(page.end), immutable=True, encode=partial(self._encode_page, page.keys))
         closed = [page.end for page in self._pages]
-        yield Part(_OPEN_PART, False, lambda: encode((closed, self._opened_after, self._encode_page(self._open_keys))))
-        yield Part(_TIMES_PART, False, lambda: msgspec.msgpack.encode(self._times))
+        yield Part(
+            _OPEN_PART,
+            immutable=False,
+            encode=lambda: encode((closed, self._opened_after, self._encode_page(self._open_keys))),
+        )
+        yield Part(_TIMES_PART, immutable=False, encode=lambda: msgspec.msgpack.encode(self._times))
 
     def restore(self, parts: Mapping[str, bytes]) -> None:
         """Restore a new window from a snapshot. Raises ValueError if it has another format."""

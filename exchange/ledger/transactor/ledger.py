@@ -152,7 +152,7 @@ class BookedTrades:
 
     def snapshot(self) -> Iterator[Part]:
         """Yield the parts of a snapshot."""
-        yield Part(_PART, False, self._encode_state)
+        yield Part(_PART, immutable=False, encode=self._encode_state)
         for window in self._windows.values():
             yield from window.parts()
 
@@ -274,11 +274,11 @@ class Ledger:
     def snapshot(self) -> Iterator[Part]:
         """Yield the parts of a snapshot."""
         yield self.state.snapshot()
-        yield Part(_LIMITS_PART, False, lambda: msgspec.msgpack.encode(self.limits))
-        yield Part(_WAITING_PART, False, self._encode_waiting)
-        yield Part(_WAIT_LIST_PART, False, self.wait_list.encode)
-        yield Part(_RECALLS_PART, False, lambda: msgspec.msgpack.encode(self.recalls))
-        yield Part(_POSITIONS_PART, False, lambda: msgspec.msgpack.encode(self.matcher_positions))
+        yield Part(_LIMITS_PART, immutable=False, encode=lambda: msgspec.msgpack.encode(self.limits))
+        yield Part(_WAITING_PART, immutable=False, encode=self._encode_waiting)
+        yield Part(_WAIT_LIST_PART, immutable=False, encode=self.wait_list.encode)
+        yield Part(_RECALLS_PART, immutable=False, encode=lambda: msgspec.msgpack.encode(self.recalls))
+        yield Part(_POSITIONS_PART, immutable=False, encode=lambda: msgspec.msgpack.encode(self.matcher_positions))
         yield from self.window.snapshot()
         yield from self.trades.snapshot()
         yield from self.registry.snapshot(self.state.functions)

@@ -220,7 +220,9 @@ class JetStreamClient:
         report, logged = log.info if takes_turns else log.warning, ""
         while True:
             try:
-                return await self._ownership.claim(partition.tailer, partition.outbox, stream, NEXT_TOKEN, True)
+                return await self._ownership.claim(
+                    partition.tailer, partition.outbox, stream, NEXT_TOKEN, is_wanted=True
+                )
             except ClaimRejectedError as error:
                 if error.reject_reason == ClaimRejectReason.TAGGED:
                     raise StreamClientError(reason_of(error)) from error
@@ -305,7 +307,7 @@ class JetStreamClient:
         if tailer.reason or first >= tailer.fold.end_of(stream):
             await tailer.sync()
         if first >= tailer.fold.end_of(stream):
-            return StreamBatch([], True)
+            return StreamBatch([], is_last=True)
         payloads = await opened.stream_reader.read(tailer.fold, stream, first, max_records)
         # The server may be ahead of the fold, and a caller must not see records before its subscription does.
         end = tailer.fold.end_of(stream)

@@ -365,7 +365,7 @@ class PeerReader:
         self._sequencer.flush()
         stream = appender.stream(stream_name)
         if stream is None or first >= stream.end:
-            self._connection.send(records_frame(request, True, b""))
+            self._connection.send(records_frame(request, last=True, blocks=b""))
             return
         try:
             blocks, end = self._stream_blocks(appender, stream, StreamPosition(first), max_records)

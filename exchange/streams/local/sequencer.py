@@ -327,7 +327,7 @@ class Sequencer:
             self._schedule_progress()
         if self.log.end - self._settled > self.limits.unsettled_tail_bytes and not self._full:
             log.warning("publishers paused", limit="unsettled_tail_bytes", unsettled=self._unsettled_bytes)
-            self._set_full(True)
+            self._set_full(is_full=True)
 
     def mark_reconnected(self, process: str) -> None:
         """Record that a process has reclaimed all its streams."""
@@ -388,7 +388,7 @@ class Sequencer:
             self._schedule_progress()
         if self._full and self._unsettled_bytes <= self.limits.unsettled_tail_bytes // 2:
             log.info("publishers resumed", unsettled=self._unsettled_bytes)
-            self._set_full(False)
+            self._set_full(is_full=False)
 
     def _settle(self) -> None:
         """Settle blocks in log order, the order in which every committer writes them."""

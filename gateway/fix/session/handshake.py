@@ -313,7 +313,7 @@ class Handshake:
         state.heart_bt_int = int(fields[Tag.HEART_BT_INT])
         if is_unsolicited_reset:  # the peer reset the sequence numbers and expects a confirming Logon
             state.reset_seq_nums()
-            self._send_logon(True, b"", now)
+            self._send_logon(reset=True, extra_fields=b"", now=now)
         self._consume_or_queue(reply)
         reset = self._reset_requested or is_unsolicited_reset
         state.events.append(LoggedOn(state.sequence_index, reset, state.heart_bt_int, 0))

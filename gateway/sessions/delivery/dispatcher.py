@@ -418,7 +418,7 @@ def render_reports(
             if batch is None:
                 batch = batches[name] = ReportBatch([], [], [])
             batch.positions.append(position)
-            batch.messages.append(message := render(record, partition, name, True, feed.dates))
+            batch.messages.append(message := render(record, partition, name, True, feed.dates))  # noqa: FBT003 - the order path
             batch.causes.append(record.cause)
             if is_response and (type(record) is OrderAccepted or type(record) is OrderRejected):
                 batch.new_orders.append((record.sequence_index, record.msg_seq_num))

@@ -511,12 +511,16 @@ async def remove_session(context: Context, parameters: ByCompId, body: RemoveSes
 
 async def disable_session(context: Context, parameters: ByCompId, body: Command) -> Result:
     """Log a FIX session out, and reject its Logons until it is enabled."""
-    return await _set_disabled(context, SessionDisabled(parameters.comp_id, True, context.who, body.why))
+    return await _set_disabled(
+        context, SessionDisabled(parameters.comp_id, disabled=True, who=context.who, why=body.why)
+    )
 
 
 async def enable_session(context: Context, parameters: ByCompId, body: Command) -> Result:
     """Allow a disabled FIX session to log on again."""
-    return await _set_disabled(context, SessionDisabled(parameters.comp_id, False, context.who, body.why))
+    return await _set_disabled(
+        context, SessionDisabled(parameters.comp_id, disabled=False, who=context.who, why=body.why)
+    )
 
 
 async def _set_disabled(context: Context, record: SessionDisabled) -> Result:
@@ -590,7 +594,9 @@ async def add_member_tokens(context: Context, parameters: Request, body: AddMemb
         names = [each.name for each in _select_participants(state, body.participants) if each.name not in equipped]
         if taken := [name for name in names if name in state.tokens]:
             remedy = "create that member's token under another name first"
-            raise InvalidKeysError([Problem(f"token[{it}]", f"already exists; {remedy}", True) for it in taken])
+            raise InvalidKeysError(
+                [Problem(f"token[{it}]", f"already exists; {remedy}", is_conflict=True) for it in taken]
+            )
         secrets = {name: generate_token() for name in names}
         tokens = tuple(Token(name=name, role="trader", participant=name) for name in names)
         wanted = Wanted(Entities(tokens=tokens), token_hashes={name: hash_token(it) for name, it in secrets.items()})

@@ -230,9 +230,15 @@ async def get_joining(context: Context, parameters: Request) -> Joining:
     """Return whether joining is open, and if so its code and its terms."""
     state = await context.read_state()
     if (opened := state.joining) is None:
-        return Joining(False, _count_joined(state))
+        return Joining(is_open=False, joined=_count_joined(state))
     keys = {key: value for key, value in asdict(opened.participant).items() if key not in _OWN_KEYS}
-    return Joining(True, _count_joined(state), opened.max_participants, opened.join_code, keys)
+    return Joining(
+        is_open=True,
+        joined=_count_joined(state),
+        max_participants=opened.max_participants,
+        code=opened.join_code,
+        participant=keys,
+    )
 
 
 JOINING_ROUTES = (

@@ -39,7 +39,9 @@ def find_narrowed(state: VenueState, records: Sequence[RefdataRecord]) -> Iterat
             and not after.has_session(new.comp_id, new.participant)
         )
         if dropped:
-            yield Problem(f"session[{name}]", f"this change ends its drop copies of {', '.join(dropped)}", True)
+            yield Problem(
+                f"session[{name}]", f"this change ends its drop copies of {', '.join(dropped)}", is_conflict=True
+            )
 
 
 def _list_dropped(before: Scope, after: Scope) -> list[str]:

@@ -116,7 +116,7 @@ class UpdateReader:
             if old is not None and (before := getattr(old, name)) != value:
                 change = f"from {format_setting(before)} to the venue's default {format_setting(value)}"
                 self.loosened.append(
-                    Problem(f"{key}.{name}", f"omitted, which would change it {change}; {_REMEDY}", True)
+                    Problem(f"{key}.{name}", f"omitted, which would change it {change}; {_REMEDY}", is_conflict=True)
                 )
         return add_defaults(new, selected)
 

@@ -264,7 +264,9 @@ async def _replica_start_times(
     return {
         role: replica.started
         for pair in pairs
-        for role, replica in (await _fetch_replicas(venue, client, pair, True, lost_node)).items()
+        for role, replica in (
+            await _fetch_replicas(venue, client, pair, needs_all_nodes=True, lost_node=lost_node)
+        ).items()
         if replica is not None
         and (replica.status.version != pair.installed_version(venue) or not replica.status.stopped)
     }

@@ -39,7 +39,7 @@ async def enter_safe_mode(peer: OperatorPeer, writer: VenueWriter, attribution: 
         problem = "safe mode: not entered, because a process of an earlier release would ignore it"
         kill = format_command("admin", "kill venue")
         raise UsageError(f"{problem}; first {', '.join(steps)}. To stop trading now, run `{kill}`")
-    record = SafeModeSet(True, attribution.who, attribution.why)
+    record = SafeModeSet(active=True, who=attribution.who, why=attribution.why)
     encode_checked(record)
     await writer.commit(peer, [record])
     await tell_members(peer, writer, record)

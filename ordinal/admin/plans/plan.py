@@ -629,7 +629,7 @@ def find_missing_records(
         if session != held.sessions.get(name):
             records.append(session)
         if (name in venue.disabled) != (name in held.disabled):
-            records.append(venue.disabled.get(name, SessionDisabled(name, False)))
+            records.append(venue.disabled.get(name, SessionDisabled(name, disabled=False)))
     if held.safe_mode and not venue.safe_mode:
         records.append(venue.safe_mode_end)
     return records

@@ -242,27 +242,27 @@ async def _set_kill_switch(context: Context, scope: KillScope, name: str, active
 
 async def kill_session(context: Context, parameters: ByCompId, body: Command) -> Result:
     """Cancel all orders of a session, and reject its new orders and replaces."""
-    return await _set_kill_switch(context, KillScope.SESSION, parameters.comp_id, True, body)
+    return await _set_kill_switch(context, KillScope.SESSION, parameters.comp_id, active=True, body=body)
 
 
 async def unkill_session(context: Context, parameters: ByCompId, body: Command) -> Result:
     """Lift the kill switch of a session."""
-    return await _set_kill_switch(context, KillScope.SESSION, parameters.comp_id, False, body)
+    return await _set_kill_switch(context, KillScope.SESSION, parameters.comp_id, active=False, body=body)
 
 
 async def kill_participant(context: Context, parameters: ByName, body: Command) -> Result:
     """Cancel all orders of a participant, and reject its new orders and replaces."""
-    return await _set_kill_switch(context, KillScope.PARTICIPANT, parameters.name, True, body)
+    return await _set_kill_switch(context, KillScope.PARTICIPANT, parameters.name, active=True, body=body)
 
 
 async def unkill_participant(context: Context, parameters: ByName, body: Command) -> Result:
     """Lift the kill switch of a participant."""
-    return await _set_kill_switch(context, KillScope.PARTICIPANT, parameters.name, False, body)
+    return await _set_kill_switch(context, KillScope.PARTICIPANT, parameters.name, active=False, body=body)
 
 
 async def kill_venue(context: Context, parameters: Request, body: Command) -> Result:
     """Cancel all orders of the venue, reject new orders and replaces, and hold the payments of announced results."""
-    result = await _set_kill_switch(context, KillScope.VENUE, "", True, body)
+    result = await _set_kill_switch(context, KillScope.VENUE, "", active=True, body=body)
     return Result("\n".join([result.message, *await report_held_payments(context)]))
 
 
@@ -272,7 +272,7 @@ async def unkill_venue(context: Context, parameters: Request, body: Command) -> 
     The delay of each announced result that is overdue starts again.
     """
     async with restart_delays_afterwards(context) as lines:
-        result = await _set_kill_switch(context, KillScope.VENUE, "", False, body)
+        result = await _set_kill_switch(context, KillScope.VENUE, "", active=False, body=body)
     return Result("\n".join([result.message, *lines]))
 
 

@@ -33,7 +33,14 @@ def present_outcome(transaction: Transaction, provisional: bool) -> responses.Ou
         assert details.first_id is not None and details.first_status is not None
         return responses.Outcome(details.first_id, details.first_status.name.lower(), provisional, duplicate=True)
     status = transaction.status.name.lower()
-    return responses.Outcome(transaction.id, status, provisional, False, _explain(transaction), details.failed_index)
+    return responses.Outcome(
+        transaction.id,
+        status,
+        provisional,
+        duplicate=False,
+        message=_explain(transaction),
+        failed_index=details.failed_index,
+    )
 
 
 def explain_conflict(first_id: int | None) -> str:

@@ -159,7 +159,10 @@ class MessageReader:
             [report] = self._read_without_group(action, fields)
             if is_unique:
                 report.group = FillGroup(
-                    self._build_listed_fills(report, fields, fills, exec_ids), True, None, read_fees
+                    self._build_listed_fills(report, fields, fills, exec_ids),
+                    is_itemized=True,
+                    without_group=None,
+                    read_fees=read_fees,
                 )
             return report
         if has_ids and not is_unique:
@@ -177,7 +180,12 @@ class MessageReader:
         with suppress(BookingError):  # for example, a trade that has no LastQty
             without_group = self._read_without_group(action, fields)
         whole = self._build_entry("fill", exec_ids[0], None, fields, fields, (sum_quantities(fills), fills[0].price))
-        group = FillGroup(self._build_listed_fills(whole, fields, fills, exec_ids), False, without_group, read_fees)
+        group = FillGroup(
+            self._build_listed_fills(whole, fields, fills, exec_ids),
+            is_itemized=False,
+            without_group=without_group,
+            read_fees=read_fees,
+        )
         return replace(whole, action="status", exec_id="", quantity=ZERO, group=group)
 
     def _read_grouped_correction(self, fields: Fields, fills: list[ListedFill]) -> JournalEntry | None:

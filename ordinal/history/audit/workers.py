@@ -172,7 +172,7 @@ class _Worker:
 
     def __init__(self, tasks: bytes) -> None:
         self.socket, theirs = socket.socketpair()
-        self.socket.setblocking(False)
+        self.socket.setblocking(False)  # noqa: FBT003
         self.unsent = bytearray(msgpack.packb(tasks))
         self._unpacker = msgpack.Unpacker(max_buffer_size=0)
         with theirs:

@@ -116,7 +116,7 @@ class MergedTape:
         if after is not None:
             self._check_cut(after)
         self._start = {name: (after or {}).get(name, End(0)) for name in self._ends}
-        self._stops = {name: DayBoundary(end, False) for name, end in self._ends.items()}
+        self._stops = {name: DayBoundary(end, is_final=False) for name, end in self._ends.items()}
         self._latest = max(self._read_time_before(name, end) for name, end in self._ends.items())
         self._calendar = read_calendar(history)
         latest_day = self._calendar.find_day(self._latest)
@@ -268,12 +268,12 @@ def find_boundary(history: History, partition: str, time: UtcNs, end: End) -> Da
     next(history.records(partition, Position(first - 1)))  # raises if the time lies within removed history
     tick = next(history.runs(partition, first, end, clock.STREAM.__eq__), None)
     if (response := _find_response(history, partition, first, end if tick is None else tick.position, end)) is not None:
-        return DayBoundary(End(response), True)
+        return DayBoundary(End(response), is_final=True)
     if tick is None:
-        return DayBoundary(end, False)
+        return DayBoundary(end, is_final=False)
     position, has_later = _find_effects_end(history, partition, tick.position)
     if position > end:
-        return DayBoundary(end, False)
+        return DayBoundary(end, is_final=False)
     return DayBoundary(position, has_later or _is_checkpointed(history, partition, tick.position))
 
 

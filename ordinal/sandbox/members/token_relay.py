@@ -35,7 +35,7 @@ class TokenRelay(Relay):
 
     async def _connect(self) -> None:
         self._venue, other = socket.socketpair()
-        self._venue.setblocking(False)
+        self._venue.setblocking(False)  # noqa: FBT003
         self._own_address, hop = self._monitor, self._proxy.gateway.ports[self._purpose].hop
         await self._loop.connect_accepted_socket(lambda: hop.accept(self._monitor), other)
         self._reading = self._tasks.create_task(self._read_venue())

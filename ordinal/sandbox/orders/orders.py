@@ -268,7 +268,7 @@ class ClientOrders:
         else:
             return step
         head = step.participant, step.order_position, step.overrides, None
-        return SendMessage(*head, "", b"", message, True, True, answered, key)
+        return SendMessage(*head, "", b"", message, is_verbatim=True, is_copied=True, held=answered, order_key=key)
 
     def _mark_answered(self, request: Request | None) -> None:
         if request is not None and not request.is_answered:

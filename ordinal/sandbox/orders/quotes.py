@@ -94,7 +94,9 @@ def build_order(symbol: str, side: Side, lots: int, ticks: int, units: Units, is
 def build_withdrawal(symbol: str) -> ReleaseRequest:
     """Return the record that cancels all orders of HOUSE in an instrument."""
     targets = (DEFAULT_SYMBOL_PARTITION,)
-    return _release(MassCancel(0, 0, b"", _create_id(), MassScope.SYMBOL, symbol, None, True, targets))
+    return _release(
+        MassCancel(0, 0, b"", _create_id(), MassScope.SYMBOL, symbol, None, whole_participant=True, targets=targets)
+    )
 
 
 def _release(request: MemberRequest) -> ReleaseRequest:

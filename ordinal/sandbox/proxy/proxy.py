@@ -374,7 +374,7 @@ class Relay:
     async def _run(self) -> None:
         """Relay until either side closes."""
         with suppress(OSError):  # which includes a timeout
-            self._socket.setblocking(False)
+            self._socket.setblocking(False)  # noqa: FBT003
             inbound = self._read_frames(self._socket)
             async with asyncio.timeout(LOGON_TIMEOUT_S):  # wait_for can swallow the cancellation of a reset
                 first = await anext(inbound, None)
@@ -463,7 +463,7 @@ class Relay:
 
     async def _connect(self) -> None:
         self._venue = socket.socket()
-        self._venue.setblocking(False)
+        self._venue.setblocking(False)  # noqa: FBT003
         self._venue.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         port = self._proxy.gateway.ports[self._purpose].acceptor.port
         await self._loop.sock_connect(self._venue, (LOOPBACK, port))

@@ -91,8 +91,8 @@ class _Connection:
         self._plain = plain
         self._sending = asyncio.Lock()
         self._loop = asyncio.get_running_loop()
-        client.setblocking(False)
-        plain.setblocking(False)
+        client.setblocking(False)  # noqa: FBT003
+        plain.setblocking(False)  # noqa: FBT003
 
     async def decrypt(self, on_error: Callable[[ssl.SSLError], None]) -> None:
         """Forward the client's input until it ends. The first reads also carry out the handshake."""

@@ -42,7 +42,7 @@ class _Gateway:
 
     name: str
     path: Path | None
-    welcome: Welcome = field(default=Welcome(False, "has not been probed yet"))
+    welcome: Welcome = field(default=Welcome(is_accepted=False, problem="has not been probed yet"))
     transports: set[asyncio.WriteTransport] = field(default_factory=set)
 
     @property
@@ -119,7 +119,7 @@ class Gateways:
         except (OSError, ValueError) as error:
             problem = _explain_failure(gateway, error)
             if not isinstance(error, _RefusedError):
-                self._update(gateway, Welcome(False, problem))
+                self._update(gateway, Welcome(is_accepted=False, problem=problem))
             raise ConnectionError(f"{gateway.name} {problem}") from error
         gateway.transports.add(writer.transport)
         return Link(reader, writer, lambda: gateway.transports.discard(writer.transport))
@@ -169,7 +169,7 @@ class Gateways:
                 async with asyncio.timeout(HOP_TIMEOUT_S):
                     return await _greet_on_socket(connection, Hello())
         except (OSError, ValueError) as error:
-            return Welcome(False, _explain_failure(gateway, error))
+            return Welcome(is_accepted=False, problem=_explain_failure(gateway, error))
 
     def _update(self, gateway: _Gateway, welcome: Welcome) -> None:
         """Record a gateway's state, and end the connections to every gateway that is now worse than another."""

@@ -214,7 +214,11 @@ def present_news(record: NewsDelivered) -> News:
 def present_loss(loss: RecordsLost) -> News:
     """Describe a data loss as a news item, without the operator's reason. `next_id` is its time in microseconds."""
     return News(
-        f"{loss.next_id:016x}", _present_time(loss.next_id * MICROSECOND_NS), "DATA_LOST", describe_loss(loss), False
+        f"{loss.next_id:016x}",
+        _present_time(loss.next_id * MICROSECOND_NS),
+        "DATA_LOST",
+        describe_loss(loss),
+        private=False,
     )
 
 
