@@ -29,6 +29,7 @@ from ordinal.admin.credit.overdrafts import (
 )
 from ordinal.admin.entities import onboarding
 from ordinal.admin.entities.narrowing import find_narrowed
+from ordinal.admin.entities.roles import find_listing_privilege
 from ordinal.admin.entities.taken_names import (
     find_alterations,
     find_doubtful_names,
@@ -45,7 +46,6 @@ from ordinal.admin.plans.token_references import shares_by_default, warn_of_own_
 from ordinal.admin.plans.wording import describe_effect, list_reworded
 from ordinal.admin.plans.writer import WILL_COMPLETE
 from ordinal.admin.queries.replays import CountOrders, FindContractsInUse
-from ordinal.admin.roles import find_listing_privilege
 from ordinal.api.admin_messages import (
     PREFIX,
     AddMemberTokens,

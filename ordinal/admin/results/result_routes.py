@@ -8,6 +8,7 @@ from ordinal.admin.context import BySymbol, Context, find_instrument, find_parti
 from ordinal.admin.controls.emergency import run_emergency_command
 from ordinal.admin.credit.overdrafts import check_settlement, list_checked
 from ordinal.admin.entities.entity_routes import carry_out, claim_log, claim_venue
+from ordinal.admin.entities.roles import find_result_privilege
 from ordinal.admin.maintenance.clock import estimate_venue_time
 from ordinal.admin.operator_peer import OperatorPeer
 from ordinal.admin.plans.plan import Plan, Wanted
@@ -20,7 +21,6 @@ from ordinal.admin.plans.result_rules import (
 )
 from ordinal.admin.plans.writer import WILL_COMPLETE
 from ordinal.admin.results.payments import find_hold
-from ordinal.admin.roles import find_result_privilege
 from ordinal.api.admin_messages import PREFIX, Command, Result, Settle
 from ordinal.api.errors import ApiError
 from ordinal.errors import CommandError, RejectedError, UnreachableError

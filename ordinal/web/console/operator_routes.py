@@ -4,7 +4,7 @@ from collections.abc import Container
 from decimal import Decimal
 from typing import NamedTuple, cast
 
-from ordinal.admin.roles import find_result_privilege
+from ordinal.admin.entities.roles import find_result_privilege
 from ordinal.api.ledger.responses import OverdrawnAccount, Page
 from ordinal.api.public_messages import Settled
 from ordinal.api.schemas import Request

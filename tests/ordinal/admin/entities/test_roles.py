@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from ordinal.admin.roles import find_listing_privilege
+from ordinal.admin.entities.roles import find_listing_privilege
 from ordinal.config.instrument_defaults import complete_instruments
 from ordinal.exchange.records.trading.entities import Instrument, InstrumentDefaults
 from ordinal.exchange.records.trading.reference_data import InstrumentDefaultsSet, InstrumentSet
