@@ -53,11 +53,14 @@ Transport = Callable[[LedgerCall], Awaitable[bytes]]
 _Response = TypeVar("_Response")
 _FIRST_DELAY_S = 0.05
 _MAX_DELAY_S = 1.0
+_TURN_S = LedgerServiceLimits().ledger_timeout_ms / 1000
 _READING_S = {
     "/v1/statements/{day}": QUERY_TIMEOUT_S,
-    "/v1/accounts/{account}/history": LedgerServiceLimits().ledger_timeout_ms / 1000,
+    "/v1/accounts/{account}/history": _TURN_S,
+    "/v1/accounts": _TURN_S,
+    "/v1/overdrawn": _TURN_S,
 }
-"""The time for which the service may read its log. An attempt gets it in addition to the client's timeout."""
+"""The time for the service to read its log, or to wait behind such reads. It is added to the client's timeout."""
 
 
 class LedgerClient:

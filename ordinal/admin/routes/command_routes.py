@@ -202,15 +202,16 @@ async def _amend_trade(context: Context, partition: str, command: AmendTrade, bo
             trade = await find_trade(peer, partition, command)
         except LogError as error:  # the matcher may still remember it
             trade = error
-        if trade is not None:  # otherwise the matcher rejects the command
-            if isinstance(body, CorrectTrade) and body.price is not None and not body.confirm:
-                _check_near_trade(trade, body.price)
-            if not body.allow_overdraft:
-                await check_amendment(context, peer, partition, command, trade)
+        if trade is None:
+            return await _send_to_matcher(peer, partition, command)  # which rejects it, and says why
+        if isinstance(body, CorrectTrade) and body.price is not None and not body.confirm:
+            _check_near_trade(trade, body.price)
+        if not body.allow_overdraft:
+            await check_amendment(context, peer, partition, command, trade)
         symbol = trade.symbol if isinstance(trade, Trade) else None
         try:
             location = await _send_to_matcher(peer, partition, command)
-        except RejectedError:  # as when this repeats a command that was interrupted before it had carried them
+        except RejectedError:  # this may repeat a command that was interrupted before it had carried the positions
             await _carry_positions(context, peer, partition, symbol)
             raise
         await _carry_positions(context, peer, partition, symbol)

@@ -4,6 +4,7 @@ import asyncio
 import re
 from collections.abc import Awaitable, Callable
 from datetime import date
+from functools import partial
 from typing import Any
 
 import pytest
@@ -17,16 +18,19 @@ from ordinal.client.member import AsyncClient
 from ordinal.exchange.ledger.service.limits import LedgerServiceLimits
 from tests.tidy.sources import ROOT
 
+LEDGER_S = LedgerServiceLimits().ledger_timeout_ms / 1000
 CASES = {
     "list": (connect_admin, lambda it: it.list_commands(), QUERY_TIMEOUT_S),
     "checked command": (connect_admin, lambda it: it.delist("ALFA"), QUERY_TIMEOUT_S),
     "page": (connect_admin, lambda it: anext(it.follow("sym-1", patience_s=0)), PAGE_TIMEOUT_S),
     "ledger statement": (connect, lambda it: it.get_statement(date(2026, 1, 1)), QUERY_TIMEOUT_S),
     "history, with the short timeout of a monitor": (
-        lambda url, token: connect(url, token, timeout_s=2),
+        partial(connect, timeout_s=2),
         lambda it: it.list_history("ACME"),
-        LedgerServiceLimits().ledger_timeout_ms / 1000,
+        LEDGER_S,
     ),
+    "accounts, with that timeout": (partial(connect, timeout_s=2), lambda it: it.list_accounts(), LEDGER_S),
+    "overdrawn, with that timeout": (partial(connect, timeout_s=2), lambda it: it.list_overdrawn(), LEDGER_S),
     "member statement": (AsyncClient, lambda it: it.get_statement(), MEMBER_QUERY_TIMEOUT_S),
     "trades": (AsyncClient, lambda it: it.list_trades("ALFA"), MEMBER_QUERY_TIMEOUT_S),
     "candles": (AsyncClient, lambda it: it.list_candles("ALFA"), MEMBER_QUERY_TIMEOUT_S),

@@ -199,6 +199,7 @@ async def test_busts_of_a_sweep_count_each_other_and_run_no_query(
         await admin.bust(sweep + number)
     assert await refuse(admin.bust(f"{sweep}4")) == f"this would overdraw {seller.name} by 100.00 USD"
     assert "TRADE_BUSTED" in (await find_refusal(admin.bust(f"{sweep}3")))[1]
+    assert "UNKNOWN_TRADE" in (await find_refusal(admin.bust(f"{sweep}5")))[1]
 
 
 async def test_bust_counts_collateral_and_holds_but_not_open_orders(desk: Desk) -> None:
@@ -712,7 +713,7 @@ async def test_market_operator_lists_only_new_symbols(desk: Desk) -> None:
     assert (await find_refusal(desk.operator.set_instrument(coin)))[0] == "forbidden"
 
 
-async def test_result_is_replaced_and_withdrawn_while_a_preview_waits_for_the_ledger(
+async def test_result_is_replaced_and_withdrawn_while_a_check_waits_for_the_ledger(
     venue: RunningVenue, desk: Desk, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     rain = await desk.add_instrument(cash_settled=True, max_price="1")
@@ -722,7 +723,7 @@ async def test_result_is_replaced_and_withdrawn_while_a_preview_waits_for_the_le
     admin = AdminClient(partial(OperatorService(load_deployment(venue.data)).call, "user:ada"))
 
     with venue.paused(*venue.find_all("transactor:clearing:a", "transactor:clearing:b")):
-        previewed = asyncio.ensure_future(admin.settle(future, "1", confirm=True))
+        checked = asyncio.ensure_future(admin.settle(future, "1", confirm=True))
         async with asyncio.timeout(DEADLINE_S):  # market data is paused too, so ask the matchers
             while (await send(phases, "demo"))[1]["instruments"][0]["status"] != "halted":  # noqa: ASYNC110
                 await asyncio.sleep(0.05)
@@ -732,8 +733,8 @@ async def test_result_is_replaced_and_withdrawn_while_a_preview_waits_for_the_le
         assert (await admin.withdraw_result(rain)).message == (
             f"{rain}: the result 1 is withdrawn, and is not paid; the contract is halted until `instrument resume`"
         )
-        assert not previewed.done()
-    assert (await previewed).message.startswith(f"{future} settled at 1")
+        assert not checked.done()
+    assert (await checked).message.startswith(f"{future} settled at 1")
     await wait_for_terms(desk, rain, status="halted", announced_price=None, settles_at=None)
     await wait_for_news(member, rain, "RESULT_WITHDRAWN", "RESULT_REPLACED")
     await desk.operator.resume(rain)
