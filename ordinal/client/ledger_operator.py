@@ -11,6 +11,7 @@ import msgspec
 
 from ordinal.api.errors import ApiError
 from ordinal.api.ledger.calls import LedgerCall, RelayedReply
+from ordinal.api.ledger.responses import Balances
 from ordinal.client.ledger import HttpTransport, LedgerClient, RetryingTransport
 from ordinal.client.operator_http import open_http
 from ordinal.exchange.hosting.engine import MessageTooLargeError, Relay, select_engine
@@ -37,6 +38,16 @@ async def call_ledger(
         return await connections.call(request)
     finally:
         await connections.close()
+
+
+async def find_balances(ledger: LedgerClient, account: str) -> Balances | None:
+    """Return an account's balances, or None if the ledger has not opened it. Raises ApiError."""
+    try:
+        return await ledger.get_balances(account)
+    except ApiError as error:
+        if error.code != "unknown_account":
+            raise
+        return None
 
 
 class LedgerConnections:

@@ -14,7 +14,7 @@ from ordinal.api.errors import ApiError
 from ordinal.api.ledger.responses import Balance, Balances, Booked, Holding
 from ordinal.api.public_messages import Settled
 from ordinal.client.ledger import LedgerClient
-from ordinal.client.ledger_operator import LedgerConnections
+from ordinal.client.ledger_operator import LedgerConnections, find_balances
 from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.market_data.state import InstrumentState, MarketState
 from ordinal.exchange.record_text import price_text
@@ -267,17 +267,7 @@ class MonitorLedger:
 
     async def has_account(self, name: str) -> bool:
         """Return whether the ledger has opened an account. Raises ApiError."""
-
-        async def ask(ledger: LedgerClient) -> bool:
-            try:
-                await ledger.get_balances(name)
-            except ApiError as error:
-                if error.code != "unknown_account":
-                    raise
-                return False
-            return True
-
-        return await self.read(ask)
+        return await self.read(lambda ledger: find_balances(ledger, name)) is not None
 
     async def wait_for_balances(self, account: str, is_current: Callable[[Booked], bool]) -> Booked:
         """Return the first balances of an account that are current. Raises ApiError if every service stays behind."""
@@ -408,9 +398,4 @@ class Valuer:
 
 async def read_member_balances(ledger: LedgerClient, participant: str) -> Balances:
     """Return a participant's balances, which are empty if it has no account yet."""
-    try:
-        return await ledger.get_balances(participant)
-    except ApiError as error:
-        if error.code != "unknown_account":
-            raise
-        return Balances(participant, {})  # the ledger has not yet opened a new participant's account
+    return await find_balances(ledger, participant) or Balances(participant, {})

@@ -3,6 +3,8 @@
 The check waits until the ledger has booked everything so far, and adds what the command would move to the booked
 balances. It is an estimate: it counts the fees at the trade's rates, but no fee function, and no amount below a minor
 unit. It is also only advice, because members go on trading and withdrawing (decision 253).
+
+The other checks that must wait for the ledger are here too: of ending a credit check or a credit line, and of a move.
 """
 
 import asyncio
@@ -20,7 +22,7 @@ from ordinal.admin.queries.replays import BalancesByAccount
 from ordinal.admin.queries.trade_lookup import find_latest_terms
 from ordinal.api.errors import ApiError
 from ordinal.api.ledger.responses import Balances
-from ordinal.client.ledger_operator import call_ledger
+from ordinal.client.ledger_operator import call_ledger, find_balances
 from ordinal.errors import CommandError, UnreachableError
 from ordinal.exchange.hosting.polling import poll_statuses
 from ordinal.exchange.ledger.risk import RiskDecoder
@@ -79,6 +81,7 @@ async def check_amendment(
 def _estimate_changes(
     state: VenueState, booked: BalancesByAccount, latest: Trade | TradeAmended, command: AmendTrade
 ) -> _Changes:
+    """Return the difference between a trade's `latest` terms and the command's. A bust is a quantity of 0."""
     instrument, units = state.last_settings[latest.symbol], latest.units
     base, quote, delisting = instrument.base_asset, instrument.quote_asset, state.delisted.get(latest.symbol)
     tick, lot = Fraction(units[0], 10 ** units[1]), Fraction(units[2], 10 ** units[3])
@@ -88,9 +91,9 @@ def _estimate_changes(
         return {}  # the matcher rejects it, and says why
     changes: _Changes = defaultdict(Fraction)
     for half in (latest.maker, latest.taker):
-        bought = lot if half.attributes.side is Side.BUY else -lot
-        changes[half.participant, base] += (lots - latest.quantity) * bought
-        changes[half.participant, quote] += (latest.price * latest.quantity - ticks * lots) * tick * bought
+        signed_lot = lot if half.attributes.side is Side.BUY else -lot
+        changes[half.participant, base] += (lots - latest.quantity) * signed_lot
+        changes[half.participant, quote] += (latest.price * latest.quantity - ticks * lots) * tick * signed_lot
         if fee := half.fee:
             refund = int(fee.amount) - apply_rate(fee.rate, ticks, lots, units, fee.decimals)
             changes[half.participant, quote] += Fraction(refund, 10**fee.decimals)
@@ -221,10 +224,8 @@ async def read_booked_balances(context: Context, name: str, await_blocks: bool =
             service = await _wait_for_ledger(peer)
             if await_blocks:
                 await asyncio.wait_for(_wait_for_decoder(peer, RiskDecoder.kind, CLEARING), LEDGER_WAIT_S)
-            return await call_ledger(peer.config, [service], lambda it: it.get_balances(name), LEDGER_WAIT_S)
+            return await call_ledger(peer.config, [service], lambda it: find_balances(it, name), LEDGER_WAIT_S)
         except (ApiError, LogError, TimeoutError, UnreachableError) as error:
-            if isinstance(error, ApiError) and error.code == "unknown_account":
-                return None
             problem = f"the balances of {name} are not known, because the ledger is not current"
             raise ApiError("not_ready", f"{problem}; nothing was changed, so retry later") from error
 
@@ -245,7 +246,7 @@ def _reject_overdrafts(booked: BalancesByAccount, changes: _Changes) -> None:
     """Raise ApiError if the changes cause or deepen an overdraft. Funds that open orders reserve count as free."""
     listed = []
     for (name, asset), change in sorted(changes.items()):
-        if change < 0 and (balance := booked.get(name, {}).get(asset)):
+        if change < 0 and (balance := booked.get(name, {}).get(asset)):  # any trade leaves one in both assets
             free = Fraction(balance.available) + Fraction(balance.reserved) + Fraction(balance.credit_line)
             scale = len(balance.total.partition(".")[2])
             if (excess := int(-(free + change) * 10**scale)) > 0:

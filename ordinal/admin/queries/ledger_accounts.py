@@ -1,4 +1,4 @@
-"""Reads the ledger's accounts and assets, before a change of entities that would affect them."""
+"""Reads the ledger's accounts and assets, before a command that would affect them."""
 
 from collections.abc import Awaitable, Callable, Collection
 from contextlib import suppress
@@ -8,7 +8,7 @@ from ordinal.admin.queries.log_queries import LogQueries
 from ordinal.admin.queries.replays import BalancesByAccount, ReadBalances, ReadScales
 from ordinal.api.errors import ApiError
 from ordinal.client.ledger import LedgerClient
-from ordinal.client.ledger_operator import call_ledger
+from ordinal.client.ledger_operator import call_ledger, find_balances
 from ordinal.config.process_plan import OPERATOR, peer_config
 
 _MAX_QUERIES = 200
@@ -27,14 +27,7 @@ async def read_balances(queries: LogQueries, names: Collection[str], service: st
         return {}
 
     async def ask(ledger: LedgerClient) -> BalancesByAccount:
-        found = {}
-        for name in names:
-            try:
-                found[name] = (await ledger.get_balances(name)).balances
-            except ApiError as error:
-                if error.code != "unknown_account":
-                    raise
-        return found
+        return {name: found.balances for name in names if (found := await find_balances(ledger, name))}
 
     if len(names) <= _MAX_QUERIES:
         with suppress(ApiError):  # the log has the answer too
