@@ -55,7 +55,7 @@ class SettledEnd(Struct, frozen=True):
     end: End
 
 
-class PageQuery(Struct, frozen=True, tag=True):
+class PageQuery(Struct, frozen=True):
     """Selects up to `limit` records from `first` to `end`. `last_time` is that of the record before `first`."""
 
     settled: SettledEnd
@@ -78,7 +78,7 @@ class Page(Struct, frozen=True):
     last_time: UtcNs | None
 
 
-class OutlineQuery(Struct, frozen=True, tag=True):
+class OutlineQuery(Struct, frozen=True):
     """Asks for the Outline of a partition."""
 
     settled: SettledEnd
@@ -98,8 +98,8 @@ class PageReader:
         self._open_history = open_history
         self._history: History | None = None
 
-    def answer(self, query: PageQuery | OutlineQuery) -> bytes:
-        """Return the JSON of a Page or an Outline. Raises ApiError."""
+    def answer(self, query: PageQuery | OutlineQuery) -> Page | Outline:
+        """Return what the query asks for. Raises ApiError."""
         try:
             return self._answer_from_any_view(query)
         except HistoryRemovedError as error:
@@ -109,7 +109,7 @@ class PageReader:
             is_temporary = not isinstance(error, LogError) or error.retryable
             raise ApiError("not_ready" if is_temporary else "history_damaged", reason_of(error)) from error
 
-    def _answer_from_any_view(self, query: PageQuery | OutlineQuery) -> bytes:
+    def _answer_from_any_view(self, query: PageQuery | OutlineQuery) -> Page | Outline:
         if self._history is not None:
             try:
                 return self._answer_once(query)
@@ -119,12 +119,12 @@ class PageReader:
                 self._history = None
         return self._answer_once(query)
 
-    def _answer_once(self, query: PageQuery | OutlineQuery) -> bytes:
+    def _answer_once(self, query: PageQuery | OutlineQuery) -> Page | Outline:
         settled = query.settled
         if isinstance(query, OutlineQuery):
             stored = self._load(settled, settled.end).partitions[settled.partition]
-            return msgspec.json.encode(Outline(sorted(stored.stream_ends), [*stored.lost_ranges]))
-        return msgspec.json.encode(_read_page(self._load(settled, query.first + SCAN_POSITIONS), query))
+            return Outline(sorted(stored.stream_ends), [*stored.lost_ranges])
+        return _read_page(self._load(settled, query.first + SCAN_POSITIONS), query)
 
     def _load(self, settled: SettledEnd, needed_end: int) -> History:
         """Return a view of the current epoch with the settled records below `needed_end`. Raises LogError."""
@@ -264,6 +264,6 @@ _readers: dict[str, PageReader] = {}
 """By data directory. A child keeps its view, because opening the log takes longer than reading a page."""
 
 
-def answer_consumer(config: ProcessConfig, query: PageQuery | OutlineQuery) -> bytes:
-    """Return the JSON of a Page or an Outline. Raises ApiError."""
+def answer_consumer(config: ProcessConfig, query: PageQuery | OutlineQuery) -> Page | Outline:
+    """Return what the query asks for. Raises ApiError."""
     return _readers.setdefault(config.data_dir, PageReader(select_engine(config).open_history)).answer(query)

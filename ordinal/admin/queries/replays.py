@@ -4,6 +4,7 @@ Run them with `LogQueries`. They raise CommandError or LogError.
 """
 
 from collections.abc import Iterable, Iterator
+from functools import partial
 from pathlib import Path
 
 from msgspec import Struct, structs
@@ -61,26 +62,20 @@ class NotSettledError(UnreachableError):
     """The stored log does not have all the records that a query needs yet."""
 
 
-class _Query(Struct, frozen=True):
-    pass
-
-
-def _read_until(deployment: Deployment, ends: dict[str, End]) -> History:
+def _replay_matchers(deployment: Deployment, ends: dict[str, End]) -> Iterator[tuple[str, Matcher]]:
+    """Yield each partition in `ends` with its matcher as of that end."""
     log = read_log(deployment.observer)
     for partition, end in ends.items():
         if log.partitions[partition].end < end:
             raise NotSettledError(f"{partition}: not settled in time; nothing was published")
-    return log
-
-
-def _replay_matcher(log: History, partition: str, end: End) -> Matcher:
-    return replay_decoder(log, lambda: Matcher(partition), partition, end)
+    for partition, end in ends.items():
+        yield partition, replay_decoder(log, partial(Matcher, partition), partition, end)
 
 
 # --- lists
 
 
-class ListOrders(_Query, frozen=True):
+class ListOrders(Struct, frozen=True):
     """Lists the open orders of the partitions in `ends`. An empty `symbol` or `participant` selects all.
 
     With `after`, they are sorted by OrderID as text, and start after that one.
@@ -94,11 +89,10 @@ class ListOrders(_Query, frozen=True):
 
     def run(self, deployment: Deployment) -> OpenOrders:
         """Return the first `limit` orders, and the number of all."""
-        log = _read_until(deployment, self.ends)
         matches = [
             (partition, order, instrument.units)
-            for partition, end in self.ends.items()
-            for name, instrument in _replay_matcher(log, partition, end).instruments.items()
+            for partition, matcher in _replay_matchers(deployment, self.ends)
+            for name, instrument in matcher.instruments.items()
             if self.symbol in ("", name)
             for order in instrument.orders()
             if self.participant in ("", order.participant)
@@ -128,22 +122,21 @@ def _present_order(partition: str, order: Order, units: Units) -> OpenOrder:
     )
 
 
-class CountOrders(_Query, frozen=True):
+class CountOrders(Struct, frozen=True):
     """Counts the open orders of the partitions in `ends`."""
 
     ends: dict[str, End]
 
     def run(self, deployment: Deployment) -> dict[str, int]:
         """Return the number for each instrument."""
-        log = _read_until(deployment, self.ends)
         return {
             symbol: sum(1 for _ in instrument.orders())
-            for partition, end in self.ends.items()
-            for symbol, instrument in _replay_matcher(log, partition, end).instruments.items()
+            for _, matcher in _replay_matchers(deployment, self.ends)
+            for symbol, instrument in matcher.instruments.items()
         }
 
 
-class FindContractsInUse(_Query, frozen=True):
+class FindContractsInUse(Struct, frozen=True):
     """Finds which of `symbols` have an open order or may have a position, in the partitions in `ends`."""
 
     ends: dict[str, End]
@@ -151,12 +144,11 @@ class FindContractsInUse(_Query, frozen=True):
 
     def run(self, deployment: Deployment) -> list[str]:
         """Return their symbols."""
-        log = _read_until(deployment, self.ends)
-        matchers = [_replay_matcher(log, partition, end) for partition, end in self.ends.items()]
+        matchers = [matcher for _, matcher in _replay_matchers(deployment, self.ends)]
         return [symbol for symbol in self.symbols if any(matcher.is_in_use(symbol) for matcher in matchers)]
 
 
-class ListCommands(_Query, frozen=True):
+class ListCommands(Struct, frozen=True):
     """Lists the commands and the changes of entities."""
 
     limit: int
@@ -203,7 +195,7 @@ def _read_committed(log: History, limit: int) -> Iterator[Record]:
             run.append(record)
 
 
-class ListNews(_Query, frozen=True):
+class ListNews(Struct, frozen=True):
     """Lists the news items."""
 
     limit: int
@@ -222,7 +214,7 @@ class ListNews(_Query, frozen=True):
 # --- changes of entities
 
 
-class ExportInstruments(_Query, frozen=True):
+class ExportInstruments(Struct, frozen=True):
     """Reads what a partition has at `end` of instruments that it has delisted: positions, and optionally ClOrdIDs."""
 
     partition: str
@@ -232,7 +224,7 @@ class ExportInstruments(_Query, frozen=True):
 
     def run(self, deployment: Deployment) -> list[bytes]:
         """Return the payloads for the `moved-orders` stream."""
-        matcher = _replay_matcher(_read_until(deployment, {self.partition: self.end}), self.partition, self.end)
+        _, matcher = next(_replay_matchers(deployment, {self.partition: self.end}))
         payloads: list[bytes] = []
         for symbol in self.symbols:
             payloads += _encode_positions(matcher, symbol)
@@ -273,7 +265,7 @@ def _split_ids(cl_ord_ids: Iterable[str]) -> Iterator[tuple[str, ...]]:
         yield tuple(part)
 
 
-class ReadScales(_Query, frozen=True):
+class ReadScales(Struct, frozen=True):
     """Reads the ledger's assets."""
 
     def run(self, deployment: Deployment) -> dict[str, int]:
@@ -281,7 +273,7 @@ class ReadScales(_Query, frozen=True):
         return dict(_replay_ledger(deployment).scales)
 
 
-class ReadBalances(_Query, frozen=True):
+class ReadBalances(Struct, frozen=True):
     """Reads the ledger accounts that have one of these names."""
 
     names: list[str]
@@ -303,7 +295,7 @@ def _replay_ledger(deployment: Deployment) -> LedgerQueries:
 # --- repairs
 
 
-class ReadSettledRecord(_Query, frozen=True):
+class ReadSettledRecord(Struct, frozen=True):
     """Reads one record. `settled` has the ends that the venue has reported."""
 
     partition: str
@@ -318,7 +310,7 @@ class ReadSettledRecord(_Query, frozen=True):
         return next(log.records(self.partition, Position(self.position)))
 
 
-class FindPublishedEnd(_Query, frozen=True):
+class FindPublishedEnd(Struct, frozen=True):
     """Finds out whether the replicas of a decoder have passed an input position."""
 
     kind: str
@@ -334,7 +326,7 @@ class FindPublishedEnd(_Query, frozen=True):
         return None, published_input_end(log, deployment.venue.decoders[self.kind], self.partition)
 
 
-class FindTakeover(_Query, frozen=True):
+class FindTakeover(Struct, frozen=True):
     """Finds the first input position whose output the installed `version` of a decoder may publish."""
 
     kind: str
@@ -357,7 +349,7 @@ class FindTakeover(_Query, frozen=True):
             raise CheckFailedError((first, *difference.lines)) from difference
 
 
-class FindDamage(_Query, frozen=True):
+class FindDamage(Struct, frozen=True):
     """Scans a sealed segment."""
 
     file: str

@@ -9,9 +9,7 @@ import asyncio
 import sys
 from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
-from typing import NamedTuple
-
-import msgspec
+from typing import NamedTuple, cast
 
 from ordinal.admin.operator_peer import OperatorPeer
 from ordinal.api.errors import ApiError
@@ -53,13 +51,13 @@ class StreamSource:
 
     async def read_page(self, holder: str, query: PageQuery, since: MonotonicSeconds) -> Page:
         """Return a page, at most PAGE_TIMEOUT_S after `since`. Raises ApiError."""
-        return msgspec.json.decode(await self._ask(holder, query, since), type=Page)
+        return cast(Page, await self._ask(holder, query, since))
 
     async def read_outline(self, holder: str, query: OutlineQuery, since: MonotonicSeconds) -> Outline:
         """Return the outline of a partition, at most PAGE_TIMEOUT_S after `since`. Raises ApiError."""
-        return msgspec.json.decode(await self._ask(holder, query, since), type=Outline)
+        return cast(Outline, await self._ask(holder, query, since))
 
-    async def _ask(self, holder: str, query: PageQuery | OutlineQuery, since: MonotonicSeconds) -> bytes:
+    async def _ask(self, holder: str, query: PageQuery | OutlineQuery, since: MonotonicSeconds) -> Page | Outline:
         if self._runner is None:
             raise ApiError("not_ready", f"only a monitor serves streams; see {format_command('status')}")
         try:

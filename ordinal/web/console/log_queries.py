@@ -10,7 +10,7 @@ from ordinal.api.schemas import Request, matching
 from ordinal.exchange.hosting.process_config import ProcessConfig
 
 
-class TraceQuery(Request, frozen=True, tag="trace"):
+class TraceQuery(Request, frozen=True):
     """Asks for the records that one order caused. `search` is an OrderID, an ExecID or a ClOrdID.
 
     A ClOrdID is searched for backwards from `until`, which is a date in UTC or a time, and by default now.
@@ -25,7 +25,7 @@ class TraceQuery(Request, frozen=True, tag="trace"):
             raise ValueError("give either order_id or search")
 
 
-class BookQuery(Request, frozen=True, tag="book"):
+class BookQuery(Request, frozen=True):
     """Asks for the best `depth` levels as of a time or a log position, by default the settled end."""
 
     symbol: str
@@ -38,7 +38,7 @@ class BookQuery(Request, frozen=True, tag="book"):
             raise ValueError("give position or time, not both")
 
 
-class MessagesQuery(Request, frozen=True, tag="messages"):
+class MessagesQuery(Request, frozen=True):
     """Asks for a session's FIX messages, newest first. `search` is as `ordinal messages --grep`."""
 
     session: Annotated[str, matching("[A-Za-z0-9_][A-Za-z0-9_.@-]{0,64}")]  # it becomes part of a path
@@ -47,11 +47,11 @@ class MessagesQuery(Request, frozen=True, tag="messages"):
     limit: Annotated[int, Meta(ge=1, le=1_000)] = 100
 
 
-class OrdersQuery(Request, frozen=True, tag="orders"):
+class OrdersQuery(Request, frozen=True):
     """Asks for the latest accepted orders."""
 
 
-class BalancesQuery(Request, frozen=True, tag="balances"):
+class BalancesQuery(Request, frozen=True):
     """Asks for an account's balances before `time`, by default the latest, or just after `transaction`."""
 
     account: str
@@ -59,7 +59,7 @@ class BalancesQuery(Request, frozen=True, tag="balances"):
     transaction: int | None = None
 
 
-class CalendarQuery(Request, frozen=True, tag="calendar"):
+class CalendarQuery(Request, frozen=True):
     """Asks for the trading calendar, with all its changes."""
 
 

@@ -5,6 +5,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import pytest
 
 from ordinal.api.errors import ApiError
@@ -27,7 +28,8 @@ class Consumer:
         return cls(reader or PageReader(partial(open_local_history, data)), stored.epoch, stored.end)
 
     def read(self, first: int, stream: str | None = None, limit: int = 1000, last_time: int | None = None) -> Any:
-        return json.loads(self._reader.answer(PageQuery(self._settled, stream, first, 2**53, limit, last_time)))
+        page = self._reader.answer(PageQuery(self._settled, stream, first, 2**53, limit, last_time))
+        return json.loads(msgspec.json.encode(page))
 
     def read_all(self, first: int, stream: str | None = None, limit: int = 1000) -> list[list[int]]:
         """Return the positions in each page."""

@@ -133,7 +133,7 @@ async def test_secrets_are_hidden_also_in_projections_and_unknown_records(tmp_pa
 
     def find_leaks(**rights: bool) -> list[bool]:
         query = PageQuery(SettledEnd("sym-1", Epoch(1), End(27)), "refdata", 0, 27, 99, None, as_text, **rights)
-        texts = map(str, json.loads(reader.answer(query))["records"])
+        texts = map(str, json.loads(bytes(reader.answer(query).records)))
         return [SECRET in text or SECRET.encode().hex() in text for text in texts]
 
     assert find_leaks() == [False] * 26
