@@ -92,18 +92,17 @@ class OperatorService:
         # A command may hold a lock while it reads the log, so it must not wait for the slots of lists.
         self._lists, self._checks = create_queries(deployment, config_path), create_queries(deployment, config_path)
         self._writer = VenueWriter(deployment.venue, self.data_dir, self._checks)
-        news = NewsPublisher(deployment, self._writer)
         self._context = Context(
-            "",
-            deployment,
-            self._writer,
-            self._checks,
-            FairQueue(),
-            FairQueue(),
-            FairQueue(),
-            self._share_reader,
-            news,
-            StreamSource(deployment, config_path, list_checks),
+            who="",
+            deployment=deployment,
+            writer=self._writer,
+            queries=self._checks,
+            hashing=FairQueue(),
+            changing=FairQueue(),
+            amending=FairQueue(),
+            share_reader=self._share_reader,
+            news=NewsPublisher(deployment, self._writer),
+            streams=StreamSource(deployment, config_path, list_checks),
         )
         self._keeps_reader = config_path is not None
         self._readers: dict[str, OperatorPeer] = {}

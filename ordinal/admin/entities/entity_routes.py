@@ -268,7 +268,7 @@ def _merge_entity(context: Context, old: _Table, body: _Body, replaced: str) -> 
     # A patch names every key that it changes, so it omits no risk control. Its nulls must not become defaults.
     removed = {name: None for name, key in list_keys(model).items() if key.default is None}
     patched = body._replace(table=removed | merge_patch(model, kept, body.table))
-    return _read_entity(context, model, patched, UpdateReader(context.writer.log.state, context.venue.facts))[0]
+    return _read_entity(context, model, patched)[0]
 
 
 def _reject_taken(context: Context, only_new: bool, key: str, problem: str) -> None:
@@ -353,9 +353,8 @@ async def patch_instrument(context: Context, parameters: _PatchInstrument, body:
         new = _merge_entity(context, find_instrument(context.writer.log.state, symbol), request, parameters.replace)
         unconfirmed = [] if request.confirm else await _check_rewordings(context, peer, (new,))
         planning = _plan(context, peer, Wanted(Entities(instruments=(new,))), request.why)
-        return await carry_out(
-            context, peer, await _plan_confirmed(context, planning, unconfirmed), f"{symbol} changed"
-        )
+        plan = await _plan_confirmed(context, planning, unconfirmed)
+        return await carry_out(context, peer, plan, f"{symbol} changed")
 
 
 async def put_participant(context: Context, parameters: _PutNamed, body: Keys) -> Result:
@@ -438,12 +437,10 @@ async def put_session(context: Context, parameters: _PutSession, body: Keys) -> 
     async with claim_venue(context) as peer:
         exists = comp_id in context.writer.log.state.sessions
         outcome = _describe_upsert(context, "session", comp_id, exists, parameters.only_new)
-        reader = _create_reader(context)
-        session, unconfirmed = _read_entity(context, Session, request, reader)
+        session, unconfirmed = _read_entity(context, Session, request)
         wanted = Wanted(Entities(sessions=(session,)), {} if await _is_current(context, comp_id, password) else hashes)
         unconfirmed += await _check_names(context, wanted.entities, parameters.only_new, request.confirm)
         plan = await _plan_confirmed(context, _plan(context, peer, wanted, request.why), unconfirmed, request.confirm)
-        plan.notes += reader.notes
         return await carry_out(context, peer, plan, outcome)
 
 
@@ -698,8 +695,7 @@ async def _plan_apply(context: Context, peer: OperatorPeer, body: Apply, wanted:
 
 async def _find_hashes(context: Context, passwords: Mapping[str, object]) -> dict[str, str]:
     """Hash passwords by session. One that its session has had gets the same hash again, and so changes nothing."""
-    async with context.connect(COMMAND) as peer:
-        state = await context.writer.log.update(peer)
+    state = await context.read_state()
     hashes = {}
     for comp_id, password in passwords.items():
         text = _check_password(context, password, f"session[{comp_id}].password")

@@ -1,9 +1,9 @@
 """The keys of entities that are risk controls, and when a change loosens one.
 
 The comparison takes an entity before and after a change, so it does not depend on the request. An apply must confirm
-every result, because its file can be older than a command. A PUT must confirm only the keys that it omits.
+every loosening, because its file can be older than a command. A PUT must confirm only the keys that it omits.
 
-A test fails for a key of an entity that is neither in CONTROLS nor in its own list of the keys that limit nothing.
+A test fails for a key of an entity that is neither in CONTROLS nor in the test's list of the keys that limit nothing.
 """
 
 from collections.abc import Callable, Iterator, Mapping

@@ -56,9 +56,9 @@ def find_entity(state: VenueState, model: type[Table], name: object) -> Table | 
 class UpdateReader:
     """Turns tables into entities. Use it while holding the claim, so that no other change comes between.
 
-    `problems` collects what is invalid, and `loosened` the risk controls that the tables loosen without naming them.
-    `loosened_by_value` has those that they loosen with a stated value.
-    `dropped_lines` has the assets of the credit lines that checked participants lose in that way, by participant.
+    `problems` collects what is invalid. `loosened` has the risk controls that the tables loosen by omitting a key, and
+    `loosened_by_value` those that they loosen with a stated value.
+    `dropped_lines` has the assets of the credit lines that checked participants lose by omission, by participant.
     `notes` tell which defaults new instruments have got.
     """
 

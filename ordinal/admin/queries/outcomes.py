@@ -36,8 +36,8 @@ def find_outcomes(log: History, partition: str, positions: Iterable[Position]) -
 
 def _read_answers(log: History, partition: str, remaining: deque[Position], outcomes: Outcomes) -> None:
     """Move the first command, and those near it, from `remaining` to `outcomes`."""
-    tick_positions: dict[int, int] = {}
-    answered_end = 0
+    tick_positions: dict[int, int] = {}  # by the tick's number, which its heartbeat repeats
+    answered_end = 0  # the matcher has answered every record before this position
     for run in log.runs(partition, remaining[0], log.partitions[partition].end, _STREAMS.__contains__):
         if run.stream == clock.STREAM:
             tick_positions.update(enumerate(range(run.position, run.position + len(run.payloads)), run.first))
@@ -54,4 +54,4 @@ def _read_answers(log: History, partition: str, remaining: deque[Position], outc
                 outcomes[position] = "accepted", ""
         if not remaining or remaining[0] > run.position + _NEAR_RECORDS:
             return
-    remaining.clear()
+    remaining.clear()  # the log ends here, so those without an answer are still waiting

@@ -54,5 +54,5 @@ async def _read_effects(peer: OperatorPeer, partition: str, cause: int) -> Async
         for record in effects:
             yield record
         position, is_done = position + len(payloads), is_last or len(effects) < len(payloads)
-    if search.found == search.retained_from > first:
+    if search.found == search.retained_from > first:  # the record just before these has been removed
         raise HistoryRemovedError(f"{partition}: retention has removed position {cause}")

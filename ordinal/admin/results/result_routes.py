@@ -82,15 +82,15 @@ async def settle_instrument(context: Context, parameters: BySymbol, body: Settle
             halt = InstrumentHalted(symbol, context.who, _HALT_REASON)
             await run_emergency_command(context.deployment, halt, context.names, context.authorize)
     try:
-        return await _settle_after_preview(context, symbol, body, settlement.delay_s, since)
+        return await _settle_after_check(context, symbol, body, settlement.delay_s, since)
     except ApiError as error:
         raise ApiError(error.code, f"{error.message}\n{await _describe_market(context, symbol, can_trade)}") from error
     except UnreachableError as error:
         raise UnreachableError([*error.lines, await _describe_market(context, symbol, can_trade)]) from error
 
 
-async def _settle_after_preview(context: Context, symbol: str, body: Settle, delay_s: int, since: Position) -> Result:
-    """The preview can take many seconds. It runs without the claim, so that it keeps no withdrawal waiting."""
+async def _settle_after_check(context: Context, symbol: str, body: Settle, delay_s: int, since: Position) -> Result:
+    """The overdraft check waits for the ledger. It runs without the claim, so that `withdraw-result` need not wait."""
     async with context.amending.take_turn(context.who):
         await check_settlement(context, symbol, body.price, is_delayed=delay_s > 0)
         async with claim_venue(context) as peer:
@@ -100,7 +100,7 @@ async def _settle_after_preview(context: Context, symbol: str, body: Settle, del
 
 
 async def _check_not_reopened(peer: OperatorPeer, partition: str, symbol: str, since: Position) -> None:
-    """Raise InvalidKeysError if a contract may have traded since its preview. Keep it halted until `peer` closes."""
+    """Raise InvalidKeysError if a contract may have traded since its check. Keep it halted until `peer` closes."""
     await peer.open(partition, STREAM)
     commands = map(decode_operator_command, (await peer.read_commands(partition, since)).values())
     if any(isinstance(it, InstrumentResumed | PhaseSet) and it.symbol == symbol for it in commands):
@@ -140,7 +140,7 @@ def _has_ended(state: VenueState, symbol: str, now: UtcNs) -> bool:
 
 
 async def _describe_market(context: Context, symbol: str, was_halted: bool) -> str:
-    """Say in what state a refused settlement leaves a contract. A monitor may have paid it during the preview."""
+    """Say in what state a refused settlement leaves a contract. A monitor may have paid it during the check."""
     with suppress(CommandError):
         await context.read_state()
     state = context.writer.log.state
