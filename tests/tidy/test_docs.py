@@ -100,7 +100,14 @@ def test_fixed_limits_are_documented_with_their_values() -> None:
     documented = read_limit_rows("Fixed limit")
     groups = (*KEYS, LedgerApiLimits)
     fixed = {name: value for group in groups for name, value in asdict(group()).items() if name not in DEFAULTS}
-    directories = "exchange", "gateway", "ordinal/api"
+    directories = (
+        "exchange",
+        "gateway",
+        "ordinal/api",
+        "ordinal/http",
+        "ordinal/web/ledger_api",
+        "ordinal/web/public_api",
+    )
     source = "".join(file.read_text() for name in directories for file in list_files(f"{name}/*.py"))
     for name, product in re.findall(r"^([A-Z_]+) = ([0-9_ *]+)$", source, re.MULTILINE):
         if name.lower() in documented.keys() - fixed.keys():

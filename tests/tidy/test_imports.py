@@ -54,15 +54,7 @@ def test_a_hot_process_imports_no_cli_validation_or_http_library(entry: str) -> 
     banned = CLI_AND_CONFIG_LIBRARIES | {"aiohttp", "prometheus_client", "argon2"}
     loaded = packages_loaded_by(entry)
     assert banned & loaded == set()
-    assert {name.split(".")[1] for name in loaded if name.startswith("ordinal.")} <= {
-        "api",
-        "exchange",
-        "files",
-        "installation",
-        "output",
-        "remedies",
-        "times",
-    }
+    assert {name.split(".")[1] for name in loaded if name.startswith("ordinal.")} <= {"api", "exchange", "runtime"}
 
 
 @pytest.mark.parametrize(
@@ -74,7 +66,7 @@ def test_process_imports_no_cli_or_config_library(entry: str) -> None:
 
 def test_members_client_imports_nothing_of_the_server() -> None:
     loaded = packages_loaded_by("ordinal.client.member")
-    assert {name.split(".")[1] for name in loaded if name.startswith("ordinal.")} == {"api", "client"}
+    assert {name.split(".")[1] for name in loaded if name.startswith("ordinal.")} == {"api", "client", "runtime"}
 
 
 def test_supervisor_imports_no_other_command() -> None:

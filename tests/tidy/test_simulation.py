@@ -23,6 +23,7 @@ CLOCK_READERS = {
     "ordinal.exchange.streams.local.storage.disk",
     "ordinal.exchange.streams.local.sequencer",
     # Not run in the simulator.
+    "ordinal.exchange.hosting.polling",
     "ordinal.exchange.telemetry.status_socket",
 }
 
