@@ -43,7 +43,7 @@ async def test_budget_of_guesses_is_renewed(monkeypatch: pytest.MonkeyPatch) -> 
 def test_password_threads_start_in_a_process_of_the_lowest_priority() -> None:
     """Only root may raise a priority, so an attempt would fail every Logon of a venue that runs under `nice`."""
     program = (
-        "import os; from ordinal.gateway.sessions.credentials import HashingPool; os.nice(19); "
+        "import os; from ordinal.gateway.sessions.credentials import HashingPool; os.nice(39); "
         "print(HashingPool()._background.submit(os.nice, 0).result())"
     )
     assert subprocess.check_output([sys.executable, "-c", program], text=True) == "19\n"
