@@ -10,7 +10,7 @@ from datetime import timedelta
 from functools import cache
 
 from ordinal.exchange.records.codec import try_decode
-from ordinal.exchange.records.positions import End, Record
+from ordinal.exchange.records.positions import End
 from ordinal.exchange.records.trading import trade_tape
 from ordinal.exchange.records.trading.trade_tape import OrderReport, OrderRestated
 from ordinal.exchange.reference.published_calendar import PublishedCalendar
@@ -25,12 +25,12 @@ _RESTATED_WITHIN_NS = 60 * SECOND_NS
 
 def find_last_unchanged(
     log: History, partition: str, calendar: PublishedCalendar, report: OrderReport, since: UtcNs, end: End
-) -> Record | None:
+) -> OrderRestated | None:
     """Return the order's last restatement after the time `since` that has the state of `report`, if there is one."""
     first_day = calendar.find_day(since)
 
     @cache
-    def find_unchanged(days: int) -> Record | None:
+    def find_unchanged(days: int) -> OrderRestated | None:
         _, day_end = calendar.find_span(first_day + timedelta(days))
         try:
             return _find_restatement(log, partition, report, day_end, end)
@@ -45,7 +45,9 @@ def find_last_unchanged(
     return find_unchanged(bisect_left(range(high), True, high // 2, key=lambda days: not find_unchanged(days)) - 1)
 
 
-def _find_restatement(log: History, partition: str, report: OrderReport, day_end: UtcNs, end: End) -> Record | None:
+def _find_restatement(
+    log: History, partition: str, report: OrderReport, day_end: UtcNs, end: End
+) -> OrderRestated | None:
     first = next(log.records(partition, find_by_time(log, partition, day_end, end), end), None)
     if first is None:
         return None
@@ -53,7 +55,7 @@ def _find_restatement(log: History, partition: str, report: OrderReport, day_end
     for record in log.search(partition, first.position, stop, [encode_needle(report.order_position)]):
         found = try_decode(trade_tape.decode_tape, record.payload) if record.stream == trade_tape.STREAM else None
         if isinstance(found, OrderRestated) and found.order_position == report.order_position:
-            return record if _describe(found) == _describe(report) else None
+            return found if _describe(found) == _describe(report) else None
     return None
 
 

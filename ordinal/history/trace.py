@@ -309,11 +309,12 @@ class _Search:
             return first
         self._may_skip_days = False
         restated = find_last_unchanged(self._log, partition, self._calendar, state, since, self._ends[partition])
-        if restated is None or restated.position <= first:
+        if restated is None or restated.cause <= first:
             return first
-        period = f"from {self._format_time(first)} to {time_text(restated.sequencing_time)}"
+        period = f"from {self._format_time(first)} to {time_text(restated.transact_time)}"
         self._omitted.append(f"restatements, status requests and rejected requests {period}")
-        return restated.position
+        # A request can be sequenced between the end of the day and the restatement, which does not reflect it yet.
+        return Position(restated.cause)
 
     def _list_responses(self) -> list[TapeRecord]:
         return [entry.subject for entry in self._found.values() if isinstance(entry.subject, TapeRecord)]

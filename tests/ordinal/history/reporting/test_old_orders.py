@@ -118,6 +118,20 @@ async def test_resting_order_costs_only_the_days_on_which_it_changed(market: Mar
     assert notices[0].startswith("sym-1-6: not searched for fills or any other events after 2030-01-01T12:00")
 
 
+async def test_request_that_precedes_the_restatement_of_its_order_is_not_skipped(market: Market) -> None:
+    async with market.running():
+        await market.order("ACME-1", "A", "BUY 5 ALFA 900", TimeInForce.GOOD_TILL_CANCEL)
+        await pass_days(market, 1, 2)
+        market.is_lagging = True
+        await market.tick("2030-01-03T22:00:00")
+        market.is_lagging = False
+        terms = None, "ALFA", None, Side.BUY, OrderType.LIMIT, None, 2, 900, UNITS
+        await market.request("ACME-1", "ALFA", ReplaceOrder(0, 20, b"", "R", "A", *terms))
+        await market.request("ACME-1", "ALFA", CancelOrder(0, 21, b"", "C", "R", None, "ALFA", Side.BUY))
+    kinds, _ = await trace(market, "sym-1-6")
+    assert kinds == "new_order order_accepted replace_order order_restated order_replaced cancel_order order_canceled"
+
+
 async def test_cl_ord_id_is_searched_newest_first_and_can_be_continued(market: Market, scanned: list[int]) -> None:
     async with market.running():
         await market.order("ACME-1", "A", "BUY 0 ALFA 900")
