@@ -6,15 +6,10 @@ a command leads to its outcome by a binary search. A command that the matcher ha
 """
 
 from bisect import insort
-from collections.abc import Iterator
-from itertools import takewhile
 
 from ordinal.exchange.records.codec import try_decode
-from ordinal.exchange.records.positions import Record, StreamPosition
-from ordinal.exchange.records.trading import operator_commands, scripts, trade_tape
-from ordinal.exchange.records.trading.trade_tape import TapePayload, TradeAmended
+from ordinal.exchange.records.trading import operator_commands, scripts
 from ordinal.exchange.streams.api import History
-from ordinal.exchange.streams.search import find_first
 
 COMMAND_STREAMS = operator_commands.STREAM, scripts.STREAM
 """The streams of a symbol partition that hold commands to amend a trade."""
@@ -48,19 +43,3 @@ def read_amendment_index(history: History, partition: str) -> AmendmentIndex:
             index.add(stream, record.position, record.payload)
     index.end = history.partitions[partition].end
     return index
-
-
-def find_amendment(history: History, partition: str, command: int) -> tuple[Record, TradeAmended] | None:
-    """Return the tape's record of the command at a position, as stored and decoded. Raises LogError.
-
-    The result is None if the matcher has rejected the command or has yet to answer, or if the answer was removed.
-    """
-
-    def read_from(position: int) -> Iterator[tuple[Record, TapePayload]]:
-        records = history.stream_records(partition, trade_tape.STREAM, StreamPosition(position))
-        return ((record, trade_tape.decode_tape(record.payload)) for record in records)
-
-    end = history.partitions[partition].stream_ends.get(trade_tape.STREAM, 0)
-    first = find_first(end, lambda position: next(read_from(position))[1].cause >= command)
-    caused = takewhile(lambda each: each[1].cause == command, read_from(first))
-    return next(((record, event) for record, event in caused if isinstance(event, TradeAmended)), None)

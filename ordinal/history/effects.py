@@ -13,6 +13,7 @@ from ordinal.exchange.records.ledger.transactions import Transaction, decode_tra
 from ordinal.exchange.records.partitions import CLEARING
 from ordinal.exchange.records.positions import End, Position, Record, StreamPosition
 from ordinal.exchange.records.registry import decode_record
+from ordinal.exchange.records.trading import trade_tape
 from ordinal.exchange.records.trading.trade_tape import TapeRecord
 from ordinal.exchange.streams.api import History, RecordsLostError
 from ordinal.exchange.streams.search import find_first
@@ -47,6 +48,17 @@ def read_effects(log: History, partition: str, stream: str, causes: Collection[i
     for record, cause in _read_around(log, partition, stream, causes):
         if cause in causes and record.position < end:
             yield record
+
+
+def find_amendment(log: History, partition: str, command: int) -> tuple[Record, trade_tape.TradeAmended] | None:
+    """Return the bust or correction that the command at a position has caused, as stored and decoded. Raises LogError.
+
+    The result is None if the matcher has rejected the command or has yet to answer, or if the answer was removed.
+    """
+    for record in read_effects(log, partition, trade_tape.STREAM, {command}, log.partitions[partition].end):
+        if isinstance(event := trade_tape.decode_tape(record.payload), trade_tape.TradeAmended):
+            return record, event
+    return None
 
 
 def read_bookings(

@@ -23,11 +23,11 @@ from ordinal.exchange.records.ledger.transactions import Status, Transaction, de
 from ordinal.exchange.records.partitions import CLEARING, PartitionKind
 from ordinal.exchange.records.positions import End
 from ordinal.exchange.records.trading.trade_tape import ContractSettled, Fee, Trade, TradeAmended
-from ordinal.exchange.reference.amendments import AmendmentIndex, find_amendment, read_amendment_index
+from ordinal.exchange.reference.amendments import AmendmentIndex, read_amendment_index
 from ordinal.exchange.streams.api import History, HistoryRemovedError
 from ordinal.exchange.streams.venue_time import Timeline, find_by_time
 from ordinal.history.audit.workers import Progress
-from ordinal.history.effects import encode_needle, read_bookings
+from ordinal.history.effects import encode_needle, find_amendment, read_bookings
 from ordinal.history.reporting.merged_tape import Coverage, MergedTape, TapeEvent
 from ordinal.history.reporting.rows import MemberTradeRow, build_member_row, build_settlement_row
 from ordinal.history.trace import CLOCK_MARGIN_NS

@@ -18,10 +18,11 @@ from ordinal.exchange.records.positions import End, Record, StreamPosition
 from ordinal.exchange.records.trading import reference_data, trade_tape
 from ordinal.exchange.records.trading.market_data import PublicTrade
 from ordinal.exchange.records.trading.trade_tape import TapePayload, Trade
-from ordinal.exchange.reference.amendments import find_amendment, read_amendment_index
+from ordinal.exchange.reference.amendments import read_amendment_index
 from ordinal.exchange.streams.api import History, HistoryRemovedError, LogError
 from ordinal.exchange.streams.search import find_first
 from ordinal.exchange.streams.venue_time import Timeline
+from ordinal.history.effects import find_amendment
 from ordinal.runtime.times import UtcNs
 from ordinal.web.public_api.presenter import INTERVALS, present_candle, present_trade
 from ordinal.web.public_api.ranges import Place, TapeQuery, TapeSource

@@ -15,13 +15,14 @@ from ordinal.exchange.decoding.checkpoints.restore import LoggedSnapshots, check
 from ordinal.exchange.market_data.state import MARKET_PART, restore_summary
 from ordinal.exchange.market_data.summary import Candle, find_period
 from ordinal.exchange.records.platform.checkpoints import CHECKPOINTS_KEPT, snapshot_stream
-from ordinal.exchange.records.positions import End, Record, StreamPosition
+from ordinal.exchange.records.positions import End
 from ordinal.exchange.records.trading import market_data
 from ordinal.exchange.records.trading.market_data import PublicTradeAmended
-from ordinal.exchange.reference.amendments import AmendmentIndex, find_amendment
+from ordinal.exchange.reference.amendments import AmendmentIndex
 from ordinal.exchange.streams.api import History, LogError
-from ordinal.exchange.streams.search import find_first
+from ordinal.exchange.streams.search import seek_stream
 from ordinal.exchange.streams.venue_time import Timeline
+from ordinal.history.effects import find_amendment
 from ordinal.runtime.times import UtcNs
 from ordinal.web.public_api.ranges import TapeQuery, TapeSource
 
@@ -78,7 +79,7 @@ class CheckpointReader:
         return None
 
     def _list_later_amendments(self, position: int) -> Iterator[tuple[UtcNs, PublicTradeAmended | None]]:
-        """Yield the trade's time and the decoder's record for each amendment after a position of a trade before it."""
+        """Yield the amendments that a checkpoint at `position` lacks: the trade's time, and the decoder's record."""
         commands = (it for (cause, _), each in self._amendments.commands.items() if cause < position for it in each)
         for command in sorted(it for it in commands if position <= it < self._feed_position):
             if found := find_amendment(self._history, self._partition, command):
@@ -88,12 +89,7 @@ class CheckpointReader:
 
     def _find_published(self, command: int, tape_position: int) -> PublicTradeAmended | None:
         """Return the decoder's output for an amendment on the tape, or None if the decoder has skipped it."""
-
-        def read_from(position: int) -> Iterator[Record]:
-            return self._history.stream_records(self._partition, market_data.STREAM, StreamPosition(position))
-
-        end = self._history.partitions[self._partition].stream_ends.get(market_data.STREAM, 0)
-        for stored in read_from(find_first(end, lambda position: next(read_from(position)).position > tape_position)):
+        for stored in seek_stream(self._history, self._partition, market_data.STREAM, tape_position):
             record = market_data.decode_market_data(stored.payload)
             if isinstance(record, PublicTradeAmended) and record.cause == command:
                 return record
