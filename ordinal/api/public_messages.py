@@ -189,7 +189,7 @@ class Candle(CandleFields[Decimal, Time], frozen=True):
 class Candles(Response, frozen=True):
     """An instrument's latest candles, oldest first. An interval without trades has no candle.
 
-    `has_more`, `next` and `history_removed` are as for Trades.
+    `has_more`, `next` and `history_removed` are as for Trades, but `next` is also given without a time range.
     """
 
     symbol: str

@@ -163,18 +163,6 @@ class InstrumentPresenter:
         has_more = len(kept) > limit or sum(candle.trades for candle in longest_candles) > len(kept)
         return messages.Trades(self._symbol, list(map(self._present_trade, kept[-limit:])), has_more)
 
-    def present_candles(self, interval: messages.Interval, limit: int) -> messages.Candles:
-        """Return the latest `limit` candles."""
-        seconds, stored_seconds = INTERVALS[interval]
-        summary = self._summary
-        merged = merge_candles(summary, interval)
-        if seconds > stored_seconds and merged and merged[0].start <= summary.last_dropped.get(stored_seconds, -1):
-            del merged[0]  # its first part has been dropped
-        candles = [present_candle(each, summary.units) for each in merged[-limit:]]
-        return messages.Candles(
-            self._symbol, interval, candles, len(merged) > limit or stored_seconds in summary.last_dropped
-        )
-
     def present_snapshot(self, depth: int) -> messages.Snapshot:
         """Return the first message of a subscription."""
         book, trades = self.present_book(depth), self.present_trades(_SNAPSHOT_TRADES).trades

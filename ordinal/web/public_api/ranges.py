@@ -30,6 +30,9 @@ from ordinal.web.public_api.presenter import (
     present_trade,
 )
 
+_LONG_INTERVALS = ("4h", "1d")
+"""The intervals whose charts span more than the hours that the feed keeps."""
+
 
 class Place(NamedTuple):
     """A trade's place in the order of all partitions' trades. A time alone precedes all trades of that time."""
@@ -105,7 +108,9 @@ def present_trade_page(market: MarketPresenter, page: PageQuery) -> messages.Tra
             trades = _skip_to_set_back(trades)
             complete_from = max(complete_from, Place.of_trade(state.partition, trades[0]))
         kept |= {Place.of_trade(state.partition, trade): trade for trade in trades}
-    _require_feed(market, states, page, complete_from)
+    _require_current(market, page)
+    if first < page.before <= complete_from:
+        raise NotInFeedError(_build_query(market, states, page))
     places = sorted(place for place in kept if complete_from <= place < page.before)
     oldest = places[-page.limit] if len(places) > page.limit else complete_from
     presented = [present_trade(place.partition + market.run_suffix, kept[place]) for place in places[-page.limit :]]
@@ -115,9 +120,30 @@ def present_trade_page(market: MarketPresenter, page: PageQuery) -> messages.Tra
 
 def present_candle_page(market: MarketPresenter, page: PageQuery) -> messages.Candles:
     """Return a page of candles. `page` must begin and end between candles. Raises ApiError or NotInFeedError."""
+    states = market.list_traded(page.symbol)
+    _require_current(market, page)
+    return _require_full(market, states, page, _present_kept_candles(states, page))
+
+
+def present_latest_candles(market: MarketPresenter, page: PageQuery) -> messages.Candles:
+    """Return the first page of candles for a request without a range. Raises ApiError or NotInFeedError.
+
+    Live charts repeat this request every second, which is too often to read the log. So a page of a short interval
+    ends with the feed's oldest candle. While the feed is stale, the log may be unavailable, and every page ends there.
+    """
+    states = market.list_traded(page.symbol)
+    kept = _present_kept_candles(states, page)
+    is_stale = market.instruments[page.symbol].partition in market.stale_partitions
+    if is_stale or (kept.candles and page.interval not in _LONG_INTERVALS):
+        return kept
+    return _require_full(market, states, page, kept)
+
+
+def _present_kept_candles(states: Sequence[InstrumentState], page: PageQuery) -> messages.Candles:
+    """Return the latest part of a page, as far back as the feed has every candle whole."""
     assert page.interval is not None
     seconds, stored_seconds = INTERVALS[page.interval]
-    states, length_ns = market.list_traded(page.symbol), seconds * SECOND_NS
+    length_ns = seconds * SECOND_NS
     kept = [
         (candle, state.summary.units)
         for state in states
@@ -129,15 +155,21 @@ def present_candle_page(market: MarketPresenter, page: PageQuery) -> messages.Ca
     divided = [start for start, parts in Counter(candle.start for candle, _ in kept).items() if parts > 1]
     missing = [time - time % length_ns for time in (*dropped, *divided) if time is not None]
     complete_from = max([page.start, *(start + length_ns for start in missing)])
-    _require_feed(market, states, page, Place(complete_from))
     kept = sorted((each for each in kept if each[0].start >= complete_from), key=lambda each: each[0].start)
-    oldest = kept[-page.limit][0].start if len(kept) > page.limit else complete_from
+    oldest = kept[-page.limit][0].start if len(kept) > page.limit else min(complete_from, page.before.time)
     presented = [present_candle(candle, units) for candle, units in kept[-page.limit :]]
-    has_more = min(oldest, page.before.time) > page.start
-    if has_more and len(presented) < page.limit:
-        rest = replace(page, before=Place(oldest), limit=page.limit - len(presented))
-        raise NotInFeedError(replace(_build_query(market, states, rest), later_candles=presented))
+    has_more = oldest > page.start
     return messages.Candles(page.symbol, page.interval, presented, has_more, Place(oldest).cursor if has_more else None)
+
+
+def _require_full(
+    market: MarketPresenter, states: Sequence[InstrumentState], page: PageQuery, kept: messages.Candles
+) -> messages.Candles:
+    """Return the feed's candles if they are the whole page. Otherwise raise NotInFeedError for the rest."""
+    if kept.next is None or len(kept.candles) == page.limit:
+        return kept
+    rest = replace(page, before=Place.parse(kept.next), limit=page.limit - len(kept.candles))
+    raise NotInFeedError(replace(_build_query(market, states, rest), later_candles=kept.candles))
 
 
 def _skip_to_set_back(trades: list[PublicTrade]) -> list[PublicTrade]:
@@ -146,16 +178,12 @@ def _skip_to_set_back(trades: list[PublicTrade]) -> list[PublicTrade]:
     return trades[max(steps, default=0) :]
 
 
-def _require_feed(
-    market: MarketPresenter, states: Sequence[InstrumentState], page: PageQuery, complete_from: Place
-) -> None:
-    """Raise ApiError if the feed may lack the page's latest trades, and NotInFeedError if it lacks all of them."""
+def _require_current(market: MarketPresenter, page: PageQuery) -> None:
+    """Raise ApiError if the feed may lack the page's latest trades."""
     partition = market.instruments[page.symbol].partition
     if partition in market.stale_partitions and page.before.time > (known := market.partitions[partition].time):
         problem = f"the market data of {page.symbol} is complete only up to {time_text(known)}"
         raise ApiError("not_ready", f"{problem}; retry later, or give an earlier end")
-    if Place(page.start) < page.before <= complete_from:
-        raise NotInFeedError(_build_query(market, states, page))
 
 
 def _build_query(market: MarketPresenter, states: Sequence[InstrumentState], page: PageQuery) -> TapeQuery:

@@ -37,7 +37,14 @@ from ordinal.http.tokens import Tokens, authenticate, read_handshake_secret
 from ordinal.web.public_api.connection import WebSocketConnection
 from ordinal.web.public_api.places import WebSocketPlaces
 from ordinal.web.public_api.presenter import INTERVALS, MarketPresenter
-from ordinal.web.public_api.ranges import NotInFeedError, PageQuery, Place, present_candle_page, present_trade_page
+from ordinal.web.public_api.ranges import (
+    NotInFeedError,
+    PageQuery,
+    Place,
+    present_candle_page,
+    present_latest_candles,
+    present_trade_page,
+)
 from ordinal.web.public_api.source import MarketDataSource
 from ordinal.web.public_api.subscriptions import WebSocketSubscriber, send_heartbeats, send_updates
 from ordinal.web.public_api.unsent import UnsentResponses
@@ -70,10 +77,12 @@ class _RangeQuery(Request, frozen=True):
         if self.start is not None and self.end is not None and self.end < self.start:
             raise ValueError(f"end: {self.end.isoformat()} is before start; give a later end")
 
-    def find_page(self, interval: Interval | None) -> PageQuery | None:
-        """Return the requested page, widened to whole candles, or None if the request has no range."""
-        if self.start is None and self.end is None and self.cursor is None:
-            return None
+    @property
+    def has_range(self) -> bool:
+        return not (self.start is None and self.end is None and self.cursor is None)
+
+    def find_page(self, interval: Interval | None) -> PageQuery:
+        """Return the requested page, widened to whole candles."""
         start = to_nanoseconds(self.start or UNIX_EPOCH)
         before = Place(to_nanoseconds(self.end or datetime.max.replace(tzinfo=UTC)))
         if self.cursor is not None:
@@ -107,18 +116,16 @@ def get_book(market: MarketPresenter, parameters: _BookQuery) -> messages.Book:
 
 def list_trades(market: MarketPresenter, parameters: _RangeQuery) -> messages.Trades:
     """List an instrument's latest trades, or the latest ones of a time range."""
-    if page := parameters.find_page(None):
-        return present_trade_page(market, page)
+    if parameters.has_range:
+        return present_trade_page(market, parameters.find_page(None))
     latest = market.get_presenter(parameters.symbol).present_trades(parameters.limit)
     return replace(latest, has_more=latest.has_more or market.has_traded_elsewhere(parameters.symbol))
 
 
 def list_candles(market: MarketPresenter, parameters: _CandlesQuery) -> messages.Candles:
     """List an instrument's latest candles, or the latest ones that overlap a time range."""
-    if page := parameters.find_page(parameters.interval):
-        return present_candle_page(market, page)
-    latest = market.get_presenter(parameters.symbol).present_candles(parameters.interval, parameters.limit)
-    return replace(latest, has_more=latest.has_more or market.has_traded_elsewhere(parameters.symbol))
+    page = parameters.find_page(parameters.interval)
+    return present_candle_page(market, page) if parameters.has_range else present_latest_candles(market, page)
 
 
 _RANGE_REMEDIES = {

@@ -7,7 +7,7 @@ from typing import get_args
 import pytest
 from msgspec.structs import astuple
 
-from ordinal.api.public_messages import Status, Subscribe
+from ordinal.api.public_messages import Candle, Interval, Status, Subscribe
 from ordinal.exchange.market_data.state import DisplayedLevel, MarketState
 from ordinal.exchange.market_data.updates import apply_records
 from ordinal.exchange.records.trading.market_data import (
@@ -28,6 +28,7 @@ from ordinal.exchange.records.trading.terms import Terms
 from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.gateway.transport.turns import Share, get_turns
 from ordinal.web.public_api.presenter import MarketPresenter, present_phase
+from ordinal.web.public_api.ranges import PageQuery, Place, present_latest_candles
 from ordinal.web.public_api.subscriptions import WebSocketSubscriber, send_updates
 from ordinal.web.public_api.whole_books import WholeBooks
 from tests.kit.records import instrument_set
@@ -46,9 +47,13 @@ def build_market(*records: BookChanged | TradingDayStarted) -> MarketPresenter:
     return MarketPresenter(state.instruments, {"sym-1": state}, ())
 
 
+def list_latest(market: MarketPresenter, interval: Interval) -> list[Candle]:
+    return present_latest_candles(market, PageQuery("ALFA", interval, 0, Place(10**20), 1_000)).candles
+
+
 def test_longer_candles_are_merged_from_shorter_ones() -> None:
     market = build_market(trade(5, 10), trade(6, 14), trade(7, 8), trade(9, 11), trade(20, 12))
-    assert list(map(astuple, market.get_presenter("ALFA").present_candles("5s", 10).candles)) == [
+    assert list(map(astuple, list_latest(market, "5s"))) == [
         ("1970-01-01T00:00:05.000000Z", "10", "14", "8", "11", "8", 4),
         ("1970-01-01T00:00:20.000000Z", "12", "12", "12", "12", "2", 1),
     ]
@@ -56,13 +61,13 @@ def test_longer_candles_are_merged_from_shorter_ones() -> None:
 
 def test_partly_dropped_candle_is_omitted() -> None:
     market = build_market(*(trade(second, 10) for second in range(902)))
-    first = market.get_presenter("ALFA").present_candles("5s", 1000).candles[0]
+    first = list_latest(market, "5s")[0]
     assert (first.start, first.trades) == ("1970-01-01T00:00:05.000000Z", 5)
 
 
 def test_candles_ahead_of_the_last_trade_are_omitted() -> None:
     market = build_market(trade(5, 10), trade(10**7, 11), trade(6, 12))
-    assert [candle.close for candle in market.get_presenter("ALFA").present_candles("1s", 10).candles] == ["10", "12"]
+    assert [candle.close for candle in list_latest(market, "1s")] == ["10", "12"]
 
 
 def test_instrument_snapshot_and_update_have_the_closing_prices() -> None:

@@ -234,6 +234,35 @@ def test_candles_are_whole_however_old_they_are(market: Market, limit: int) -> N
     assert market.read("candles", 4 * HOUR, 8 * HOUR, interval="4h", limit=limit) == ["14400: 1.09 1.09 1.01 1.01 2"]
 
 
+def test_latest_daily_candles_go_beyond_the_feed_unless_it_is_stale(market: Market) -> None:
+    for day in range(5):
+        market.trade(day * DAY_S, 100 + day)
+    page = market.get("candles", interval="1d", limit=366)
+    assert page == market.get("candles", interval="1d", limit=366, start="1970-01-01T00:00:00Z")
+    assert [candle["close"] for candle in page["candles"]][-4:] == ["1.01", "1.02", "1.03", "1.04"]
+    market.stale = ("sym-1",)
+    page = market.get("candles", interval="1d", limit=366)
+    assert ([candle["close"] for candle in page["candles"]], page["has_more"]) == (["1.02", "1.03", "1.04"], True)
+
+
+def test_latest_short_candles_need_no_tape_and_can_be_continued(market: Market) -> None:
+    for hour in range(5):
+        market.trade(hour * HOUR, 100 + hour)
+    page = market.get("candles", interval="1h")
+    assert ([candle["close"] for candle in page["candles"]], market.tape_queries) == (["1.02", "1.03", "1.04"], 0)
+    assert market.get("candles", interval="1h", cursor=page["next"])["candles"][-1]["close"] == "1.01"
+
+
+def test_latest_candles_include_the_trades_of_other_partitions(market: Market) -> None:
+    market.trade(1, 100)
+    market.move(2, "sym-2")
+    market.trade(3, 109)
+    market.move(4, "sym-1")
+    market.trade(5, 101)
+    assert [candle["close"] for candle in market.get("candles", interval="1s")["candles"]] == ["1.00", "1.09", "1.01"]
+    assert list(map(describe, market.get("candles", interval="1m")["candles"])) == ["0: 1.00 1.09 1.00 1.01 3"]
+
+
 def test_old_trades_have_their_later_busts_and_corrections(market: Market, limit: int) -> None:
     busted, corrected = market.trade(1, 100), market.trade(2, 101, 102)
     for second in range(60, 300, 60):
