@@ -18,6 +18,9 @@ import pytest
 from ordinal.exchange.hosting.engine import open_local_history
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.registry import decode_record
+from ordinal.runtime.times import DAY_NS
+from ordinal.web.public_api import run_tape_query
+from ordinal.web.public_api.ranges import PageQuery, Place, TapeQuery, TapeSource
 from tests.golden.releases.recorder import RELEASES, unpack, using
 from tests.kit.fake_clock import FakeClock, needs_libfaketime
 from tests.kit.fix_client import FixClient, values
@@ -129,6 +132,17 @@ def test_the_audit_reproduces_the_output_and_the_published_digests(release: Path
     audit = ordinal("audit", str(release / "backup"), "--verify", str(release / "digests.txt"))
     assert audit.returncode == 0, audit.stdout + audit.stderr
     assert select_lines(audit.stdout, "digest") == select_lines((release / "digests.txt").read_text(), "digest")
+
+
+def test_its_checkpoints_have_the_old_candles(release: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(run_tape_query, "publish_trade", lambda _: pytest.fail("a candle was computed from the tape"))
+    history, before = open_local_history(release / "backup"), 30_000 * DAY_NS
+    for symbol, volume in VOLUMES[release.name].items():
+        partition = "sym-2" if symbol == "GAMA" else "sym-1"
+        end = history.partitions[partition].end
+        source, page = TapeSource(Place(before, partition, end), end), PageQuery(symbol, "1d", 0, Place(before), 9)
+        (candle,) = run_tape_query.read_page(history, TapeQuery(page, [source], (1, 2, 1, 0))).candles
+        assert (candle.start, candle.volume) == ("2031-03-05T00:00:00.000000Z", str(volume))
 
 
 def test_an_auditor_reads_it_without_our_code(release: Path) -> None:

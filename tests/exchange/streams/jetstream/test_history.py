@@ -73,6 +73,17 @@ async def test_stream_records_skip_the_parts_of_the_log_without_the_stream(
     assert len(fetched) <= 6, "the whole log has about 40 batches"
 
 
+async def test_cached_batches_serve_only_their_own_partition_and_hide_no_later_record(admin: Connection) -> None:
+    writers = {"sym-1": await write_log(admin, 0), "command": LogWriter(admin, "command")}
+    history = JetStreamHistory(admin.address, ADMIN, PARTITIONS)
+    for number in range(3):
+        for name, writer in writers.items():
+            await writer.append("tape", [f"{name} {number}".encode()])
+        history.refresh()
+        for name in 2 * PARTITIONS:
+            assert list(history.stream_records(name, "tape")) == writers[name].of("tape")
+
+
 async def test_pickled_history_keeps_its_ends(admin: Connection) -> None:
     writer = await write_log(admin, 10)
     history, expected = JetStreamHistory(admin.address, ADMIN, PARTITIONS), list(writer.records)
