@@ -281,6 +281,9 @@ def _create_directory(backup: Path) -> None:
         if outer := next(filter(is_backup, backup.resolve().parents), None):
             raise UsageError(f"{backup}: is inside the backup {outer}; allowed: a directory outside it")
         make_directory(backup)
+        if is_backup(backup) and not (backup / _NAME).exists():
+            remedy = "unless that is still running, delete the directory and try again"
+            raise UsageError(f"{backup}: has an incomplete backup; {remedy}")
         if any(backup.iterdir()):
             raise UsageError(f"{backup}: not empty; allowed: a new or empty directory")
         with create_file(backup / BACKUP_MARKER):

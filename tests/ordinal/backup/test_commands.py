@@ -117,6 +117,9 @@ def test_backup_that_fails_its_audit_has_no_manifest(ordinal: Command) -> None:
     code, output = ordinal("backup", "venue.toml", "second", "--data", "forged")
     assert (code, output.splitlines()[-1]) == (1, "second: the backup is incomplete; delete it")
     assert not Path("second/manifest.json").exists()
+    assert ordinal("backup", "venue.toml", "second", "--data", "data") == (
+        2, "second: has an incomplete backup; unless that is still running, delete the directory and try again\n",
+    )  # fmt: skip
 
 
 @pytest.mark.parametrize(
