@@ -262,7 +262,9 @@ def book(
 
 def trace(
     config: Config,
-    identifier: Annotated[str, typer.Argument(metavar="ID", help="An OrderID(37), ClOrdID(11) or ExecID(17).")],
+    identifier: Annotated[
+        str, typer.Argument(metavar="ID", help="An OrderID(37), ClOrdID(11), ExecID(17) or trade ID.")
+    ],
     until: Annotated[
         str, typer.Option(metavar="TIME", help="Search for a ClOrdID backwards from this date or time. Default: now.")
     ] = "",

@@ -1,6 +1,6 @@
-"""Finds the orders that an OrderID, an ExecID or a ClOrdID refers to.
+"""Finds the orders that an OrderID, an ExecID, a trade ID or a ClOrdID refers to.
 
-An OrderID and an ExecID state a position. A ClOrdID states nothing, so the tapes are searched backwards, all at the
+The venue's own IDs state a position. A ClOrdID states nothing, so the tapes are searched backwards, all at the
 same pace. That search ends once it has covered the date of its first match, or when its time is up. Unless it has read
 everything, it says how far it has looked.
 """
@@ -9,6 +9,7 @@ import re
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from datetime import datetime
+from itertools import islice
 from typing import Annotated, NamedTuple
 
 import msgspec
@@ -32,6 +33,7 @@ from ordinal.exchange.records.trading.trade_tape import (
     TapeRecord,
     decode_tape,
 )
+from ordinal.exchange.records.trading.user_feed import Fill
 from ordinal.exchange.streams.api import History, HistoryRemovedError
 from ordinal.exchange.streams.venue_time import Timeline, find_by_time
 from ordinal.history.audit.workers import Progress
@@ -39,8 +41,8 @@ from ordinal.history.effects import MIN_WINDOW, NEAR_POSITIONS, encode_needle, r
 from ordinal.history.venue_log import Notify, VenueLayout, ignore_notice
 from ordinal.runtime.times import DAY_NS, MICROSECOND_NS, UtcNs
 
-_VENUE_ID = re.compile(r"-(0|[1-9][0-9]{0,18})(?:-(0|[1-9][0-9]{0,18}))?")
-"""What follows the partition in an OrderID or an ExecID."""
+_VENUE_ID = re.compile(r"-(0|[1-9][0-9]{0,18})(?:-(T?)(0|[1-9][0-9]{0,18}))?")
+"""What follows the partition in an OrderID, an ExecID or a trade ID."""
 
 
 SEARCH_S = 10.0
@@ -105,7 +107,7 @@ def find_orders(
     notify: Notify = ignore_notice,
     reach: Reach = USUAL_REACH,
 ) -> list[OrderMatch]:
-    """Return the orders with an OrderID(37), an ExecID(17) or else a ClOrdID(11), oldest first.
+    """Return the orders with an OrderID(37), an ExecID(17), a trade ID or else a ClOrdID(11), oldest first.
 
     A ClOrdID may also be that of a cancel or replace. Raises CheckFailedError if no order matches, and UsageError if
     none has matched when the search is overdue.
@@ -120,12 +122,19 @@ def find_orders(
             position = Position(int(parts[1]))
             if skip_lost(log.partitions[partition].lost_ranges, position) > position:
                 raise CheckFailedError(f"{identifier}: its position was lost in a restore or an accepted loss")
-            if parts[2] is None:
-                match = _find_by_position(log, partition, position)
+            if parts[3] is None:
+                found = [_find_by_position(log, partition, position)]
             else:
-                match = _find_by_cause(log, partition, position, int(parts[2]), end)
-            if match is not None:
-                return [match]
+                number, reports = int(parts[3]), _read_reports(log, partition, position, end)
+                if parts[2]:
+                    sides = islice((it for it in reports if isinstance(it, Fill) and it.trade_number == number), 2)
+                    # In a sandbox, the other side of a dictated fill has no order.
+                    entered = (it for it in sides if _find_by_position(log, partition, Position(it.order_position)))
+                    found = [_match_order(partition, fill) for fill in entered]
+                else:
+                    found = [next((_match_order(partition, it) for it in reports if it.ordinal == number), None)]
+            if any(found):
+                return [match for match in found if match is not None]
     searches = [_TapeSearch(log, partition, end, reach.until) for partition, end in ends.items()]
     matches, since = _search_backwards(searches, identifier, progress, reach)
     removed = "".join(
@@ -215,13 +224,11 @@ def _find_by_position(log: History, partition: str, position: Position) -> Order
     return None
 
 
-def _find_by_cause(log: History, partition: str, cause: Position, ordinal: int, end: End) -> OrderMatch | None:
-    """Return the order of the report with an ExecID's cause and ordinal."""
+def _read_reports(log: History, partition: str, cause: Position, end: End) -> Iterator[TapeRecord]:
+    """Return the reports that one record has caused."""
     next(log.records(partition, cause, End(cause + 1)), None)  # raises if retention has removed it
-    for report in _split_records(read_effects(log, partition, trade_tape.STREAM, {cause}, end)):
-        if (report.cause, report.ordinal) == (cause, ordinal):
-            return _match_order(partition, report)
-    return None
+    reports = _split_records(read_effects(log, partition, trade_tape.STREAM, {cause}, end))
+    return (report for report in reports if report.cause == cause)
 
 
 def _search_retained_tape(

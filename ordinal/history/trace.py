@@ -39,7 +39,7 @@ from ordinal.exchange.records.positions import End, Position, Record, skip_lost
 from ordinal.exchange.records.registry import decode_record
 from ordinal.exchange.records.trading import operator_commands, scripts, trade_tape
 from ordinal.exchange.records.trading.entities import Units, find_recipient
-from ordinal.exchange.records.trading.ids import format_exec_id, format_order_id
+from ordinal.exchange.records.trading.ids import format_exec_id, format_order_id, format_trade_id
 from ordinal.exchange.records.trading.order_entry import (
     CancelOrder,
     ChangeRequest,
@@ -130,10 +130,11 @@ class TracedRequest(NamedTuple):
 
 
 class TraceEntryJson(RecordJson):
-    """A line of `ordinal trace --json`: the record, its partition, its ExecID(17), Request and SentReports."""
+    """A line of `ordinal trace --json`: the record, its partition, ExecID(17), trade ID, Request and SentReports."""
 
     partition: str
     exec_id: str | None
+    trade_id: str | None
     request: Mapping[str, str | int] | None
     sent: list[Mapping[str, str | int | None]]
 
@@ -149,6 +150,8 @@ class TraceEntry(NamedTuple):
     subject: Payload
     sent: tuple[SentReport, ...] = ()
     """The FIX messages that delivered a user stream's record, including drop copies."""
+    trade_id: str | None = None
+    """The trade that the record reports, busts or corrects."""
 
     def to_json(self) -> TraceEntryJson:
         """Return the `--json` output."""
@@ -156,6 +159,7 @@ class TraceEntry(NamedTuple):
         return {
             "partition": self.partition,
             "exec_id": self.exec_id,
+            "trade_id": self.trade_id,
             "request": request,
             "sent": [message._asdict() for message in self.sent],
             **record_to_json(self.record),
@@ -173,6 +177,8 @@ class TraceEntry(NamedTuple):
             fields["kind"] = subject.kind.name.lower()
         shown = _RESPONSE_FIELDS if isinstance(subject, TapeRecord) else _REQUEST_FIELDS
         texts = {name: _text(name, fields[name], units) for name in shown if fields.get(name) not in (None, "")}
+        if self.trade_id is not None:
+            texts["trade_id"] = self.trade_id
         if self.sent:
             texts["sent"] = ",".join(f"{message.session}:{message.msg_seq_num}" for message in self.sent)
         return texts
@@ -268,7 +274,8 @@ class _Search:
             stage = {self._partition: 0, CLEARING: 2}.get(entry.partition, 1)
             return -steps, entry.record.sequencing_time, stage, entry.record.position
 
-        return sorted(self._found.values(), key=rank)
+        entries = sorted(self._found.values(), key=rank)
+        return [entry._replace(trade_id=_find_trade_id(self._partition, entry.subject)) for entry in entries]
 
     def _scan(self, progress: Progress) -> None:
         """Search the symbol partition in growing steps, for as long as the order can change."""
@@ -489,6 +496,14 @@ class _Search:
             del self._found[self._partition, position]
             if position == self._order.position:  # it was the duplicate of another order
                 self._has_ended = True
+
+
+def _find_trade_id(partition: str, subject: Payload) -> str | None:
+    if isinstance(subject, Fill):
+        return format_trade_id(partition, subject.cause, subject.trade_number)
+    if isinstance(subject, FillAmended | operator_commands.AmendTrade):
+        return format_trade_id(partition, subject.trade_cause, subject.trade_number)
+    return None
 
 
 def _originating_request(response: TapeRecord) -> TracedRequest | None:

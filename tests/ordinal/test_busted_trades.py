@@ -59,11 +59,13 @@ async def test_every_component_follows_a_correction_and_a_bust(tmp_path: Path) -
         assert admin(venue, "correct", first) == (2, "correct: nothing to change; give a price, a quantity or both\n")
         assert admin(venue, "correct", first, "--quantity", "0")[0] == 2
         assert admin(venue, "bust", order_id)[1].startswith(f"{order_id} is not a trade ID")
+        assert f'"trade_id":"{second}"' in admin(venue, "commands", "--limit", "1")[1]
         acme.close()
         bolt.close()
 
     venue.output("audit")
     traced = [json.loads(line) for line in venue.output("trace", order_id, "--json").splitlines()]
+    assert [entry["trade_id"] for entry in traced if entry["kind"] == "amend_trade"] == [first, second, second]
     kinds = [entry["kind"] for entry in traced]
     assert [kinds.count(kind) for kind in ("amend_trade", "trade_amended", "fill_amended", "transaction")] == [
         3,

@@ -35,7 +35,7 @@ from ordinal.exchange.records.platform import decoder_commands, epochs, venue_ti
 from ordinal.exchange.records.positions import End, Position, Record
 from ordinal.exchange.records.trading import news, plans
 from ordinal.exchange.records.trading.entities import Token, Units
-from ordinal.exchange.records.trading.ids import format_order_id
+from ordinal.exchange.records.trading.ids import format_order_id, format_trade_id
 from ordinal.exchange.records.trading.moved_orders import ClOrdIdsMoved
 from ordinal.exchange.records.trading.operator_commands import is_command_stream
 from ordinal.exchange.streams.api import History
@@ -165,6 +165,9 @@ class ListCommands(Struct, frozen=True):
         commands = []
         for partition, record in found:
             kind, details = describe_payload(record.payload)
+            match details:  # the record has only the parts of the ID that the operator gave
+                case {"trade_cause": int(cause), "trade_number": int(number)}:
+                    details = {"trade_id": format_trade_id(partition, cause, number), **details}
             if "who" in details:
                 who, why, time = str(details.pop("who")), str(details.pop("why", "")), time_text(record.sequencing_time)
                 commands.append(PastCommand(time, partition, record.position, kind, who, why, details, "accepted"))

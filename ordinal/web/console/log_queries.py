@@ -11,7 +11,7 @@ from ordinal.exchange.hosting.process_config import ProcessConfig
 
 
 class TraceQuery(Request, frozen=True):
-    """Asks for the records that one order caused. `search` is an OrderID, an ExecID or a ClOrdID.
+    """Asks for the records that one order caused. `search` is an OrderID, an ExecID, a trade ID or a ClOrdID.
 
     A ClOrdID is searched for backwards from `until`, which is a date in UTC or a time, and by default now.
     """

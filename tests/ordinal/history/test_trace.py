@@ -10,7 +10,7 @@ from ordinal.errors import CheckFailedError, UsageError
 from ordinal.exchange.hosting.engine import open_local_history
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.positions import End
-from ordinal.exchange.records.trading.operator_commands import CancelOnBehalf
+from ordinal.exchange.records.trading.operator_commands import AmendTrade, CancelOnBehalf
 from ordinal.exchange.records.trading.order_entry import (
     CancelOrder,
     OrderType,
@@ -136,6 +136,26 @@ async def test_taker_trace_has_only_its_own_side_and_requests(tmp_path: Path) ->
     ]
     trade = traced[3].subject
     assert (trade.participant, trade.last_qty, trade.leaves_qty) == ("BOLT", 40, 0)
+
+
+async def test_trade_id_is_shown_and_leads_to_both_orders(tmp_path: Path) -> None:
+    sweep = ("sym-1", BOLT, None, [order(1, "B1", BUY, 150)])  # 9: it trades with 6, and then with 7
+    bust = ("sym-1", "operator", None, [encode(AmendTrade(9, 2, None, "0", "ops", "asked"))])
+    await write_derived_log(tmp_path, [ORDERS[0], sweep, bust])
+    traced = trace(tmp_path, "sym-1-7")
+    expected = dict.fromkeys(("trade", "fill", "trade_amended", "fill_amended"), "sym-1-9-T2")
+    expected |= {"new_order": None, "order_accepted": None}
+    assert {entry.kind: entry.describe(UNITS).get("trade_id") for entry in traced} == expected
+    assert {entry.kind: entry.to_json()["trade_id"] for entry in traced} == expected
+
+    def find(trade_id: str) -> list[str]:
+        matches = find_orders(demo_venue(), open_local_history(tmp_path), {}, trade_id, lambda *_: None)
+        return [match.order_id for match in matches]
+
+    assert (find("sym-1-9-T1"), find("sym-1-9-T2")) == (["sym-1-6", "sym-1-9"], ["sym-1-7", "sym-1-9"])
+    for absent in ("sym-1-9-T0", "sym-1-9-T3", "sym-1-6-T1", "sym-1-11-T2", "sym-2-9-T1"):
+        with pytest.raises(CheckFailedError, match="no order has this"):
+            find(absent)
 
 
 def resent(request: bytes, poss_resend: bool = False) -> bytes:

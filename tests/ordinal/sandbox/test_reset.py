@@ -113,6 +113,7 @@ async def test_id_names_its_order_only_in_its_own_run(sandbox: RunningSandbox) -
     assert await client.read(2, 39, 37) == ["8 NONE", f"1 {new}"]
     assert sandbox.step("fill", new, quantity=1)["order_id"] == new
     assert sandbox.venue.run_command("trace", new).count("fill_order") == 2
+    assert sandbox.venue.run_command("trace", trade).count("fill_order") == 2
     sandbox.venue.run_command("admin", "bust", trade, "--why", "test")
     assert rows(await client.fix.frames(2), 150, 527)[1] == f"H {trade}"
     with pytest.raises(CheckFailedError, match="no order has this OrderID"):

@@ -26,6 +26,7 @@ const MATCH_COLUMNS = [
 const FIELD_NAMES = {
   cl_ord_id: "ClOrdID",
   exec_id: "ExecID",
+  trade_id: "Trade ID",
   msg_seq_num: "MsgSeqNum",
   id: "Transaction",
   last_qty: "Fill quantity",
