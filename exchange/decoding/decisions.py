@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Callable, Iterable
+from itertools import pairwise
 from typing import NamedTuple
 
 from ordinal.exchange.records.partitions import COMMAND
@@ -47,6 +48,13 @@ class Decisions(NamedTuple):
     def version_at(self, position: int) -> str | None:
         """Return the version that processed an input position, or None if none had been activated by then."""
         return next((entry.version for entry in reversed(self.version_ranges) if entry.first <= position), None)
+
+    def could_reach(self, version: str, end: int) -> bool:
+        """Return whether a replica of `version` could have applied the input up to `end` before it was replaced."""
+        ranges = self.version_ranges
+        if not ranges or ranges[-1].version == version:
+            return True
+        return any(entry.version == version and end <= following.first for entry, following in pairwise(ranges))
 
 
 NO_DECISIONS = Decisions()

@@ -4,7 +4,7 @@ from bisect import bisect_right
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping
 from contextlib import suppress
 from heapq import merge
-from itertools import islice
+from itertools import islice, pairwise
 from typing import NamedTuple, Protocol, TypeVar
 
 from ordinal.exchange.decoding.checkpoints.compression import Compressed
@@ -112,6 +112,28 @@ def checkpoints_added(log: History, earlier: History, kind: str, partition: str)
 def checkpoints_from(log: History, kind: str, partition: str, end: End) -> Iterator[LoggedCheckpoint]:
     """Yield all replicas' checkpoints at or above the input `end`, ordered by cut."""
     return merge(*(_forward_from(log, replica, end) for replica in _replicas(log, kind, partition)), key=_end)
+
+
+def sort_checkpoints(
+    log: History, trusted: History | None, kind: str, partition: str, end: End
+) -> Iterator[LoggedCheckpoint]:
+    """Like `checkpoints_from`, but rely on the order of a replica's checkpoints only in a `trusted` copy of the log.
+
+    A replica that resumes before a damaged snapshot repeats earlier cuts. A forger could do the same, to hide a
+    checkpoint from a binary search. So each stream is split into ascending runs, which are merged.
+    """
+    known = {} if trusted is None else dict(_replicas(trusted, kind, partition))
+    runs = []
+    for name, count in _replicas(log, kind, partition):
+        first = _count_up_to(log, (name, known.get(name, 0)), End(end - 1))
+        pairs = pairwise(_read_range(log, name, first, count))
+        descents = [later.record.stream_position for earlier, later in pairs if later.end < earlier.end]
+        runs += [_read_range(log, name, start, stop) for start, stop in pairwise([first, *descents, count])]
+    return (checkpoint for checkpoint in merge(*runs, key=_end) if checkpoint.end >= end or end == 0)
+
+
+def _read_range(log: History, name: str, first: int, end: int) -> Iterator[LoggedCheckpoint]:
+    return map(_decode, islice(log.stream_records(COMMAND, name, StreamPosition(first)), end - first))
 
 
 def _replicas(log: History, kind: str, partition: str) -> list[tuple[str, int]]:

@@ -31,6 +31,7 @@ from ordinal.exchange.decoding.checkpoints.restore import (
     list_nearest,
     read_checkpoint,
     restore_first_usable,
+    sort_checkpoints,
 )
 from ordinal.exchange.decoding.checkpoints.stored_snapshot import digest_of_state, read_cut
 from ordinal.exchange.decoding.decisions import logged_decisions
@@ -383,6 +384,13 @@ class _Source:
             return self.log.runs(self.name, first, end, self.reads)
         return self.recent.follow(first, end, self.reads)
 
+    def read_checkpoints(self, first: End) -> Iterator[LoggedCheckpoint]:
+        """Iterate over the checkpoints at or above the input position `first`, ordered by cut."""
+        if self.is_strict:  # it has started at the latest checkpoint, and trusts all before
+            return checkpoints_from(self.log, self.kind, self.name, first)
+        audited = None if self.scope.previous is None else self.scope.previous.log
+        return sort_checkpoints(self.log, audited, self.kind, self.name, first)
+
     def check_active(self) -> None:
         """Raise NotComparableError if the installed version was not active when the audit started."""
         if self.decisions.version != self.version:
@@ -503,7 +511,7 @@ class _Replay:
         compared first, so that the earliest fault is the one reported.
         """
         source = self._source
-        checkpoints = checkpoints_from(source.log, self._decoder.kind, source.name, first)
+        checkpoints = source.read_checkpoints(first)
         runs = source.read_input(Position(first), end) if first < end else iter(())
         run = next(runs, None)
         due_below = source.scope.command_end if self._is_last else 0
@@ -545,9 +553,8 @@ class _Replay:
         entry = self._source.states.setdefault(record.stream, fresh)
         if checkpoint.end > self._end:
             raise self._reject(checkpoint, f"an input_end of at most {self._end}")
-        # A version that has never been active is no excuse, because a replica would resume from the checkpoint.
-        activated = {version_range.version for version_range in self._source.decisions.version_ranges}
-        if named.version != self._decoder.version and (named.version in activated or not activated):
+        # Any other label is no excuse, because a replica resumes from a checkpoint of any version.
+        if named.version != self._decoder.version and self._source.decisions.could_reach(named.version, checkpoint.end):
             entry.other_versions += 1
             return
         digest = digest_of_state(self._decoder.snapshot(), self._digest_cache)
