@@ -45,6 +45,7 @@ from ordinal.runtime.times import LogTimeNs, UtcNs
 
 SEQUENCERS = "sequencers"
 """The subdirectory of the data directory for sequencers that do not host the command partition."""
+LOSS_MARKERS = "segment-*.lost-*"
 _CHUNK_BYTES = 1024 * 1024
 _Copy = Callable[[Path, Path], None]
 
@@ -170,7 +171,7 @@ def copy_logs(
             raise LogError(f"{directory}: is still being recovered from a committer; start the venue first")
         DISK.make_directory(destination)
         sealed = list_segments(DISK, directory)[:-1]
-        markers = list(directory.glob("segment-*.lost-*"))
+        markers = list(directory.glob(LOSS_MARKERS))
         for segment in sealed:
             _copy_sealed(segment, destination, reuse or copy_file)
             progress("copying", segment.number, len(sealed))
@@ -355,7 +356,8 @@ def verify_logs(
         last_time = max(last_time, _find_last_time(loaded))
         for segment, stop in _list_extents(loaded):
             progress("checking blocks", segment.number, len(loaded.segments))
-            if _is_among(segment, trusted):
+            size = SEGMENT_HEADER_SIZE + stop - segment.base  # by the next segment, which may not be trusted
+            if _is_among(segment, trusted) and SegmentBytes(DISK, segment.path).size >= size:
                 continue
             if load_index(DISK, segment) is None:
                 check_index_is_rebuildable(DISK, segment)

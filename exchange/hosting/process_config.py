@@ -267,6 +267,15 @@ def load_process_config(path: Path) -> ProcessConfig:
     return msgspec.json.decode(path.read_bytes(), type=ProcessConfig)
 
 
+STARTUP_STREAMS = (
+    operator_commands.STREAM,
+    operator_commands.emergency_stream("*"),
+    reference_data.STREAM,
+    venue_time.STREAM,
+)
+"""Patterns of the streams that a start reads from position 0, in any partition and on either engine."""
+
+
 def build_retention(config: ProcessConfig) -> Retention:
     """Build the retention policy. Write access to checkpoint streams identifies the running decoder replicas."""
     named = (stream for access in config.access if access.partition == COMMAND for stream in access.writes)
@@ -274,12 +283,5 @@ def build_retention(config: ProcessConfig) -> Retention:
         config.history,
         config.limits.select(StreamLimits).history_s,
         tuple(stream for stream in named if stream.startswith(STREAMS)),
-        (
-            operator_commands.STREAM,
-            operator_commands.emergency_stream("*"),
-            reference_data.STREAM,
-            venue_time.STREAM,
-            plans.STREAM,
-            plans.REQUESTS,
-        ),
+        (*STARTUP_STREAMS, plans.STREAM, plans.REQUESTS),
     )

@@ -1,14 +1,19 @@
 """What a backup takes from the previous one: its unchanged files, and the result of its audit (decisions 243, 244).
 
 Every file of a new backup is accounted for in one of three ways. A file that the venue has not changed is a hard link
-to the previous backup's, and is not read. Old records in any other file, such as a segment that has grown or has been
-archived, are compared with the previous backup. New records are replayed.
+to the previous backup's, and is read only in its turn. Old records in any other file, such as a segment that has grown
+or has been archived, are compared with the previous backup. New records are replayed.
 
 A file's times only select what is read again. If they mislead, the new backup still gets the audited file.
+
+Some events force an audit to trust the venue, such as a new decoder version or records that were removed too early.
+Each has an honest cause, so the backup is completed. A forger can also stage each, so none may pass as a success:
+the command exits with 4 on that day, and every later backup repeats the line.
 """
 
 import os
-from collections.abc import Collection, Iterable, Mapping
+import zlib
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
@@ -19,30 +24,33 @@ from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError
 from ordinal.exchange.hosting.engine import open_backup_history
 from ordinal.exchange.hosting.local_storage import copy_file, hash_file
-from ordinal.exchange.record_text import time_text
+from ordinal.exchange.hosting.process_config import STARTUP_STREAMS
 from ordinal.exchange.records.partitions import COMMAND, STATE
 from ordinal.exchange.records.positions import End, Position, Record
 from ordinal.exchange.streams.api import History, HistoryRemovedError, LogError, Progress, ignore_progress
+from ordinal.exchange.streams.retention import REMOVE, matches_any
 from ordinal.history.audit.continuation import AuditedState, PreviousAudit
 from ordinal.history.audit.digests import Digest, begin_digest, extend_digest
-from ordinal.history.audit.replay import UnprovedRange, audit_venue, count_progress
-from ordinal.runtime.times import UtcNs
+from ordinal.history.audit.replay import AuditReport, audit_venue, count_progress
 from ordinal.supervisor.data_directory import BACKUP_MARKER
 
 AUDIT_FILE = "audit.json"
 PREVIOUS_REMEDY = "name another backup, or omit --previous"
+_SINCE_CHECKPOINTS = " since the latest checkpoints"
+CHECK_EVERY = 30
+"""A linked file is compared with its checksum once in this many backups."""
 
 
 class SavedAudit(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The contents of AUDIT_FILE: what the audits of a backup and of all those before it have established.
 
-    `trusted_until` is the time of the last backup whose audit had to start at the latest checkpoints, if one had to.
+    `not_proved` has the lines that say what they could not verify. `count` is the number of these backups.
     """
 
     state: AuditedState
     digests: list[Digest]
-    unproved: list[UnprovedRange]
-    trusted_until: UtcNs | None
+    not_proved: list[str]
+    count: int
 
 
 class PreviousBackup:
@@ -77,9 +85,10 @@ class PreviousBackup:
             copy_file(saved, target)
         self.reused[name] = self._checksums[name]
 
-    def check_other_files(self, progress: Progress) -> None:
-        """Verify the files that were not reused, before copies are compared with them. Raises CheckFailedError."""
-        check_files(self.directory, self._checksums, self._checksums.keys() - self.reused.keys(), progress)
+    def check_due_files(self, progress: Progress) -> None:
+        """Verify the files that copies will be compared with, and a share of the reused. Raises CheckFailedError."""
+        skipped = {name for name in self.reused if (zlib.crc32(name.encode()) + self.audit.count) % CHECK_EVERY}
+        check_files(self.directory, self._checksums, self._checksums.keys() - skipped, progress)
 
     def link_equal_copies(self, backup: Path, checksums: Mapping[str, str], data_dir: Path) -> None:
         """Replace each copy of a log file that has turned out to be unchanged with a link."""
@@ -140,57 +149,108 @@ def _read_last(log: History, partition: str, end: End) -> Record | None:
     return next(log.records(partition, Position(end - 1), end), None)
 
 
-class BackupAudit(NamedTuple):
-    """The result of a backup's audit, and the lines that describe it to the operator."""
+class BackupReport(NamedTuple):
+    """The lines that describe a complete backup. `newly_unproved` repeats those that need the operator's attention."""
 
-    saved: SavedAudit
     lines: list[str]
+    newly_unproved: list[str]
 
 
-def audit_backup(
+def audit_first_backup(
+    venue: Venue, backup: Path, progress: Progress, jobs: int, *, has_all_history: bool
+) -> tuple[SavedAudit, BackupReport]:
+    """Audit a backup whose files are verified, as `ordinal audit` would. Raises as `audit_venue`."""
+    log = open_backup_history(backup)
+    digests, _ = _extend_digests(log, [], None, count_progress(log, None, progress))
+    report = audit_venue(venue, backup, None, progress, from_checkpoint=not has_all_history, jobs=jobs)
+    not_proved = [*map(str, report.unproved), *([] if has_all_history else [_describe_late_start(backup)])]
+    saved = SavedAudit(report.state, digests, not_proved, 1)
+    return saved, BackupReport(_describe_audit(log, report, saved, "" if has_all_history else _SINCE_CHECKPOINTS), [])
+
+
+def audit_next_backup(
     venue: Venue,
     backup: Path,
-    last_time: UtcNs,
-    previous: PreviousBackup | None,
+    previous: PreviousBackup,
+    uncompared: Iterable[Path],
     progress: Progress,
     jobs: int,
     *,
     has_all_history: bool,
-) -> BackupAudit:
-    """Audit the records that `previous` lacks, or all. The backup's files must have been verified.
+) -> tuple[SavedAudit, BackupReport]:
+    """Audit the records that `previous` lacks, in a backup whose files are verified. Raises as `audit_venue`.
 
-    If some of those records are removed or lost, the audit starts at the latest checkpoints. Raises as `audit_venue`.
+    `uncompared` are the segments with old records that could not be compared with `previous`.
     """
-    log = open_backup_history(backup)
-    earlier = SavedAudit(AuditedState(), [], [], None) if previous is None else previous.audit
-    start = None if previous is None else PreviousAudit(previous.log, earlier.state)
+    log, earlier = open_backup_history(backup), previous.audit
+    start = PreviousAudit(previous.log, earlier.state)
     digests, gaps = _extend_digests(log, earlier.digests, start, count_progress(log, start, progress))
+    report = None if has_all_history and not gaps else _audit_alone(venue, backup, log, jobs)
     # The state partition counts too, because a replay needs a snapshot at each change of a decoder's version.
-    needed = [COMMAND, STATE, *venue.audited_partitions]
-    has_gap = not (has_all_history if previous is None else gaps.isdisjoint(needed))
+    if report is not None and gaps & {COMMAND, STATE, *venue.audited_partitions}:
+        scope, not_proved = _SINCE_CHECKPOINTS, [_describe_late_start(backup)]
+    else:
+        report = _continue_audit(venue, backup, start, progress, jobs)
+        scope = f"; it continues the audit of {previous.directory}, which it trusts for earlier records"
+        not_proved = [line for line in map(str, report.unproved) if line not in earlier.not_proved]
+    reasons = [
+        *_describe_other_versions(venue, backup, log, start),
+        *(f"{path}: has old records that the previous backup lacks; audit this backup" for path in uncompared),
+    ]
+    if gaps:
+        problem = f"new records of {', '.join(sorted(gaps))} were removed or lost before {backup} was taken"
+        reasons.append(f"{problem}; take backups more often than limits.history_s")
+    elif previous.has_all_history and not has_all_history and venue.history != REMOVE:
+        problem = f"{backup} lacks old records that {previous.directory} has"
+        reasons.append(f'{problem}, although durability.history is "{venue.history}"; keep that backup')
+    not_proved += (f"NOT PROVED: {reason}" for reason in reasons)
+    saved = SavedAudit(report.state, digests, earlier.not_proved + not_proved, earlier.count + 1)
+    return saved, BackupReport(_describe_audit(log, report, saved, scope), not_proved)
+
+
+def _continue_audit(venue: Venue, backup: Path, start: PreviousAudit, progress: Progress, jobs: int) -> AuditReport:
     try:
-        report = audit_venue(venue, backup, None, progress, has_gap, jobs, previous=None if has_gap else start)
+        return audit_venue(venue, backup, None, progress, jobs=jobs, previous=start)
     except HistoryRemovedError as error:
-        if previous is None or has_gap:
-            raise
         problem = f"a checkpoint or a decoder's version cannot be verified without removed records: {error}"
         raise CheckFailedError(f"{problem}; to trust the latest checkpoints, omit --previous") from error
-    unproved = list({(it.decoder, it.partition, it.first): it for it in (*earlier.unproved, *report.unproved)}.values())
-    lines = [f"audit: no difference in {sum(entry.equal for entry in report.streams)} records"]
-    if has_gap:
-        lines[0] += " since the latest checkpoints"
-        if previous is not None:
-            problem = f"records after {previous.directory} were removed or lost before this backup"
-            lines.append(f"NOT PROVED: {problem}; take backups more often than limits.history_s")
-    elif previous is not None:
-        lines[0] += f"; it continues the audit of {previous.directory}, which it trusts for earlier records"
-        if earlier.trusted_until is not None:
-            lines.append(f"these audits began at the checkpoints of {time_text(earlier.trusted_until)}, and trust them")
-    missing = sorted(log.partitions.keys() - {digest.partition for digest in digests})
-    lines += map(str, (*unproved, *digests))
-    lines += (f"no digest: {name}: records were removed or lost before a backup had hashed them" for name in missing)
-    saved = SavedAudit(report.state, digests, unproved, last_time if has_gap else earlier.trusted_until)
-    return BackupAudit(saved, lines)
+
+
+def _audit_alone(venue: Venue, backup: Path, log: History, jobs: int) -> AuditReport:
+    """Read what a start reads: the permanent streams, the latest checkpoints and the input after them.
+
+    A continued audit would not miss these, because it reads old records from the previous backup.
+    """
+    try:
+        for name, stored in log.partitions.items():
+            for stream in (it for it in stored.stream_ends if matches_any(it, STARTUP_STREAMS)):
+                for _ in log.stream_records(name, stream):
+                    pass
+        return audit_venue(venue, backup, None, ignore_progress, from_checkpoint=True, jobs=jobs)
+    except HistoryRemovedError as error:
+        raise CheckFailedError(f"a venue could not start from this backup: {error}; keep the previous one") from error
+
+
+def _describe_other_versions(venue: Venue, backup: Path, log: History, start: PreviousAudit) -> Iterator[str]:
+    for kind, partition in venue.decoder_pairs:
+        installed = venue.decoders[kind].factory(partition).version
+        for version in sorted(start.find_other_versions(log, kind, partition, installed)):
+            problem = f"{kind} of {partition}: the state of version {version} is trusted from {backup} on"
+            yield f"{problem}; check that you have changed this decoder's version since the backup before"
+
+
+def _describe_late_start(backup: Path) -> str:
+    return f"NOT PROVED: the audit of {backup} began at the latest checkpoints, because earlier records are missing"
+
+
+def _describe_audit(log: History, report: AuditReport, saved: SavedAudit, scope: str) -> list[str]:
+    missing = sorted(log.partitions.keys() - {digest.partition for digest in saved.digests})
+    return [
+        f"audit: no difference in {sum(entry.equal for entry in report.streams)} records{scope}",
+        *saved.not_proved,
+        *map(str, saved.digests),
+        *(f"no digest: {name}: records were removed or lost before a backup had hashed them" for name in missing),
+    ]
 
 
 def _extend_digests(

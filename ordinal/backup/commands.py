@@ -2,7 +2,7 @@
 
 A backup is an audited copy of the logs and the config of a running or stopped venue. Its manifest is written last, so a
 backup without one is incomplete. A restore copies it into a data directory or into a cluster, and stores the
-loss of everything after it. backup_chain.py explains how a backup builds on the previous one.
+loss of everything after it. chain.py explains how a backup builds on the previous one.
 """
 
 import asyncio
@@ -18,9 +18,11 @@ from ordinal.admin.attribution import Attribution
 from ordinal.backup.chain import (
     AUDIT_FILE,
     PREVIOUS_REMEDY,
+    BackupReport,
     PreviousBackup,
     SavedAudit,
-    audit_backup,
+    audit_first_backup,
+    audit_next_backup,
     check_files,
     find_divergence,
 )
@@ -30,6 +32,7 @@ from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError, CommandError, ConfigErrors, UnreachableError, UsageError
 from ordinal.exchange.hosting.engine import SAVED_LOGS, has_saved_logs, open_backup_history
 from ordinal.exchange.hosting.local_storage import (
+    LOSS_MARKERS,
     SEQUENCERS,
     NotApplicableError,
     compare_logs,
@@ -189,8 +192,8 @@ def _verify_logs(backup: Path, progress: Progress) -> tuple[LogTimeNs, bool]:
 
 def create_backup(
     venue: Venue, data_dir: Path, backup: Path, progress: Progress, previous_dir: Path | None = None
-) -> list[str]:
-    """Write a backup to a new or empty directory, and return the lines that describe it and its audit.
+) -> BackupReport:
+    """Write a backup to a new or empty directory, and audit it.
 
     With `previous_dir`, only what that backup lacks is copied and replayed. Raises UsageError or UnreachableError
     before anything is written. A CheckFailedError says so if it leaves an incomplete backup.
@@ -207,7 +210,8 @@ def create_backup(
     _create_directory(backup)
     incomplete = f"{backup}: the backup is incomplete; delete it"
     try:
-        return notices + _write_backup(venue, data_dir, backup, previous, progress)
+        report = _write_backup(venue, data_dir, backup, previous, progress)
+        return report._replace(lines=notices + report.lines)
     except CommandError as error:
         raise CheckFailedError([*error.lines, incomplete]) from error
     except LogError as error:
@@ -295,7 +299,7 @@ def _create_directory(backup: Path) -> None:
 
 def _write_backup(
     venue: Venue, data_dir: Path, backup: Path, previous: PreviousBackup | None, progress: Progress
-) -> list[str]:
+) -> BackupReport:
     (backup / CONFIG_DIR).mkdir(mode=0o700)
     config = f"{CONFIG_DIR}/{venue.file.name}"
     copy_file(venue.file, backup / config)
@@ -312,11 +316,16 @@ def _write_backup(
         asyncio.run(_wait_until_settled(venue, data_dir, log))
     else:
         _save_cluster_logs(venue, data_dir, backup, progress)
-    last_time, has_all_history, notices = _verify_copy(backup, previous, progress)
+    last_time, has_all_history, uncompared = _verify_copy(backup, previous, progress)
     jobs = max(1, count_usable_cpus() // 2)
-    audit = audit_backup(copied_venue, backup, last_time, previous, progress, jobs, has_all_history=has_all_history)
+    if previous is None:
+        saved, report = audit_first_backup(copied_venue, backup, progress, jobs, has_all_history=has_all_history)
+    else:
+        saved, report = audit_next_backup(
+            copied_venue, backup, previous, uncompared, progress, jobs, has_all_history=has_all_history
+        )
     with create_file(backup / AUDIT_FILE) as file:
-        file.write(msgspec.json.encode(audit.saved) + b"\n")
+        file.write(msgspec.json.encode(saved) + b"\n")
     reused = {} if previous is None else previous.reused
     copied = hash_files(backup, progress, reused)
     if previous is not None:
@@ -324,31 +333,40 @@ def _write_backup(
     homes = {name: _locate_partition(venue, name) for name in venue.partitions}
     files = dict(sorted((reused | copied).items()))
     save_manifest(backup, Manifest(venue.name, config, last_time, homes, has_all_history, files))
-    return [f"{backup}: backup of {venue.name} up to {time_text(last_time)}", *notices, *audit.lines]
+    return report._replace(lines=[f"{backup}: backup of {venue.name} up to {time_text(last_time)}", *report.lines])
 
 
 def _verify_copy(
     backup: Path, previous: PreviousBackup | None, progress: Progress
-) -> tuple[LogTimeNs, bool, list[str]]:
-    """Check the files that were copied from the venue. Return the result of `_verify_logs`, and any notices."""
+) -> tuple[LogTimeNs, bool, list[Path]]:
+    """Check the copied files. Return the results of `_verify_logs` and of `_compare_with_previous`."""
     reused = set() if previous is None else {backup / name for name in previous.reused}
     unverified = [] if previous is None else _compare_with_previous(backup, previous, reused, progress)
-    if has_saved_logs(backup) or previous is None or unverified:
+    if (
+        has_saved_logs(backup)
+        or previous is None
+        or unverified
+        or _list_losses(backup) != _list_losses(previous.directory)
+    ):
         last_time, has_all_history = _verify_logs(backup, progress)
     else:
         last_time, has_all_history = verify_logs(backup, progress, reused)
         has_all_history = has_all_history and previous.has_all_history
     if not has_saved_logs(backup) and (problem := find_misleading_file(backup, progress, reused)):
         raise CheckFailedError(problem)
-    notice = "has old records that the previous backup lacks; audit this backup to verify them"
-    return last_time, has_all_history, [f"NOT PROVED: {path}: {notice}" for path in unverified]
+    return last_time, has_all_history, unverified
+
+
+def _list_losses(backup: Path) -> set[Path]:
+    """Return the markers of accepted damage, which decide whether an unchanged segment is valid."""
+    return {marker.relative_to(backup) for marker in backup.rglob(LOSS_MARKERS)}
 
 
 def _compare_with_previous(
     backup: Path, previous: PreviousBackup, reused: Container[Path], progress: Progress
 ) -> list[Path]:
     """Raise CheckFailedError if an audited record has changed. Return the segments that could not be compared."""
-    previous.check_other_files(progress)
+    previous.check_due_files(progress)
     try:
         if not has_saved_logs(backup):
             return compare_logs(backup, previous.directory, progress, reused)

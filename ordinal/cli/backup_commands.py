@@ -11,6 +11,7 @@ from ordinal.cli.admin_target import By, Why
 from ordinal.cli.parameters import Config, Data, PortBase, progress_bars
 from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import default_data_dir
+from ordinal.errors import NotProvedError
 from ordinal.exchange.record_text import time_text
 from ordinal.history.venue_log import name_venue
 from ordinal.runtime.remedies import format_command
@@ -31,12 +32,16 @@ def backup(
     Prints a digest of each partition's history, as `ordinal audit` does. With --previous, unchanged files are hard
     links to that backup. Each backup is still complete, and any can be deleted.
 
+    Exits with 4 if the backup is complete, but its audit could not prove everything since the previous one.
+
     Example: ordinal backup config/demo.toml /backups/tuesday --previous /backups/monday
     """
     venue = load_venue(config, port_base)
     with progress_bars() as progress:
-        lines = create_backup(venue, data or default_data_dir(config), directory, progress, previous)
-    print(*lines, sep="\n")
+        report = create_backup(venue, data or default_data_dir(config), directory, progress, previous)
+    print(*report.lines, sep="\n")
+    if report.newly_unproved:
+        raise NotProvedError([*report.newly_unproved, f"{directory}: is complete, and the next backup can continue it"])
 
 
 def restore(

@@ -15,6 +15,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from ordinal.cli.app import run_command
 from ordinal.exchange.hosting.engine import open_local_history
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.registry import decode_record
@@ -151,6 +152,22 @@ def test_an_auditor_reads_it_without_our_code(release: Path) -> None:
     assert select_lines(output, "digest") == select_lines((release / "digests.txt").read_text(), "digest")
     volumes = sorted(VOLUMES[release.name].items())
     assert select_lines(output, "volume") == [f"volume 2031-03-05 {symbol} {volume}" for symbol, volume in volumes]
+
+
+@pytest.mark.long
+def test_a_chain_of_backups_begins_after_the_backup(release: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    def back_up(source: str, name: str, previous: str) -> str:
+        data, config = release / f"data-{name}", release / source / "config/venue.toml"
+        shutil.copytree(release / source / "log", data / "log")
+        arguments = "backup", config, release / name, "--previous", release / previous, "--data", data
+        assert run_command([*map(str, arguments)]) == 0
+        return capsys.readouterr().out
+
+    assert "so this is a full backup" in back_up("backup", "1", "backup")
+    published = select_lines((release / "digests.txt").read_text(), "digest")
+    assert select_lines(back_up("backup", "2", "1"), "digest") == published
+    back_up("after-removal", "3", "after-removal")
+    assert "it continues the audit" in back_up("after-removal", "4", "3")
 
 
 @pytest.mark.long

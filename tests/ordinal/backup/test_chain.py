@@ -1,7 +1,6 @@
 """`ordinal backup --previous`. Each day has one segment, four orders, and their eight outputs and two checkpoints."""
 
 import errno
-import json
 import os
 import re
 import shutil
@@ -28,10 +27,12 @@ from ordinal.exchange.streams.local.storage.disk import DISK
 from ordinal.exchange.streams.local.storage.log_table import SegmentIndex
 from ordinal.exchange.streams.local.storage.segment import (
     SEGMENT_HEADER_SIZE,
+    SegmentBytes,
     encode_index,
     list_segments,
     load_index,
     read_blocks,
+    write_archive,
 )
 from ordinal.exchange.streams.retention import ARCHIVE, REMOVE
 from tests.kit.configs import write_demo
@@ -40,6 +41,7 @@ from tests.ordinal.history.audit.outsider import select_lines
 
 Command = Callable[[str], tuple[int, str]]
 FIRST, SECOND = "log/segment-00000001.log", "log/segment-00000002.log"
+REMOVES = "[durability]", '[durability]\nhistory = "remove"'
 ONE_DAY = 12
 """A day's outputs and checkpoints, and the two checkpoints from which its audit continues."""
 
@@ -54,7 +56,7 @@ def ordinal(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.Capt
         return code, "".join(capsys.readouterr())
 
     monkeypatch.chdir(tmp_path)
-    write_demo(tmp_path)
+    write_demo(tmp_path, REMOVES)
     run_day(activate(Matcher.version, 0))
     code, output = run("backup 1")
     assert code == 0, output
@@ -65,9 +67,9 @@ def activate(version: str, position: int) -> tuple[str, str, bytes]:
     return "command", "operator", encode(DecoderActivated("matcher", "sym-1", position, version, "", "ana", ""))
 
 
-def back_up(ordinal: Command, number: int) -> str:
+def back_up(ordinal: Command, number: int, exit_code: int = 0) -> str:
     code, output = ordinal(f"backup {number} --previous {number - 1}")
-    assert code == 0, output
+    assert code == exit_code, output
     return output
 
 
@@ -165,6 +167,57 @@ def test_late_checkpoint_of_an_earlier_day_is_compared(ordinal: Command) -> None
     check_fails(ordinal, 4, "b[1] differs from sym-1")
 
 
+def write_checkpoints(*checkpoints: Checkpoint) -> None:
+    run_day(*(("command", CHECKPOINTS, encode(checkpoint)) for checkpoint in checkpoints), orders=0)
+
+
+def upgrade(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Matcher, "version", "next")
+    run_day(activate("next", list_checkpoints()[-1].input_end))
+
+
+@pytest.mark.parametrize("disguise", ["earlier version", "earlier checkpoints", "negative end"])
+def test_disguised_checkpoint_fails(ordinal: Command, monkeypatch: pytest.MonkeyPatch, disguise: str) -> None:
+    run_day()
+    upgrade(monkeypatch)
+    first, takeover, last = list_checkpoints()
+    forged = replace(first, input_end=last.input_end, outputs=last.outputs)  # a usable snapshot that lacks 8 orders
+    if disguise == "earlier version":
+        write_checkpoints(forged)
+    else:  # a backward search that takes the stream for sorted stops at the cover
+        cover = replace(first, input_end=-1) if disguise == "negative end" else first
+        write_checkpoints(replace(forged, version="next"), cover, takeover)
+    assert ordinal("audit --data data")[0] == 1
+    check_fails(ordinal, 2, "a[3] differs from sym-1")
+
+
+def test_replica_may_repeat_an_earlier_checkpoint(ordinal: Command) -> None:
+    run_day()
+    write_checkpoints(*list_checkpoints())  # as when it resumes before a damaged snapshot
+    assert ordinal("audit --data data")[0] == 0
+    back_up(ordinal, 2)
+    run_day()
+    assert count_compared(back_up(ordinal, 3)) >= ONE_DAY
+
+
+@pytest.mark.parametrize("version", ["x", Matcher.version])
+def test_state_behind_a_forged_activation_is_not_proved(ordinal: Command, version: str) -> None:
+    (first,) = list_checkpoints()
+    run_day()
+    last = list_checkpoints()[-1]
+    end = last.input_end + 1
+    write_checkpoints(replace(first, version=version, input_end=end, outputs=last.outputs))
+    run_day(activate("x", end), activate(Matcher.version, end), orders=0)
+    assert "NOT PROVED: matcher of sym-1: the state of version x " in back_up(ordinal, 2, exit_code=4)
+
+
+def test_late_checkpoint_of_an_earlier_version_is_not_proved(ordinal: Command, monkeypatch: pytest.MonkeyPatch) -> None:
+    upgrade(monkeypatch)
+    back_up(ordinal, 2, exit_code=4)
+    write_checkpoints(replace(list_checkpoints()[0], input_end=1))
+    back_up(ordinal, 3, exit_code=4)
+
+
 def test_quarantine_of_an_audited_order_fails(ordinal: Command) -> None:
     run_day(("command", "operator", encode(PositionQuarantined("matcher", "sym-1", 6, "ana", ""))))
     check_fails(ordinal, 2, "tape[0] differs from sym-1")
@@ -175,19 +228,18 @@ def test_chain_passes_an_upgrade_and_repeats_what_is_not_proved(
 ) -> None:
     run_day(matcher=ForgingMatcher)  # as the next version sees the rules of this one
     first, end = (checkpoint.input_end for checkpoint in list_checkpoints())
-    monkeypatch.setattr(Matcher, "version", "next")
-    run_day(activate("next", end))
-    (unproved,) = select_lines(back_up(ordinal, 2), "NOT")
+    upgrade(monkeypatch)
+    _, unproved = lines = sorted({*select_lines(back_up(ordinal, 2, exit_code=4), "NOT")})  # stderr repeats them
     assert unproved.startswith(f"NOT PROVED: sym-1 positions {first} to {end - 1}: ")
     run_day()
     output = back_up(ordinal, 3)
-    assert (select_lines(output, "NOT"), count_compared(output)) == ([unproved], ONE_DAY)
+    assert (select_lines(output, "NOT"), count_compared(output)) == (lines, ONE_DAY)
 
 
 def test_added_partition_does_not_need_the_old_records_of_others(ordinal: Command, tmp_path: Path) -> None:
     remove_second_day(ordinal)
     back_up(ordinal, 3)
-    write_demo(tmp_path, append="\n[partition.sym-3]\n", layout="single")
+    write_demo(tmp_path, REMOVES, append="\n[partition.sym-3]\n", layout="single")
     run_day(symbols="sym-3", added=("sym-3",))
     output = back_up(ordinal, 4)
     assert (count_compared(output), "digest sym-3 15 " in output) == (ONE_DAY, True)
@@ -197,11 +249,46 @@ def test_records_that_no_backup_has_are_reported(ordinal: Command) -> None:
     run_day()
     run_day()
     apply_retention(REMOVE, 2)
-    assert "NOT PROVED: records after 1 were removed or lost before this backup" in back_up(ordinal, 2)
+    notice = "NOT PROVED: the audit of 2 began at the latest checkpoints"
+    assert notice in back_up(ordinal, 2, exit_code=4)
     run_day()
     output = back_up(ordinal, 3)
     assert (count_compared(output), "digest sym-1" in output, "no digest: sym-1" in output) == (ONE_DAY, False, True)
-    assert "these audits began at the checkpoints of " in output
+    assert notice in output
+
+
+def test_removal_that_the_config_does_not_allow_is_reported(ordinal: Command, tmp_path: Path) -> None:
+    write_demo(tmp_path)
+    remove_second_day(ordinal)
+    assert "3 lacks old records that 2 has" in back_up(ordinal, 3, exit_code=4)
+
+
+@pytest.mark.parametrize("needed", ["snapshots", "reference data"])
+def test_removal_of_what_a_start_needs_fails(ordinal: Command, needed: str) -> None:
+    run_day()
+    back_up(ordinal, 2)
+    if needed == "snapshots":
+        apply_retention(REMOVE, 2)
+    else:
+        segment = list_segments(DISK, DATA / "log")[0]
+        blocks = [(SEGMENT_HEADER_SIZE + offset, block) for offset, _, block in read_blocks(DISK, segment, 0)]
+        kept = [(start, start + len(block)) for start, block in blocks if b"ALFA" not in block]
+        write_archive(DISK, SegmentBytes(DISK, segment.path), segment.archive_path, [(0, SEGMENT_HEADER_SIZE), *kept])
+        segment.path.unlink()
+    check_fails(ordinal, 3, "a venue could not start from this backup")
+
+
+def test_silent_damage_of_a_linked_file_is_found(ordinal: Command, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("ordinal.backup.chain.CHECK_EVERY", 3)
+    file = Path("1", FIRST)
+    times = file.stat().st_atime_ns, file.stat().st_mtime_ns
+    for number in (2, 3):
+        run_day()
+        back_up(ordinal, number)
+    file.write_bytes(file.read_bytes().replace(b"\xa2C5", b"\xa2X5", 1))
+    os.utime(file, ns=times)
+    outputs = (ordinal(f"backup {number} --previous {number - 1}")[1] for number in (4, 5, 6))
+    assert any(f"{FIRST}: does not match its checksum" in output for output in outputs)
 
 
 def remove_second_day(ordinal: Command) -> None:
@@ -217,7 +304,8 @@ def test_segment_that_was_put_back_is_reported(ordinal: Command) -> None:
     back_up(ordinal, 3)
     for file in Path("2/log").glob("segment-00000002.*"):
         shutil.copy(file, DATA / "log")
-    assert f"NOT PROVED: 4/{SECOND}: has old records that the previous backup lacks" in back_up(ordinal, 4)
+    notice = f"NOT PROVED: 4/{SECOND}: has old records that the previous backup lacks"
+    assert (notice in back_up(ordinal, 4, exit_code=4), notice in back_up(ordinal, 5)) == (True, True)
     assert ordinal("audit 4")[0] == 0
 
 
@@ -254,6 +342,8 @@ def test_damage_fails_until_it_is_accepted(ordinal: Command) -> None:
     assert count_compared(back_up(ordinal, 2)) == ONE_DAY
     back_up(ordinal, 3)
     assert ordinal("audit 3")[0] == 0
+    next(DATA.glob("log/*.lost-*")).unlink()
+    check_fails(ordinal, 4, "damaged at log offset")
 
 
 @pytest.mark.parametrize(("number", "error"), [(1, "has another index"), (2, "does not match its segment")])
@@ -305,15 +395,6 @@ def test_backup_of_another_history_is_refused(ordinal: Command, tmp_path: Path) 
 def test_backup_is_not_written_into_the_previous_one(ordinal: Command) -> None:
     assert [ordinal(f"backup {target} --previous 1")[0] for target in ("1", "1/log/2")] == [2, 2]
     assert ordinal("audit 1")[0] == 0
-
-
-def test_backup_of_release_1_2_causes_a_full_backup(ordinal: Command) -> None:
-    Path("1/audit.json").unlink()
-    manifest = Path("1/manifest.json")
-    manifest.write_text(json.dumps(json.loads(manifest.read_text()) | {"files": hash_files(Path("1"))}))
-    run_day()
-    output = back_up(ordinal, 2)
-    assert (output.splitlines()[0].endswith("so this is a full backup"), count_compared(output)) == (True, 20)
 
 
 def test_files_are_copied_to_another_file_system(ordinal: Command, monkeypatch: pytest.MonkeyPatch) -> None:
