@@ -50,8 +50,8 @@ BASELINE_PARTS = (
     "ledger",
     "ingestion",
 )
-DEADLINE_S = 2_400
-"""For a part with the default number and size of rounds."""
+DEADLINE_S = 7_200
+"""For a part with the default number and size of rounds. The longest is `age`, which generates eight venues."""
 _PRODUCT = ("exchange", "gateway", "ordinal", "config", "constraints.txt")
 
 

@@ -117,7 +117,7 @@ async def back_up(trial: Trial) -> None:
 
     def run(*arguments: str) -> tuple[float, int]:
         """Return the CPU seconds and the bytes read of all commands so far."""
-        venue.output("backup", *arguments, "--port-base", str(venue.port_base))
+        venue.output("backup", *arguments, "--port-base", str(venue.port_base), timeout_s=PATIENCE_S)
         times = benchmark.cpu_times()
         return times.children_user + times.children_system, benchmark.io_counters().read_chars
 

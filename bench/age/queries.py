@@ -18,7 +18,7 @@ from typing import Any, NamedTuple
 import uvloop
 
 from bench.age import probe
-from bench.age.generator import wait_until_healthy
+from bench.age.generator import PATIENCE_S, wait_until_healthy
 from bench.age.trading import BUYER, FIRST_DAY_SESSION, SYMBOL, TradedVenue, generate_trading, trade_day
 from bench.age.usage import read_usage
 from bench.options import Options
@@ -74,7 +74,7 @@ class QueryTrial:
 
     def run(self, command: str, *arguments: str) -> str:
         """Run `ordinal COMMAND CONFIG ARGUMENTS --data DATA`, which must succeed, and return its output."""
-        return self.venue.output(command, *arguments, sources=self.probe_dir)
+        return self.venue.output(command, *arguments, sources=self.probe_dir, timeout_s=PATIENCE_S)
 
     def get(self, path: str, token: str = "demo") -> Any:
         """Return the JSON of `/api/v1/PATH`. The buyer's token is `acme`. Raises VenueError unless it succeeds."""

@@ -71,13 +71,17 @@ def select_venue_program(sources: Path | None = None) -> Sequence[str]:
 
 
 def ordinal(
-    *arguments: str, stdin: str | None = None, sources: Path | None = None, cwd: Path | None = None
+    *arguments: str,
+    stdin: str | None = None,
+    sources: Path | None = None,
+    cwd: Path | None = None,
+    timeout_s: float = DEADLINE_S,
 ) -> subprocess.CompletedProcess[str]:
     """Run `ordinal` to completion."""
     if server := find_command_server(sources):
-        return server.run([ORDINAL, *arguments], stdin or "", cwd or Path.cwd(), DEADLINE_S)
+        return server.run([ORDINAL, *arguments], stdin or "", cwd or Path.cwd(), timeout_s)
     return subprocess.run(
-        [ORDINAL, *arguments], input=stdin, capture_output=True, text=True, timeout=DEADLINE_S, check=False,
+        [ORDINAL, *arguments], input=stdin, capture_output=True, text=True, timeout=timeout_s, check=False,
         env=environment(sources), cwd=cwd,
     )  # fmt: skip
 
