@@ -42,7 +42,7 @@ def without_processes(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(tasks, "FIRST_WAIT_REPORT_S", 0.01)
     monkeypatch.setattr(supervision, "ChildProcess", IdleChild)
     monkeypatch.setattr("ordinal.supervisor.node.check_ports_free", lambda *_, **__: None)
-    monkeypatch.setattr("ordinal.supervisor.node.hide_routine_events", lambda _: None)
+    monkeypatch.setattr("ordinal.supervisor.node.hide_routine_events", lambda is_hidden: None)
     monkeypatch.setattr(slow_start, "log", slow_start.logger())  # one that has not cached an earlier configuration
     monkeypatch.setattr(threading, "excepthook", threading.excepthook)
 
