@@ -865,7 +865,7 @@ async def test_contract_is_listed_sold_short_and_settled(
 async def test_new_contract_shows_the_venue_s_defaults_and_can_override_them(page: Page, traded: TradedVenue) -> None:
     apply = partial(page.request.post, f"{traded.url}/api/v1/admin/apply", headers={"Authorization": "Bearer demo"})
     defaults = {"price_protection": "10%", "fee_basis": "symmetric", "min_settlement_delay_s": 600}
-    assert (await apply(data={"instrument_defaults": defaults})).ok
+    assert (await apply(data={"instrument_defaults": defaults, "confirm": True})).ok
     await sign_in(page, traded, "operator", "operator")
     await expect(page.locator("tr", has_text="ALFA")).to_be_visible()
     await page.get_by_role("button", name="Add instrument").click()
