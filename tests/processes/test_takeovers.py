@@ -12,7 +12,7 @@ from tests.kit.configs import write_demo
 from tests.kit.fix_client import FixClient, framed, numbers, values
 from tests.kit.macos import needs_linux
 from tests.kit.running_venue import RunningVenue, running_venue
-from tests.kit.waiting import DEADLINE_S
+from tests.kit.waiting import DEADLINE_S, wait_until
 
 pytestmark = pytest.mark.long
 
@@ -29,16 +29,21 @@ SEPARATE_PORT_GATEWAY = SECOND_GATEWAY.replace("9001", "9003")
 
 def gateway_of(venue: RunningVenue, session: str) -> str:
     """Return the gateway of a session's latest logon."""
-    return [event for event in venue.events() if event["event"] == "logged on" and event["session"] == session][-1][
-        "process"
-    ]
+    return list_gateways(venue, session)[-1]
+
+
+def list_gateways(venue: RunningVenue, session: str) -> list[str]:
+    """Return the gateway of each logon of a session."""
+    return [each["process"] for each in venue.events() if each["event"] == "logged on" and each["session"] == session]
 
 
 async def log_on(venue: RunningVenue, session: str, number: int = 1) -> FixClient:
     """Log on with MsgSeqNum `number`, leaving the reply unread."""
+    earlier = len(list_gateways(venue, session))
     client = await FixClient.connect(venue.order_entry_port, session, number)
     await client.log_on()
     await client.first_frame()
+    wait_until(lambda: len(list_gateways(venue, session)) > earlier)  # the log line can follow the reply
     return client
 
 
