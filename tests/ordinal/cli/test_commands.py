@@ -254,9 +254,9 @@ def test_tail_last_shows_the_latest_records(venue: RunningVenue) -> None:
         return [json.loads(line)["position"] for line in done.stdout.splitlines()]
 
     refdata = positions("--stream", "refdata")
-    assert len(refdata) == 18
+    assert len(refdata) == 19
     assert positions("--stream", "refdata", "--last", "3") == refdata[-3:]
-    assert positions("--stream", "refdata", "--last", "19") == refdata
+    assert positions("--stream", "refdata", "--last", "20") == refdata
     assert positions("--stream", "refdata", "--last", "16", "--from", str(refdata[5])) == refdata[5:]
     assert positions("--last", "3", "--to", "9") == [6, 7, 8]
     assert positions("--last", "3", "--to", "9", "--follow") == [6, 7, 8]
