@@ -4,11 +4,14 @@ import asyncio
 import json
 import os
 import re
+import signal
 from collections.abc import Callable
+from contextlib import suppress
 from decimal import Decimal
 from itertools import chain
 
 import aiohttp
+import psutil
 import pytest
 
 from docs.generators.http_pages import http_pages
@@ -649,27 +652,21 @@ async def test_statement_of_a_past_day_may_take_longer_than_an_order(
 ) -> None:
     await acme.expect("POST", "orders", build_order("buy"))
     await bolt.expect("POST", "orders", build_order("sell"))
-    # The child that replays the log first reads this file. As a pipe, it delays the child as a busy machine would.
-    config = venue.data / "run" / f"{venue.find('monitor')}.json"
-    original = config.rename(config.with_suffix(".original"))
-    os.mkfifo(config)
+    # This starts the child that replays the log, which the venue keeps. Suspended, it is as slow as on a busy machine.
+    await bolt.expect("GET", "statement", last_day="2000-01-01")
+    children = psutil.Process(venue.pids()[venue.find("monitor")]).children()
 
-    def release_child() -> bool:
-        try:
-            pipe = os.open(config, os.O_WRONLY | os.O_NONBLOCK)
-        except OSError:  # the child has not opened it yet
-            return False
-        os.set_blocking(pipe, True)
-        with os.fdopen(pipe, "wb") as file:
-            file.write(original.read_bytes())
-        return True
+    def signal_children(number: int) -> None:
+        for child in children:
+            with suppress(psutil.NoSuchProcess):
+                child.send_signal(number)
 
+    signal_children(signal.SIGSTOP)
     try:
         request = asyncio.create_task(bolt.call("GET", "statement", last_day="2001-01-01"))
         await asyncio.wait([request], timeout=MEMBER_REQUEST_TIMEOUT_S + 1)
         assert not request.done(), request.result()
-        await until(release_child)
     finally:
-        original.replace(config)
+        signal_children(signal.SIGCONT)
     status, statement = await request
     assert (status, statement["entries"]) == (200, [])
