@@ -94,7 +94,7 @@ def main() -> None:
     acceptor.start()
     print("ready", flush=True)
     sys.stdin.read()
-    acceptor.stop(grace_s=True)
+    acceptor.stop(force=True)
 
 
 if __name__ == "__main__":
