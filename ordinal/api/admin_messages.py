@@ -6,7 +6,7 @@ from typing import Annotated, Any, Literal, NamedTuple
 
 from msgspec import UNSET, Meta, Struct, UnsetType, field
 
-from ordinal.api.schemas import Request, matching
+from ordinal.api.schemas import Request
 from ordinal.exchange.records.trading.entities import (
     MAX_SETTLEMENT_DELAY_S,
     Account,
@@ -20,6 +20,7 @@ from ordinal.exchange.records.trading.entities import (
     Token,
 )
 from ordinal.exchange.records.trading.operator_commands import MAX_AUCTION_S
+from ordinal.runtime.patterns import matching
 from ordinal.runtime.times import UtcNs
 
 PREFIX = "/api/v1/admin"

@@ -7,7 +7,8 @@ from typing import Annotated, Literal
 from msgspec import UNSET, Meta, UnsetType
 
 from ordinal.api.public_messages import Side
-from ordinal.api.schemas import Request, Response, matching
+from ordinal.api.schemas import Request, Response
+from ordinal.runtime.patterns import matching
 
 STREAM_PATH = "/api/v1/member/stream"
 JOIN_PATH = "/api/v1/join"

@@ -31,8 +31,3 @@ class Response(msgspec.Struct, frozen=True, gc=False):
     # pandas makes a column of each field of a dataclass, but does not know structs.
     __dataclass_fields__ = _DataclassAttribute()
     __dataclass_params__ = _DataclassAttribute()
-
-
-def matching(pattern: str, description: str | None = None) -> msgspec.Meta:
-    """Return the constraint that a whole text matches `pattern`. In Python, `$` alone would allow a final newline."""
-    return msgspec.Meta(pattern=f"^(?:{pattern})$(?!\\n)", description=description)

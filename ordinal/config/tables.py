@@ -5,7 +5,6 @@ from typing import TYPE_CHECKING, Annotated, Literal
 import msgspec
 from msgspec import Meta
 
-from ordinal.api.schemas import matching
 from ordinal.config.ports import NODE_PORTS, PORTS
 from ordinal.exchange.records.platform.projection import ProjectionEntry
 from ordinal.exchange.records.tables import Table
@@ -20,6 +19,7 @@ from ordinal.exchange.records.trading.entities import (
     TimeZone,
     Token,
 )
+from ordinal.runtime.patterns import matching
 
 DEFAULT_PORT_BASE = 9000
 MAX_PORT_BASE = 65000

@@ -8,9 +8,9 @@ from typing import Annotated, Any, Literal, TypeVar
 
 from msgspec import Meta
 
-from ordinal.api.schemas import matching
 from ordinal.errors import ConfigErrors, UsageError
 from ordinal.exchange.records.tables import InvalidKeysError, Problem, Table, not_allowed, read_table
+from ordinal.runtime.patterns import matching
 from ordinal.runtime.reasons import reason_of
 
 CURRENCY = "USD"

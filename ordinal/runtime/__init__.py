@@ -1,1 +1,1 @@
-"""What any process needs from its environment: times, tasks, files and output. It imports no other package."""
+"""What any process needs: times, tasks, files, output and text patterns. It imports no other package."""

@@ -9,7 +9,6 @@ from typing import Annotated
 from msgspec import Struct
 
 from ordinal.api.errors import ApiError
-from ordinal.api.schemas import matching
 from ordinal.exchange.matching.order_types import ACCEPTED
 from ordinal.exchange.record_text import price_text
 from ordinal.exchange.records.tables import ACCEPTS_INTEGER, Problem, Table, not_allowed
@@ -22,6 +21,7 @@ from ordinal.gateway.order_entry.field_parsers import (
     InvalidTermError,
     UnitParser,
 )
+from ordinal.runtime.patterns import matching
 from ordinal.sandbox.orders.instruments import Description, Use, parse_name
 from ordinal.sandbox.orders.quotes import QUOTE_SIZE, build_order, build_withdrawal
 from ordinal.sandbox.venue import SandboxVenue

@@ -11,7 +11,7 @@ from msgspec import Meta, Struct, field
 from ordinal.api.admin_messages import Keys
 from ordinal.api.errors import ApiError
 from ordinal.api.sandbox_paths import PREFIX
-from ordinal.api.schemas import Request, matching
+from ordinal.api.schemas import Request
 from ordinal.config.entity_checks import Entities
 from ordinal.exchange.records.codec import DECODE_ERRORS
 from ordinal.exchange.records.tables import InvalidKeysError, Table, read_table
@@ -21,6 +21,7 @@ from ordinal.exchange.records.trading.order_entry import (
 )
 from ordinal.gateway.fix.dictionary.tags import Tag
 from ordinal.http.routes import ANYONE, Route
+from ordinal.runtime.patterns import matching
 from ordinal.runtime.reasons import reason_of
 from ordinal.sandbox import house
 from ordinal.sandbox.orders.amounts import format_amount

@@ -25,6 +25,7 @@ _SOURCES = (
     "api/*.py",
     "client/*.py",
     "runtime/__init__.py",
+    "runtime/patterns.py",
     "runtime/reasons.py",
     "runtime/tasks.py",
 )

@@ -54,7 +54,7 @@ def test_a_hot_process_imports_no_cli_validation_or_http_library(entry: str) -> 
     banned = CLI_AND_CONFIG_LIBRARIES | {"aiohttp", "prometheus_client", "argon2"}
     loaded = packages_loaded_by(entry)
     assert banned & loaded == set()
-    assert {name.split(".")[1] for name in loaded if name.startswith("ordinal.")} <= {"api", "exchange", "runtime"}
+    assert {name.split(".")[1] for name in loaded if name.startswith("ordinal.")} <= {"exchange", "runtime"}
 
 
 @pytest.mark.parametrize(

@@ -14,9 +14,9 @@ from typing import Annotated, Literal, get_args
 
 from msgspec import Meta, structs
 
-from ordinal.api.schemas import matching
 from ordinal.exchange.records.codec import MAX_INT, MAX_SCALE, decimal_text
 from ordinal.exchange.records.tables import ACCEPTS_DATE_TIME, ACCEPTS_INTEGER, Problem, Table, list_keys, not_allowed
+from ordinal.runtime.patterns import matching
 from ordinal.runtime.times import DAY_S, MICROSECOND_NS, SECOND_NS, UtcNs
 
 Units = tuple[int, int, int, int]

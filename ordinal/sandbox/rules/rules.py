@@ -14,7 +14,6 @@ from typing import Annotated, Any, Literal, NamedTuple
 import msgspec
 from msgspec import Meta
 
-from ordinal.api.schemas import matching
 from ordinal.exchange.records.tables import (
     ACCEPTS_INTEGER,
     InvalidKeysError,
@@ -44,6 +43,7 @@ from ordinal.gateway.fix.dictionary.tags import (
 )
 from ordinal.gateway.market_data.requests import REQUEST_ID_TAGS
 from ordinal.gateway.messages.dictionary.echo import PATCH_TAG
+from ordinal.runtime.patterns import matching
 from ordinal.runtime.reasons import reason_of
 from ordinal.sandbox.rules.templates import TemplateError, check_placeholders, parse_template
 from ordinal.sandbox.wire import decode_text, to_wire_text

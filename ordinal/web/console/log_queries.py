@@ -6,8 +6,9 @@ from typing import Annotated
 
 from msgspec import Meta
 
-from ordinal.api.schemas import Request, matching
+from ordinal.api.schemas import Request
 from ordinal.exchange.hosting.process_config import ProcessConfig
+from ordinal.runtime.patterns import matching
 
 
 class TraceQuery(Request, frozen=True):

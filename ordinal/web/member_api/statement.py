@@ -15,7 +15,7 @@ from msgspec import Meta
 from ordinal.api.errors import ApiError
 from ordinal.api.ledger.responses import Booked, Entry, Transaction
 from ordinal.api.member_messages import STATEMENT_TRANSACTIONS, EntryKind, Statement, StatementEntry
-from ordinal.api.schemas import Request, matching
+from ordinal.api.schemas import Request
 from ordinal.api.time_limits import MEMBER_QUERY_TIMEOUT_S
 from ordinal.exchange.fair_queue import FairQueue
 from ordinal.exchange.record_text import to_datetime
@@ -25,6 +25,7 @@ from ordinal.exchange.records.trading.reference_data import CalendarSet
 from ordinal.exchange.reference.published_calendar import PublishedCalendar
 from ordinal.exchange.telemetry.log import logger
 from ordinal.http.child_query import QUERIES_PER_HOLDER, QueryRunner
+from ordinal.runtime.patterns import matching
 from ordinal.web.console.log_queries import BalancesQuery, CalendarQuery, answer_log_query
 from ordinal.web.ledger_api.statements import PastBalances
 from ordinal.web.member_api.presenter import as_number

@@ -1,0 +1,8 @@
+"""The constraint on a text field, which records, configs and HTTP messages share."""
+
+import msgspec
+
+
+def matching(pattern: str, description: str | None = None) -> msgspec.Meta:
+    """Return the constraint that a whole text matches `pattern`. In Python, `$` alone would allow a final newline."""
+    return msgspec.Meta(pattern=f"^(?:{pattern})$(?!\\n)", description=description)
