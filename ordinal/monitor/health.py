@@ -266,7 +266,8 @@ class HealthEvaluator:
     ) -> Iterator[Check]:
         """Name the disk of each sequencer or committer that makes no progress, and is blocked on that disk."""
         directories = {name: self._config.committers[name].directory for name, it in committers.items() if not it.alive}
-        for sequencer in (self._homes[name] for name, check in partitions.items() if not check.alive):
+        # A silent partition that has settled all its records lacks input, which is no fault of the disk.
+        for sequencer in (self._homes[name] for name, it in partitions.items() if not (it.alive or it.caught_up)):
             directories[sequencer] = str(locate_sequencer(Path(self._config.data_dir), sequencer, self._homes[COMMAND]))
         for supervisor in select_statuses(polled, NodeStatus).values():
             for name in sorted(directories.keys() & supervisor.disk_waits):

@@ -486,6 +486,18 @@ def test_disk_is_named_only_if_a_sequencer_that_waits_for_it_makes_no_progress()
     assert (health.status, health.checks[0].name, health.checks[0].reason) == ("failed", "sequencer disk", reason)
 
 
+@pytest.mark.parametrize(("settled", "first_check"), [(30, "sym-1"), (29, "sequencer disk")])
+def test_disk_of_a_silent_partition_is_named_only_if_records_wait_for_it(settled: int, first_check: str) -> None:
+    """An activation stops the clocks, and the supervisor may then see the sequencer in a normal sync."""
+
+    def stop_ticks(results: Round, now: float) -> None:
+        results[NODE] = PollResult(NodeStatus([], disk_waits=["sequencer"], ready=True), "", now)
+        results["sequencer"].status.partitions[0].levels = {"sequenced": 30, "committed:1": settled}
+
+    health = evaluate_with(stop_ticks)
+    assert (health.status, unhealthy(health)[0].name) == ("failed", first_check)
+
+
 def test_health_warns_before_members_have_used_up_the_streams() -> None:
     evaluator = HealthEvaluator(monitor_config())
     evaluator.member_streams = {"user-1": 85_500, "user-2": 85_499}
