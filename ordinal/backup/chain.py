@@ -6,14 +6,14 @@ or has been archived, are compared with the previous backup. New records are rep
 
 A file's times only select what is read again. If they mislead, the new backup still gets the audited file.
 
-Some events force an audit to trust the venue, such as a new decoder version or records that were removed too early.
+Some events force an audit to trust the venue, such as a decoder with other rules or records removed too early.
 Each has an honest cause, so the backup is completed. A forger can also stage each, so none may pass as a success:
 the command exits with 4 on that day, and every later backup repeats the line.
 """
 
 import os
 import zlib
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
@@ -192,11 +192,8 @@ def audit_next_backup(
     else:
         report = _continue_audit(venue, backup, start, progress, jobs)
         scope = f"; it continues the audit of {previous.directory}, which it trusts for earlier records"
-        not_proved = [line for line in map(str, report.unproved) if line not in earlier.not_proved]
-    reasons = [
-        *_describe_other_versions(venue, backup, log, start),
-        *(f"{path}: has old records that the previous backup lacks; audit this backup" for path in uncompared),
-    ]
+        not_proved = [*map(str, report.unproved)]  # even a known range, which new records may have changed
+    reasons = [f"{path}: has old records that the previous backup lacks; audit this backup" for path in uncompared]
     if gaps:
         problem = f"new records of {', '.join(sorted(gaps))} were removed or lost before {backup} was taken"
         reasons.append(f"{problem}; take backups more often than limits.history_s")
@@ -204,7 +201,7 @@ def audit_next_backup(
         problem = f"{backup} lacks old records that {previous.directory} has"
         reasons.append(f'{problem}, although durability.history is "{venue.history}"; keep that backup')
     not_proved += (f"NOT PROVED: {reason}" for reason in reasons)
-    saved = SavedAudit(report.state, digests, earlier.not_proved + not_proved, earlier.count + 1)
+    saved = SavedAudit(report.state, digests, [*dict.fromkeys(earlier.not_proved + not_proved)], earlier.count + 1)
     return saved, BackupReport(_describe_audit(log, report, saved, scope), not_proved)
 
 
@@ -229,14 +226,6 @@ def _audit_alone(venue: Venue, backup: Path, log: History, jobs: int) -> AuditRe
         return audit_venue(venue, backup, None, ignore_progress, from_checkpoint=True, jobs=jobs)
     except HistoryRemovedError as error:
         raise CheckFailedError(f"a venue could not start from this backup: {error}; keep the previous one") from error
-
-
-def _describe_other_versions(venue: Venue, backup: Path, log: History, start: PreviousAudit) -> Iterator[str]:
-    for kind, partition in venue.decoder_pairs:
-        installed = venue.decoders[kind].factory(partition).version
-        for version in sorted(start.find_other_versions(log, kind, partition, installed)):
-            problem = f"{kind} of {partition}: the state of version {version} is trusted from {backup} on"
-            yield f"{problem}; check that you have changed this decoder's version since the backup before"
 
 
 def _describe_late_start(backup: Path) -> str:

@@ -65,17 +65,6 @@ class PreviousAudit(NamedTuple):
         yield from now.quarantined - before.quarantined
         yield from (added.first for added in now.version_ranges[len(before.version_ranges) :])
 
-    def find_other_versions(self, log: History, kind: str, partition: str, installed: str) -> set[str]:
-        """Return the other versions of a decoder through which new records could bring in an unverified state.
-
-        A replay cannot compare another version's checkpoints, and it trusts the one from which a version took over.
-        """
-        before, now = (logged_decisions(each, kind, partition).version_ranges for each in (self.log, log))
-        versions = {entry.version for entry in (*before[-1:], *now[len(before) :])} if now != before else set()
-        if not now or now[-1].version == installed:
-            versions |= {it.checkpoint_record.version for it in checkpoints_added(log, self.log, kind, partition)}
-        return versions - {installed}
-
 
 class JoinedHistory:
     """A `History` with the records of a previous audit's log, followed by the later ones of `log`."""

@@ -9,6 +9,10 @@ written record with no cause in the input is a mismatch. A backup's audit may co
 The installed code replays the output of every version. Equal bytes prove a range, whichever version wrote it. A
 mismatch in another version's output may be an intended change, so a full audit reports that range as not proved and
 continues from the checkpoint at which the next version took over.
+
+That checkpoint is compared too, by the replay that ends there. Another version may encode the same state differently,
+so the installed code restores a snapshot with another digest, and encodes it again. A state that still differs may also
+be an intended change. It is reported as not proved, and the replay goes on, so that it cannot hide any later output.
 """
 
 from collections import Counter, defaultdict, deque
@@ -33,7 +37,7 @@ from ordinal.exchange.decoding.checkpoints.restore import (
     restore_first_usable,
     sort_checkpoints,
 )
-from ordinal.exchange.decoding.checkpoints.stored_snapshot import digest_of_state, read_cut
+from ordinal.exchange.decoding.checkpoints.stored_snapshot import decompress_parts, digest_of_state, read_cut
 from ordinal.exchange.decoding.decisions import logged_decisions
 from ordinal.exchange.decoding.decoder import Decoder, DecoderSpec
 from ordinal.exchange.decoding.runner import Cut, DecoderCrashedError, apply_run, under_quarantine
@@ -78,7 +82,7 @@ class AuditedStream:
     equal: int = 0
     unwritten: int = 0
     other_versions: int = 0
-    """The number of checkpoints skipped because another version, whose snapshot format may differ, wrote them."""
+    """The number of checkpoints of other versions that were not compared, or did not match."""
 
 
 def format_audit_result(entry: AuditedStream) -> str:
@@ -134,7 +138,10 @@ class NotComparableError(CheckFailedError):
 
 
 class UnprovedRange(NamedTuple):
-    """Input from `first` to `end` (exclusive) for which the installed code does not reproduce `version`'s output."""
+    """Input from `first` to `end` (exclusive) for which the installed code does not reproduce `version`'s output.
+
+    With `is_checkpoint`, it reproduces the output, but not a checkpoint.
+    """
 
     decoder: str
     partition: str
@@ -142,12 +149,13 @@ class UnprovedRange(NamedTuple):
     end: int
     version: str
     reason: str
+    is_checkpoint: bool = False
 
     def __str__(self) -> str:
-        return (
-            f"NOT PROVED: {self.partition} positions {self.first} to {self.end - 1}: {self.reason}; "
-            f"run ordinal audit from a release with {self.decoder} version {self.version}"
-        )
+        remedy = f"run ordinal audit from a release with {self.decoder} version {self.version}"
+        if self.is_checkpoint:  # releases before 1.3 would pass it, if a version took over from it
+            remedy = f"no output explains that, so suspect tampering unless a release changed the {self.decoder} state"
+        return f"NOT PROVED: {self.partition} positions {self.first} to {self.end - 1}: {self.reason}; {remedy}"
 
 
 class AuditReport(NamedTuple):
@@ -333,6 +341,8 @@ class _Source:
         self.is_strict = from_checkpoint
         """Whether another version's output must match too: upgrade checks compare the installed code with it."""
         self.states: dict[str, AuditedStream] = {}
+        self._converted: dict[bytes, bytes] = {}
+        """The last result of `convert_digest`, which the other replica's checkpoint needs too."""
         find_nearest = partial(list_nearest, log, self.kind, name)
         if scope.previous is not None:
             candidates = self._find_continuation(scope.previous)
@@ -341,14 +351,44 @@ class _Source:
         starts = [restore_first_usable(log, make, candidates)]
         _, first_cut, _ = starts[0]
         takeovers = [] if from_checkpoint else [entry.first for entry in self.decisions.version_ranges[1:]]
-        starts += (restore_first_usable(log, make, find_nearest(first)) for first in takeovers if first > first_cut.end)
+        restored = (restore_first_usable(log, make, find_nearest(it)) for it in takeovers if it > first_cut.end)
+        # None may replace the first start, because no replay would lead to its state.
+        starts += ((decoder, cut, checkpoint) for decoder, cut, checkpoint in restored if cut.end > first_cut.end)
         self.replays: list[_Replay] = []
         following: Cut | None = None
         for decoder, begin, checkpoint in reversed(starts):
             if following is None or begin.end < following.end:
-                self.replays.insert(0, _Replay(self, decoder, begin, following, _anchor_at(checkpoint)))
+                is_foreign = checkpoint is not None and checkpoint.checkpoint_record.version != self.version
+                start = self._copy(decoder) if is_foreign and not from_checkpoint else decoder
+                self.replays.insert(0, _Replay(self, start, begin, following, _anchor_at(checkpoint)))
                 following = begin
         self.begin = self.replays[0].begin
+
+    def _copy(self, decoder: Decoder) -> Decoder:
+        """Keep only what a snapshot shows, which is what is compared. Restoring a forged one may leave more behind."""
+        copy = self.spec.factory(self.name)
+        copy.restore({part.name: part.encode() for part in decoder.snapshot()})
+        return copy
+
+    def convert_digest(self, checkpoint: LoggedCheckpoint) -> bytes | None:
+        """Return the digest of a checkpoint's state in the installed format, or None if it cannot be restored.
+
+        Raises LogError if the snapshot is removed or damaged.
+        """
+        named = checkpoint.checkpoint_record
+        if named.digest not in self._converted:
+            decoder, snapshots = self.spec.factory(self.name), LoggedSnapshots(self.log, checkpoint.snapshot_stream)
+            try:
+                decoder.restore(decompress_parts(snapshots.read_changed(named)))
+            except (ValueError, LookupError):
+                return None
+            self._converted = {named.digest: digest_of_state(decoder.snapshot(), {})}
+        return self._converted[named.digest]
+
+    def has_other_filter(self, version: str) -> bool:
+        """Return whether `version` is this projection with another filter, which is part of its state."""
+        own, other = (each.partition("+")[2] for each in (self.version, version))
+        return own not in ("", other)
 
     def _find_continuation(self, previous: PreviousAudit) -> Iterable[LoggedCheckpoint]:
         """Return the anchor, or earlier checkpoints if a new record refers to input before it."""
@@ -436,6 +476,7 @@ class _Replay:
         self.anchor = anchor
         """The last checkpoint that has matched in every respect, or else the one at `begin`."""
         self.unproved: UnprovedRange | None = None
+        self.unproved_checkpoint: UnprovedRange | None = None
 
     @property
     def _end(self) -> End:
@@ -515,7 +556,8 @@ class _Replay:
         runs = source.read_input(Position(first), end) if first < end else iter(())
         run = next(runs, None)
         due_below = source.scope.command_end if self._is_last else 0
-        passed = takewhile(lambda found: found.end < end or found.record.position < due_below, checkpoints)
+        last = end if self._is_takeover(end) else end - 1
+        passed = takewhile(lambda found: found.end <= last or found.record.position < due_below, checkpoints)
         try:
             for checkpoint in chain(passed, [None]):
                 stop = end if checkpoint is None else checkpoint.end
@@ -526,7 +568,7 @@ class _Replay:
                     yield True
                     run = next(runs, None) if is_whole else run.slice(count)
                 if checkpoint is not None:
-                    self._compare_state(checkpoint)
+                    self._check(checkpoint)
         except DecoderCrashedError as crash:
             yield True
             location = f"{source.name} position {crash.position} of {crash.stream}"
@@ -547,24 +589,63 @@ class _Replay:
                     if waiting is not None:
                         waiting.append((payload, cause))
 
-    def _compare_state(self, checkpoint: LoggedCheckpoint) -> None:
-        record, named = checkpoint
-        fresh = AuditedStream(COMMAND, record.stream, self._source.name, record.stream_position)
-        entry = self._source.states.setdefault(record.stream, fresh)
+    def _is_takeover(self, end: End) -> bool:
+        return self._following is not None and end == self._following.end
+
+    def _check(self, checkpoint: LoggedCheckpoint) -> None:
+        """Compare a checkpoint at the replay's position, and count it."""
+        source, record = self._source, checkpoint.record
+        fresh = AuditedStream(COMMAND, record.stream, source.name, record.stream_position)
+        entry = source.states.setdefault(record.stream, fresh)
         if checkpoint.end > self._end:
             raise self._reject(checkpoint, f"an input_end of at most {self._end}")
+        version, is_equal = self._find_version(checkpoint), True
+        if version == source.version:
+            self._compare_state(checkpoint, converts=False)
+        else:
+            is_equal = self._compare_other_version(checkpoint, version)
+        if checkpoint.end > self.begin.end or self is source.replays[0]:  # or else the previous replay counts it
+            entry.equal += is_equal
+            entry.other_versions += not is_equal
+
+    def _find_version(self, checkpoint: LoggedCheckpoint) -> str:
+        """Return the version that has computed a checkpoint's state."""
+        source, label = self._source, checkpoint.checkpoint_record.version
         # Any other label is no excuse, because a replica resumes from a checkpoint of any version.
-        if named.version != self._decoder.version and self._source.decisions.could_reach(named.version, checkpoint.end):
-            entry.other_versions += 1
-            return
+        if label != source.version and source.decisions.could_reach(label, checkpoint.end):
+            return label
+        if self._is_takeover(checkpoint.end):  # the next version may have saved the state that it took over
+            return source.decisions.version_at(checkpoint.end - 1) or source.version
+        return source.version
+
+    def _compare_other_version(self, checkpoint: LoggedCheckpoint, version: str) -> bool:
+        """Return whether another version's checkpoint was compared and has matched. Note the first mismatch."""
+        source = self._source
+        is_due = checkpoint.record.position < source.scope.command_end or self._is_takeover(checkpoint.end)
+        if source.is_strict or not is_due or source.has_other_filter(version):
+            return False
+        try:
+            self._compare_state(checkpoint, converts=True)
+        except DifferenceError as error:
+            self.unproved_checkpoint = self.unproved_checkpoint or UnprovedRange(
+                source.kind, source.name, self.begin.end, self._end, version, error.lines[0], is_checkpoint=True
+            )
+            return False
+        except LogError as error:
+            if error.retryable:
+                raise
+            return False  # no replay starts from a snapshot that cannot be read
+        return True
+
+    def _compare_state(self, checkpoint: LoggedCheckpoint, *, converts: bool) -> None:
+        record, named = checkpoint
         digest = digest_of_state(self._decoder.snapshot(), self._digest_cache)
-        if digest != named.digest:
+        if digest != named.digest and not (converts and digest == self._source.convert_digest(checkpoint)):
             raise DifferenceError(
                 record, COMMAND, self._source.name, encode(msgspec.structs.replace(named, digest=digest)), named.version
             )
         if record.position < self._source.scope.command_end and (cut := self._read_cut(checkpoint)) is not None:
             self._compare_cut(checkpoint, cut)
-        entry.equal += 1
 
     def _read_cut(self, checkpoint: LoggedCheckpoint) -> Cut | None:
         """Verify a checkpoint's snapshot, and return its cut. Return None if the snapshot is removed or damaged."""
@@ -731,7 +812,8 @@ class PartitionAudit:
     @property
     def unproved(self) -> list[UnprovedRange]:
         """The ranges of other versions that were not reproduced. Complete once `results` has been called."""
-        return [replay.unproved for source in self._sources for replay in source.replays if replay.unproved]
+        replays = (replay for source in self._sources for replay in source.replays)
+        return [found for replay in replays if (found := replay.unproved or replay.unproved_checkpoint)]
 
     @property
     def state(self) -> AuditedState:

@@ -30,9 +30,13 @@ def test_decoder_reproduces_the_output_of_release_1_0(name: str) -> None:
         if event == "snapshot":
             snapshots[position][part[0]] = content
 
+    from_start = [*run_decoder(make(), records)]
     for position, parts in snapshots.items():
         decoder = make()
         if parts:
             decoder.restore(parts)
+            # The audit relies on this to compare an old checkpoint with its replay.
+            expected = [event[-1] for event in from_start if event[:2] == ("snapshot", position)]
+            assert [part.encode() for part in decoder.snapshot()] == expected
         replayed = run_decoder(decoder, [record for record in records if record.position > position])
         assert select_outputs(replayed, position) == select_outputs(recorded, position)

@@ -132,6 +132,7 @@ def test_every_record_is_decoded_and_encoded_to_the_same_bytes(release: Path) ->
 def test_the_audit_reproduces_the_output_and_the_published_digests(release: Path) -> None:
     audit = ordinal("audit", str(release / "backup"), "--verify", str(release / "digests.txt"))
     assert audit.returncode == 0, audit.stdout + audit.stderr
+    assert [it for it in audit.stdout.splitlines() if "of other versions" in it and "/projection." not in it] == []
     assert select_lines(audit.stdout, "digest") == select_lines((release / "digests.txt").read_text(), "digest")
 
 

@@ -9,9 +9,12 @@ from ordinal.exchange.decoding.checkpoints.checkpointer import encode_in_process
 from ordinal.exchange.decoding.decoder import Decoder
 from ordinal.exchange.decoding.driver import DecoderDriver
 from ordinal.exchange.decoding.runner import CheckpointLimits
+from ordinal.exchange.hosting.engine import open_local_history
 from ordinal.exchange.matching.matcher import Matcher
 from ordinal.exchange.partitioners.user_partitioner import UserPartitioner
 from ordinal.exchange.records.codec import encode
+from ordinal.exchange.records.platform.checkpoints import Checkpoint, decode_checkpoint
+from ordinal.exchange.records.platform.decoder_commands import DecoderActivated
 from ordinal.exchange.records.trading.order_entry import OrderType, Side, TimeInForce
 from ordinal.exchange.streams.access import Access
 from ordinal.exchange.streams.api import COMMITTED_1
@@ -72,6 +75,14 @@ def run_day(
             await append(author, "session", "night", [b""])
 
     asyncio.run(run())
+
+
+def activate(version: str, position: int) -> tuple[str, str, bytes]:
+    return "command", "operator", encode(DecoderActivated("matcher", "sym-1", position, version, "", "ana", ""))
+
+
+def list_checkpoints() -> list[Checkpoint]:
+    return [decode_checkpoint(it.payload) for it in open_local_history(DATA).stream_records("command", CHECKPOINTS)]
 
 
 def _order(number: int) -> bytes:

@@ -19,8 +19,8 @@ from ordinal.exchange.hosting.engine import open_local_history
 from ordinal.exchange.hosting.local_storage import find_unaccepted_damage
 from ordinal.exchange.matching.matcher import Matcher
 from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.platform.checkpoints import Checkpoint, OutputEnd, decode_checkpoint
-from ordinal.exchange.records.platform.decoder_commands import DecoderActivated, PositionQuarantined
+from ordinal.exchange.records.platform.checkpoints import Checkpoint, OutputEnd
+from ordinal.exchange.records.platform.decoder_commands import PositionQuarantined
 from ordinal.exchange.records.positions import Outputs
 from ordinal.exchange.streams.local.protocol.block import HEADER_SIZE
 from ordinal.exchange.streams.local.storage.disk import DISK
@@ -36,7 +36,7 @@ from ordinal.exchange.streams.local.storage.segment import (
 )
 from ordinal.exchange.streams.retention import ARCHIVE, REMOVE
 from tests.kit.configs import write_demo
-from tests.ordinal.backup.days import CHECKPOINTS, DATA, apply_retention, run_day
+from tests.ordinal.backup.days import CHECKPOINTS, DATA, activate, apply_retention, list_checkpoints, run_day
 from tests.ordinal.history.audit.outsider import select_lines
 
 Command = Callable[[str], tuple[int, str]]
@@ -63,10 +63,6 @@ def ordinal(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.Capt
     return run
 
 
-def activate(version: str, position: int) -> tuple[str, str, bytes]:
-    return "command", "operator", encode(DecoderActivated("matcher", "sym-1", position, version, "", "ana", ""))
-
-
 def back_up(ordinal: Command, number: int, exit_code: int = 0) -> str:
     code, output = ordinal(f"backup {number} --previous {number - 1}")
     assert code == exit_code, output
@@ -75,10 +71,6 @@ def back_up(ordinal: Command, number: int, exit_code: int = 0) -> str:
 
 def count_compared(output: str) -> int:
     return int(re.findall(r"no difference in (\d+) records", output)[0])
-
-
-def list_checkpoints() -> list[Checkpoint]:
-    return [decode_checkpoint(it.payload) for it in open_local_history(DATA).stream_records("command", CHECKPOINTS)]
 
 
 def check_fails(ordinal: Command, number: int, error: str) -> None:
@@ -200,20 +192,20 @@ def test_replica_may_repeat_an_earlier_checkpoint(ordinal: Command) -> None:
     assert count_compared(back_up(ordinal, 3)) >= ONE_DAY
 
 
-@pytest.mark.parametrize("version", ["x", Matcher.version])
-def test_state_behind_a_forged_activation_is_not_proved(ordinal: Command, version: str) -> None:
+@pytest.mark.parametrize(("version", "exit_code"), [("x", 4), (Matcher.version, 1)])
+def test_state_behind_a_forged_activation_is_not_proved(ordinal: Command, version: str, exit_code: int) -> None:
     (first,) = list_checkpoints()
     run_day()
     last = list_checkpoints()[-1]
     end = last.input_end + 1
     write_checkpoints(replace(first, version=version, input_end=end, outputs=last.outputs))
     run_day(activate("x", end), activate(Matcher.version, end), orders=0)
-    assert "NOT PROVED: matcher of sym-1: the state of version x " in back_up(ordinal, 2, exit_code=4)
+    assert "a[2] differs from sym-1" in back_up(ordinal, 2, exit_code)
 
 
 def test_late_checkpoint_of_an_earlier_version_is_not_proved(ordinal: Command, monkeypatch: pytest.MonkeyPatch) -> None:
     upgrade(monkeypatch)
-    back_up(ordinal, 2, exit_code=4)
+    back_up(ordinal, 2)
     write_checkpoints(replace(list_checkpoints()[0], input_end=1))
     back_up(ordinal, 3, exit_code=4)
 
@@ -229,7 +221,7 @@ def test_chain_passes_an_upgrade_and_repeats_what_is_not_proved(
     run_day(matcher=ForgingMatcher)  # as the next version sees the rules of this one
     first, end = (checkpoint.input_end for checkpoint in list_checkpoints())
     upgrade(monkeypatch)
-    _, unproved = lines = sorted({*select_lines(back_up(ordinal, 2, exit_code=4), "NOT")})  # stderr repeats them
+    (unproved,) = lines = sorted({*select_lines(back_up(ordinal, 2, exit_code=4), "NOT")})  # stderr repeats them
     assert unproved.startswith(f"NOT PROVED: sym-1 positions {first} to {end - 1}: ")
     run_day()
     output = back_up(ordinal, 3)

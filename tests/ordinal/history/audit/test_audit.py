@@ -341,7 +341,18 @@ async def test_run_that_spans_an_upgrade_is_compared_with_both_replays(tmp_path:
     await write_upgrade(tmp_path, 0, 2)
     report = audit_venue(demo_venue(), tmp_path, "sym-1", lambda *_: None)
     assert report.streams[0] == AuditedStream("sym-1", "tape", "sym-1", equal=2)
-    assert report.unproved == [("matcher", "sym-1", 0, 11, "0", "sym-1 tape[1] is derived but was never written")]
+    reason = "sym-1 tape[1] is derived but was never written"
+    assert report.unproved == [("matcher", "sym-1", 0, 11, "0", reason, False)]
+
+
+@pytest.mark.parametrize("end", [0, 11])
+async def test_staged_change_of_version_does_not_bring_in_a_state(tmp_path: Path, end: int) -> None:
+    await sequence_three_orders(tmp_path)
+    await write_checkpoint(tmp_path, end, state_end=10, tape_end=2 if end else 0)
+    ranges = ((0, Matcher.version), (11, "0"), (11, Matcher.version))
+    versions = [encode(DecoderActivated("matcher", "sym-1", *entry, "", "ana", "")) for entry in ranges]
+    await write_log(tmp_path, [("command", "operator", None, versions)])
+    assert "checkpoints/matcher/sym-1/a[0] differs from sym-1" in difference(tmp_path)[0]
 
 
 async def test_a_mismatch_names_the_version_that_wrote_the_record(tmp_path: Path) -> None:
@@ -350,6 +361,6 @@ async def test_a_mismatch_names_the_version_that_wrote_the_record(tmp_path: Path
     mismatch = "sym-1 position 17: tape[0] differs from sym-1 (written by version {})"
     await activate_matcher(tmp_path, "0")
     report = audit_venue(demo_venue(), tmp_path, "sym-1", lambda *_: None)
-    assert report.unproved == [("matcher", "sym-1", 0, 18, "0", mismatch.format(0))]
+    assert report.unproved == [("matcher", "sym-1", 0, 18, "0", mismatch.format(0), False)]
     await activate_matcher(tmp_path, "0", Matcher.version)
     assert difference(tmp_path)[0] == mismatch.format(Matcher.version)
