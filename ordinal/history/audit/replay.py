@@ -604,9 +604,12 @@ class _Replay:
             self._compare_state(checkpoint, converts=False)
         else:
             is_equal = self._compare_other_version(checkpoint, version)
-        if checkpoint.end > self.begin.end or self is source.replays[0]:  # or else the previous replay counts it
-            entry.equal += is_equal
-            entry.other_versions += not is_equal
+        if checkpoint.end <= self.begin.end and self is not source.replays[0]:
+            return  # the previous replay counts it
+        if is_equal:
+            entry.equal += 1
+        else:
+            entry.other_versions += 1
 
     def _find_version(self, checkpoint: LoggedCheckpoint) -> str:
         """Return the version that has computed a checkpoint's state."""

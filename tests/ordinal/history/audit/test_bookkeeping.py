@@ -9,15 +9,18 @@ from msgspec.structs import replace
 from ordinal.config.loader import load_venue
 from ordinal.exchange.hosting.engine import open_local_history
 from ordinal.exchange.ledger.state import LedgerState
+from ordinal.exchange.ledger.transactor.transactor import Transactor
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.ledger.operations import Deposit
 from ordinal.exchange.records.ledger.transactions import Status
+from ordinal.exchange.records.platform.decoder_commands import DecoderActivated
 from ordinal.history.audit.bookkeeping import BookkeepingAudit, BookkeepingError
 from ordinal.history.audit.continuation import PreviousAudit
 from ordinal.history.audit.replay import DifferenceError, audit_venue, format_audit_result
 from tests.exchange.ledger.service.harness import funded_venue
 from tests.kit.clearing_partition import funded
-from tests.kit.configs import LEDGER
+from tests.kit.configs import LEDGER, demo_venue
+from tests.kit.logs import write_log
 
 
 @pytest.mark.parametrize(
@@ -87,3 +90,17 @@ async def test_continued_audit_does_not_take_balances_from_a_checkpoint(
         await venue.submit(Deposit("alice", "USD", 2))
     with pytest.raises(DifferenceError, match="a total of 10003 for 'alice' in 'USD', not 2"):
         audit_venue(config, tmp_path, None, lambda *_: None, previous=previous)
+
+
+async def test_balance_that_changes_in_an_upgrade_is_found(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    with monkeypatch.context() as old_release:
+        old_release.setattr(Transactor, "version", "old")
+        lose_a_balance(old_release)
+        async with funded_venue(tmp_path) as venue:
+            await venue.submit(Deposit("alice", "USD", 1))
+            await venue.checkpoint()
+    ranges = (0, "old"), (open_local_history(tmp_path).partitions["clearing"].end, Transactor.version)
+    versions = [encode(DecoderActivated("transactor", "clearing", *entry, "", "ana", "")) for entry in ranges]
+    await write_log(tmp_path, [("command", "operator", None, versions)], clearing=True)
+    report = audit_venue(demo_venue(clearing=True), tmp_path, "clearing", lambda *_: None)
+    assert [(it.decoder, it.version, it.is_checkpoint) for it in report.unproved] == [("transactor", "old", True)]
