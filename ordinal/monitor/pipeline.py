@@ -19,6 +19,7 @@ from ordinal.exchange.hosting.polling import (
     PollResult,
     list_indexers,
     list_nodes,
+    list_statuses,
     select_indexer,
     select_statuses,
 )
@@ -28,6 +29,7 @@ from ordinal.exchange.records.partitions import PartitionKind
 from ordinal.exchange.telemetry.status import (
     FAILED,
     OK,
+    DecoderHostStatus,
     GatewayStatus,
     Health,
     IndexerStatus,
@@ -38,11 +40,14 @@ from ordinal.exchange.telemetry.status import (
     SequencerStatus,
     find_part,
 )
-from ordinal.monitor.health import find_decoder_status
+from ordinal.monitor import safe_mode
+from ordinal.monitor.health import find_decoder_status, read_clock
+from ordinal.monitor.market_state import list_active_switches
 from ordinal.runtime.times import SECOND_NS, UtcNs
 
 KEPT_EVENTS = 50
 Severity = Literal["info", "warning", "error"]
+StopReason = Literal["stalled", "clock_not_accepted", "kill_switch", "safe_mode"]
 
 _RATE_SAMPLES = 5
 """Polls over which a rate is averaged."""
@@ -179,6 +184,7 @@ class Stage(Struct, frozen=True):
 class Pipeline(Struct, frozen=True, omit_defaults=True):
     """The state of the venue at the latest poll. `problems` has the reason of every failing health check, by name.
 
+    `stopped` has the symbol partitions that reject every new order, whatever an instrument's phase, with the reason.
     Only a cluster has `nodes` and `leaders`: by partition, the NATS server that leads it, or null if none is reachable.
     """
 
@@ -191,6 +197,7 @@ class Pipeline(Struct, frozen=True, omit_defaults=True):
     events: list[Event]
     nodes: list[NodeRow] = []
     leaders: dict[str, str | None] = {}
+    stopped: dict[str, StopReason] = {}
 
 
 class _Reader(NamedTuple):
@@ -246,7 +253,29 @@ class PipelineObserver:
             events=events,
             nodes=nodes,
             leaders=leaders,
+            stopped=_find_stopped(config, polled, is_in_safe_mode=safe_mode.CHECK in problems),
         )
+
+
+def _find_stopped(
+    config: ProcessConfig, polled: Mapping[str, PollResult], *, is_in_safe_mode: bool
+) -> dict[str, StopReason]:
+    """Return why symbol partitions reject every new order. The reasons have the precedence of their rejects."""
+    gateways = [it for it in list_statuses(polled, GatewayStatus) if "order_entry" in it.purposes]
+    clocks = [it for status in list_statuses(polled, SequencerStatus) for it in status.partitions]
+    clocks += (it for status in list_statuses(polled, IndexerStatus) for it in status.partitions)
+    switches = list_active_switches(list_statuses(polled, DecoderHostStatus))
+    stopped: dict[str, StopReason] = {}
+    for partition in PartitionKind.SYMBOL.select(home.name for home in config.partitions):
+        if gateways and all(partition in it.stalled_partitions for it in gateways):
+            stopped[partition] = "stalled"
+        elif any(it.name == partition and read_clock(it).is_behind for it in clocks):
+            stopped[partition] = "clock_not_accepted"
+        elif any(it.partition == partition and it.scope == "venue" for it in switches):
+            stopped[partition] = "kill_switch"
+        elif is_in_safe_mode:
+            stopped[partition] = "safe_mode"
+    return stopped
 
 
 class _StageBuilder:

@@ -11,11 +11,12 @@ from ordinal.config.process_plan import plan_processes
 from ordinal.exchange.hosting.polling import NOT_POLLED, PollResult
 from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.hosting.status_client import NODE
-from ordinal.exchange.telemetry.status import ChildStatus, NodeStatus, ProcessState
+from ordinal.exchange.telemetry.status import Check, ChildStatus, Health, KillSwitchStatus, NodeStatus, ProcessState
 from ordinal.monitor.health import HealthEvaluator
 from ordinal.monitor.pipeline import Component, Pipeline, PipelineObserver
+from ordinal.runtime.times import DAY_NS
 from tests.kit.configs import CLEARING_DEMO, LEDGER, PROJECTIONS, write_demo
-from tests.ordinal.monitor.demo_status import ACME_SESSION, monitor_config, round_at
+from tests.ordinal.monitor.demo_status import ACME_SESSION, monitor_config, round_at, sequencer_status
 
 DOWN = PollResult(None, "is not running", 0.0)
 
@@ -139,3 +140,24 @@ def test_without_a_supervisor_a_new_start_time_is_a_restart() -> None:
         "health is ok",
     ]
     assert {row.name: row.restarts for row in pipeline.processes if row.restarts} == {"matcher-a": 1}
+
+
+def test_partitions_that_reject_every_order_are_listed_with_the_reason() -> None:
+    def kill(scope: str) -> dict[str, dict[str, object]]:
+        switches = [KillSwitchStatus(scope, "", "sym-1", "user:ada", "drill")]
+        return {name: {"kill_switches": switches} for name in ("matcher-a", "matcher-b")}
+
+    def step_clock(days: int) -> dict[str, dict[str, object]]:
+        times = {"venue_time": 100 * DAY_NS, "system_time": (100 + days) * DAY_NS}
+        return {"sequencer": {"partitions": [replace(it, **times) for it in sequencer_status(10).partitions]}}
+
+    rounds = Rounds(monitor_config())
+    stall = {name: {"stalled_partitions": ["sym-1"]} for name in round_at(0) if name.startswith("gateway")}
+    assert rounds.advance(kill("participant") | step_clock(-8)).stopped == {}
+    assert rounds.advance(kill("venue")).stopped == {"sym-1": "kill_switch"}
+    assert rounds.advance(kill("venue") | step_clock(8)).stopped["sym-1"] == "clock_not_accepted"
+    assert rounds.advance(kill("venue") | stall).stopped == {"sym-1": "stalled"}
+    in_safe_mode = Health(
+        "degraded", (*rounds.evaluator.evaluate(round_at(5), 5).checks, Check.from_fault("safe mode", "on"))
+    )
+    assert rounds.observer.observe(round_at(5), in_safe_mode, datetime.now(UTC)).stopped["sym-1"] == "safe_mode"

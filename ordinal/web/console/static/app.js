@@ -3,6 +3,7 @@
 // A route is #/VIEW?QUERY. A view is a function of (root, query, signal) that stops its work when the signal aborts.
 
 import { get, memberToken, operatorToken, poll, signIn } from "./api.js";
+import { setStopReasons } from "./contract.js";
 import { el, patch } from "./dom.js";
 import { timeOfDay, toLabel } from "./format.js";
 import { guardRowButtons } from "./reading.js";
@@ -95,6 +96,7 @@ async function refreshHeader() {
   const link = document.querySelector('nav a[href="#/sandbox"]');
   if (pipeline.venue.split(".")[0] === "sandbox" && link.hidden) link.hidden = !(await fetch("api/v1/sandbox")).ok;
   document.getElementById("safe-mode").hidden = !pipeline.problems["safe mode"];
+  setStopReasons(pipeline.stopped);
   showConnection(healthStatus(pipeline.health), false);
 }
 

@@ -1,13 +1,23 @@
 // A contract's terms and result, and the cash that an order in it needs (docs/reference/rules.md).
 
 import { el } from "./dom.js";
-import { dateAndTime, decimalsOf, grouped, localTime } from "./format.js";
+import { dateAndTime, decimalsOf, grouped, localTime, toLabel } from "./format.js";
 import { facts, phaseStatus, status } from "./widgets.js";
 
-/** An instrument's result or, while it has none, its trading phase. */
-export function instrumentStatus({ status: phase, announced_price, settlement_price }) {
+const PHASES_WITHOUT_ORDERS = ["halted", "closed", "delisted"];
+let stopReasons = {};
+
+/** Note why partitions reject every new order. A phase does not show that, because it stays as it was. */
+export function setStopReasons(byPartition = {}) {
+  stopReasons = byPartition;
+}
+
+/** An instrument's result or, while it has none, what has stopped its partition, or else its trading phase. */
+export function instrumentStatus({ status: phase, partition, announced_price, settlement_price }) {
   if (settlement_price != null) return status("idle", "Settled");
-  return announced_price != null ? status("warning", "Result announced") : phaseStatus(phase);
+  if (announced_price != null) return status("warning", "Result announced");
+  const reason = stopReasons[partition];
+  return reason && !PHASES_WITHOUT_ORDERS.includes(phase) ? status("error", toLabel(reason)) : phaseStatus(phase);
 }
 
 /** A time in the user's time zone. */

@@ -1056,6 +1056,29 @@ async def test_each_role_is_offered_only_what_it_may_do(page: Page, tmp_path: Pa
         await page.close()  # before the venue stops
 
 
+async def test_no_instrument_is_shown_as_trading_under_the_venues_kill_switch(page: Page, tmp_path: Path) -> None:
+    with running_venue(
+        tmp_path / "data", write_demo(tmp_path, market_data=True, layout="single", clearing=True)
+    ) as venue:
+        url = f"http://{venue.host}:{venue.http_port}"
+        await page.goto(f"{url}/#/market?symbol=ALFA")
+        await expect(page.locator(".quote .status")).to_have_text("●Trading")
+        async with connect_admin(url, "demo") as staff:
+            await staff.set_kill_switch("venue")
+        await expect(page.locator(".quote .status")).to_have_text("■Kill switch")
+        await expect(page.locator(".instrument .status")).to_have_text(["■Kill switch"] * 4)
+
+        await page.goto(f"{url}/#/operator")
+        await page.locator(".token input").fill("demo")
+        await page.keyboard.press("Enter")
+        await confirm(page, "Halt ALFA")
+        statuses = page.locator(".listing tbody .status")
+        await expect(statuses).to_have_text(["■Halted", *["■Kill switch"] * 3])
+        await confirm(page, "Lift venue")
+        await expect(statuses).to_have_text(["■Halted", *["●Trading"] * 3])
+        await page.close()  # before the venue stops
+
+
 async def test_operator_allows_an_overdraft_and_sees_the_member_blocked(
     page: Page, tmp_path: Path, failed_requests: list[str]
 ) -> None:

@@ -172,6 +172,7 @@ class MarketScreen {
     if (chosenSymbol === null) await this.#lookForActivity(signal);
     // The feed does not carry the settings, such as the description.
     this.#instrument = instruments.find(({ symbol }) => symbol === this.#instrument.symbol) ?? this.#instrument;
+    patch(this.#parts.quote, quote(this.#current)); // nor does it report that the partition has stopped
     return { total, content: this.#listRows() };
   }
 
