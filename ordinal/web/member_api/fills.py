@@ -12,7 +12,8 @@ from ordinal.web.member_api.reports import BATCH_RECORDS, MemberReports, Positio
 
 MEMBER_FILL_SEARCH = 10_000
 """The reports that one request for fills examines. Its page then ends, even if it is not full."""
-_REPORTS_PER_REQUEST = 25
+REPORTS_PER_REQUEST = 25
+"""The examined reports that count as one request towards the rate limit."""
 
 _TakeTurn = Callable[[], AbstractAsyncContextManager[None]]
 
@@ -37,7 +38,7 @@ async def read_fills(
                 batches[name] = await _read_before(reports, reports.streams[name], position, take_turn)
                 is_removed = is_removed or not batches[name]
                 positions[name] = position if batches[name] else 0
-                charge(len(batches[name]) // _REPORTS_PER_REQUEST)
+                charge(len(batches[name]) // REPORTS_PER_REQUEST)
         unread = [name for name, batch in batches.items() if batch]
         if not unread or len(fills) == limit:
             break

@@ -68,7 +68,7 @@ class TokenAccess:
             limit = f"more than {MEMBER_REQUESTS_PER_S} requests in a second"
             raise ApiError("overloaded", f"token {self.token.name} has made {limit}; retry later")
         self._allowance.charge(cost, now)
-        return OrderDesk(self.reports, self.session, self._attempts)
+        return OrderDesk(self.reports, self.session, self._attempts, self.charge)
 
     def charge(self, cost: int) -> None:
         """Count work that a request has caused as `cost` further requests."""

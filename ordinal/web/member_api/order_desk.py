@@ -14,6 +14,7 @@ from ordinal.exchange.records.trading.order_entry import NO_ORDER, OrderAttribut
 from ordinal.exchange.records.trading.reject_reasons import ADMISSION_REJECTS, Reject, RejectReason
 from ordinal.gateway.fix.codec.messages import Message
 from ordinal.web.member_api import requests
+from ordinal.web.member_api.old_orders import find_last_report
 from ordinal.web.member_api.order_terms import (
     check_amendment,
     check_change,
@@ -70,13 +71,17 @@ class _ChangeInDoubt(NamedTuple):
 class OrderDesk:
     """Serves one request, which `run` limits in time. `attempts` are the participant's, by ClOrdID.
 
+    `charge` gets the cost of a search of the log, in requests.
     The methods raise ApiError. For a reject by the venue, its code is the reason, such as INSTRUMENT_HALTED.
     """
 
-    def __init__(self, reports: MemberReports, session: TokenSession, attempts: dict[str, Attempt]) -> None:
+    def __init__(
+        self, reports: MemberReports, session: TokenSession, attempts: dict[str, Attempt], charge: Callable[[int], None]
+    ) -> None:
         self.reports = reports
         self._session = session
         self._attempts = attempts
+        self._charge = charge
         self._change_in_doubt: _ChangeInDoubt | None = None
         self._timeout: asyncio.Timeout | None = None
 
@@ -177,18 +182,28 @@ class OrderDesk:
             is_possible = partition in self.reports.streams and position != NO_ORDER
             responses = await self._send(requests.encode_status_request(order_id)) if is_possible else []
             if responses and isinstance(status := responses[0][1], tape.OrderStatus):
-                return self.reports.find_order(order_id) or FoundOrder(partition, status)
+                return await self._complete(self.reports.find_order(order_id) or FoundOrder(partition, status))
             if responses and not self.reports.streams[partition].has_all_orders:
                 problem = f"order {order_id} does not exist, or has ended and is no longer remembered"
                 raise ApiError("unknown_order", f"{problem}; GET /api/v1/fills lists any fills")
             if responses or not is_possible:
                 raise ApiError("unknown_order", f"no order {order_id}; GET /api/v1/orders lists the open ones")
-        return found
+        return await self._complete(found)
+
+    async def _complete(self, found: FoundOrder) -> FoundOrder:
+        """Replace the matcher's status of an ended order with the order's own last report, if that can be found."""
+        partition, status = found
+        if not isinstance(status, tape.StatusReport) or status.leaves_qty:
+            return found
+        stream = self.reports.streams[partition]
+        if last_report := await find_last_report(self.reports, stream, status, self._charge):
+            stream.replace_status(status, last_report)
+        return FoundOrder(partition, stream.find_order(status.order_position) or status)
 
     async def look_up(self, cl_ord_id: str) -> Lookup:
         """Find the order of each partition that has or had a ClOrdID. The matcher is asked for an older one."""
         results = [await self._look_up_in(stream, cl_ord_id) for stream in self.reports.streams.values()]
-        orders = [order for result in results for order in result.orders]
+        orders = [await self._complete(order) for result in results for order in result.orders]
         return Lookup(orders, any(it.is_used for it in results), any(it.is_incomplete for it in results))
 
     async def _look_up_in(self, stream: ReportStream, cl_ord_id: str) -> Lookup:

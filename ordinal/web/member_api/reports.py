@@ -192,6 +192,11 @@ class ReportStream:
             self.open.pop(position, None)
             _remember(self._ended, position, payload)
 
+    def replace_status(self, status: tape.StatusReport, last_report: bytes) -> None:
+        """Keep the last report of an ended order in place of its status, unless the order has changed since."""
+        if self.find_order(status.order_position) in (status, None):
+            _remember(self._ended, status.order_position, last_report)
+
     def find_order(self, position: int) -> OrderState | None:
         """Return the latest record of an open or recently ended order."""
         payload = self._ended.get(position)

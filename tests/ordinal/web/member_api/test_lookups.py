@@ -41,6 +41,7 @@ async def test_lookups_of_old_orders(tmp_path: Path, caplog: pytest.LogCaptureFi
             await finish_orders(fix, range(1_200))
             found = await client.find_order("filled")
             assert (found.order_id, found.status, found.filled_quantity) == (filled.order_id, "filled", 1)
+            assert found.time == filled.time
             assert await summarize(client_order_id="never") == (0, False, False)
             assert await summarize(client_order_id="rejected") == (0, True, True)
             with pytest.raises(ApiError, match="rejected was used, but its outcome is no longer remembered"):

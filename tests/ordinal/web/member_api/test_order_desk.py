@@ -13,6 +13,7 @@ from ordinal.exchange.records.codec import encode
 from ordinal.gateway.fix.codec.messages import Message
 from ordinal.http.tokens import hash_token
 from ordinal.web.member_api.order_desk import OrderDesk
+from ordinal.web.member_api.presenter import present_order
 from ordinal.web.member_api.reports import MemberReports, ReportStream, UserPartitionReader
 from ordinal.web.member_api.token_session import Responses, TokenSession
 from tests.kit.in_process_venue import SYMBOL_PARTITIONS, Venue, venue
@@ -61,7 +62,7 @@ async def open_desk(running: Venue) -> AsyncIterator[tuple[OrderDesk, LossySessi
     try:
         async with running.gateway.open_hop(), asyncio.timeout(DEADLINE_S):
             await reports.load()
-            yield OrderDesk(reports, session, {}), session
+            yield OrderDesk(reports, session, {}, lambda _: None), session
     finally:
         delivery.cancel()
         probing.cancel()
@@ -110,3 +111,29 @@ async def test_order_that_ended_long_ago_is_not_shown_as_it_was_accepted(monkeyp
         session.loses_next = True
         assert [it.record.leaves_qty for it in (await desk.look_up("D")).orders] == [0]
         assert (await desk.enter(orders[2])).status == "canceled"
+
+
+async def test_old_order_has_its_own_time_reason_and_session(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("ordinal.web.member_api.reports.MEMBER_HISTORY", 1)
+    monkeypatch.setattr("ordinal.web.member_api.reports.BATCH_RECORDS", 1)
+    async with venue() as running, open_desk(running) as (desk, _):
+        await running.command("sym-1", "refdata", [encode(rules_set())])
+        fix = await running.logged_on("ACME-1")
+        await fix.order("F", "sell 3 ALFA 11.00")
+        await desk.reports.wait_until(lambda: desk.reports.find_outcome("F", "ALFA"))
+        ended = {"filled": await desk.enter(NewOrder("filled", "ALFA", "buy", "1", "11.00"))}
+        ended["F"] = await desk.cancel(present_order(*(await desk.look_up("F")).orders[0]).order_id)
+        ioc = NewOrder("ioc", "ALFA", "buy", "1", "9.00", time_in_force="ioc")
+        ended["ioc"] = await desk.enter(ioc)
+        assert (ended["F"].session, ended["ioc"].reason) == ("ACME-1", "IMMEDIATE_REMAINDER")
+
+        for name, order in ended.items():
+            assert [present_order(*it) for it in (await desk.look_up(name)).orders] == [order]
+        for order in ended.values():
+            assert present_order(*await desk.find(order.order_id)) == order
+        assert await desk.cancel(ended["F"].order_id) == ended["F"]
+        assert await desk.enter(ioc) == ended["ioc"]
+
+        monkeypatch.setattr("ordinal.web.member_api.old_orders.MEMBER_FILL_SEARCH", 2)
+        beyond_limit = present_order(*await desk.find(ended["F"].order_id))
+        assert (beyond_limit.status, beyond_limit.filled_quantity, beyond_limit.reason) == ("canceled", "1", None)

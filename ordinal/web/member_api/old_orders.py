@@ -1,0 +1,55 @@
+"""Finds the last report of an order that has ended, and that the monitor has forgotten.
+
+The matcher answers a lookup with a status report. That has the order's quantities, but the time and the session of the
+lookup, and no cancel reason. The participant's user stream still has the report that ended the order. The stream is
+sorted by cause, and an order's position is the cause of its entry, so a binary search finds where its reports begin.
+Nothing says where they end, so the stream is read from there, up to a limit.
+"""
+
+from collections.abc import Callable
+from contextlib import suppress
+
+from ordinal.exchange.records.trading.trade_tape import OrderReport, StatusReport
+from ordinal.exchange.records.trading.user_feed import UserFeedPayload, cause_of, decode_user_feed
+from ordinal.exchange.streams.api import HistoryRemovedError
+from ordinal.exchange.streams.search import LogSearch
+from ordinal.web.member_api.fills import MEMBER_FILL_SEARCH, REPORTS_PER_REQUEST
+from ordinal.web.member_api.presenter import derive_status
+from ordinal.web.member_api.reports import BATCH_RECORDS, MemberReports, ReportStream
+
+
+async def find_last_report(
+    reports: MemberReports, stream: ReportStream, status: StatusReport, charge: Callable[[int], None]
+) -> bytes | None:
+    """Return the encoded report that left an ended order in `status`, or None if it is removed or beyond the limit.
+
+    `charge` gets the cost of each read, in requests.
+    """
+    search = LogSearch(0, stream.end)
+    for position in search:
+        charge(1)
+        try:
+            (payload,) = await reports.read(stream, position, position + 1)
+            search.answer(cause_of(decode_user_feed(payload)) >= status.order_position)
+        except HistoryRemovedError:
+            search.skip_removed()
+    end = min(stream.end, search.found + MEMBER_FILL_SEARCH)
+    with suppress(HistoryRemovedError):
+        for first in range(search.found, end, BATCH_RECORDS):
+            payloads = await reports.read(stream, first, min(end, first + BATCH_RECORDS))
+            charge(len(payloads) // REPORTS_PER_REQUEST)
+            for payload in payloads:
+                if _leads_to(decode_user_feed(payload), status):
+                    return payload
+    return None
+
+
+def _leads_to(record: UserFeedPayload, status: StatusReport) -> bool:
+    """Return whether a record left the order in `status`. A bust or a correction can change an order that has ended."""
+    return (
+        isinstance(record, OrderReport)
+        and record.order_position == status.order_position
+        and not isinstance(record, StatusReport)
+        and (record.cum_qty, record.notional) == (status.cum_qty, status.notional)
+        and derive_status(record) == derive_status(status)
+    )
