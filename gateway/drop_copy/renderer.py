@@ -23,6 +23,7 @@ from ordinal.gateway.drop_copy.trade_replay import (
 from ordinal.gateway.drop_copy.trade_subscriptions import TradeSubscription
 from ordinal.gateway.fix.codec.messages import ApplicationMessage, Message
 from ordinal.gateway.fix.dictionary.tags import APPLICATION_MESSAGE_REQUEST, TRADE_CAPTURE_REPORT_REQUEST
+from ordinal.gateway.messages.news import RunningTotals, build_feed_heartbeat_news
 from ordinal.gateway.sessions.context import SessionContext
 from ordinal.gateway.sessions.delivery.dispatcher import Feed, Records, ReportBatch, ReportDispatcher
 from ordinal.gateway.sessions.delivery.feed_reader import FeedReader
@@ -54,6 +55,8 @@ class DropCopyRenderer:
         """The replay in progress, if the client has requested one."""
         self._is_feed_heartbeat_due = False
         """Whether a feed heartbeat is waiting for the backlog to drain."""
+        self._is_unused = not (feed_state.client.has_logged_on or owned.sent_ends)
+        """Whether no client of the session has ever been sent a drop copy or a feed heartbeat."""
 
     def participants(self) -> list[str]:
         """See ReportRenderer."""
@@ -88,6 +91,8 @@ class DropCopyRenderer:
         now: Instant,
         unsent: int = 0,
     ) -> None:
+        if self._is_unused:
+            self._mark_beginning(feed, now)
         feed_state = self._feed_state
         for output in feed_state.on_records(feed.name, first, records, reports, unsent):
             if not isinstance(output, ReportBatch):
@@ -125,7 +130,20 @@ class DropCopyRenderer:
         """Send a feed heartbeat once the backlog is empty: it must not overtake the drop copies that it counts."""
         self._is_feed_heartbeat_due = not delivery.is_current()
         if not self._is_feed_heartbeat_due:
+            self._is_unused = False
             self._owned.fix.send_transient(*self._build_feed_heartbeat(now), now)
+            self._owned.rejects.note_feed_heartbeat()
+
+    def _mark_beginning(self, feed: Feed, now: Instant) -> None:
+        """Send a feed heartbeat with position 0 before the first drop copy of a FIX 4.2 session.
+
+        Totals cover one day, and FIX 4.2 has no replay, so nothing else shows a client that no other has received
+        earlier reports. The heartbeat has no clock tick, because the feed is not current yet.
+        """
+        self._is_unused = False
+        fix = self._owned.fix
+        if self._session.entry.feed_heartbeat_s and fix.settings.dictionary.begin_string == b"FIX.4.2":
+            fix.send_transient(*build_feed_heartbeat_news({feed.name: RunningTotals(feed.name)}, {}, now.wall), now)
             self._owned.rejects.note_feed_heartbeat()
 
     def _build_feed_heartbeat(self, now: Instant) -> Message:

@@ -184,7 +184,7 @@ class Stage(Struct, frozen=True):
 class Pipeline(Struct, frozen=True, omit_defaults=True):
     """The state of the venue at the latest poll. `problems` has the reason of every failing health check, by name.
 
-    `stopped` has the symbol partitions that reject every new order, whatever an instrument's phase, with the reason.
+    `stopped` has the symbol partitions that reject new orders, whatever an instrument's phase, with the reason.
     Only a cluster has `nodes` and `leaders`: by partition, the NATS server that leads it, or null if none is reachable.
     """
 

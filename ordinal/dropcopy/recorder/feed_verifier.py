@@ -5,7 +5,8 @@ and requests the trades since the last match.
 
 The totals cover one day. A new database therefore also requests the trades if it has not seen every earlier position:
 another client of the session may have received them. That is no hole, because many records of a stream are never
-copied, such as the responses to status requests.
+copied, such as the responses to status requests. FIX 4.2 cannot request trades. There, a feed heartbeat with position 0
+precedes a session's first report, so the database that receives it has no earlier days to check.
 
 The positions of a stream are the venue's ApplSeqNums, or HopRefIDs in FIX 4.4.
 Only rows, holes and resolutions have log positions.
@@ -60,6 +61,10 @@ class _Totals(NamedTuple):
     fills: int
     digest: int
     tick_age_ns: int | None
+
+
+_BEGINNING = _Totals(0, "none", 0, 0, 0, None)
+"""What precedes the first report of a FIX 4.2 session."""
 
 
 class _Stream(msgspec.Struct):
@@ -245,6 +250,8 @@ class FeedVerifier:
         if text != "none" and len(reported) != text.count("; ") + 1:
             self.reason = "a feed heartbeat is malformed, or covers several participants, which needs FIX 4.4 or later"
             return None
+        if state.has_baseline and list(reported.values()) == [_BEGINNING]:
+            return None  # the venue may have lost only the session's journal; the next feed heartbeat decides
         for name, stream in state.streams.items():
             if name in reported and reported[name].position < stream.heartbeat_position:
                 return self._on_data_lost(f"{name} went back to position {reported[name].position}", row)

@@ -28,9 +28,10 @@ def database_url(tmp_path: Path) -> str:
 
 
 async def trade(venue: RunningVenue, symbol: str = "ALFA", session: str = "ACME-1") -> None:
-    """Give ACME two fills, a cancel reject and a mass cancel report."""
+    """Give ACME a status, which is not copied, two fills, a cancel reject and a mass cancel report."""
     acme, _ = await until_open(venue.order_entry_port, session, 1, "98=0|108=30|141=Y|554=demo|")
     name = time.time_ns()
+    await acme.send(acme.frame("H", f"11=UNKNOWN|55={symbol}|54=1|"))
     await acme.order(f"B{name}", f"buy 1 {symbol} 9.90")
     await acme.order(f"S{name}", f"sell 1 {symbol} 9.90")
     await acme.cancel(f"C{name}", "UNKNOWN", symbol=symbol)
@@ -74,6 +75,7 @@ async def test_recorder_heals_without_an_operator(
         async with recording(database, address, "ordinal", fix_version=version) as task:
             await expect_healed(database, 2)
             assert read_holes(database) == []
+            first_replay = query(database, "SELECT raw FROM dropcopy_log WHERE msg_type = 'AQ'")  # of earlier days
             await trade(venue, "GAMA")
             await expect_healed(database, 4)
             task.cancel()
@@ -89,8 +91,12 @@ async def test_recorder_heals_without_an_operator(
             await until(lambda: read_source(database).epoch == 2)
             await expect_healed(database, 10)
         assert ("session_reset", "proved_empty") in read_holes(database)
-        assert query(database, "SELECT raw FROM dropcopy_log WHERE msg_type = 'AQ'") == []
-        if version != "FIX.4.2":
+        assert query(database, "SELECT raw FROM dropcopy_log WHERE msg_type = 'AQ'") == first_replay
+        if version == "FIX.4.2":  # only the session's first client is sent the beginning
+            assert (
+                sum(b" position 0 day none " in raw for (raw,) in query(database, "SELECT raw FROM dropcopy_log")) == 1
+            )
+        else:
             for name in ("restored.db", "fresh.db"):
                 with closing(Database(f"sqlite:///{scratch / name}")) as other:
                     other.create(IDENTITY)

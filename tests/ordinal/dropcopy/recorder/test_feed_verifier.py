@@ -238,3 +238,19 @@ def test_only_a_new_fix_4_2_database_says_when_its_hole_is_empty() -> None:
     venue.log_on()
     Ordinal.beacon(venue, 3, first=3)
     assert venue.stored.holes[0].detail.endswith("FIX 4.2 has no trade replay")
+
+
+BEGINNING = (
+    "148=BEACON|33=1|58=sym-1/ACME position 0 day none from 0 reports 0 fills 0 digest 00000000 tick_age_ms none|"
+)
+
+
+def test_beginning_of_a_fix_4_2_feed_is_neither_current_nor_a_data_loss() -> None:
+    venue = Harness("ordinal", "FIX.4.2")
+    for _ in range(2):  # the second time, the venue has lost the session's journal
+        venue.log_on()
+        venue.send("B", BEGINNING)
+        assert venue.state.current_at is None
+        venue.send("8", "17=sym-1-3-1|150=F|60=20260105-11:00:00.000|")
+        Ordinal.beacon(venue, 3, first=3)
+        assert (venue.state.current_at, venue.stored.holes) == (NOW, [])
