@@ -32,9 +32,11 @@ from tests.ordinal.history.audit.outsider import run_reader, select_lines
 from tests.tidy.sources import ROOT
 
 PARTITIONS = ("sym-1", "sym-2", "user-1", "user-2", "clearing", "command", "session")
+SINCE_1_3 = RELEASES[RELEASES.index("1.3.0") :]
 FIRST_VOLUMES = {"ALFA": 120, "GAMA": 7, "RAIN": 100}
 VOLUMES = {"1.0.0": FIRST_VOLUMES, "1.1.0": FIRST_VOLUMES | {"BETA": 1, "SNOW": 100}}
 VOLUMES["1.2.0"] = VOLUMES["1.1.0"] | {"EPSI": 2, "HAIL": 180}
+VOLUMES["1.3.0"] = VOLUMES["1.2.0"] | {"BETA": 4}
 
 
 @pytest.fixture(params=RELEASES)
@@ -136,6 +138,13 @@ def test_the_audit_reproduces_the_output_and_the_published_digests(release: Path
     assert select_lines(audit.stdout, "digest") == select_lines((release / "digests.txt").read_text(), "digest")
 
 
+@pytest.mark.parametrize("name", SINCE_1_3)
+def test_the_audit_reproduces_the_output_after_a_restore(name: str, tmp_path: Path) -> None:
+    release = unpack(name, tmp_path)
+    audit = ordinal("audit", str(release / "after-restore"), "--verify", str(release / "digests.txt"))
+    assert audit.returncode == 0, audit.stdout + audit.stderr
+
+
 def test_its_checkpoints_have_the_old_candles(release: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(run_tape_query, "publish_trade", lambda _: pytest.fail("a candle was computed from the tape"))
     history, before = open_local_history(release / "backup"), 30_000 * DAY_NS
@@ -164,7 +173,8 @@ def test_a_chain_of_backups_begins_after_the_backup(release: Path, capsys: pytes
         assert run_command([*map(str, arguments)]) == 0
         return capsys.readouterr().out
 
-    assert "so this is a full backup" in back_up("backup", "1", "backup")
+    expected = "it continues the audit" if release.name in SINCE_1_3 else "so this is a full backup"
+    assert expected in back_up("backup", "1", "backup")
     published = select_lines((release / "digests.txt").read_text(), "digest")
     assert select_lines(back_up("backup", "2", "1"), "digest") == published
     back_up("after-removal", "3", "after-removal")
