@@ -117,21 +117,24 @@ def find_discrepancies(member: Member, expected: dict[str, list[ReportBody]]) ->
     return found + [f"{member.comp_id}: twice without PossResend: {report}" for report in member.duplicates]
 
 
-async def wait_for_reports(members: Sequence[Member], data: Path) -> dict[str, dict[str, list[ReportBody]]]:
-    """Wait until each member has the expected number of reports, or time out. Return the expected reports."""
-    reports = await asyncio.to_thread(reports_in, data, USER_PARTITIONS)
-    expected = {
-        client.comp_id: expected_drop_copies(client.comp_id[:-1], reports)
-        if isinstance(client, DropCopyMember)
-        else expected_reports(client.comp_id, reports)
-        for client in members
-    }
+async def compare_with_log(members: Sequence[Member], data: Path) -> list[str]:
+    """Wait until each member has the reports that the log has for it. Return any discrepancies at the deadline.
+
+    The log is read again each time, because a cancel on disconnect can follow the response to the last request.
+    """
     end = asyncio.get_running_loop().time() + DEADLINE_S
-    while asyncio.get_running_loop().time() < end:
-        if all(len(member.received) >= sum(map(len, expected[member.comp_id].values())) for member in members):
-            break
-        await asyncio.sleep(0.05)
-    return expected
+    while True:
+        reports = await asyncio.to_thread(reports_in, data, USER_PARTITIONS)
+        found = []
+        for member in members:
+            if isinstance(member, DropCopyMember):
+                expected = expected_drop_copies(member.comp_id[:-1], reports)
+            else:
+                expected = expected_reports(member.comp_id, reports)
+            found += find_discrepancies(member, expected)
+        if not found or asyncio.get_running_loop().time() > end:
+            return found
+        await asyncio.sleep(2)
 
 
 async def run_endurance(
@@ -155,12 +158,9 @@ async def run_endurance(
             for task in fault_tasks:
                 task.cancel()
             await wait_until_idle(traders, drop_copy_members)
-            expected = await wait_for_reports(members, venue.data)
+            found = await compare_with_log(members, venue.data)
             for task in background:
                 task.cancel()
-        found = [
-            discrepancy for member in members for discrepancy in find_discrepancies(member, expected[member.comp_id])
-        ]
         print(
             f"{sum(client.requests for client in traders)} requests, "
             f"{sum(len(client.received) for client in traders)} reports, "
