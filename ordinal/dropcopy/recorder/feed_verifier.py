@@ -296,9 +296,12 @@ class FeedVerifier:
         ]
         for name, totals in reported.items():
             stream = state.streams.setdefault(name, _Stream())
-            if not stream.matches(totals) or (needs_proof and not stream.is_covered_by(totals)):
+            lacks_reports = not stream.matches(totals)
+            if lacks_reports or (needs_proof and not stream.is_covered_by(totals)):
                 differing.append(name)
-                if not self._is_fix_4_2 and totals.position > stream.last_number:
+                # The adopted totals include the missing reports, which must not count again if they still arrive.
+                # Their times can only be estimated. If none is missing, the exact time stays, to reveal a wiped venue.
+                if lacks_reports and not self._is_fix_4_2 and totals.position > stream.last_number:
                     stream.last_number = totals.position
                     stream.last_time = timestamp_text(sent_at + _REPLAY_MARGIN_NS)[:_TIME_LENGTH].decode()
             elif not stream.needs_replay:

@@ -217,6 +217,18 @@ def test_new_database_checks_earlier_days_without_a_hole() -> None:
     assert (venue.stored.holes, venue.stored.resolutions) == ([], [])
 
 
+def test_venue_that_is_wiped_just_after_the_check_of_earlier_days_needs_an_operator() -> None:
+    venue = Harness("ordinal", "FIX.4.4")
+    venue.log_on()
+    venue.send("8", "627=1|628=sym-1/ACME|630=3|17=sym-1-3-1|150=F|60=20260105-11:00:00.000|")
+    totals = f"from 3 reports 1 fills 1 digest {crc32(b'sym-1-3-1'):08x} tick_age_ms 0"
+    venue.send("B", f"148=BEACON|33=1|58=sym-1/ACME position 4 day 20260105 {totals}|")
+    venue.now += SECOND_NS
+    venue.log_on(1).log_on(1)
+    venue.send("8", "627=1|628=sym-1/ACME|630=3|17=sym-1-3-1|150=F|60=20260105-12:00:01.000|")
+    assert [hole.kind for hole in venue.stored.holes] == ["unannounced_reset", "unrecoverable"]
+
+
 def test_mismatch_during_the_check_of_earlier_days_is_a_hole() -> None:
     venue = start_after_uncopied_records()
     Ordinal.beacon(venue, 4, first=3)
