@@ -94,8 +94,9 @@ class _Bookings:
             case BudgetRequested(account, asset, request, amount):
                 wanted = None if amount is None else slow.read_exact(asset, amount)
                 self._requests.setdefault((account, asset, partition, request), deque()).append((now, wanted))
-            case BudgetReturned(account, asset, amount) if operation.recall:
-                self._recalled_at[account, asset, partition] = now
+            case BudgetReturned(account, asset, amount):
+                if operation.recall:
+                    self._recalled_at[account, asset, partition] = now
                 self._raise_requests((account, asset, partition), slow.read_exact(asset, amount) if amount else 0)
         accepted = slow.apply(transaction.id, now, partition, operation)
         assert accepted == (transaction.status is Status.OK), f"wrong outcome: {transaction}"

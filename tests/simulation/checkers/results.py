@@ -44,7 +44,7 @@ def list_planned(evidence: Evidence) -> Iterator[tuple[Record, object]]:
 def check(evidence: Evidence) -> None:
     """Raise AssertionError for a payment that is wrong or missing."""
     result: ResultAnnounced | None = None
-    safe_mode: SafeModeSet | None = None
+    safe_mode: tuple[Record, SafeModeSet] | None = None
     paid: str | None = None
     for record, change in list_planned(evidence):
         match change:
@@ -53,8 +53,8 @@ def check(evidence: Evidence) -> None:
                 result = change
             case ResultWithdrawn():
                 result = None
-            case SafeModeSet() if change.active or (safe_mode and safe_mode.active):
-                safe_mode = change
+            case SafeModeSet() if change.active or (safe_mode and safe_mode[1].active):
+                safe_mode = record, change
             case InstrumentDelisted(settlement_price=str()):
                 if change.who != CONFIG:  # or else the operator has paid at once
                     assert result is not None, f"paid without an announced result: {change}"
@@ -68,14 +68,16 @@ def check(evidence: Evidence) -> None:
 
 
 def _check_payment(
-    record: Record, payment: InstrumentDelisted, result: ResultAnnounced, safe_mode: SafeModeSet | None
+    record: Record, payment: InstrumentDelisted, result: ResultAnnounced, safe_mode: tuple[Record, SafeModeSet] | None
 ) -> None:
     assert payment.settlement_price == result.price, f"{payment} has another price than {result}"
     assert record.sequencing_time >= result.settles_at, f"paid early, at {record.sequencing_time}: {result}"
     assert not isinstance(result, PaymentHeld), f"paid without a new delay: {result}"
     if safe_mode is not None:
-        assert not safe_mode.active, f"paid in safe mode: {result}"
-        assert result.settles_at > int(safe_mode.why), f"paid without a new delay after safe mode: {result}"
+        commit, ending = safe_mode
+        assert not ending.active, f"paid in safe mode: {result}"
+        given_at = _find_command_time(commit, ending)
+        assert result.settles_at > given_at, f"paid without a new delay after safe mode: {result}"
 
 
 def _check_kill_switch(evidence: Evidence, payment: Record, result: ResultAnnounced) -> None:
@@ -87,7 +89,17 @@ def _check_kill_switch(evidence: Evidence, payment: Record, result: ResultAnnoun
         )
         record, lifting = next((at, it) for at, it in commands if isinstance(it, KillSwitchSet) and not it.active)
         assert payment.sequencing_time >= record.sequencing_time, f"paid under the kill switch of {partition}: {result}"
-        assert result.settles_at > int(lifting.why), f"paid without a new delay after the kill switch: {result}"
+        given_at = _find_command_time(record, lifting)
+        assert result.settles_at > given_at, f"paid without a new delay after the kill switch: {result}"
+
+
+def _find_command_time(record: Record, command: KillSwitchSet | SafeModeSet) -> int:
+    """Return the venue time at which the operator gave a command.
+
+    The time that the operator states can be later than the command's record. A sequencer that restarts after its
+    system clock was set back continues from its last record, although it had reported a later time.
+    """
+    return min(int(command.why), record.sequencing_time)
 
 
 def _check_tape(evidence: Evidence, result: ResultAnnounced | None, paid: str | None) -> None:
