@@ -16,11 +16,18 @@ from typing import BinaryIO
 from ordinal.exchange.records.platform.venue_time import MAX_CLOCK_STEP_NS
 from ordinal.exchange.streams.api import HistoryRemovedError, LogError, LogNotFoundError, Progress, ignore_progress
 from ordinal.exchange.streams.local.protocol.block import DamagedBlockError
-from ordinal.exchange.streams.local.replication.repair import AcceptedLoss, load_log_state, save_accepted_loss
+from ordinal.exchange.streams.local.replication.repair import (
+    AcceptedLoss,
+    ExpectedLog,
+    has_accepted_loss,
+    load_log_state,
+    save_accepted_loss,
+)
+from ordinal.exchange.streams.local.replication.settled_mark import MARK_FILE, SettledMark, load_mark
 from ordinal.exchange.streams.local.storage.catalog_keeper import CATALOG_FILE, is_catalog_misleading
 from ordinal.exchange.streams.local.storage.damage import Damage, verify_segment
-from ordinal.exchange.streams.local.storage.disk import DISK
-from ordinal.exchange.streams.local.storage.log import RESTORING_MARKER
+from ordinal.exchange.streams.local.storage.disk import DISK, Disk
+from ordinal.exchange.streams.local.storage.log import RESTORING_MARKER, VENUE_ID_FILE, load_venue_id
 from ordinal.exchange.streams.local.storage.log_reader import (
     LoadedLog,
     LogReader,
@@ -39,7 +46,9 @@ from ordinal.exchange.streams.local.storage.segment import (
     list_segments,
     load_index,
     read_blocks,
+    segment_path,
 )
+from ordinal.exchange.streams.venue_id import explain_other_venue
 from ordinal.runtime.remedies import format_command
 from ordinal.runtime.times import LogTimeNs, UtcNs
 
@@ -68,30 +77,67 @@ def find_log_directories(data_dir: Path) -> list[Path]:
     return found
 
 
-def check_logs_lost(sequencer_dirs: Sequence[Path]) -> None:
-    """Check that the operator may accept the loss of the sequencers' logs.
+def locate_mark(data_dir: Path, sequencer_dir: Path) -> Path:
+    """Return the path of a sequencer's settled mark. All are in `data_dir`, so that they outlast another's disk."""
+    return data_dir / (MARK_FILE if sequencer_dir == data_dir else f"{MARK_FILE}-{sequencer_dir.name}")
 
-    Raises NotApplicableError if any sequencer still has its log: records derived from the lost ones would keep their
-    stream positions, so new reports could not be published there.
+
+def load_sequencer_mark(data_dir: Path, sequencer_dir: Path, disk: Disk = DISK) -> SettledMark | None:
+    """Return a sequencer's settled mark, or else what release 1.3 has left in its own directory. Raises OSError."""
+    return load_mark(disk, locate_mark(data_dir, sequencer_dir)) or load_mark(disk, sequencer_dir / MARK_FILE)
+
+
+def has_run(data_dir: Path) -> bool:
+    """Return whether a venue has opened in a data directory, or is about to continue there after a loss.
+
+    A start that was refused does not count. No file is read. Raises OSError.
     """
-    lost = [directory for directory in sequencer_dirs if _is_lost(directory)]
-    intact = ", ".join(str(log_directory(directory)) for directory in sequencer_dirs if directory not in lost)
-    if not lost:
-        raise NotApplicableError(f"{intact}: the log exists; accept-loss applies only to a lost log")
-    if intact:
-        lost_logs = ", ".join(str(log_directory(directory)) for directory in lost)
-        raise NotApplicableError(f"{lost_logs}: lost, but {intact} has records derived from it; move that log away too")
+    return (data_dir / MARK_FILE).exists() or has_accepted_loss(data_dir)
+
+
+def has_data(data_dir: Path, directory: Path) -> bool:
+    """Return whether a sequencer or committer has used its directory, or has a log there. Raises OSError."""
+    return has_run(directory) or locate_mark(data_dir, directory).exists() or has_log(directory)
+
+
+def explain_other_log(data_dir: Path, venue_id: str) -> str:
+    """Return why the log of the command partition is not that of the venue with this ID, or "". Raises OSError.
+
+    The log is only loaded if it has yet to get the ID. If it is damaged, the sequencer reports that.
+    """
+    directory = log_directory(data_dir)
+    if stored := load_venue_id(DISK, directory):
+        return explain_other_venue(str(directory), venue_id, stored)
+    with suppress(LogError):
+        return venue_id and ExpectedLog(venue_id).explain_other_venue(str(directory), load_log_state(data_dir))
+    return ""
+
+
+def list_lost_logs(data_dir: Path, sequencer_dirs: Sequence[Path]) -> list[Path]:
+    """Return those of the sequencers whose log is missing, or is known to have lost its end.
+
+    Raises NotApplicableError if a log is damaged, and OSError.
+    """
+    lost = []
+    for directory in sequencer_dirs:
+        try:
+            existing = load_log_state(directory)
+        except LogError as error:
+            remedy = f"to accept its loss, move {log_directory(directory)} away first"
+            raise NotApplicableError(f"{error}; {remedy}") from error
+        if not ExpectedLog(mark=load_sequencer_mark(data_dir, directory)).is_intact(existing):
+            lost.append(directory)
+    return lost
 
 
 def has_log(directory: Path) -> bool:
-    """Return whether the directory of a sequencer or committer has a log, even a damaged one.
+    """Return whether the directory of a sequencer or committer has a log, even a damaged one. Raises OSError.
 
-    The empty log that a failed start leaves behind does not count.
+    The empty log that a failed start leaves behind does not count: it is only the header of the first segment.
     """
-    try:
-        return load_log_state(directory).end > 0 or any(log_directory(directory).glob("segment-*.*-*"))
-    except LogError:
-        return True
+    first = segment_path(directory, 1).name
+    files = log_directory(directory).glob("segment-*")
+    return any(file.name != first or file.stat().st_size > SEGMENT_HEADER_SIZE for file in files)
 
 
 def delete_log(directory: Path) -> None:
@@ -104,15 +150,6 @@ def save_accepted_losses(sequencer_dirs: Sequence[Path], at: LogTimeNs, who: str
     """Store, for each sequencer's next start, that the records beyond its log are lost. Raises OSError."""
     for directory in sequencer_dirs:
         save_accepted_loss(directory, AcceptedLoss(at, who, why))
-
-
-def _is_lost(sequencer_dir: Path) -> bool:
-    try:
-        existing = load_log_state(sequencer_dir)
-    except LogError as error:
-        remedy = f"to accept its loss, move {log_directory(sequencer_dir)} away first"
-        raise NotApplicableError(f"{error}; {remedy}") from error
-    return not (existing.starts and existing.complete)
 
 
 @dataclass(frozen=True, slots=True)
@@ -171,11 +208,11 @@ def copy_logs(
             raise LogError(f"{directory}: is still being recovered from a committer; start the venue first")
         DISK.make_directory(destination)
         sealed = list_segments(DISK, directory)[:-1]
-        markers = list(directory.glob(LOSS_MARKERS))
+        markers = [*directory.glob(LOSS_MARKERS), *directory.glob(VENUE_ID_FILE)]
         for segment in sealed:
             _copy_sealed(segment, destination, reuse or copy_file)
             progress("copying", segment.number, len(sealed))
-        for marker in markers:  # of accepted damage
+        for marker in markers:
             copy_file(marker, destination / marker.name)
         copied[directory] = len(sealed)
     logs = {directory: load_log(directory) for directory in targets}

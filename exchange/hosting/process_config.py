@@ -227,6 +227,9 @@ class ProcessConfig:
     command_target: CommandTarget = field(default_factory=CommandTarget)
     accepts_clock: bool = False
     """Whether the venue accepts each step of the system clock by itself (`venue.accept_clock`)."""
+    venue_id: str = ""
+    needs_permit: bool = False
+    """Whether an empty log is begun only after `ordinal create` (exchange/hosting/creation.py)."""
 
     @property
     def services(self) -> tuple[str, ...]:

@@ -17,6 +17,7 @@ from ordinal.exchange.telemetry.log import logger
 from ordinal.runtime.reasons import reason_of
 from ordinal.runtime.tasks import spawn
 
+_REPLACE_LOG = "; if the sequencer's log is intact, give this committer an empty directory"
 log = logger()
 
 
@@ -24,9 +25,10 @@ async def run_committer(config: ProcessConfig, service: Service, disk: Disk = DI
     """Open the local log and follow the sequencer until shutdown. Return the exit code."""
     entry, limits = config.committers[config.name], config.limits.select(StreamLimits)
     try:
-        follower = LogFollower(Path(entry.directory), limits, disk)
+        follower = LogFollower(Path(entry.directory), limits, disk, config.venue_id)
     except (LogError, OSError) as error:
-        log.error("log cannot be used", reason=reason_of(error))
+        is_damaged = isinstance(error, LogError) and not error.retryable
+        log.error("log cannot be used", reason=reason_of(error) + (_REPLACE_LOG if is_damaged else ""))
         if isinstance(error, OSError) and error.errno == ENOSPC:
             await service.wait_for_free_space(disk, Path(entry.directory), limits.log_free_bytes)
         return exit_code_for(error)

@@ -3,6 +3,7 @@
 from collections.abc import Iterable
 from pathlib import Path
 
+from ordinal.exchange.hosting.creation import has_permit, remove_permit, warn_of_missing_id
 from ordinal.exchange.hosting.process_config import NATS_CONFIG, ProcessConfig, build_retention, name_indexer
 from ordinal.exchange.hosting.service import EXIT_NO_RESTART, Service, exit_code_for
 from ordinal.exchange.records.trading.plans import decode_plan_record
@@ -29,13 +30,25 @@ def allows_release_1_2(plan_log: Iterable[bytes]) -> bool:
 async def run_indexer(config: ProcessConfig, service: Service) -> int:
     """Create, check and index the logs until shutdown. Return the exit code."""
     assert config.jetstream is not None
-    limits = config.limits.select(StreamLimits)
+    data_dir = Path(config.data_dir)
+
+    def on_logs_ready(derived_id: str) -> None:
+        remove_permit(data_dir)
+        warn_of_missing_id(config, derived_id)
+
     indexer = Indexer(
-        config.jetstream, config.name, limits, build_retention(config), allows_release_1_2, config.accepts_clock
+        config.jetstream,
+        config.name,
+        config.limits.select(StreamLimits),
+        build_retention(config),
+        allows_release_1_2,
+        config.accepts_clock,
+        may_be_new=not config.needs_permit or has_permit(data_dir, config.venue_id),
+        on_logs_ready=on_logs_ready,
     )
     indexer.start([home.name for home in config.partitions])
     if config.node is not None and config.nats_store is not None:
-        indexer.watch_store(config.node, Path(config.nats_store), Path(config.data_dir) / NATS_CONFIG, name_indexer)
+        indexer.watch_store(config.node, Path(config.nats_store), data_dir / NATS_CONFIG, name_indexer)
     service.report(indexer.status)
     try:
         await service.wait([indexer.failed])

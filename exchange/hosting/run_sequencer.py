@@ -8,7 +8,8 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from ordinal.exchange.hosting.local_storage import locate_sequencer
+from ordinal.exchange.hosting.creation import has_permit, remove_permit, warn_of_missing_id
+from ordinal.exchange.hosting.local_storage import load_sequencer_mark, locate_mark, locate_sequencer
 from ordinal.exchange.hosting.pending_commands import PendingCommands
 from ordinal.exchange.hosting.pending_feed import PendingFeed
 from ordinal.exchange.hosting.process_config import ProcessConfig, build_retention
@@ -22,26 +23,31 @@ from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.local.memory import MemoryServer
 from ordinal.exchange.streams.local.replication.committer_link import CommitterLink
 from ordinal.exchange.streams.local.replication.repair import (
+    ConflictingLogError,
+    ExpectedLog,
     LogLostError,
     delete_accepted_loss,
     load_accepted_loss,
-    mark_as_run,
     repair,
 )
+from ordinal.exchange.streams.local.replication.settled_mark import MarkKeeper
 from ordinal.exchange.streams.local.sequencer import Sequencer
 from ordinal.exchange.streams.local.sequencer_peer import HELLO_S, Peer
 from ordinal.exchange.streams.local.storage.catalog_keeper import CatalogKeeper
 from ordinal.exchange.streams.local.storage.disk import DISK, Disk
+from ordinal.exchange.streams.local.storage.log import Log
 from ordinal.exchange.streams.local.storage.log_reader import log_directory
 from ordinal.exchange.streams.local.storage.retainer import Retainer
 from ordinal.exchange.streams.local.storage.scrubber import Scrubber
 from ordinal.exchange.streams.tls import streams_context, watch_handshakes
+from ordinal.exchange.streams.venue_id import derive_venue_id
 from ordinal.exchange.telemetry.log import logger
 from ordinal.runtime.reasons import reason_of
 from ordinal.runtime.remedies import format_command
 from ordinal.runtime.tasks import spawn, start_awaited
 from ordinal.runtime.times import UtcNs
 
+_DISAGREEING_LOGS = "docs/venue/storage.md, Two logs that disagree"
 log = logger()
 
 
@@ -64,7 +70,7 @@ async def run_sequencer(
         starting.cancel()
         return 0
     try:
-        sequencer, keeper = starting.result()
+        sequencer, keeper, marker = starting.result()
     except (LogError, OSError) as error:
         log.error("log cannot be used", reason=reason_of(error))
         if isinstance(error, OSError) and error.errno == ENOSPC:
@@ -83,6 +89,7 @@ async def run_sequencer(
     retainer = Retainer(sequencer.log, build_retention(config), lambda: sequencer.committed, sequencer.now)
     retaining = spawn(retainer.run())
     cataloging = spawn(keeper.run())
+    marking = spawn(marker.run())
     scrubber = Scrubber(lambda: sequencer.log.reader, limits.scrub_bytes_per_s)
     scrubbing = spawn(scrubber.run())
     service.report(
@@ -102,7 +109,9 @@ async def run_sequencer(
     retaining.cancel()
     cataloging.cancel()
     scrubbing.cancel()
+    marking.cancel()
     sequencer.close()
+    marker.update()
     for committer in committers:
         await committer.close()
     if sequencer.stopped.done():
@@ -116,16 +125,11 @@ async def _start(
     committers: list[CommitterLink],
     disk: Disk,
     wall_clock: Callable[[], UtcNs],
-) -> tuple[Sequencer, CatalogKeeper]:
+) -> tuple[Sequencer, CatalogKeeper, MarkKeeper]:
     """Start a sequencer and wait for its epochs to begin. Raises LogError for a log loss that is not accepted."""
     data_dir, limits = _find_directory(config), config.limits.select(StreamLimits)
     loss = load_accepted_loss(data_dir, disk)
-    try:
-        repaired = await repair(data_dir, limits, committers, config.settle_level, loss is not None, disk)
-    except LogLostError as error:
-        accept = format_command("admin", "accept-loss --why TEXT")
-        reason = f"{log_directory(data_dir)}: {error}; restore the log, or accept the loss: {accept}"
-        raise LogError(reason, error.retryable) from error
+    repaired = await _repair(config, committers, loss is not None, disk)
     moved = [
         f"partition.{home.name}.home: changed to {home.sequencer}; allowed: {config.name}, which holds its log"
         for home in config.partitions
@@ -164,10 +168,37 @@ async def _start(
         late = ", ".join(committer.name for committer in committers if committer.end < sequencer.log.end)
         reason = sequencer.failed or f"{late} did not sync the new epoch within committer_wait_s"
         raise LogError(reason, retryable=True)
-    mark_as_run(data_dir, disk)
+    starts = repaired.reader.table.starts
+    marker = MarkKeeper(disk, locate_mark(Path(config.data_dir), data_dir), starts[-1], lambda: sequencer.settled)
+    remove_permit(data_dir, disk)
     if loss is not None:
         delete_accepted_loss(data_dir, disk)
-    return sequencer, keeper
+    if COMMAND in partitions:
+        warn_of_missing_id(config, derive_venue_id(starts[0].time))
+    return sequencer, keeper, marker
+
+
+async def _repair(config: ProcessConfig, committers: list[CommitterLink], accepted: bool, disk: Disk) -> Log:
+    """Open this venue's whole log. Raises LogError with the remedy if there is none."""
+    data_dir, limits = _find_directory(config), config.limits.select(StreamLimits)
+    directory = log_directory(data_dir)
+    expected = ExpectedLog(
+        config.venue_id,
+        load_sequencer_mark(Path(config.data_dir), data_dir, disk),
+        may_be_new=not config.needs_permit or has_permit(data_dir, config.venue_id, disk),
+        is_main=COMMAND in _local_partitions(config),
+    )
+    try:
+        return await repair(data_dir, limits, committers, config.settle_level, accepted, disk, expected)
+    except ConflictingLogError as error:
+        other = log_directory(Path(config.committers[error.committer].directory))
+        problem = f"{directory} and {other} disagree: the log of {error.committer} {error}"
+        raise LogError(f"{problem}; move away the one that is not this venue's ({_DISAGREEING_LOGS})") from error
+    except LogLostError as error:
+        remedy = f"restore the log, or accept the loss: {format_command('admin', 'accept-loss --why TEXT')}"
+        if expected.mark is None and not expected.may_be_new:
+            remedy = f"if this sequencer has never run, use `{format_command('create')}`; otherwise {remedy}"
+        raise LogError(f"{directory}: {error}; {remedy}", error.retryable) from error
 
 
 def _find_directory(config: ProcessConfig) -> Path:

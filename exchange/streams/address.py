@@ -29,7 +29,7 @@ class JetStreamAddress:
     The user name is the process name. With `authorities`, the path of the PEM certificates that sign the servers'
     certificates, connections require TLS. `replicas` is the number of servers that store each partition.
     A server counts as working if the leaders of `partitions`, those that the process may use, answer through it.
-    `generation` is 0 unless the venue has been restored from a backup.
+    `generation` is 0 unless the venue has been restored from a backup. `venue_id` is "" if its config has none.
     """
 
     venue: str
@@ -39,3 +39,4 @@ class JetStreamAddress:
     replicas: int = 3
     partitions: tuple[str, ...] = ()
     generation: int = 0
+    venue_id: str = ""

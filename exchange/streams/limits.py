@@ -38,6 +38,8 @@ class StreamLimits:
     """Interval between batches for readers off the order path. A higher value saves CPU time but delays clearing."""
     owner_grace_ms: int = 2_000
     """Time for a gateway to reconnect after a sequencer restart. After that, other gateways may take its sessions."""
+    optional_committer_wait_s: int = 3
+    """How long start-up waits for committers that the settle level does not require, to compare their logs."""
     committer_wait_s: int = 30
     """How long start-up waits for required committers. On timeout the sequencer exits and names them."""
     log_free_bytes: int = 512 * 1024 * 1024

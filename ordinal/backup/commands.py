@@ -27,9 +27,18 @@ from ordinal.backup.chain import (
     find_divergence,
 )
 from ordinal.config.loader import load_venue, locate_credentials, parse_toml
-from ordinal.config.process_plan import OBSERVER, OPERATOR, RESTORER, access_table, nats_password, sequencer_dir
+from ordinal.config.process_plan import (
+    OBSERVER,
+    OPERATOR,
+    RESTORER,
+    access_table,
+    list_committer_dirs,
+    list_sequencer_dirs,
+    nats_password,
+    sequencer_dir,
+)
 from ordinal.config.venue import Venue
-from ordinal.errors import CheckFailedError, CommandError, ConfigErrors, UnreachableError, UsageError
+from ordinal.errors import CheckFailedError, CommandError, ConfigError, ConfigErrors, UnreachableError, UsageError
 from ordinal.exchange.hosting.engine import SAVED_LOGS, has_saved_logs, open_backup_history
 from ordinal.exchange.hosting.local_storage import (
     LOSS_MARKERS,
@@ -56,7 +65,8 @@ from ordinal.exchange.streams.access import AccessTable
 from ordinal.exchange.streams.address import JetStreamAddress
 from ordinal.exchange.streams.api import History, LogError, LogNotFoundError, Progress, ignore_progress
 from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.history.venue_log import DATA_DIR_HINT, fetch_partitions, observer_config, read_log
+from ordinal.exchange.streams.venue_id import explain_other_venue
+from ordinal.history.venue_log import DATA_DIR_HINT, check_own_log, fetch_partitions, observer_config, read_log
 from ordinal.runtime.files import make_directory, sync_directory
 from ordinal.runtime.reasons import reason_of, system_reason_of
 from ordinal.runtime.remedies import format_command
@@ -64,6 +74,7 @@ from ordinal.runtime.times import LogTimeNs, UtcNs
 from ordinal.supervisor.data_directory import (
     BACKUP_MARKER,
     RESTORE_MARKER,
+    check_named_data_dir,
     check_outside_backups,
     is_backup,
     prepare_data_dir,
@@ -199,7 +210,7 @@ def create_backup(
     before anything is written. A CheckFailedError says so if it leaves an incomplete backup.
     """
     if venue.jetstream is None:
-        _check_data_dir(data_dir)
+        _check_data_dir(venue, data_dir)
     else:
         _check_cluster(venue, data_dir)
     previous, notices = None, []
@@ -247,13 +258,14 @@ def _open_previous(venue: Venue, data_dir: Path, directory: Path, progress: Prog
         raise CheckFailedError(f"{error.filename or directory}: {system_reason_of(error)}") from error
 
 
-def _check_data_dir(data_dir: Path) -> None:
+def _check_data_dir(venue: Venue, data_dir: Path) -> None:
     try:
         find_log_directories(data_dir)
     except LogNotFoundError as error:
         raise UnreachableError(f"{error}; {DATA_DIR_HINT}") from error
     if (data_dir / RESTORE_MARKER).exists():
         raise UsageError(f"--data {data_dir}: its restore was interrupted; repeat ordinal restore")
+    check_own_log(venue, data_dir)
 
 
 def _check_cluster(venue: Venue, data_dir: Path) -> None:
@@ -431,15 +443,17 @@ def restore_backup(
     CheckFailedError if the backup is damaged or cannot be copied.
     """
     manifest = _load_restorable(venue, backup, progress)
+    check_own_log(venue, backup)
+    check_named_data_dir(venue, data_dir)
     check_outside_backups(data_dir)
     marker = data_dir / RESTORE_MARKER
-    sequencers = [sequencer_dir(venue, data_dir, process.name) for process in venue.processes_running("sequencer")]
+    sequencers = list_sequencer_dirs(venue, data_dir)
     with lock_data_dir(data_dir):
         if not marker.exists():
             prepare_data_dir(venue, data_dir)
             _check_no_logs([data_dir, *(data_dir / SEQUENCERS).glob("*")], "move it away, or choose another --data")
         _check_no_logs(
-            [data_dir / str(process.directory) for process in venue.processes_running("committer")],
+            list_committer_dirs(venue, data_dir),
             "it may be newer than the backup (see ordinal admin accept-loss); to restore anyway, move it away",
         )
         try:
@@ -469,7 +483,10 @@ def restore_cluster(
 
     manifest = _load_restorable(venue, backup, progress)
     address = replace(_find_cluster(venue, data_dir), password=nats_password(venue, RESTORER))
-    saved = load_venue(backup / manifest.config, is_backup=True).jetstream
+    saved_venue = load_venue(backup / manifest.config, is_backup=True)
+    if problem := explain_other_venue(str(backup), venue.id, saved_venue.id):
+        raise ConfigError(f"{venue.file}: {problem}")
+    saved = saved_venue.jetstream
     assert saved is not None
     key = f"{venue.file}: jetstream.generation: {address.generation}"
     unused = max(int(time.strftime("%Y%m%d%H%M%S", time.gmtime())), saved.generation + 1, address.generation + 1)

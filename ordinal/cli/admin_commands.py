@@ -551,10 +551,11 @@ def accept_loss_of_log(
     data: Data = None,
     by: By = None,
 ) -> None:
-    """Accept the loss of the log, and start from the longest remaining committer log or from an empty one.
+    """Accept the loss of the log or of its latest records, and start from the longest log that remains.
 
-    Use this when the venue is stopped or its sequencer refuses to start. Records that no committer has are lost, and
-    the venue opens in safe mode.
+    Use this when the sequencer refuses to start. Also use it, before any start, when the data directory has gone back
+    to a snapshot. The next start has the effects of a restore: it cancels every order, issues no ID again, and opens in
+    safe mode.
 
     Example: ordinal admin config/demo.toml accept-loss --why "log disk failed"
     """

@@ -30,7 +30,7 @@ from ordinal.cli.dropcopy_commands import dropcopy_app
 from ordinal.cli.fix_commands import certify, client, dictionary, replay
 from ordinal.cli.game_command import game
 from ordinal.cli.health_command import health
-from ordinal.cli.init_command import demo, init
+from ordinal.cli.init_command import create, demo, init
 from ordinal.cli.invocation import RootGroup, invoke
 from ordinal.cli.ledger_commands import ledger_app
 from ordinal.cli.parameters import (
@@ -72,7 +72,7 @@ from ordinal.monitor.safe_mode import describe_safe_mode
 from ordinal.monitor.status import print_status, venue_status
 from ordinal.runtime.files import make_output_private
 from ordinal.supervisor.child_process import HOST_MODULE, command_line
-from ordinal.supervisor.data_directory import make_run_dir, prepare_data_dir, write_deployment
+from ordinal.supervisor.data_directory import make_run_dir, prepare_start, write_deployment
 from ordinal.supervisor.node import write_process_config
 from ordinal.supervisor.supervision import pid_of
 
@@ -123,7 +123,7 @@ def process(
     if not allow_demo_credentials:
         check_demo_credentials(venue)
         venue = replace(venue, refuses_demo_credentials=True)
-    data_dir = prepare_data_dir(venue, data, venue.processes[name].node if name in venue.processes else None)
+    data_dir = prepare_start(venue, data, venue.processes[name].node if name in venue.processes else None)
     if name == OPERATOR:
         warn_of_readable_secrets(venue)
         warn_of_accepted_clock(venue)
@@ -320,7 +320,19 @@ def hash_password() -> None:
 _COMMANDS_BY_READER: dict[str, tuple[Callable[..., None], ...]] = {
     "For newcomers": (demo, game, init),
     "For members": (client, certify, dictionary, replay),
-    "For operators": (run, apply, run_cluster, process, nats_config, hash_password, status, health, backup, restore),
+    "For operators": (
+        create,
+        run,
+        apply,
+        run_cluster,
+        process,
+        nats_config,
+        hash_password,
+        status,
+        health,
+        backup,
+        restore,
+    ),
     "For support and compliance": (book, trace, messages, tail, audit, export, surveillance),
 }
 for reader, commands in _COMMANDS_BY_READER.items():

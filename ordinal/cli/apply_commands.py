@@ -34,6 +34,8 @@ from ordinal.config.venue import Venue
 from ordinal.errors import ConfigError, ConfigErrors, UsageError
 from ordinal.exchange.records.tables import InvalidKeysError, Table, list_keys, read_row
 from ordinal.exchange.records.trading.entities import Account, Instrument, Participant, Session
+from ordinal.exchange.streams.venue_id import explain_other_venue
+from ordinal.history.venue_log import check_own_log
 from ordinal.runtime.files import make_output_private, warn_if_readable
 from ordinal.runtime.reasons import reason_of
 
@@ -56,7 +58,7 @@ _START_TABLES = {
 """The tables that only a start reads, with their attributes of Venue."""
 _START_KEYS = {
     **{f"venue.{key}": key for key in ("name", "comp_id", "http_hosts", "cors_origins", "public_host", "message_log")},
-    **{f"venue.{key}": key for key in ("require_credit_check", "self_trade_prevention", *ProxySettings._fields)},
+    **{f"venue.{key}": key for key in ("id", "require_credit_check", "self_trade_prevention", *ProxySettings._fields)},
     **{f"durability.{key}": key for key in ("settle_level", "history")},
 }
 """Likewise for single keys. `host`, `port_base` and `plain_tcp` are absent, because options override them."""
@@ -98,6 +100,8 @@ def apply(
     if files and prune:
         raise UsageError("--prune: not allowed with --csv, which has only some of the entities")
     values = _read_csv_files(files) if files else _read_config(config, prune)
+    if not files and url is None:
+        _check_venue_id(config, data)
     source = ", ".join(map(str, files or [config]))
     values |= {"dry_run": dry_run, "prune": prune, "only_new": only_new}
     try:
@@ -119,6 +123,18 @@ def apply(
     print_response(target.run(lambda admin: admin.apply(request), source=source), as_json)
     if changed is None and (skipped := _list_start_tables(config)):
         print(f"{config}: {', '.join(skipped)}: not applied, because only a start reads these", file=sys.stderr)
+
+
+def _check_venue_id(config: Path, data: Path | None) -> None:
+    """Raise ConfigError if the config is another venue's. A file without `[venue]` has only entities, and fits any."""
+    settings, running = parse_toml(config).get("venue"), load_deployment(data or default_data_dir(config))
+    if settings is None or running is None:
+        return
+    venue = replace(running.venue, file=config, id=str(settings.get("id", "")))
+    if venue.jetstream is None:
+        check_own_log(venue, running.data_dir)
+    elif problem := explain_other_venue(str(running.data_dir), venue.id, running.venue.id):
+        raise ConfigError(f"{config}: {problem}")
 
 
 def _compare_with_start(config: Path, data: Path | None) -> list[str] | None:

@@ -1,9 +1,10 @@
-"""`ordinal init` and `ordinal demo`, which write the files of a new venue."""
+"""`ordinal init`, `ordinal create` and `ordinal demo`, which write the files of a new venue."""
 
 import os
 import re
 import secrets
 import shlex
+import sys
 import tomllib
 from collections.abc import Mapping
 from dataclasses import replace
@@ -12,7 +13,7 @@ from typing import Annotated, Literal, NamedTuple
 
 import typer
 
-from ordinal.cli.parameters import AllowDemoCredentials, Data, Host, PlainTcp, PortBase
+from ordinal.cli.parameters import AllowDemoCredentials, Config, Data, Host, PlainTcp, PortBase
 from ordinal.cli.venue_command import serve_venue, show_errors_on_terminal
 from ordinal.config.loader import default_credentials_file, load_venue
 from ordinal.config.location import CONFIG_VARIABLE, DEFAULT_CONFIG
@@ -22,6 +23,7 @@ from ordinal.gateway.sessions.credentials import hashed_password
 from ordinal.http.tokens import generate_token, hash_token
 from ordinal.runtime.files import make_directory, sync_directory, sync_file
 from ordinal.runtime.reasons import system_reason_of
+from ordinal.supervisor.data_directory import create_venue
 
 _SPOT_CONFIG = """\
 # An Ordinal venue. The keys are described in docs/reference/config.md of the Ordinal repository.
@@ -29,6 +31,8 @@ _SPOT_CONFIG = """\
 
 [venue]
 name = "venue"
+id = "VENUE_ID"
+# data_dir = "/var/lib/ordinal"         # the default is data/venue; run `ordinal create` once for another
 comp_id = "ORDINAL"                     # clients send it as TargetCompID(56)
 port_base = 9000                        # order entry 9001, drop copy 9002, market data 9003, ledger 9070, console 9080
 require_credit_check = true             # every member trades only with its funds and its credit lines
@@ -92,6 +96,8 @@ _PREDICTION_CONFIG = """\
 
 [venue]
 name = "venue"
+id = "VENUE_ID"
+# data_dir = "/var/lib/ordinal"         # the default is data/venue; run `ordinal create` once for another
 port_base = 9000                        # order entry 9001, drop copy 9002, market data 9003, ledger 9070, console 9080
 require_credit_check = true             # every member trades only with its cash
 self_trade_prevention = "cancel_newest" # no member trades with itself
@@ -194,13 +200,16 @@ def init(
         typer.Option(help="spot has BTC/USD and two funded members, and prediction a collateralized contract."),
     ] = "spot",
 ) -> None:
-    """Write the config of a new venue, with generated passwords. No file is ever overwritten.
+    """Write the config of a new venue, with its ID and generated passwords, and prepare its data directory.
+
+    No file is ever overwritten.
 
     Example: ordinal init my-venue
     """
     config = directory / DEFAULT_CONFIG
     credentials, plain = default_credentials_file(config), directory / "passwords.toml"
     text, next_steps = _TEMPLATES[template]
+    text = text.replace('"VENUE_ID"', f'"{secrets.token_hex(16)}" # ties this file to its log; never change it')
     # Hexadecimal text needs no quoting in a shell or in a FIX engine's settings.
     passwords = {session["comp_id"]: secrets.token_hex(12) for session in tomllib.loads(text).get("session", ())}
     hashes, token = {name: hashed_password(password) for name, password in passwords.items()}, generate_token()
@@ -212,8 +221,29 @@ def init(
             plain: (_PASSWORDS.format(passwords=_format_keys(passwords), token=token), 0o600),
         },
     )
-    start = "ordinal run" if directory.samefile(".") else f"cd {shlex.quote(str(directory))}\n  ordinal run"
-    print(next_steps.format(config=config, credentials=credentials, passwords=plain, start=start))
+    commands = [] if directory.samefile(".") else [f"cd {shlex.quote(str(directory))}"]
+    try:
+        create_venue(load_venue(config), None)
+    except UsageError as error:  # as in a container that has only the config's directory
+        print(f"warning: the data directory is not prepared: {error}", file=sys.stderr)
+        commands += ["ordinal create --data DIR", "ordinal run --data DIR"]
+    else:
+        commands += ["ordinal run"]
+    print(next_steps.format(config=config, credentials=credentials, passwords=plain, start="\n  ".join(commands)))
+
+
+def create(config: Config, data: Data = None) -> None:
+    """Let a new venue start with an empty log, once. An existing log is never touched.
+
+    Without this, a venue that has an ID refuses an empty data directory, which may be a disk that is not mounted. So
+    never make it a part of each start. In a cluster, run it for one node. A restore does not need it.
+
+    Example: ordinal create /etc/ordinal/venue.toml --data /var/lib/ordinal
+    """
+    venue = load_venue(config)
+    if venue.jetstream is not None and venue.jetstream.generation:
+        raise UsageError(f"{config}: jetstream.generation: set, so only ordinal restore creates the logs; remove it")
+    print(f"{create_venue(venue, data).resolve()}: the next start here creates the log of {venue.name}")
 
 
 def _format_keys(values: Mapping[str, str]) -> str:

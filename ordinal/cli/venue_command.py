@@ -40,7 +40,7 @@ from ordinal.fix_tools.bots.plan import plan_bots
 from ordinal.monitor.pending_rows import PendingRow, list_pending_commands
 from ordinal.monitor.safe_mode import describe_safe_mode
 from ordinal.runtime.remedies import set_command_target
-from ordinal.supervisor.data_directory import check_node, prepare_data_dir, replace_sign_in_code
+from ordinal.supervisor.data_directory import check_node, prepare_start, replace_sign_in_code
 from ordinal.supervisor.node import run_venue
 
 
@@ -85,7 +85,7 @@ def serve_venue(
     warn_of_readable_secrets(venue)
     warn_of_accepted_clock(venue)
     warn_of_untrusted_proxy(venue.public_url, venue.trusted_proxies)
-    data_dir = prepare_data_dir(venue, data, node)
+    data_dir = prepare_start(venue, data, node)
     bot_plan = plan_bots(venue, data_dir, node) if bots else None
     name = venue.name if node is None else f"node {node} of {venue.name}"
     pending = list_pending_commands(data_dir)  # now, because the start removes them

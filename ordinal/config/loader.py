@@ -33,7 +33,7 @@ from ordinal.config.entity_checks import add_participant_defaults, check_entitie
 from ordinal.config.instrument_defaults import complete_instruments
 from ordinal.config.layouts import add_layout
 from ordinal.config.limits import check_limits, read_limits
-from ordinal.config.location import CONFIG_VARIABLE, DEFAULT_CONFIG
+from ordinal.config.location import CONFIG_VARIABLE, DEFAULT_CONFIG, REQUIRE_CREATE_VARIABLE
 from ordinal.config.ports import PORTS
 from ordinal.config.proxy import ProxySettings, read_proxy_keys
 from ordinal.config.tables import (
@@ -256,6 +256,8 @@ def _read_tables(text: Mapping[str, Any], errors: ConfigErrors, is_backup: bool)
     return Venue(
         file=Path(errors.file),
         name=venue.name,
+        id=venue.id,
+        needs_permit=bool(venue.id or os.environ.get(REQUIRE_CREATE_VARIABLE)),
         comp_id=venue.comp_id,
         host="" if clustered else venue.host,
         port_base=venue.port_base,

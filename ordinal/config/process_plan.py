@@ -9,9 +9,10 @@ from contextlib import suppress
 from pathlib import Path
 
 from ordinal.config.demo_credentials import find_demo_password
+from ordinal.config.location import read_data_dir_key, select_data_placement
 from ordinal.config.ports import PURPOSES
 from ordinal.config.venue import Process, Venue
-from ordinal.config_paths import AmbiguousPathError, locate, place_data_dir
+from ordinal.config_paths import AmbiguousPathError, locate
 from ordinal.errors import UsageError
 from ordinal.exchange.hosting.local_storage import locate_sequencer
 from ordinal.exchange.hosting.process_config import (
@@ -57,14 +58,25 @@ _Permission = tuple[str, tuple[str, ...], tuple[str, ...]]
 
 
 def default_data_dir(config: Path) -> Path:
-    """Return the data directory to use without `--data`. It does not depend on the working directory.
+    """Return the data directory to use without `--data`: `venue.data_dir`, or else one beside the config.
 
     Raises UsageError if the config is a link, and both it and its target have one.
     """
     try:
-        return locate(config, place_data_dir)
+        return locate(config, select_data_placement(config))
     except AmbiguousPathError as error:
         raise UsageError(f"{config}: data directory: {error}, or choose one with --data") from error
+
+
+def explain_other_data_dir(venue: Venue, data_dir: Path) -> str:
+    """Return why a venue does not start in a directory, or "". If its config names one, it starts only there."""
+    if not read_data_dir_key(venue.file):
+        return ""
+    named = default_data_dir(venue.file)
+    allowed = (named, *(named / node for node in venue.nodes))
+    if os.path.realpath(data_dir) in map(os.path.realpath, allowed):
+        return ""
+    return f"{venue.file} has venue.data_dir = {named}"
 
 
 def add_generation(venue: Venue, name: str) -> str:
@@ -86,6 +98,16 @@ def run_dir(data_dir: Path) -> Path:
 def sequencer_dir(venue: Venue, data_dir: Path, sequencer: str) -> Path:
     """Return a sequencer's data directory. The sequencer of the command partition uses `data_dir` itself."""
     return locate_sequencer(data_dir, sequencer, venue.partitions[COMMAND].home)
+
+
+def list_sequencer_dirs(venue: Venue, data_dir: Path) -> list[Path]:
+    """Return the data directory of each sequencer. A cluster has none."""
+    return [sequencer_dir(venue, data_dir, process.name) for process in venue.processes_running("sequencer")]
+
+
+def list_committer_dirs(venue: Venue, data_dir: Path) -> list[Path]:
+    """Return the directory of each extra committer."""
+    return [data_dir / str(process.directory) for process in venue.processes_running("committer")]
 
 
 def start_rank(config: ProcessConfig) -> int:
@@ -131,7 +153,7 @@ def build_command_target(venue: Venue, data_dir: Path) -> CommandTarget:
     data_dir = data_dir.resolve()
     return CommandTarget(
         config=printable(str(venue.file.absolute())),
-        data=None if data_dir == place_data_dir(venue.file) else printable(str(data_dir)),
+        data=None if data_dir == select_data_placement(venue.file)(venue.file) else printable(str(data_dir)),
         port_base=venue.port_base if venue.nodes else None,
     )
 
@@ -276,6 +298,8 @@ def _process_config(venue: Venue, process: Process, data_dir: Path, access: tupl
         jetstream=_jetstream_address(venue, process, data_dir, access),
         command_target=build_command_target(venue, data_dir),
         accepts_clock=bool(venue.accept_clock),
+        venue_id=venue.id,
+        needs_permit=venue.needs_permit,
         node=process.node,
         nats_store=str(nats_store_dir(venue, data_dir)) if process.node in venue.server_nodes else None,
         nodes=_node_entries(venue) if needs_nodes else {},
@@ -303,7 +327,14 @@ def _jetstream_address(
     password = nats_password(venue, process.name)
     partitions = tuple(row.partition for row in access if row.process == process.name)
     return JetStreamAddress(
-        venue.name, tuple(servers), password, settings.authorities, settings.replicas, partitions, settings.generation
+        venue.name,
+        tuple(servers),
+        password,
+        settings.authorities,
+        settings.replicas,
+        partitions,
+        settings.generation,
+        venue.id,
     )
 
 

@@ -34,6 +34,8 @@ class VenueTable(Table, frozen=True, kw_only=True):
     """`[venue]`. `day_end`, `time_zone` and `session_reset` belong to the calendar."""
 
     name: Name = "venue"
+    id: Annotated[str, matching("([0-9A-Za-z-]{16,64})?", "16 to 64 of 0-9 A-Z a-z -, in quotes")] = ""
+    data_dir: Annotated[_Path, Meta(description="the path of the data directory, relative to this file")] | None = None
     comp_id: Name = "ORDINAL"
     engine: Literal["local", "jetstream"] = "local"
     layout: Literal["standard", "low-latency", "single"] = "standard"

@@ -114,6 +114,10 @@ class Venue:
     credentials_file: Path | None = None
     refuses_demo_credentials: bool = False
     """Whether it was started without `--allow-demo-credentials`."""
+    id: str = ""
+    """The ID that ties the config to its logs, or "" if it has none (decision 241)."""
+    needs_permit: bool = False
+    """Whether it starts with an empty log only after `ordinal create`."""
 
     @property
     def entities(self) -> Entities:

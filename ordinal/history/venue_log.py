@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Collection, Iterable, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Protocol
@@ -10,8 +10,9 @@ from typing import Protocol
 from ordinal.config.entity_checks import Entities
 from ordinal.config.process_plan import OBSERVER, peer_config
 from ordinal.config.venue import Venue
-from ordinal.errors import CheckFailedError, CommandError, UnreachableError, UsageError
+from ordinal.errors import CheckFailedError, CommandError, ConfigError, UnreachableError, UsageError
 from ordinal.exchange.hosting.engine import select_engine
+from ordinal.exchange.hosting.local_storage import explain_other_log
 from ordinal.exchange.hosting.polling import NO_INDEXER, PartitionPoller, list_supervisors, poll_statuses
 from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.hosting.status_client import NODE, StatusClient, open_status_client
@@ -113,6 +114,13 @@ def read_log(config: ProcessConfig) -> History:
         if isinstance(error, LogError) and error.retryable:
             raise UnreachableError(reason_of(error)) from error
         raise CheckFailedError(reason_of(error)) from error
+
+
+def check_own_log(venue: Venue, data_dir: Path) -> None:
+    """Raise ConfigError if a data directory of the local engine has the log of another venue."""
+    with suppress(OSError):  # whatever reads the log reports that
+        if problem := explain_other_log(data_dir, venue.id):
+            raise ConfigError(f"{venue.file}: {problem}")
 
 
 async def fetch_settled_ends(venue: Venue, data_dir: Path) -> dict[str, End] | None:

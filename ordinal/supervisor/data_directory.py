@@ -1,4 +1,4 @@
-"""Chooses a node's data directory, checks its file system, and keeps the data of the two engines apart."""
+"""Chooses a node's data directory, checks its file system, and checks that its data is this venue's."""
 
 import errno
 import fcntl
@@ -12,19 +12,30 @@ from dataclasses import replace
 from pathlib import Path
 
 from ordinal.config.deployment import deployment_path, encode_deployment, resolve_deployment, sign_in_path
-from ordinal.config.process_plan import default_data_dir, run_dir
+from ordinal.config.location import read_data_dir_key
+from ordinal.config.process_plan import (
+    default_data_dir,
+    explain_other_data_dir,
+    list_committer_dirs,
+    list_sequencer_dirs,
+    nats_store_dir,
+    run_dir,
+)
 from ordinal.config.venue import Venue
-from ordinal.config_paths import link_data_dir
-from ordinal.errors import UsageError
-from ordinal.exchange.hosting.local_storage import find_log_directories
+from ordinal.config_paths import link_data_dir, place_data_dir
+from ordinal.errors import CheckFailedError, UsageError
+from ordinal.exchange.hosting.creation import has_permit, remove_permit, save_permit
+from ordinal.exchange.hosting.local_storage import find_log_directories, has_data
 from ordinal.exchange.hosting.pending_commands import PendingCommands
 from ordinal.exchange.operating_system import unix_address
 from ordinal.exchange.record_text import printable
 from ordinal.exchange.streams.address import JETSTREAM
 from ordinal.exchange.streams.api import LogNotFoundError
+from ordinal.history.venue_log import check_own_log
 from ordinal.http.tokens import hash_token
 from ordinal.runtime.files import make_directory, sync_directory, write_private_file
 from ordinal.runtime.reasons import system_reason_of
+from ordinal.runtime.remedies import format_command
 
 _MARKER = "jetstream-engine"
 """An empty file in each data directory of a JetStream venue. The local engine is recognised by its log."""
@@ -60,14 +71,18 @@ def check_outside_backups(data_dir: Path) -> None:
 
 
 def prepare_data_dir(venue: Venue, data: Path | None, node: str | None = None) -> Path:
-    """Return `data` or the default directory, which has a subdirectory per node, and mark it as the engine's.
+    """Return `data` or the config's directory, and mark it as the engine's. The default has a subdirectory per node.
 
-    Raises UsageError if the directory belongs to the other engine, is in a backup, is partly restored, or is read-only.
+    Raises UsageError if the directory belongs to another venue or engine, is not the one that the config names, is in a
+    backup, is partly restored, or is read-only.
     """
     if data is None:
         default = prepare_data_dir(venue, default_data_dir(venue.file))
+        if read_data_dir_key(venue.file):
+            return default
         link_data_dir(venue.file)
         return default if node is None else prepare_data_dir(venue, default / node)
+    check_named_data_dir(venue, data)
     check_outside_backups(data)
     remedy = "a venue cannot change its engine, so choose another directory"
     if venue.jetstream is None:
@@ -75,6 +90,7 @@ def prepare_data_dir(venue: Venue, data: Path | None, node: str | None = None) -
             raise UsageError(f"--data {data}: belongs to the {JETSTREAM} engine, but {venue.file} uses local; {remedy}")
         if os.path.exists(data / RESTORE_MARKER):  # noqa: PTH110
             raise UsageError(f"--data {data}: its restore was interrupted; repeat ordinal restore")
+        check_own_log(venue, data)
         return data
     try:
         with suppress(LogNotFoundError):
@@ -86,6 +102,79 @@ def prepare_data_dir(venue: Venue, data: Path | None, node: str | None = None) -
     except OSError as error:
         raise UsageError(f"--data {data}: {error.strerror}; choose a writable directory") from error
     return data
+
+
+def check_named_data_dir(venue: Venue, data_dir: Path) -> None:
+    """Raise UsageError if the config names another data directory. Commands would look for the venue there."""
+    if problem := explain_other_data_dir(venue, data_dir):
+        raise UsageError(f"--data {data_dir}: not allowed, because {problem}; omit --data, or change that key")
+
+
+def prepare_start(venue: Venue, data: Path | None, node: str | None = None) -> Path:
+    """Do what `prepare_data_dir` does, for a start. Raise CheckFailedError if it would create the venue unasked.
+
+    The sequencers and indexers refuse that too. This check comes before anything is written, because the directory may
+    be the mount point of a missing disk.
+    """
+    data_dir = prepare_data_dir(venue, data, node)
+    with suppress(OSError):  # the start reports a directory that cannot be used
+        if node == data_dir.name and has_permit(data_dir.parent, venue.id):  # `create` knows of no node
+            save_permit(data_dir, venue.id)
+            remove_permit(data_dir.parent)
+        if has_permit(data_dir, venue.id):  # the config may have got further sequencers since `init`
+            _permit_new_logs(venue, data_dir)
+        elif venue.needs_permit and venue.jetstream is None and not _list_used_dirs(venue, data_dir):
+            raise CheckFailedError(_explain_no_log(venue, data_dir))
+    return data_dir
+
+
+def _explain_no_log(venue: Venue, data_dir: Path) -> list[str]:
+    return [
+        f"{data_dir}: has no log of {venue.file}, and a start alone does not create one",
+        "If the venue has run before, mount its disk or correct the data directory, or else restore a backup",
+        f"If it is a new venue, run this once: {format_command('create')}",
+    ]
+
+
+def _list_used_dirs(venue: Venue, data_dir: Path) -> list[Path]:
+    """Return the directories of the sequencers and committers that have data, or of the NATS stores that have."""
+    if venue.jetstream is not None:
+        stores = (nats_store_dir(venue, each) for each in (data_dir, *(data_dir / node for node in venue.nodes)))
+        return [store for store in stores if any(store.glob("jetstream/*/streams/*"))]
+    sequencers = [each for each in list_sequencer_dirs(venue, data_dir) if has_data(data_dir, each)]
+    return sequencers or [each for each in list_committer_dirs(venue, data_dir) if has_data(each, each)]
+
+
+def _permit_new_logs(venue: Venue, data_dir: Path) -> list[Path]:
+    """Let each sequencer that has never run begin a log, and return their directories."""
+    new = [each for each in list_sequencer_dirs(venue, data_dir) if not has_data(data_dir, each)]
+    for directory in new:
+        if not has_permit(directory, venue.id):
+            save_permit(directory, venue.id)
+    return new
+
+
+def create_venue(venue: Venue, data: Path | None) -> Path:
+    """Let the next start begin the logs of a new venue, or of a new sequencer. Return the data directory.
+
+    Raises UsageError if the venue has run there, or if the directory cannot be used.
+    """
+    data_dir = prepare_data_dir(venue, data)
+    try:
+        used = _list_used_dirs(venue, data_dir)
+        if not used:
+            save_permit(data_dir, venue.id)
+        adds_sequencer = data_dir in used and _permit_new_logs(venue, data_dir)
+    except OSError as error:
+        raise UsageError(f"--data {data_dir}: {system_reason_of(error)}; choose a writable directory") from error
+    if used and not adds_sequencer:
+        raise UsageError(f"{used[0]}: a venue has run here, so nothing was changed; start it, or choose another --data")
+    with suppress(OSError):
+        # `init` has prepared the default directory. A start without --data would open a second venue there.
+        if (default := place_data_dir(venue.file)).resolve() != data_dir.resolve() and has_permit(default, venue.id):
+            remove_permit(default)
+            default.rmdir()  # or `accept-loss` would take it for a new disk
+    return data_dir
 
 
 def make_run_dir(data_dir: Path) -> Path:

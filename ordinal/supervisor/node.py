@@ -235,7 +235,10 @@ class _Node:
         failure = watch_process()
         failure.add_done_callback(lambda _: self._stop_requested.set())
         # The later services would wait for ever for a log whose process has failed since it was ready.
-        keepers = [name for name, config in self._configs.items() if {"sequencer", INDEXER} & set(config.services)]
+        needed = {"sequencer", INDEXER}
+        if self._venue.settle_level == self._venue.committer_count > 1:
+            needed.add("committer")
+        keepers = [name for name, config in self._configs.items() if needed & set(config.services)]
         try:
             failures = (_raise_on_failure(self._processes[name]) for name in keepers)
             await wait_for_first(self._open(announce), self._stop_requested.wait(), *failures)

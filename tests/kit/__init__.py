@@ -27,6 +27,8 @@ FIX clients:
 A running venue gets its instruments and sessions from `configs` or `load.layout`. Later changes and operator commands
 go through `operations`. An in-process venue has its own methods for both, chiefly `command`.
 
+`own_data` has a small venue with an ID, whose files a test can replace.
+
 `records` and `reports` have sample data, `dictionaries` validates FIX messages, `disks` injects storage faults,
 `fake_clock` shifts a venue's clock, `program` runs commands and venues with `command_server` and `forked_venue`,
 `servers` keeps those out of `make test`, and `waiting` polls. Benchmarks

@@ -16,7 +16,8 @@ from ordinal.exchange.streams.local.client import LocalClient
 from ordinal.exchange.streams.local.memory import MemoryServer
 from ordinal.exchange.streams.local.replication.committer_link import CommitterLink
 from ordinal.exchange.streams.local.replication.log_follower import LeaderConnection, LogFollower
-from ordinal.exchange.streams.local.replication.repair import AcceptedLoss, mark_as_run, repair
+from ordinal.exchange.streams.local.replication.repair import AcceptedLoss, ExpectedLog, repair
+from ordinal.exchange.streams.local.replication.settled_mark import MARK_FILE, MarkKeeper, load_mark
 from ordinal.exchange.streams.local.sequencer import Sequencer
 from ordinal.exchange.streams.local.sequencer_peer import Peer
 from ordinal.exchange.streams.local.storage.disk import DISK, Disk
@@ -58,14 +59,16 @@ async def sequencer(
     for link in links:
         link.start()
     try:
-        repaired = await repair(data_dir, limits, links, settle_level, loss is not None, disk)
+        expected = ExpectedLog(mark=load_mark(disk, data_dir / MARK_FILE))
+        repaired = await repair(data_dir, limits, links, settle_level, loss is not None, disk, expected)
         running = Sequencer(
             repaired, partitions, AccessTable(access), limits, None, committers=links, settle_level=settle_level,
             loss=loss, wall_clock=wall_clock, memory=memory,
         )  # fmt: skip
         async with asyncio.timeout(30):
             await running.begun
-        mark_as_run(data_dir, disk)
+        # The mark stays at the start, so that a test can cut the log as a power failure would.
+        MarkKeeper(disk, data_dir / MARK_FILE, running.log_state.starts[-1], lambda: running.settled)
         path = address(data_dir).unix_path
         assert path is not None
         Path(path).unlink(missing_ok=True)

@@ -102,12 +102,12 @@ async def test_lost_log_at_settle_level_1_requires_accept_loss(scratch: Path) ->
     config, data = config_with_committer(scratch, settle_level=1), scratch / "data"
     with running_venue(data, config) as venue:
         await trade(venue)
-    accept = partial(run_admin, venue, "accept-loss", "--why", "it burnt")
-    with_log = accept()
-    assert (with_log.returncode, with_log.stderr) == (
-        2,
-        f"{data}/log: the log exists; accept-loss applies only to a lost log\n",
-    )
+        accept = partial(run_admin, venue, "accept-loss", "--why", "it burnt")
+        running = accept()
+        assert (running.returncode, running.stderr) == (
+            2,
+            f"{data}: has a log, and the venue is running; stop it first\n",
+        )
     (data / "log").rename(scratch / "burnt")
     for level in (1, 2):  # raising the settle level does not protect earlier records
         config = config_with_committer(scratch, settle_level=level)

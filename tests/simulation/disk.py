@@ -7,7 +7,7 @@ failed sync stay readable but are lost in a crash unless they are rewritten.
 
 import errno
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
 from pathlib import Path
@@ -52,8 +52,11 @@ class File:
         self.dropped = first, len(self.data)
 
     def overwrite(self, offset: int, data: bytes) -> None:
-        """Rewrite identical bytes, which marks them dirty again."""
-        assert self.data[offset : offset + len(data)] == data
+        """Rewrite bytes, which marks them dirty again. Only the end of a file may change."""
+        if self.data[offset : offset + len(data)] != data:
+            assert offset + len(data) == len(self.data)
+            self.cut(offset)
+            self.write(data)
         if self.dropped is not None and offset <= self.dropped[0] and self.dropped[1] <= offset + len(data):
             self.dropped = None
 
@@ -136,9 +139,19 @@ class Storage:
             if loss is not None:
                 self.losses[loss] += 1
 
-    def replace(self) -> None:
-        """Replace the disk with an empty one."""
+    def put(self, path: Path, data: bytes) -> None:
+        """Create a durable file."""
+        self.names[path] = self._synced_names[path] = File(bytearray(data), len(data))
+
+    def take_snapshot(self) -> dict[Path, bytes]:
+        """Return what is durable now, as a snapshot of the volume would."""
+        return {path: file.before or bytes(file.data[: file.synced]) for path, file in self._synced_names.items()}
+
+    def replace(self, snapshot: Mapping[Path, bytes] = {}) -> None:
+        """Replace the disk with an empty one, or with a snapshot."""
         self.names, self._synced_names, self._directory_changes = {}, {}, []
+        for path, data in snapshot.items():
+            self.put(path, data)
 
     def sync_takes_ns(self) -> int:
         return self._rng.randrange(*self.sync_range_ns)

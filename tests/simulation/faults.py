@@ -12,6 +12,7 @@ from ordinal.exchange.matching.matcher import Matcher
 from ordinal.exchange.streams.local.storage.log import RESTORING_MARKER
 from tests.simulation.disk import AMPLE_BYTES, SYNC_RANGE_NS, Storage
 from tests.simulation.flipped_bits import FlippedBits
+from tests.simulation.hosting import read_sequencer_status
 from tests.simulation.network import Endpoint
 from tests.simulation.venue import SimulatedVenue
 from tests.simulation.world import MILLISECOND, SECOND, SimulatedProcess
@@ -334,6 +335,23 @@ class Faults:
         self._venue.crash(machine)
         machine.storage.replace()
 
+    def roll_back_disk(self) -> None:
+        """Put the sequencer's disk back to a snapshot of the same run, if every committer has all settled records."""
+        venue, storage = self._venue, self._storage()
+        process, snapshot = venue.processes[self._sequencer], storage.take_snapshot()
+        is_fully_replicated = venue.settle_level == 1 + len(venue.find("committer")) > 1
+        if not is_fully_replicated or read_sequencer_status(process) is None:
+            return
+
+        def roll_back() -> None:
+            if process.alive and not self.healed and not self._disk_lost:
+                self._disk_lost = True
+                self._hit("disk rolled back", self._sequencer)
+                venue.crash(venue.machine(self._sequencer))
+                storage.replace(snapshot)
+
+        self._world.later(self._rng.randrange(20, 500) * MILLISECOND, roll_back)
+
     def kill_during_disk_io(self) -> None:
         """Kill the sequencer or crash its machine during a disk operation."""
         venue = self._venue
@@ -376,7 +394,7 @@ KINDS: Mapping[str, Callable[[Faults], None]] = {
         Faults.kill, Faults.kill_pair, Faults.flip_bit, Faults.stop, Faults.freeze, Faults.crash, Faults.cut,
         Faults.stall, Faults.slow_network, Faults.jump, Faults.fill_disk, Faults.fail_sync, Faults.slow_disk,
         Faults.lose_disk, Faults.kill_during_disk_io, Faults.kill_during_send, Faults.lose_tail, Faults.lose_reports,
-        Faults.isolate, Faults.reset_numbers, Faults.lose_transactions, Faults.enter_safe_mode,
+        Faults.isolate, Faults.reset_numbers, Faults.lose_transactions, Faults.enter_safe_mode, Faults.roll_back_disk,
     )
 }  # fmt: skip
 """All faults, by name."""

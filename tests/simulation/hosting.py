@@ -47,7 +47,7 @@ from ordinal.exchange.hosting import (
     status_client,
 )
 from ordinal.exchange.hosting.process_config import AUDITOR, DECODER_SERVICE, LimitTable, ProcessConfig, Role
-from ordinal.exchange.hosting.service import Body, Service
+from ordinal.exchange.hosting.service import EXIT_NO_RESTART, Body, Service
 from ordinal.exchange.ledger.functions import sandbox
 from ordinal.exchange.ledger.service.service import LedgerService
 from ordinal.exchange.ledger.transactor import deduplication, transactor
@@ -68,6 +68,7 @@ from tests.simulation.network import Listener
 from tests.simulation.world import MILLISECOND, SECOND, Loop, SimulatedProcess, World
 
 DATA = Path("/simulated")
+VENUE_ID = "simulated"
 PASSWORD = b"demo"
 ACCOUNT = "A1"
 """An account of ACME's."""
@@ -183,7 +184,9 @@ def _current_process() -> SimulatedProcess:
 
 async def _run_sequencer(config: ProcessConfig, service: Service) -> int:
     machine = machine_of(process := _current_process())
-    return await run_sequencer.run_sequencer(config, service, machine.disk_of(process), machine.time_ns)
+    exit_code = await run_sequencer.run_sequencer(config, service, machine.disk_of(process), machine.time_ns)
+    assert exit_code != EXIT_NO_RESTART, "no simulated fault may make a start refuse its log"
+    return exit_code
 
 
 async def _run_committer(config: ProcessConfig, service: Service) -> int:
@@ -391,6 +394,8 @@ def simulated_venue(layout: str = SEPARATE, committers: int = 0, gateways: int =
     return replace(
         venue,
         calendar=structs.replace(venue.calendar, session_reset="daily 00:00 UTC"),
+        id=VENUE_ID,
+        needs_permit=True,
         processes=processes,
         instruments=tuple(structs.replace(each, **INSTRUMENTS.get(each.symbol, {})) for each in venue.instruments),
         participants=tuple(

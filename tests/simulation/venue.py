@@ -23,6 +23,7 @@ from ordinal.admin.start import publish_reference_data
 from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError, UnreachableError
 from ordinal.exchange.decoding.driver import DecoderDriver
+from ordinal.exchange.hosting.creation import PERMIT_FILE
 from ordinal.exchange.hosting.process_config import Role
 from ordinal.exchange.ledger.service.errors import UnavailableError
 from ordinal.exchange.market_data.decoder import MarketDataDecoder
@@ -43,6 +44,7 @@ from tests.simulation.hosting import (
     CONTRACT,
     DATA,
     TRADERS,
+    VENUE_ID,
     plan_simulation,
     read_sequencer_status,
     run_host,
@@ -104,6 +106,7 @@ class SimulatedVenue:
         self._venue = simulated_venue(layout, committers, 2 if layout == SEPARATE else rng.choice(GATEWAYS))
         self._plan = plan_simulation(self._venue, _limits(rng), self.settle_level)
         (self.sequencer,) = self.find("sequencer")
+        self.machine(self.sequencer).storage.put(DATA / PERMIT_FILE, VENUE_ID.encode())
         (self._ledger,) = self.find("ledger")
         self.processes: dict[str, SimulatedProcess] = {}
         self._is_ending = False

@@ -2,8 +2,10 @@
 
 import asyncio
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
 from pathlib import Path
+from typing import TypeVar
 
 from ordinal.exchange.streams.address import JETSTREAM, JetStreamAddress
 from ordinal.exchange.streams.api import COMMITTED_1, SEQUENCED, LogError, ReadRun, level_name, retry_until_connected
@@ -13,6 +15,7 @@ from ordinal.exchange.streams.jetstream.fold import EPOCH, encode_index_entry
 from ordinal.exchange.streams.jetstream.log_admin import (
     SuspectedLogError,
     check_server,
+    check_venue_id,
     fit_in_message,
     prepare_logs,
     store_in_index,
@@ -54,6 +57,7 @@ _IDLE_S = 3600.0
 """An idle log gets an index entry this often, so that its next record is not taken for a step of the clock."""
 _EXCERPT_RETRY_S = 30.0
 """The interval between attempts to store excerpts. Each attempt also appends an index entry."""
+_Result = TypeVar("_Result")
 log = logger()
 
 
@@ -201,7 +205,12 @@ class Indexer:
         retention: Retention,
         allows_release_1_2: PlanLogTest = lambda _: False,
         accepts_clock: bool = False,
+        may_be_new: bool = True,
+        on_logs_ready: Callable[[str], None] = lambda _: None,
     ) -> None:
+        """`on_logs_ready` gets the result of `check_venue_id`, before any other process may use the logs."""
+        self._may_be_new = may_be_new
+        self._on_logs_ready = on_logs_ready
         self.is_ready = False
         """Whether the logs exist, and have been checked and read."""
         self._limits = limits
@@ -246,7 +255,7 @@ class Indexer:
             self._connection.spawn(partition.index_forever())
         while True:
             await asyncio.sleep(_CHECK_S)
-            await self._prepare(tuple(self._partitions))
+            await self._retry(partial(prepare_logs, self._connection, partitions, may_be_new=False))
             for partition in self._partitions.values():
                 partition.check_end(time.monotonic())
                 partition.check_clock(time.monotonic(), self._accepts_clock)
@@ -254,7 +263,10 @@ class Indexer:
 
     async def _open(self, partitions: Sequence[str]) -> None:
         """Create the logs of new partitions, and wait until each has been read to its end. Raises LogError."""
-        await self._prepare(partitions)
+        check_id = partial(check_venue_id, self._connection)
+        await self._retry(check_id)  # before a partition of another venue's config is created
+        await self._retry(partial(prepare_logs, self._connection, partitions, self._may_be_new))
+        self._on_logs_ready(await self._retry(check_id))  # the logs may have appeared only now
         for name in partitions:
             self._partitions[name] = _IndexedPartition(self._connection, name)
             self._tailers[name] = self._partitions[name].tailer
@@ -262,12 +274,13 @@ class Indexer:
             while not self._tailers[name].is_open:
                 await self._tailers[name].wait_for_change()
 
-    async def _prepare(self, partitions: Sequence[str]) -> None:
+    async def _retry(self, check: Callable[[], Awaitable[_Result]]) -> _Result:
+        """Check the server and then the logs, until the cluster gives a definite answer. Raises LogError."""
         loop, suspected_at = asyncio.get_running_loop(), None
         while True:
             try:
                 await check_server(self._connection, self._limits.record_bytes)
-                await prepare_logs(self._connection, partitions)
+                result = await check()
             except SuspectedLogError as error:
                 self._reason, suspected_at = reason_of(error), suspected_at or loop.time()
                 if self._store is not None and self._store.is_stopped:
@@ -278,7 +291,7 @@ class Indexer:
                 self._reason, suspected_at = reason_of(error), None
             else:
                 self._reason = ""
-                return
+                return result
             await asyncio.sleep(RETRY_S)
 
     @property

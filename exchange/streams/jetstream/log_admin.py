@@ -15,11 +15,13 @@ from ordinal.exchange.streams.address import JetStreamAddress
 from ordinal.exchange.streams.api import LogError
 from ordinal.exchange.streams.jetstream.connection import Connection, NoRespondersError
 from ordinal.exchange.streams.jetstream.log_info import Acknowledgement, LogInfo, NatsApiError, decode_api_error
-from ordinal.exchange.streams.jetstream.log_reader import LogMissingError, NatsLogReader, log_metadata
+from ordinal.exchange.streams.jetstream.log_reader import VENUE_ID, LogMissingError, NatsLogReader, log_metadata
 from ordinal.exchange.streams.jetstream.parts import ENVELOPE_BYTES, Head, encode_head, split_into_parts
 from ordinal.exchange.streams.jetstream.publication import MESSAGE_BYTES
 from ordinal.exchange.streams.jetstream.subjects import Subjects
+from ordinal.exchange.streams.venue_id import derive_venue_id, explain_other_venue
 from ordinal.runtime.reasons import reason_of
+from ordinal.runtime.remedies import format_command
 
 _TIMEOUT_S, _STORE_TIMEOUT_S = 1.0, 10.0
 _NOT_ENABLED = (10039, 10076)
@@ -44,11 +46,11 @@ _DEFAULTS: dict[str, object] = {
 
 def build_log_config(address: JetStreamAddress, partition: str) -> dict[str, object]:
     """Return the request that creates a partition's log. The server never removes a message from it unasked."""
-    subjects = Subjects(address.venue)
+    subjects, identity = Subjects(address.venue), {VENUE_ID: address.venue_id} if address.venue_id else {}
     return {
         "name": subjects.log_name(partition),
         "subjects": [subjects.log(partition)],
-        "metadata": log_metadata(address, partition),
+        "metadata": log_metadata(address, partition) | identity,
         "num_replicas": address.replicas,
         "storage": "file",
         "retention": "limits",
@@ -138,11 +140,28 @@ async def check_server(connection: Connection, record_bytes: int) -> None:
         )
 
 
-async def prepare_logs(connection: Connection, partitions: Collection[str]) -> None:
+async def check_venue_id(connection: Connection) -> str:
+    """Check that existing logs are this venue's, and give them its ID if they lack it.
+
+    Return the only ID that they would accept, if they have none. Raises ConnectionError, to be retried, or LogError.
+    """
+    log, configured = NatsLogReader(connection, COMMAND), connection.address.venue_id
+    command = await _find_log(log)
+    if command is None:
+        return ""
+    metadata, derived = command.config["metadata"], derive_venue_id(command.created)
+    if problem := explain_other_venue(f"JetStream stream {log.name}", configured, metadata.get(VENUE_ID, ""), derived):
+        raise LogError(problem)
+    if configured and VENUE_ID not in metadata:
+        await configure_log(connection, "UPDATE", log, command.config | {"metadata": metadata | {VENUE_ID: configured}})
+    return derived
+
+
+async def prepare_logs(connection: Connection, partitions: Collection[str], may_be_new: bool = True) -> None:
     """Create the logs that have never existed, and check all. Raises ConnectionError, to be retried, or LogError.
 
     The command partition's log is created first, and lists the others once they exist. This tells a deleted log from
-    that of a new partition.
+    that of a new partition. Without `may_be_new`, a cluster that has no log at all stays so.
     """
     venue, logs = connection.address.venue, {name: NatsLogReader(connection, name) for name in partitions}
     command = await _find_log(logs[COMMAND])
@@ -152,6 +171,9 @@ async def prepare_logs(connection: Connection, partitions: Collection[str]) -> N
         raise SuspectedLogError(str(deleted_log_error(venue, COMMAND)))
     if command is None and (generation := connection.address.generation):  # an empty venue would issue ids again
         raise ConnectionError(f"jetstream.generation = {generation} has no logs yet; run ordinal restore")
+    if command is None and not may_be_new:
+        remedy = f"start the servers on their stores, or for a new venue run `{format_command('create')}` on one node"
+        raise ConnectionError(f"the NATS servers have no logs of venue {venue}; {remedy}")
     command = command or await _create_log(connection, logs[COMMAND])
     created = list_created_partitions(command)
     for name, info in (found | {COMMAND: command}).items():

@@ -63,6 +63,7 @@ class LogInfo(msgspec.Struct):
     """The fields of JetStream's stream info response that the engine uses."""
 
     config: dict[str, Any] = {}
+    created: str = ""
     state: _State = msgspec.field(default_factory=_State)
     cluster: _Cluster | None = None
     error: NatsApiError | None = None

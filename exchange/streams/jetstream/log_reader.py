@@ -33,6 +33,7 @@ from ordinal.exchange.streams.jetstream.messages import (
 )
 from ordinal.exchange.streams.jetstream.parts import decode_head, is_index_entry, join_parts
 from ordinal.exchange.streams.jetstream.subjects import is_permanent_stream
+from ordinal.exchange.streams.venue_id import explain_other_venue
 from ordinal.exchange.telemetry.log import logger
 from ordinal.runtime.reasons import reason_of
 from ordinal.runtime.times import SECOND_NS, LogTimeNs, UtcNs
@@ -69,6 +70,10 @@ class LogMissingError(ConnectionError):
 
 class NothingFoundError(ConnectionError):
     """The servers that answered have no message at or after a sequence number."""
+
+
+VENUE_ID = "ordinal.venue_id"
+"""The key of the venue's ID in a log's metadata. An older log gets it only if it is that of the command partition."""
 
 
 def log_metadata(address: JetStreamAddress, partition: str) -> dict[str, str]:
@@ -168,6 +173,10 @@ class NatsLogReader:
                     f"JetStream stream {self.name} is not a log of this venue and release: metadata {key} is "
                     f"{found!r}, not {expected!r}; use another venue.name or another cluster"
                 )
+        # A process without an ID is let in, because the nodes get a new one in turn. `check_venue_id` is stricter.
+        configured, stored = self._connection.address.venue_id, info.config["metadata"].get(VENUE_ID, "")
+        if configured and (problem := explain_other_venue(f"JetStream stream {self.name}", configured, stored)):
+            raise LogError(problem)
         if info.state.bytes:
             self.reach = min(_REACH_MESSAGES, 1 + _REACH_BYTES * info.state.messages // info.state.bytes)
         return info

@@ -215,6 +215,11 @@ class Sequencer:
         return LogState(tuple(self.log.reader.table.starts), self.log.end)
 
     @property
+    def settled(self) -> int:
+        """The log offset up to which every record is settled."""
+        return self._settled
+
+    @property
     def committed(self) -> int:
         """The log offset up to which every committer has synced."""
         return min([self.log.synced, *(committer.end for committer in self._committers)])

@@ -1,17 +1,20 @@
 """Makes a kill switch or a halt pending if it cannot be sequenced, and tells the operator so (decision 224)."""
 
 import asyncio
+import errno
 import shlex
 import time
 from collections.abc import Awaitable, Callable, Iterable
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
 from ordinal.config.deployment import Deployment
 from ordinal.config.entity_checks import list_names
-from ordinal.config.process_plan import run_dir
+from ordinal.config.process_plan import explain_other_data_dir
 from ordinal.errors import CheckFailedError, CommandError, RejectedError, UnknownNameError, UnreachableError
+from ordinal.exchange.hosting.local_storage import has_run
 from ordinal.exchange.hosting.pending_commands import (
     NotKeptError,
     PendingCommand,
@@ -20,6 +23,7 @@ from ordinal.exchange.hosting.pending_commands import (
     name_command,
 )
 from ordinal.exchange.hosting.pending_feed import CHECK_INTERVAL_NS
+from ordinal.exchange.operating_system import check_port_free
 from ordinal.exchange.records.partitions import PartitionKind
 from ordinal.exchange.records.trading.operator_commands import (
     EmergencyCommand,
@@ -101,6 +105,11 @@ class CommandKeeper:
                 f"NOT KEPT: the {self._subject} is not pending: {self._failure}",
                 "Orders can trade as soon as the venue returns. Repeat the command until it succeeds",
             ]
+        if doubt := await _explain_other_directory(self._deployment):
+            return [
+                f"NOT IN FORCE: the {self._subject} is kept in {self._deployment.data_dir}, but {doubt}",
+                "Repeat the command with the --data of the venue that trades",
+            ]
         lines = [
             f"PENDING: the {self._subject} is kept on this host, and will be in force before any later order trades",
             *await self._describe_name(is_name_checked),
@@ -178,13 +187,25 @@ def is_pending_halt(data_dir: Path, symbol: str) -> bool:
 def _explain_no_store(deployment: Deployment) -> str:
     if deployment.venue.nodes:
         return "a cluster keeps no command outside its log, because other nodes could trade without this one"
-    try:
-        run_dir(deployment.data_dir).stat()
-    except (FileNotFoundError, NotADirectoryError):
-        return f"no venue has run in {deployment.data_dir}; pass the venue's data directory with --data"
-    except OSError:
-        pass  # a broken disk is what the spare file is for
+    with suppress(OSError):  # a broken disk is what the spare file is for
+        if not has_run(deployment.data_dir):
+            return f"no venue has run in {deployment.data_dir}; pass the venue's data directory with --data"
     return ""
+
+
+async def _explain_other_directory(deployment: Deployment) -> str:
+    """Return a sign that the venue uses another data directory, and so will not read this one's commands, or ""."""
+    venue, data_dir = deployment.venue, deployment.data_dir
+    sign = explain_other_data_dir(venue, data_dir)
+    for gateway in venue.processes_running("gateway"):
+        for port in gateway.ports.values():
+            try:
+                check_port_free(venue.listen_host(gateway), port)
+            except OSError as error:
+                if error.errno == errno.EADDRINUSE:
+                    sign = sign or f"another process has the venue's port {port}"
+    # Asked last, because the venue may have started here meanwhile.
+    return f"no venue is running there, and {sign}" if sign and await explain_stop(venue, data_dir) else ""
 
 
 async def _read_stopped(deployment: Deployment, read: Callable[[], _Result]) -> _Result | None:

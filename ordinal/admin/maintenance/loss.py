@@ -1,15 +1,23 @@
 """`ordinal admin accept-loss`, which works on the files of a venue that is not running."""
 
+import asyncio
 import time
 from pathlib import Path
 
 from ordinal.admin.attribution import Attribution
-from ordinal.config.process_plan import run_dir, sequencer_dir
+from ordinal.config.process_plan import list_sequencer_dirs, run_dir
 from ordinal.config.venue import Venue
 from ordinal.errors import UnreachableError, UsageError
-from ordinal.exchange.hosting.local_storage import NotApplicableError, check_logs_lost, save_accepted_losses
+from ordinal.exchange.hosting.creation import has_permit
+from ordinal.exchange.hosting.local_storage import (
+    NotApplicableError,
+    has_data,
+    has_log,
+    list_lost_logs,
+    save_accepted_losses,
+)
 from ordinal.exchange.hosting.safe_mode_request import SafeModeRequest, save_request
-from ordinal.history.venue_log import DATA_DIR_HINT
+from ordinal.history.venue_log import DATA_DIR_HINT, check_own_log, explain_stop
 from ordinal.runtime.times import LogTimeNs
 
 _REPLACE_NODE = "replace the node whose store is lost or damaged (docs/venue/cluster.md, Replace a node)"
@@ -24,19 +32,38 @@ def check_local_engine(venue: Venue, command: str) -> None:
 
 
 def accept_loss(venue: Venue, data_dir: Path, attribution: Attribution) -> str:
-    """Store the operator's acceptance of a lost log for the next start.
+    """Store, for the next start, that the operator accepts the loss of the log or of its latest records.
 
-    Raises UsageError if any sequencer still has its log, and UnreachableError if no venue has ever run in `data_dir`,
+    Raises UsageError if that cannot be accepted now, and UnreachableError if no venue has ever run in `data_dir`,
     because no start would find the decision.
     """
     check_local_engine(venue, "accept-loss")
-    if not run_dir(data_dir).is_dir():
+    check_own_log(venue, data_dir)
+    if not _may_have_run(venue, data_dir):
         raise UnreachableError(f"{data_dir.resolve()}: no venue has run here; {DATA_DIR_HINT}")
-    directories = [sequencer_dir(venue, data_dir, process.name) for process in venue.processes_running("sequencer")]
+    directories = list_sequencer_dirs(venue, data_dir)
+    if any(map(has_log, directories)) and not asyncio.run(explain_stop(venue, data_dir)):
+        raise UsageError(f"{data_dir}: has a log, and the venue is running; stop it first")
     try:
-        check_logs_lost(directories)
+        lost = list_lost_logs(data_dir, directories)
     except NotApplicableError as error:
         raise UsageError(str(error)) from error
+    intact = [directory for directory in directories if directory not in lost]
+    if lost and intact:
+        # The derived records would keep their stream positions, so new reports could not be published there.
+        problem = f"{_name_logs(lost)}: lost, but {_name_logs(intact)} has records derived from it"
+        raise UsageError(f"{problem}; restore a backup, or move every log away")
     save_request(data_dir, SafeModeRequest(attribution.who, attribution.why))  # first, so that no loss is without it
     save_accepted_losses(directories, LogTimeNs(time.time_ns()), attribution.who, attribution.why)
     return f"loss accepted: the next start on {data_dir.resolve()} will use the longest remaining log, in safe mode"
+
+
+def _may_have_run(venue: Venue, data_dir: Path) -> bool:
+    """Return whether a directory may be the venue's. An empty one is the new disk of a venue that refuses to start."""
+    if run_dir(data_dir).is_dir() or has_data(data_dir, data_dir):
+        return True
+    return venue.needs_permit and data_dir.is_dir() and not has_permit(data_dir, venue.id)
+
+
+def _name_logs(directories: list[Path]) -> str:
+    return ", ".join(str(directory / "log") for directory in directories)

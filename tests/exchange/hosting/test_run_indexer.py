@@ -11,13 +11,14 @@ from types import SimpleNamespace
 
 import pytest
 
+from ordinal.exchange.hosting.creation import save_permit
 from ordinal.exchange.hosting.process_config import LimitTable, PartitionHome, ProcessConfig
 from ordinal.exchange.hosting.run_indexer import run_indexer
 from ordinal.exchange.hosting.service import Process, Service
 from ordinal.exchange.records.positions import StreamPosition
 from ordinal.exchange.streams.address import JETSTREAM, JetStreamAddress
 from ordinal.exchange.streams.jetstream.connection import Connection
-from ordinal.exchange.streams.jetstream.log_admin import build_log_config, call_api, prepare_logs
+from ordinal.exchange.streams.jetstream.log_admin import build_log_config, call_api, check_venue_id, prepare_logs
 from ordinal.exchange.streams.jetstream.messages import Append, Difference
 from ordinal.exchange.telemetry.status import IndexerStatus, LinkStatus, ReplicaDifference
 from ordinal.runtime.times import LogTimeNs
@@ -233,6 +234,46 @@ async def test_log_that_is_replaced_by_a_shorter_one_is_rejected(
         await call_api(admin, f"STREAM.CREATE.{name}", build_log_config(admin.address, "sym-1"), 30)
         assert await asyncio.wait_for(asyncio.shield(code), 30) == 78
     assert errors == [f"JetStream stream {name} is truncated: messages 1 to 1 are missing; restore it from a backup"]
+
+
+def identify(config: ProcessConfig, venue_id: str) -> ProcessConfig:
+    address = replace(config.jetstream, venue_id=venue_id)
+    return replace(config, jetstream=address, venue_id=venue_id, needs_permit=bool(venue_id))
+
+
+async def test_logs_of_a_venue_with_an_id_are_created_once(admin: Connection, tmp_path: Path) -> None:
+    config = identify(configure(tmp_path, admin.address), "own")
+
+    def lacks_logs(status: IndexerStatus) -> bool:
+        return status.sequencers[JETSTREAM].reason.startswith("the NATS servers have no logs of venue ")
+
+    async with running(config):
+        assert not (await wait_for_status(config, lacks_logs)).ready
+    save_permit(tmp_path, "own")
+    async with running(config):
+        await wait_for_status(config, lambda status: status.ready)
+    for partition in PARTITIONS:
+        await call_api(admin, f"STREAM.DELETE.{admin.subjects.log_name(partition)}", None, 30)
+    async with running(config):
+        assert not (await wait_for_status(config, lacks_logs)).ready
+
+
+async def test_logs_accept_only_their_own_id(admin: Connection, tmp_path: Path, errors: list[str]) -> None:
+    config, log = configure(tmp_path, admin.address), f"JetStream stream {admin.subjects.log_name('command')}"
+    await prepare_logs(admin, PARTITIONS)
+    derived = await check_venue_id(admin)
+    other = identify(configure(tmp_path, admin.address, (*PARTITIONS, "sym-2")), "other")
+    await run_to_failure(other)
+    async with running(identify(config, derived)):
+        await wait_for_status(config, lambda status: status.ready)
+    await run_to_failure(other)
+    await run_to_failure(config)
+    assert [error.partition(";")[0] for error in errors] == [
+        f'venue.id: "other", but {log} was created without that ID',
+        f'venue.id: "other", but {log} belongs to the venue "{derived}"',
+        f"venue.id: missing, but {log} belongs to a venue with an ID",
+    ]
+    assert await call_api(admin, f"STREAM.INFO.{admin.subjects.log_name('sym-2')}", None, 30) is not None
 
 
 async def test_unsuitable_server_is_rejected(admin: Connection, tmp_path: Path, errors: list[str]) -> None:

@@ -147,7 +147,7 @@ async def test_begun_command_is_completed_but_a_list_of_commands_ends(
 
 
 async def test_revoked_token_neither_adds_nor_removes_a_pending_command(tmp_path: Path) -> None:
-    (tmp_path / "run").mkdir()
+    (tmp_path / "has-run").touch()
     deployment = resolve_deployment(load_venue(write_demo(tmp_path)), tmp_path)
     kill, unkill = (KillSwitchSet(KillScope.VENUE, "", active, "token:desk", "") for active in (True, False))
     with pytest.raises(ApiError, match="revoked"):

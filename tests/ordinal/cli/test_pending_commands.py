@@ -111,7 +111,7 @@ async def test_kill_switch_precedes_the_orders_that_a_gateway_holds(
 async def test_command_is_pending_while_it_still_waits(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(emergency, "_UNCONNECTED_S", 0)
     monkeypatch.setattr(emergency, "_CONNECTING_S", 600)
-    (tmp_path / "run").mkdir()
+    (tmp_path / "has-run").touch()
     deployment, store = resolve_deployment(load_venue(write_demo(tmp_path)), tmp_path), PendingCommands(tmp_path)
     waiting = asyncio.create_task(run_emergency_command(deployment, KILL_ACME))
     while len(store.read()) < 2 and not waiting.done():  # noqa: ASYNC110
@@ -130,7 +130,7 @@ async def test_hung_venue_gets_one_instruction_for_each_command(
     monkeypatch.setattr(peers, "TIMEOUT_S", 0.05)
     for module in (emergency, pending):
         monkeypatch.setattr(module, "explain_stop", explain_no_stop)
-    (tmp_path / "run").mkdir()
+    (tmp_path / "has-run").touch()
     deployment = resolve_deployment(load_venue(write_demo(tmp_path)), tmp_path)
     with pytest.raises(UnreachableError, match="PENDING: ") as killed:
         await run_emergency_command(deployment, KILL_ACME)

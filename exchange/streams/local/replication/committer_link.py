@@ -17,11 +17,12 @@ from ordinal.exchange.streams.local.protocol.wire import (
     FrameSplitter,
     FrameType,
     ProtocolError,
+    control_fields,
     control_frame,
     log_frame,
     typed_fields,
 )
-from ordinal.exchange.streams.local.storage.log_table import LogState, SequencerStart, shared_end
+from ordinal.exchange.streams.local.storage.log_table import LogState, SequencerStart, explain_conflict, shared_end
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.status import CommitterLinkStatus
 from ordinal.runtime.reasons import reason_of, system_reason_of
@@ -30,6 +31,7 @@ from ordinal.runtime.tasks import spawn
 _FIRST_RETRY_S = 0.02
 _MAX_RETRY_S = 0.5
 _LINGER_S = 0.5
+_LOG_STATE_FIELDS = 6
 log = logger()
 
 
@@ -155,6 +157,9 @@ class CommitterLink(asyncio.Protocol):
         if version != PROTOCOL_VERSION:
             raise ProtocolError(f"protocol version {version} is not {PROTOCOL_VERSION}")
         self.log_state = LogState(tuple(SequencerStart(*start) for start in starts), end, complete)
+        if len(control_fields(body, 0)) >= _LOG_STATE_FIELDS:  # a committer of release 1.3 sends only the first four
+            *_, synced, venue_id = typed_fields(body, int, tuple, int, bool, int, str)
+            self.log_state = self.log_state._replace(sequencer_synced=synced, venue_id=venue_id)
         self.on_change()
         if self._sequencer is not None:
             self._follow(self._sequencer, self.log_state)
@@ -174,11 +179,10 @@ class CommitterLink(asyncio.Protocol):
             self._follow(sequencer, self.log_state)
 
     def _follow(self, sequencer: LogSource, log_state: LogState) -> None:
-        """Resume at the last common offset. Reject a committer with an unknown start, because its log may be newer."""
+        """Resume at the last common offset, unless the committer may have the only copy of settled records."""
         own = sequencer.log_state
-        known = not log_state.starts or log_state.starts[-1] in own.starts
-        if not known:
-            self._reject("its log has an unknown epoch: back up its directory and give it an empty one")
+        if conflict := explain_conflict(own, log_state):
+            self._reject(f"its log {conflict}; keep it, and see docs/venue/storage.md, Two logs that disagree")
             return
         self._next = shared_end(own, log_state)
         self.ends = {}  # its disk may have been replaced, so wait for a new report

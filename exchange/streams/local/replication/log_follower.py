@@ -21,9 +21,9 @@ from ordinal.exchange.streams.local.protocol.wire import (
     log_frame,
     typed_fields,
 )
-from ordinal.exchange.streams.local.storage.committer import Committed, write_file
+from ordinal.exchange.streams.local.storage.committer import Committed
 from ordinal.exchange.streams.local.storage.disk import DISK, Disk
-from ordinal.exchange.streams.local.storage.log import RESTORING_MARKER, Log, truncate_stale_tail
+from ordinal.exchange.streams.local.storage.log import Log, truncate_stale_tail
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.status import CommitterStatus, FollowerStatus
 
@@ -33,8 +33,9 @@ log = logger()
 class LogFollower:
     """Owns a log directory and follows the sequencer that connected last. `failed` completes on a disk error."""
 
-    def __init__(self, data_dir: Path, limits: StreamLimits, disk: Disk = DISK) -> None:
+    def __init__(self, data_dir: Path, limits: StreamLimits, disk: Disk = DISK, venue_id: str = "") -> None:
         self.limits = limits
+        self._venue_id = venue_id
         self._data_dir = data_dir
         self._disk = disk
         self._loop = asyncio.get_running_loop()
@@ -64,8 +65,8 @@ class LogFollower:
     def follow(self, offset: int, target_offset: int) -> None:
         """Resume replication at a log offset, truncating anything after it.
 
-        An empty log may have lost its data, so it is marked incomplete, and not trusted in repair, until it reaches
-        `target_offset`.
+        An empty log may have lost its data. Like one that has lost segments, it is marked incomplete, and not trusted
+        in repair, until it reaches `target_offset`.
         """
         assert self._idle, "the log must be fully synced before replication starts"
         if offset < self.log.end:
@@ -74,9 +75,9 @@ class LogFollower:
             truncate_stale_tail(self._disk, self.log.directory, offset)
             self._open()
         self._target_offset = target_offset
-        if self.log.end == 0:
-            write_file(self._disk, self.log.directory / RESTORING_MARKER, b"")
-            self._disk.sync_directory(self.log.directory)
+        self.log.set_venue_id(self._venue_id)  # only now, because the sequencer has checked whose log this is
+        if self.log.end == 0 or not self.log.log_state.complete:
+            self.log.mark_incomplete()
         ends = [(table.number, table.end) for table in self.log.reader.table.partitions.values()]
         self._acknowledge(ends)
 
@@ -113,8 +114,7 @@ class LogFollower:
     def _acknowledge(self, ends: list[tuple[int, End]]) -> None:
         if 0 < self._target_offset <= self.log.synced:
             self._target_offset = 0
-            self._disk.remove(self.log.directory / RESTORING_MARKER)
-            self._disk.sync_directory(self.log.directory)
+            self.log.mark_complete()
         if self._leader is not None and self._leader.state_sent:
             self._leader.send(control_frame(FrameType.SYNCED, self.log.synced, ends))
 
@@ -190,10 +190,7 @@ class LeaderConnection(asyncio.Protocol):
     def send_log_state(self, local_log: Log) -> None:
         """Send the state of this committer's log."""
         self.state_sent = True
-        log_state = local_log.log_state
-        self.send(
-            control_frame(FrameType.LOG_STATE, PROTOCOL_VERSION, log_state.starts, log_state.end, log_state.complete)
-        )
+        self.send(control_frame(FrameType.LOG_STATE, PROTOCOL_VERSION, *local_log.log_state))
 
     def set_reading_paused(self, paused: bool) -> None:
         """Pause reading while the disk lags, or resume it."""

@@ -1,7 +1,15 @@
-"""Start-up repair: checks that the local log has every settled record, and restores it from a committer if not.
+"""Start-up repair: makes sure that the local log has every settled record of this venue, or refuses to start.
 
-The sequencer's own committer takes part in settling every record, so an intact local log is sufficient. If it is lost,
-a quorum of the others is needed: any n - k + 1 of n committers together hold every record that k had synced.
+The sequencer's own committer takes part in settling every record, so its log has them all, unless it was lost or
+replaced. A start therefore looks for evidence of that, in the log's own files, in the settled mark and in the logs of
+the other committers (decision 13):
+
+- A committer has the same starts, and more blocks. Either a crash took blocks that were not settled, or the disk has
+  gone back to a snapshot. Copying the blocks is right in both cases, so they need not be told apart.
+- A committer has a start that the local log lacks. Either the disk has gone back further, or a copy of the venue has
+  used that committer. The remedies are opposite, so only the operator can choose.
+- The local log is missing, or has lost its end. A quorum of the others is then needed: any n - k + 1 of n committers
+  together hold every record that k had synced.
 
 The operator may decide to continue although settled records are lost. No sequencer is running then, so the decision is
 stored as a file in the data directory until it can be appended as a record (architecture, epochs).
@@ -9,7 +17,8 @@ stored as a file in the data directory until it can be appended as a record (arc
 
 import asyncio
 import json
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Protocol
@@ -19,80 +28,129 @@ from ordinal.exchange.streams.api import LogError
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.local.protocol.block import split_blocks
 from ordinal.exchange.streams.local.replication.committer_link import CommitterLink
+from ordinal.exchange.streams.local.replication.settled_mark import SettledMark
 from ordinal.exchange.streams.local.storage.committer import write_file
 from ordinal.exchange.streams.local.storage.disk import DISK, Disk
-from ordinal.exchange.streams.local.storage.log import RESTORING_MARKER, Log, truncate_stale_tail
+from ordinal.exchange.streams.local.storage.log import (
+    Log,
+    check_segment_sizes,
+    is_complete,
+    load_venue_id,
+    truncate_stale_tail,
+)
 from ordinal.exchange.streams.local.storage.log_reader import load_log, log_directory
 from ordinal.exchange.streams.local.storage.log_table import (
     LogState,
+    explain_conflict,
     is_same_venue,
     latest,
     shared_end,
 )
+from ordinal.exchange.streams.venue_id import derive_venue_id, explain_other_venue
 from ordinal.exchange.streams.venue_time import TOLERANCE_NS
 from ordinal.exchange.telemetry.log import logger
 from ordinal.runtime.reasons import reason_of
 from ordinal.runtime.times import MICROSECOND_NS, SECOND_NS, LogTimeNs, UtcNs
 
-_HAS_RUN = "has-run"
-"""A marker file beside the log of a venue that has started successfully."""
 _ACCEPTED_LOSS = "loss-accepted.json"
+_OWN = ""
+"""Stands for the local log among the names of the committers."""
 log = logger()
 
 
-def mark_as_run(data_dir: Path, disk: Disk = DISK) -> None:
-    """Write the marker, so that a missing log (such as an unmounted disk) counts as a loss and not as a new venue."""
-    if not disk.files(data_dir, _HAS_RUN):
-        write_file(disk, data_dir / _HAS_RUN, b"")
-        disk.sync_directory(data_dir)
+@dataclass(frozen=True, slots=True)
+class ExpectedLog:
+    """What a start knows of its log, from outside it."""
 
+    venue_id: str = ""
+    mark: SettledMark | None = None
+    """None if there is no sign that the sequencer has run."""
+    may_be_new: bool = True
+    """Whether a sequencer that has not run may begin an empty log."""
+    is_main: bool = True
+    """Whether the log has the command partition. A venue without an ID derives one from that log alone."""
 
-def load_log_state(data_dir: Path) -> LogState:
-    """Return the state of the local log. Raises LogError if it is damaged."""
-    directory = log_directory(data_dir)
-    loaded = load_log(directory, DISK)
-    return LogState(tuple(loaded.table.starts), loaded.end, not DISK.files(directory, RESTORING_MARKER))
+    def explain_other_venue(self, name: str, replica: LogState) -> str:
+        """Return why a replica of the log cannot be this venue's, with the remedy, or ""."""
+        if not replica.starts:
+            return ""
+        derived = derive_venue_id(replica.starts[0].time) if self.is_main else ""
+        return explain_other_venue(name, self.venue_id, replica.venue_id, derived)
+
+    def is_met_by(self, replica: LogState) -> bool:
+        """Return whether a replica has all that the log is known to have had."""
+        if self.mark is None:
+            return self.may_be_new or bool(replica.starts)
+        return self.mark.is_reached_by(replica)
+
+    def is_intact(self, own: LogState) -> bool:
+        """Return whether the sequencer has a log, and nothing on its own disk shows that the log lacks records."""
+        return bool(own.starts) and own.complete and self.is_met_by(own)
 
 
 class LogLostError(LogError):
-    """The log is missing, and no reachable committer is guaranteed to hold every settled record."""
+    """The log is missing or has lost its end, and no reachable committer is guaranteed to hold every settled record."""
+
+
+class ConflictingLogError(LogError):
+    """A committer has another history than the sequencer. The message says how its log differs."""
+
+    def __init__(self, committer: str, reason: str) -> None:
+        super().__init__(reason)
+        self.committer = committer
+
+
+def load_log_state(data_dir: Path) -> LogState:
+    """Return the state of a log without opening it for writing. Raises LogError if it is damaged, and OSError."""
+    directory = log_directory(data_dir)
+    loaded = load_log(directory, DISK)
+    complete = is_complete(DISK, directory, loaded.segments)
+    return LogState(tuple(loaded.table.starts), loaded.end, complete, loaded.synced, load_venue_id(DISK, directory))
 
 
 def choose_source(
-    own: LogState, others: Mapping[str, LogState | None], settle_level: int, accepted: bool
+    own: LogState,
+    others: Mapping[str, LogState | None],
+    settle_level: int,
+    accepted: bool,
+    expected: ExpectedLog = ExpectedLog(),
 ) -> str | None:
-    """Return the committer to restore from, "" to keep the local log, or None if too few have replied to decide.
+    """Return the committer to copy from, "" to keep the local log, or None if too few have replied to decide.
 
-    `others` has None for committers that have not replied. Raises LogLostError if all have replied without a quorum.
+    `others` has None for committers that have not replied. Raises ConflictingLogError, or LogLostError if all have
+    replied without a quorum.
     """
-    foreign = [
-        name for name, log_state in others.items() if log_state is not None and not is_same_venue(own, log_state)
-    ]
-    if len(others) - len(foreign) < settle_level - 1:
-        return foreign[0]  # nothing can settle without it; the restore attempt reports the error
-    replies = {name: log_state for name, log_state in others.items() if log_state is not None and name not in foreign}
-    replicas = {name: log_state for name, log_state in replies.items() if log_state.starts and log_state.complete}
+    replies = {name: replica for name, replica in others.items() if replica is not None}
+    for name, replica in replies.items():
+        is_foreign = not is_same_venue(own, replica) if own.starts else expected.explain_other_venue(name, replica)
+        if is_foreign:
+            raise ConflictingLogError(name, "is that of another venue")
+    longest = latest({_OWN: own, **replies})
+    is_intact = expected.is_intact(own)
+    kept = own if is_intact else replies.get(longest, own)
+    for name, replica in replies.items():
+        if conflict := explain_conflict(kept, replica):
+            raise ConflictingLogError(name, conflict)
     if len(replies) < settle_level - 1:
         return None  # nothing could be settled without them
-    if own.complete and own.starts and all(log_state.starts[-1] <= own.starts[-1] for log_state in replicas.values()):
-        return ""
-    if replicas:
-        newest = latest(replicas)
-        promised = min(settle_level, replicas[newest].starts[-1].settle_level)  # the level in force at the time
-        if len(replicas) > len(others) + 1 - promised:
-            return newest
+    if is_intact or (_has_quorum(replies, len(others), settle_level) and expected.is_met_by(kept)):
+        return longest
     if len(replies) < len(others):
         return None
-    if accepted:
-        return _latest_survivor(replies)
-    if own.complete and own.end == 0 and not any(log_state.starts for log_state in replies.values()):
-        return ""  # a venue that has never run
-    raise LogLostError("the log is missing, and no other committer is guaranteed to have all settled records")
+    is_new = not kept.starts and own.complete and expected.is_met_by(own)
+    if accepted or is_new:
+        return longest
+    problem = "has lost its end, or has been replaced" if own.starts else "is missing"
+    raise LogLostError(f"the log {problem}, and no other committer is guaranteed to have all settled records")
 
 
-def _latest_survivor(replies: Mapping[str, LogState]) -> str:
-    survivors = {name: log_state for name, log_state in replies.items() if log_state.starts}
-    return latest(survivors) if survivors else ""
+def _has_quorum(replies: Mapping[str, LogState], committers: int, settle_level: int) -> bool:
+    """Return whether the replies of some of the extra committers together hold every settled record."""
+    replicas = {name: replica for name, replica in replies.items() if replica.starts and replica.complete}
+    if not replicas:
+        return False
+    promised = min(settle_level, replicas[latest(replicas)].starts[-1].settle_level)  # the level in force at the time
+    return len(replicas) > committers + 1 - promised
 
 
 async def repair(
@@ -102,24 +160,30 @@ async def repair(
     settle_level: int,
     accepted: bool,
     disk: Disk = DISK,
+    expected: ExpectedLog = ExpectedLog(),
 ) -> Log:
-    """Open the local log, restoring settled records if needed. Raises a one-line LogError if that is impossible."""
-    found = open_own_log(data_dir, limits, disk)
+    """Open the local log, restoring settled records if needed. Raises a one-line LogError if that is impossible.
+
+    A refusal leaves the log as it was, so that the operator can put back what is missing.
+    """
+    repaired = open_own_log(data_dir, limits, disk)
     try:
-        own = found.log_state
-        if not own.starts and disk.files(data_dir, _HAS_RUN):
-            own = own._replace(complete=False)
-        if settle_level == 1 and own.complete and own.starts:
-            return found
-        source = await _wait_for_source(own, committers, settle_level, accepted, limits.committer_wait_s)
+        own = repaired.log_state
+        if problem := expected.explain_other_venue(str(repaired.directory), own):
+            raise LogError(problem)
+        check_segment_sizes(disk, repaired.reader.segments)
+        source = await _wait_for_source(own, committers, settle_level, accepted, limits, expected)
+        repaired.set_venue_id(expected.venue_id)
+        if not expected.is_intact(own) and (source is not None or not own.complete):
+            repaired.mark_incomplete()  # an intact log stays so while it is extended, even if that is interrupted
     except BaseException:
-        found.close()
+        repaired.close()
         raise
-    if source is None:
-        _mark_complete(found, disk)  # if a restore was left unfinished, that loss has been accepted
-        return found
-    found.close()
-    return await _restore(data_dir, limits, own, source, disk)
+    if source is not None:
+        repaired.close()
+        repaired = await _copy_from(source, data_dir, limits, own, disk)
+    repaired.mark_complete()
+    return repaired
 
 
 def open_own_log(data_dir: Path, limits: StreamLimits, disk: Disk = DISK) -> Log:
@@ -128,53 +192,59 @@ def open_own_log(data_dir: Path, limits: StreamLimits, disk: Disk = DISK) -> Log
 
 
 async def _wait_for_source(
-    own: LogState, committers: Sequence[CommitterLink], settle_level: int, accepted: bool, wait_s: int
+    own: LogState,
+    committers: Sequence[CommitterLink],
+    settle_level: int,
+    accepted: bool,
+    limits: StreamLimits,
+    expected: ExpectedLog,
 ) -> CommitterLink | None:
+    """Return the committer to copy from, or None to keep the local log. Raises LogError."""
     by_name = {committer.name: committer for committer in committers}
+
+    def collect_replies() -> dict[str, LogState]:
+        return {name: link.log_state for name, link in by_name.items() if link.log_state is not None}
+
+    def choose() -> str | None:
+        return choose_source(own, dict.fromkeys(by_name) | collect_replies(), settle_level, accepted, expected)
+
+    # Any committer may have the evidence that the local log has gone back, even one that settling does not need.
+    first_wait_s = min(limits.optional_committer_wait_s, limits.committer_wait_s)
+    await _wait_until(lambda: len(collect_replies()) == len(by_name), committers, first_wait_s)
+    await _wait_until(lambda: choose() is not None, committers, limits.committer_wait_s - first_wait_s)
+    if (name := choose()) is not None:
+        return by_name.get(name)
+    replies = collect_replies()
+    if accepted and len(replies) >= settle_level - 1:
+        return by_name.get(latest({_OWN: own, **replies}))
+    missing = ", ".join(name for name in by_name if name not in replies)
+    kind = LogError if expected.is_intact(own) else LogLostError
+    raise kind(f"no answer from {missing} within committer_wait_s", retryable=True)
+
+
+async def _wait_until(is_enough: Callable[[], bool], committers: Sequence[CommitterLink], wait_s: float) -> None:
+    """Wait at most `wait_s` for a condition on the committers' replies."""
     changed = asyncio.Event()
     for committer in committers:
         committer.on_change = changed.set
     logged: list[str] = []
-    try:
+    with suppress(TimeoutError):
         async with asyncio.timeout(wait_s):
-            while True:
-                changed.clear()
-                name = choose_source(
-                    own, {name: link.log_state for name, link in by_name.items()}, settle_level, accepted
-                )
-                if name is not None:
-                    return by_name.get(name)
+            while not is_enough():
                 missing = [committer.name for committer in committers if committer.log_state is None]
                 if missing != logged:
                     log.info("waiting for committers", missing=missing, limit="committer_wait_s")
                     logged = missing
+                changed.clear()
                 await changed.wait()
-    except TimeoutError:
-        return _choose_after_timeout(own, by_name, settle_level, accepted)
 
 
-def _choose_after_timeout(
-    own: LogState, by_name: dict[str, CommitterLink], settle_level: int, accepted: bool
-) -> CommitterLink | None:
-    """Choose among the reachable committers if the loss was accepted and enough replied. Otherwise raise LogError."""
-    log_state = {name: committer.log_state for name, committer in by_name.items() if committer.log_state is not None}
-    if not accepted or len(log_state) < settle_level - 1:
-        missing = ", ".join(name for name in by_name if name not in log_state)
-        kind = LogError if own.complete and own.starts else LogLostError
-        raise kind(f"no answer from {missing} within committer_wait_s", retryable=True)
-    return by_name.get(_latest_survivor(log_state))
-
-
-async def _restore(data_dir: Path, limits: StreamLimits, own: LogState, source: CommitterLink, disk: Disk) -> Log:
+async def _copy_from(source: CommitterLink, data_dir: Path, limits: StreamLimits, own: LogState, disk: Disk) -> Log:
+    """Make the closed local log equal to a committer's, and open it."""
     assert source.log_state is not None
     directory = log_directory(data_dir)
-    if not is_same_venue(own, source.log_state):
-        remedy = f"restore that venue's log, or give {source.name} an empty directory"
-        raise LogError(f"{directory}: {source.name} holds the log of another venue: {remedy}")
     shared, end = shared_end(own, source.log_state), source.log_state.end
     log.warning("restoring log from committer", committer=source.name, log_offset=shared, size=end - shared)
-    write_file(disk, directory / RESTORING_MARKER, b"")
-    disk.sync_directory(directory)
     if shared < own.end:
         truncate_stale_tail(disk, directory, shared)
     restored = open_own_log(data_dir, limits, disk)
@@ -186,13 +256,7 @@ async def _restore(data_dir: Path, limits: StreamLimits, own: LogState, source: 
     except ConnectionError as error:
         restored.close()
         raise LogError(f"{directory}: log restore was interrupted: {reason_of(error)}", retryable=True) from error
-    _mark_complete(restored, disk)
     return restored
-
-
-def _mark_complete(restored: Log, disk: Disk) -> None:
-    disk.remove(restored.directory / RESTORING_MARKER)
-    disk.sync_directory(restored.directory)
 
 
 @dataclass(frozen=True, slots=True)
@@ -234,6 +298,11 @@ def save_accepted_loss(data_dir: Path, loss: AcceptedLoss) -> None:
     DISK.make_directory(data_dir)
     write_file(DISK, data_dir / _ACCEPTED_LOSS, json.dumps(asdict(loss)).encode())
     DISK.sync_directory(data_dir)
+
+
+def has_accepted_loss(data_dir: Path) -> bool:
+    """Return whether a decision waits for the next sequencer start, as it does after a restore. Raises OSError."""
+    return (data_dir / _ACCEPTED_LOSS).exists()
 
 
 def load_accepted_loss(data_dir: Path, disk: Disk = DISK) -> AcceptedLoss | None:

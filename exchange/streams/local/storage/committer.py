@@ -22,7 +22,7 @@ class Written(msgspec.Struct, frozen=True, gc=False):
 
 
 class Seal(msgspec.Struct, frozen=True, gc=False):
-    """A request to sync and close the active segment, write its index and start the next segment."""
+    """A request to sync and close the active segment, start the next segment, and write the former's index."""
 
     index_path: Path
     index_bytes: bytes
@@ -136,9 +136,11 @@ class Committer:
     def _seal(self, job: Seal) -> None:
         self._trim()
         self._disk.sync(self._descriptor)
-        write_file(self._disk, job.index_path, job.index_bytes)
         # Written atomically, because a torn segment header would prevent the next start.
         write_file(self._disk, job.next_path, job.next_header)
+        self._disk.sync_directory(job.next_path.parent)
+        # Only now, so that an index without a following segment proves that the segment has been lost.
+        write_file(self._disk, job.index_path, job.index_bytes)
         self._disk.sync_directory(job.next_path.parent)
         following = self._disk.append(job.next_path)
         self._disk.close(self._descriptor)

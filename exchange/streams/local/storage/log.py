@@ -1,6 +1,7 @@
 """The log shared by all partitions of a sequencer: crash recovery, appends and group commit."""
 
 from collections.abc import Callable, Sequence
+from itertools import pairwise
 from pathlib import Path
 
 import msgpack
@@ -28,6 +29,7 @@ from ordinal.runtime.times import LogTimeNs
 
 RESTORING_MARKER = "filling"
 """A marker file that exists while a log is being restored from another disk."""
+VENUE_ID_FILE = "venue-id"
 
 _FAST_SYNC_NS = 1_000_000
 _SLOW_SYNCS = 3
@@ -65,6 +67,7 @@ class Log:
         self._index = loaded.active_index
         self.end = loaded.end
         self.synced = loaded.end
+        self._sequencer_synced = loaded.synced
         self._written = 0
         """Bytes that `write` has appended since the last commit."""
         self._unwritten: list[bytes] = []
@@ -92,8 +95,35 @@ class Log:
         """The state of the log on disk. Valid only while it is fully synced."""
         assert self.synced == self.end, "the log must be fully synced"
         return LogState(
-            tuple(self.reader.table.starts), self.end, not self._disk.files(self.directory, RESTORING_MARKER)
+            tuple(self.reader.table.starts),
+            self.end,
+            is_complete(self._disk, self.directory, self.reader.segments),
+            self._sequencer_synced,
+            load_venue_id(self._disk, self.directory),
         )
+
+    def mark_incomplete(self) -> None:
+        """Durably note that the log may lack records that it once had, and let it grow again. Raises OSError."""
+        write_file(self._disk, self.directory / RESTORING_MARKER, b"")
+        self._disk.sync_directory(self.directory)
+        for path in list_orphaned_indexes(self._disk, self.directory, self.reader.segments):
+            self._disk.remove(path)
+        self._disk.sync_directory(self.directory)
+
+    def mark_complete(self) -> None:
+        """Undo `mark_incomplete`. Raises OSError."""
+        self._disk.remove(self.directory / RESTORING_MARKER)
+        self._disk.sync_directory(self.directory)
+
+    def set_venue_id(self, venue_id: str) -> None:
+        """Durably store the ID of the venue that the log belongs to, or remove it if it is "". Raises OSError."""
+        if venue_id == load_venue_id(self._disk, self.directory):
+            return
+        if venue_id:
+            write_file(self._disk, self.directory / VENUE_ID_FILE, f"{venue_id}\n".encode())
+        else:
+            self._disk.remove(self.directory / VENUE_ID_FILE)
+        self._disk.sync_directory(self.directory)
 
     def begin_epochs(
         self,
@@ -148,10 +178,11 @@ class Log:
         self.reader.table.apply(header, block[HEADER_SIZE:] if not runs else b"", runs)
         self._index.add(self.end, header, runs)
         self.end += len(block)
+        self._sequencer_synced = header.synced
         self._unwritten.append(block)
 
     def seal_segment(self) -> None:
-        """End the active segment. The next commit writes its index, and creates the following segment."""
+        """End the active segment. The next commit creates the following segment, and writes the index."""
         sealed = self._active
         following = Segment(segment_path(sealed.path.parent, sealed.number + 1), sealed.number + 1, self.end)
         index = encode_index(self._index, self.reader.table)
@@ -220,6 +251,39 @@ class Log:
         self._disk.close(self._lock)
 
 
+def load_venue_id(disk: Disk, directory: Path) -> str:
+    """Return the ID of the venue that a log belongs to, or "" if it has none. Raises OSError."""
+    try:
+        return disk.read(directory / VENUE_ID_FILE).decode(errors="replace").strip()
+    except (FileNotFoundError, NotADirectoryError):
+        return ""
+
+
+def is_complete(disk: Disk, directory: Path, segments: Sequence[Segment]) -> bool:
+    """Return False if a log's own files show that it lacks its end. Raises OSError."""
+    return not disk.files(directory, RESTORING_MARKER) and not list_orphaned_indexes(disk, directory, segments)
+
+
+def list_orphaned_indexes(disk: Disk, directory: Path, segments: Sequence[Segment]) -> list[Path]:
+    """Return the indexes of the last segment and of later ones. Each proves that a following segment has existed."""
+    first = segment_path(directory, max(1, len(segments))).with_suffix(".index")
+    return [path for path in disk.files(directory, "segment-*.index") if path.name >= first.name]
+
+
+def check_segment_sizes(disk: Disk, segments: Sequence[Segment]) -> None:
+    """Raise LogError unless each sealed segment ends where the next begins, or its damage has been accepted.
+
+    That finds a file which was only partly copied, is an earlier copy, or is of another log, without reading it.
+    """
+    for segment, following in pairwise(segments):
+        size, expected = segment.size(disk), following.base - segment.base
+        if size != expected and not disk.files(segment.path.parent, f"{segment.path.stem}.lost-*"):
+            raise LogError(
+                f"{segment.path}: ends at log offset {segment.base + size}, but {following.path.name} begins at "
+                f"{following.base}; put the right file back (docs/venue/storage.md, A start that refuses its log)"
+            )
+
+
 def lock_directory(disk: Disk, directory: Path) -> int:
     """Take the exclusive write lock of a log directory. Raises LogError if another process holds it."""
     try:
@@ -264,6 +328,7 @@ def truncate_stale_tail(disk: Disk, directory: Path, offset: int) -> None:
     while segments[-1].base > offset:
         segment = segments.pop()
         disk.remove(segment.index_path)
+        disk.remove(segments[-1].index_path)
         disk.rename(segment.path, segment.path.with_suffix(f".dead-{segment.base}"))
         disk.sync_directory(directory)  # one by one from the end, so that a crash leaves no hole
     disk.remove(segments[-1].index_path)

@@ -492,11 +492,16 @@ class LogReader:
     def restore_index(self, segment_idx: int) -> None:
         """Write the index of a segment below `last_written`, unless it has a valid one. Raises LogError or OSError."""
         segment = self.segments[segment_idx]
-        if read_index_file(self.disk, segment) is None:
+        if self._read_own_index(segment) is None:
             write_file(self.disk, segment.index_path, self._rebuild_index(segment_idx))
 
+    def _read_own_index(self, segment: Segment) -> IndexFile | None:
+        """Read a segment's index file. Return None if it is missing, invalid or of another log."""
+        file = read_index_file(self.disk, segment)
+        return file if file is not None and file.decode_first_start() == self.table.starts[0] else None
+
     def _load(self, segment_idx: int) -> IndexFile:
-        file = read_index_file(self.disk, self.segments[segment_idx])
+        file = self._read_own_index(self.segments[segment_idx])
         if file is None:
             rebuilt = self._rebuild_index(segment_idx)
             if self._stores_indexes:

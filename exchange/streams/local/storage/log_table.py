@@ -44,12 +44,15 @@ class SequencerStart(NamedTuple):
 class LogState(NamedTuple):
     """The sequencer starts and end offset of one log replica.
 
-    `complete` is False if it may have lost data it once held.
+    `complete` is False if it may have lost data it once held. `sequencer_synced` is a log offset that the sequencer's
+    own disk had synced, according to the replica's last block. `venue_id` is "" if it has none.
     """
 
     starts: tuple[SequencerStart, ...] = ()
     end: int = 0
     complete: bool = True
+    sequencer_synced: int = 0
+    venue_id: str = ""
 
 
 def shared_end(one: LogState, other: LogState) -> int:
@@ -76,6 +79,19 @@ def latest(replicas: Mapping[str, LogState]) -> str:
 def is_same_venue(one: LogState, other: LogState) -> bool:
     """Return whether two replicas can belong to the same log: their first starts match, or one is empty."""
     return not one.starts or not other.starts or one.starts[0] == other.starts[0]
+
+
+def explain_conflict(own: LogState, other: LogState) -> str:
+    """Return why a committer's log, `other`, must not be cut to match the sequencer's, or "" if it may be.
+
+    A crash can leave a committer with blocks that the sequencer has lost, but only with blocks that the sequencer had
+    not synced. Those were never settled. A start is synced before any committer gets it.
+    """
+    if other.starts and other.starts[-1] not in own.starts:
+        return "has a start of the venue that the sequencer's log lacks"
+    if other.starts[-1:] != own.starts[-1:] and other.sequencer_synced > shared_end(own, other):
+        return "has records that the sequencer's log has lost"
+    return ""
 
 
 @dataclass(slots=True)

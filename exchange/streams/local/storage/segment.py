@@ -33,7 +33,7 @@ from ordinal.exchange.streams.local.protocol.block import (
 )
 from ordinal.exchange.streams.local.storage.committer import write_all
 from ordinal.exchange.streams.local.storage.disk import Disk
-from ordinal.exchange.streams.local.storage.log_table import LogTable, SegmentEnds, SegmentIndex
+from ordinal.exchange.streams.local.storage.log_table import LogTable, SegmentEnds, SegmentIndex, SequencerStart
 
 SEGMENT_VERSION = 5
 _INDEX_VERSION = 5
@@ -262,6 +262,17 @@ def encode_index(index: SegmentIndex, table: LogTable) -> bytes:
     return _INDEX_CRC.pack(zlib.crc32(body)) + body
 
 
+class _FirstStart(msgspec.Struct, array_like=True):
+    first: SequencerStart
+
+
+class _TableHead(msgspec.Struct, array_like=True):
+    starts: _FirstStart
+
+
+_decode_first_start = msgspec.msgpack.Decoder(_TableHead).decode  # it skips the rest of each array
+
+
 class IndexFile(msgspec.Struct, array_like=True, frozen=True):
     """The parts of an index file. Each has an entry for every stream, so a reader decodes only what it needs."""
 
@@ -276,6 +287,10 @@ class IndexFile(msgspec.Struct, array_like=True, frozen=True):
     def decode_table(self) -> LogTable:
         """Return the table as of the segment's end."""
         return LogTable.from_fields(msgspec.msgpack.decode(self.table))
+
+    def decode_first_start(self) -> SequencerStart:
+        """Return only the first start in that table, which identifies the log."""
+        return _decode_first_start(self.table).starts.first
 
     def decode_ends(self) -> SegmentEnds:
         """Return only the ends in that table."""

@@ -5,6 +5,7 @@ import os
 import random
 import shutil
 from contextlib import AsyncExitStack
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -12,13 +13,14 @@ import pytest
 from ordinal.exchange.records.positions import Position
 from ordinal.exchange.streams.api import COMMITTED_1, SETTLED, LogError
 from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.exchange.streams.local.replication.repair import AcceptedLoss, LogLostError
+from ordinal.exchange.streams.local.replication.repair import AcceptedLoss, ConflictingLogError, LogLostError
 from ordinal.exchange.streams.local.storage.disk import Disk
 from ordinal.runtime.times import LogTimeNs
 from tests.kit.disks import DeferredDisk, FullDisk, HeldDisk
 from tests.kit.local_streams import Recorder, client, committer, publish, sequencer, tape_of, written_size
 from tests.kit.waiting import until
 
+IMPATIENT = StreamLimits(optional_committer_wait_s=0)
 LIMITS = StreamLimits(segment_bytes=1000, block_bytes=300, record_bytes=200)
 
 
@@ -50,7 +52,7 @@ async def test_record_settles_once_settle_level_committers_have_synced(tmp_path:
 
 async def test_absent_committer_does_not_block_level_1_and_catches_up(tmp_path: Path) -> None:
     data = tmp_path / "data"
-    limits = StreamLimits(segment_bytes=2000, block_bytes=300, record_bytes=200, unsettled_tail_bytes=1000)
+    limits = replace(IMPATIENT, segment_bytes=2000, block_bytes=300, record_bytes=200, unsettled_tail_bytes=1000)
     async with committer(data, "two"), sequencer(data, limits, committers=("two",)):
         pass  # a first start asks whether another disk holds a log
     async with sequencer(data, limits, committers=("two",)) as running, client(data, "writer") as writer:
@@ -68,7 +70,7 @@ async def test_absent_committer_does_not_block_level_1_and_catches_up(tmp_path: 
 
 async def test_unsynced_backlog_is_replicated_within_the_frame_limit(tmp_path: Path) -> None:
     data, disk = tmp_path / "data", HeldDisk()
-    limits = StreamLimits(inline_sync_bytes=0, frame_bytes=1024 * 1024)
+    limits = replace(IMPATIENT, inline_sync_bytes=0, frame_bytes=1024 * 1024)
     async with committer(data, "two"), sequencer(data, committers=("two",)):
         pass
     async with sequencer(data, limits, disk, committers=("two",)) as running, client(data, "writer") as writer:
@@ -98,7 +100,7 @@ async def test_lost_log_is_restored_from_a_committer_at_level_2(tmp_path: Path) 
 
 
 async def test_committer_progress_resets_when_its_disk_is_replaced(tmp_path: Path) -> None:
-    data, disk, limits = tmp_path / "data", HeldDisk(), StreamLimits(inline_sync_bytes=0)
+    data, disk, limits = tmp_path / "data", HeldDisk(), replace(IMPATIENT, inline_sync_bytes=0)
     async with committer(data, "two"), sequencer(data, committers=("two",)):
         pass
     async with sequencer(data, limits, disk, committers=("two",)) as running, client(data, "writer") as writer:
@@ -162,64 +164,108 @@ async def test_sequencer_reports_a_removed_log_directory_and_exits(tmp_path: Pat
             assert await running.stopped == 1
 
 
-async def test_stale_tail_is_truncated_and_saved(tmp_path: Path) -> None:
-    data = tmp_path / "data"
+async def lose_last_blocks(data: Path, *lost: bytes) -> bytes:
+    """Publish A and then each of `lost`, and leave those only with the committer. Return the bytes of their blocks."""
     segment = data / "log" / "segment-00000001.log"
-    async with committer(data, "two") as follower:
-        async with sequencer(data, committers=("two",)) as running, client(data, "writer") as writer:
-            await publish(writer, b"A")
-            surviving_size = written_size(segment)
-            await publish(writer, b"lost with the machine")
-            await until(lambda: running.appenders["sym-1"].levels[1:] == [3, 3])
-        written = segment.read_bytes()
-        os.truncate(segment, surviving_size)
-        async with sequencer(data, committers=("two",)) as running, client(data, "writer") as writer:
-            await publish(writer, b"B")
+    async with (
+        committer(data, "two"),
+        sequencer(data, committers=("two",)) as running,
+        client(data, "writer") as writer,
+    ):
+        await publish(writer, b"A")
+        surviving_size = written_size(segment)
+        for payload in lost:
+            await publish(writer, payload)
+        await until(lambda: running.appenders["sym-1"].levels[1:] == [2 + len(lost)] * 2)
+    written = segment.read_bytes()
+    os.truncate(segment, surviving_size)
+    return written[surviving_size:]
+
+
+@pytest.mark.parametrize("level", [1, 2])
+async def test_longer_log_of_the_same_run_extends_the_sequencers(tmp_path: Path, level: int) -> None:
+    data = tmp_path / "data"
+    await lose_last_blocks(data, b"B", b"C")
+    async with committer(data, "two"), sequencer(data, committers=("two",), settle_level=level):
+        pass
+    assert tape_of(data) == tape_of(tmp_path / "two") == [b"A", b"B", b"C"]
+
+
+async def test_start_waits_for_a_committer_that_settling_does_not_need(tmp_path: Path) -> None:
+    data, patient = tmp_path / "data", StreamLimits(optional_committer_wait_s=30)
+    await lose_last_blocks(data, b"B")
+
+    async def start() -> None:
+        async with sequencer(data, patient, committers=("two",)):
+            pass
+
+    starting = asyncio.ensure_future(start())
+    await asyncio.sleep(0.05)
+    async with committer(data, "two"):
+        await starting
+    assert tape_of(data) == [b"A", b"B"]
+
+
+async def test_stale_tail_of_a_late_committer_is_truncated_and_saved(tmp_path: Path) -> None:
+    data = tmp_path / "data"
+    stale = await lose_last_blocks(data, b"lost with the machine")
+    async with sequencer(data, IMPATIENT, committers=("two",)) as running, client(data, "writer") as writer:
+        await publish(writer, b"B")
+        async with committer(data, "two") as follower:
             await until(lambda: running.appenders["sym-1"].levels[1:] == [3, 3])
             assert follower.log.synced == running.log.end
     assert tape_of(data) == tape_of(tmp_path / "two") == [b"A", b"B"]
     (saved,) = (tmp_path / "two" / "log").glob("*.dead-*")
-    assert saved.read_bytes() == written[surviving_size:]
+    assert saved.read_bytes() == stale
+
+
+async def test_late_committer_keeps_records_that_the_sequencer_had_synced(tmp_path: Path) -> None:
+    data = tmp_path / "data"
+    await lose_last_blocks(data, b"B", b"C")  # the header of the second block says that the first was synced
+    async with sequencer(data, IMPATIENT, committers=("two",)) as running, committer(data, "two"):
+        reason = "its log has records that the sequencer's log has lost; keep it"
+        await until(lambda: running.status().committers["two"].reason.startswith(reason))
+    assert tape_of(tmp_path / "two") == [b"A", b"B", b"C"]
 
 
 class FailingTruncateDisk(Disk):
-    """A disk on which `truncate` fails."""
+    """A disk on which `truncate` fails if it would remove anything."""
 
     def truncate(self, path: Path, size: int) -> None:
-        raise OSError(5, "Input/output error")
+        if size < self.size(path):
+            raise OSError(5, "Input/output error")
 
 
 async def test_committer_fails_if_it_cannot_truncate_a_stale_tail(tmp_path: Path) -> None:
     data = tmp_path / "data"
-    segment = data / "log" / "segment-00000001.log"
-    async with committer(data, "two", FailingTruncateDisk()) as follower:
-        async with sequencer(data, committers=("two",)) as running, client(data, "writer") as writer:
-            surviving_size = written_size(segment)
-            await publish(writer, b"lost with the machine")
-            await until(lambda: running.appenders["sym-1"].levels[1:] == [2, 2])
-        os.truncate(segment, surviving_size)
-        async with sequencer(data, committers=("two",)) as running:
-            await until(follower.failed.done)
-            assert str(follower.failed.exception()) == "[Errno 5] Input/output error"
-            await until(lambda: not running.status().committers["two"].connected)
+    await lose_last_blocks(data, b"lost with the machine")
+    async with (
+        sequencer(data, IMPATIENT, committers=("two",)) as running,
+        committer(data, "two", FailingTruncateDisk()) as follower,
+    ):
+        await until(follower.failed.done)
+        assert str(follower.failed.exception()) == "[Errno 5] Input/output error"
+        await until(lambda: not running.status().committers["two"].connected)
 
 
 async def test_committer_with_a_newer_log_is_never_truncated(tmp_path: Path) -> None:
     """This happens when the sequencer's directory is restored from an old backup."""
     data, backup = tmp_path / "data", tmp_path / "backup"
-    async with committer(data, "two") as follower:
+    async with committer(data, "two"):
         async with sequencer(data, committers=("two",)):
             pass
-        shutil.copytree(data / "log", backup)
+        shutil.copytree(data, backup, ignore=shutil.ignore_patterns("*.sock"))
         async with sequencer(data, committers=("two",)) as running, client(data, "writer") as writer:
             await publish(writer, b"A")
             await until(lambda: running.appenders["sym-1"].levels[1:] == [2, 2])
-        shutil.rmtree(data / "log")
-        backup.rename(data / "log")
-        async with sequencer(data, committers=("two",)) as running:
-            reason = "its log has an unknown epoch: back up its directory and give it an empty one"
-            await until(lambda: running.status().committers["two"].reason == reason)
-        assert follower.log.end > running.log.end
+        shutil.rmtree(data)
+        backup.rename(data)
+        with pytest.raises(ConflictingLogError, match="has a start of the venue that the sequencer's log lacks"):
+            async with sequencer(data, committers=("two",)):
+                pass
+    async with sequencer(data, IMPATIENT, committers=("two",)) as running, committer(data, "two"):
+        reason = "its log has a start of the venue that the sequencer's log lacks; keep it"
+        await until(lambda: running.status().committers["two"].reason.startswith(reason))
     assert tape_of(tmp_path / "two") == [b"A"]
 
 
@@ -251,20 +297,6 @@ async def test_startup_timeout_names_the_missing_committers(tmp_path: Path) -> N
         async with sequencer(data, no_wait, committers=("two",), settle_level=2):
             pass
     assert not isinstance(caught.value, LogLostError)  # nothing is lost, and no loss can be accepted
-
-
-async def test_log_of_another_venue_is_rejected_with_a_remedy(tmp_path: Path) -> None:
-    data, other = tmp_path / "data", tmp_path / "other"
-    async with sequencer(data):
-        pass
-    async with committer(other, "two"), sequencer(other, committers=("two",), settle_level=2):
-        pass
-    with pytest.raises(LogError) as caught:
-        async with committer(data, "two"), sequencer(data, committers=("two",), settle_level=2):
-            pass
-    assert str(caught.value) == (
-        f"{data}/log: two holds the log of another venue: restore that venue's log, or give two an empty directory"
-    )
 
 
 async def test_damaged_history_stops_only_the_committer_that_needs_it(tmp_path: Path) -> None:
@@ -301,7 +333,8 @@ async def test_settled_records_survive_losing_any_one_of_three_disks(seed: int, 
             offline = choice.choice(names) if lost is None else None
             online = [name for name in names if name != offline]
             followers = [await running.enter_async_context(committer(data, name, limits=LIMITS)) for name in online]
-            leader = await running.enter_async_context(sequencer(data, LIMITS, committers=names, settle_level=2))
+            limits = replace(LIMITS, optional_committer_wait_s=0)
+            leader = await running.enter_async_context(sequencer(data, limits, committers=names, settle_level=2))
             writer = await running.enter_async_context(client(data, "writer"))
             for number in range(choice.randrange(1, 5)):
                 settled.append(b"%d of run %d" % (number, attempt))

@@ -3,8 +3,15 @@
 import pytest
 
 from ordinal.exchange.records.positions import Epoch
-from ordinal.exchange.streams.local.replication.repair import LogLostError, choose_source
+from ordinal.exchange.streams.local.replication.repair import (
+    ConflictingLogError,
+    ExpectedLog,
+    LogLostError,
+    choose_source,
+)
+from ordinal.exchange.streams.local.replication.settled_mark import SettledMark
 from ordinal.exchange.streams.local.storage.log_table import LogState, SequencerStart, latest, shared_end
+from ordinal.exchange.streams.venue_id import derive_venue_id
 from ordinal.runtime.times import LogTimeNs
 
 FIRST, SECOND, THIRD = (SequencerStart(Epoch(epoch), 100 * (epoch - 1), LogTimeNs(epoch), 3) for epoch in (1, 2, 3))
@@ -42,22 +49,24 @@ def test_later_epoch_outranks_longer_tail() -> None:
     ("level", "own", "others", "chosen"),
     [
         # The local log is complete, but enough committers to settle must be reachable.
-        (2, OLD, {"b": LONG}, ""),
+        (2, LONG, {"b": OLD}, ""),
         (2, NEW, {"b": EMPTY}, ""),
         (2, NEW, {"b": None}, None),
         (2, OLD, {"b": OLD, "c": None}, ""),
         (3, OLD, {"b": OLD, "c": None}, None),
-        # The local log is missing, incomplete or outdated.
+        # A committer has more of the same run. A crash and a snapshot look alike.
+        (2, OLD, {"b": LONG}, "b"),
+        (1, OLD, {"b": LONG}, "b"),
+        (2, OLD, {"b": OLD, "c": LONG._replace(complete=False)}, "c"),
+        # The sequencer had not synced the committer's extra blocks when it started again.
+        (2, NEW, {"b": LONG._replace(sequencer_synced=200)}, ""),
+        # The local log is missing or incomplete.
         (2, EMPTY, {"b": OLD}, "b"),
-        (2, PARTIAL, {"b": OLD}, "b"),
-        (2, OLD, {"b": NEW}, "b"),
+        (2, PARTIAL, {"b": NEW}, "b"),
         (2, EMPTY, {"b": OLD, "c": None}, None),
         (2, EMPTY, {"b": OLD, "c": NEW}, "c"),
         (3, EMPTY, {"b": OLD, "c": None}, None),
         (3, EMPTY, {"b": OLD, "c": EMPTY}, "b"),
-        # Another venue's log is ignored, unless that committer is needed to settle.
-        (2, OLD, {"b": FOREIGN, "c": OLD}, ""),
-        (2, OLD, {"b": FOREIGN}, "b"),
         # A new venue.
         (1, EMPTY, {}, ""),
         (1, EMPTY, {"b": EMPTY}, ""),
@@ -88,3 +97,47 @@ def test_possibly_incomplete_log_requires_an_accepted_loss(
     with pytest.raises(LogLostError):
         choose_source(own, others, level, accepted=False)
     assert choose_source(own, others, level, accepted=True) == chosen
+
+
+@pytest.mark.parametrize("accepted", [False, True])
+@pytest.mark.parametrize(
+    ("level", "own", "others", "reason"),
+    [
+        (2, OLD, {"b": NEW}, "has a start of the venue that the sequencer's log lacks"),
+        (1, OLD, {"b": NEW}, "has a start of the venue that the sequencer's log lacks"),
+        (2, NEW, {"b": LONG._replace(sequencer_synced=201)}, "has records that the sequencer's log has lost"),
+        (2, OLD, {"b": FOREIGN}, "is that of another venue"),
+        (2, OLD, {"b": FOREIGN, "c": OLD}, "is that of another venue"),
+        (2, EMPTY, {"b": OLD._replace(venue_id="other")}, "is that of another venue"),
+    ],
+)
+def test_only_the_operator_chooses_between_two_histories(
+    level: int, own: LogState, others: dict[str, LogState | None], reason: str, accepted: bool
+) -> None:
+    with pytest.raises(ConflictingLogError) as caught:
+        choose_source(own, others, level, accepted)
+    assert (caught.value.committer, str(caught.value)) == ("b", reason)
+
+
+def test_log_must_reach_the_settled_mark() -> None:
+    expected = ExpectedLog(mark=SettledMark(SECOND, 280))
+    assert choose_source(LONG, {}, 1, False, expected) == ""
+    assert choose_source(OLD, {"b": LONG}, 2, False, expected) == "b"
+    short, replaced = LONG._replace(end=279), FOREIGN
+    for own, others in ((short, {}), (replaced, {}), (OLD, {"b": short}), (EMPTY, {"b": short}), (EMPTY, {})):
+        with pytest.raises(LogLostError):
+            choose_source(own, others, 1 + len(others), False, expected)
+    assert choose_source(short, {"b": OLD}, 2, True, expected) == ""
+
+
+def test_venue_with_an_id_begins_no_log_unasked() -> None:
+    expected = ExpectedLog("own", may_be_new=False)
+    with pytest.raises(LogLostError, match="the log is missing"):
+        choose_source(EMPTY, {"b": EMPTY}, 2, False, expected)
+    assert choose_source(EMPTY, {"b": OLD._replace(venue_id="own")}, 2, False, expected) == "b"
+
+
+def test_log_without_an_id_is_restored_only_for_the_id_that_it_derives() -> None:
+    assert choose_source(EMPTY, {"b": OLD}, 2, False, ExpectedLog(derive_venue_id(FIRST.time))) == "b"
+    with pytest.raises(ConflictingLogError, match="another venue"):
+        choose_source(EMPTY, {"b": OLD}, 2, False, ExpectedLog("other"))

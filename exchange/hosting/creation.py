@@ -1,0 +1,44 @@
+"""The file that lets a venue start with an empty log, once (decision 241).
+
+`ordinal init` and `ordinal create` write it. The first start removes it only when the log exists, so that an
+interrupted first start can be repeated. Each sequencer has its own, and in a cluster one node has it.
+"""
+
+from pathlib import Path
+
+from ordinal.exchange.hosting.process_config import ProcessConfig
+from ordinal.exchange.streams.local.storage.committer import write_file
+from ordinal.exchange.streams.local.storage.disk import DISK, Disk
+from ordinal.exchange.telemetry.log import logger
+
+PERMIT_FILE = "new-venue"
+log = logger()
+
+
+def save_permit(directory: Path, venue_id: str) -> None:
+    """Durably let the venue with this ID begin a log in a directory. Raises OSError."""
+    DISK.make_directory(directory)
+    write_file(DISK, directory / PERMIT_FILE, f"{venue_id}\n".encode())
+    DISK.sync_directory(directory)
+
+
+def has_permit(directory: Path, venue_id: str, disk: Disk = DISK) -> bool:
+    """Return whether the venue with this ID may begin a log in a directory. Raises OSError."""
+    try:
+        return disk.read(directory / PERMIT_FILE).strip() == venue_id.encode()
+    except (FileNotFoundError, NotADirectoryError):
+        return False
+
+
+def remove_permit(directory: Path, disk: Disk = DISK) -> None:
+    """Durably remove the file, if there is one. Raises OSError."""
+    if disk.files(directory, PERMIT_FILE):
+        disk.remove(directory / PERMIT_FILE)
+        disk.sync_directory(directory)
+
+
+def warn_of_missing_id(config: ProcessConfig, derived_id: str) -> None:
+    """Log how to add an ID to a venue that has none. Only demos, games and sandboxes accept every clock."""
+    if not config.venue_id and not config.accepts_clock:
+        remedy = f"add id = '{derived_id}' to [venue], so that a start refuses empty data and that of another venue"
+        log.warning("the venue has no ID", remedy=remedy)

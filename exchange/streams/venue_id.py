@@ -1,0 +1,36 @@
+"""The rule by which a config and a log are of one venue, on either engine (decision 241).
+
+A config states its venue's ID, and the first start stores it with the log. From then on, the two must agree.
+
+A log that was created without an ID needs a way to get one, which must not let any config with an ID take it over. So
+such a log accepts only one ID, which is derived from the time of its creation. The operator adds that to the config.
+"""
+
+import hashlib
+
+_ID_DIGITS = 32
+
+
+def derive_venue_id(created: int | str) -> str:
+    """Return the only ID that a log without one accepts. `created` is the time of its creation, in any format."""
+    return hashlib.sha256(f"ordinal {created}".encode()).hexdigest()[:_ID_DIGITS]
+
+
+def explain_other_venue(log_name: str, configured: str, stored: str, derived: str = "") -> str:
+    """Return why a config must not use a log, with the remedy, or "" if it may.
+
+    `configured` is the config's ID, and `stored` the log's. Either is "" if there is none. `derived` is the result of
+    `derive_venue_id`, or "" for a log that accepts any ID, such as an empty one.
+    """
+    if stored == configured:
+        return ""
+    if not configured:
+        remedy = f'use the config of that venue, which has id = "{stored}" in [venue]'
+        return f"venue.id: missing, but {log_name} belongs to a venue with an ID; {remedy}"
+    if stored:
+        remedy = "use the config of that venue, or the data of this one"
+        return f'venue.id: "{configured}", but {log_name} belongs to the venue "{stored}"; {remedy}'
+    if derived not in ("", configured):
+        remedy = f'use the data of this venue or, if you are sure that this is it, set id = "{derived}"'
+        return f'venue.id: "{configured}", but {log_name} was created without that ID; {remedy}'
+    return ""
