@@ -1,4 +1,4 @@
-"""The file that lets a venue start with an empty log, once (decision 241).
+"""The file that lets a venue start with an empty log, once (decision 256).
 
 `ordinal init` and `ordinal create` write it. The first start removes it only when the log exists, so that an
 interrupted first start can be repeated. Each sequencer has its own, and in a cluster one node has it.

@@ -1,4 +1,4 @@
-"""The rule by which a config and a log are of one venue, on either engine (decision 241).
+"""The rule by which a config and a log are of one venue, on either engine (decision 256).
 
 A config states its venue's ID, and the first start stores it with the log. From then on, the two must agree.
 

@@ -232,7 +232,7 @@ def init(
     print(next_steps.format(config=config, credentials=credentials, passwords=plain, start="\n  ".join(commands)))
 
 
-def create(config: Config, data: Data = None) -> None:
+def create(config: Config, data: Data = None, port_base: PortBase = None) -> None:
     """Let a new venue start with an empty log, once. An existing log is never touched.
 
     Without this, a venue that has an ID refuses an empty data directory, which may be a disk that is not mounted. So
@@ -240,7 +240,7 @@ def create(config: Config, data: Data = None) -> None:
 
     Example: ordinal create /etc/ordinal/venue.toml --data /var/lib/ordinal
     """
-    venue = load_venue(config)
+    venue = load_venue(config, port_base)
     if venue.jetstream is not None and venue.jetstream.generation:
         raise UsageError(f"{config}: jetstream.generation: set, so only ordinal restore creates the logs; remove it")
     print(f"{create_venue(venue, data).resolve()}: the next start here creates the log of {venue.name}")

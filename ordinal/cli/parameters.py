@@ -50,7 +50,9 @@ Config = Annotated[
 Data = Annotated[
     Path | None,
     typer.Option(
-        "--data", help="Data directory. Default: data/NAME next to NAME.toml, or next to config/.", callback=_note_data
+        "--data",
+        help="Data directory. Default: venue.data_dir, or else data/NAME next to NAME.toml or next to config/.",
+        callback=_note_data,
     ),
 ]
 PortBase = Annotated[

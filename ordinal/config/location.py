@@ -1,11 +1,8 @@
 """Where a command finds the venue's config and data directory if it is given none."""
 
 import os
-import tomllib
 from contextlib import suppress
 from pathlib import Path
-
-from ordinal.config_paths import Placement, place_data_dir, place_relative
 
 CONFIG_VARIABLE = "ORDINAL_CONFIG"
 REQUIRE_CREATE_VARIABLE = "ORDINAL_REQUIRE_CREATE"
@@ -27,16 +24,14 @@ def read_data_dir_key(config: Path) -> str:
         text = config.read_text(errors="replace")
     except OSError:
         return ""
+    if "data_dir" not in text:
+        return ""
+    import tomllib  # a venue's own processes seldom get here, and start faster without it
+
     single_lines = (f"[venue]\n{line}" for line in text.splitlines() if line.lstrip().startswith("data_dir"))
-    for document in (text, *single_lines) if "data_dir" in text else ():
+    for document in (text, *single_lines):
         with suppress(tomllib.TOMLDecodeError):
             match tomllib.loads(document):
                 case {"venue": {"data_dir": str(named)}}:
                     return named
     return ""
-
-
-def select_data_placement(config: Path) -> Placement:
-    """Return the placement of the data directory that a config names, or else of the default one."""
-    named = read_data_dir_key(config)
-    return place_relative(named) if named else place_data_dir

@@ -9,10 +9,10 @@ from contextlib import suppress
 from pathlib import Path
 
 from ordinal.config.demo_credentials import find_demo_password
-from ordinal.config.location import read_data_dir_key, select_data_placement
+from ordinal.config.location import read_data_dir_key
 from ordinal.config.ports import PURPOSES
 from ordinal.config.venue import Process, Venue
-from ordinal.config_paths import AmbiguousPathError, locate
+from ordinal.config_paths import AmbiguousPathError, locate, place_data_dir, place_relative
 from ordinal.errors import UsageError
 from ordinal.exchange.hosting.local_storage import locate_sequencer
 from ordinal.exchange.hosting.process_config import (
@@ -62,8 +62,9 @@ def default_data_dir(config: Path) -> Path:
 
     Raises UsageError if the config is a link, and both it and its target have one.
     """
+    named = read_data_dir_key(config)
     try:
-        return locate(config, select_data_placement(config))
+        return locate(config, place_relative(named) if named else place_data_dir)
     except AmbiguousPathError as error:
         raise UsageError(f"{config}: data directory: {error}, or choose one with --data") from error
 
@@ -153,7 +154,7 @@ def build_command_target(venue: Venue, data_dir: Path) -> CommandTarget:
     data_dir = data_dir.resolve()
     return CommandTarget(
         config=printable(str(venue.file.absolute())),
-        data=None if data_dir == select_data_placement(venue.file)(venue.file) else printable(str(data_dir)),
+        data=None if data_dir == place_data_dir(venue.file) else printable(str(data_dir)),
         port_base=venue.port_base if venue.nodes else None,
     )
 

@@ -115,7 +115,7 @@ class Venue:
     refuses_demo_credentials: bool = False
     """Whether it was started without `--allow-demo-credentials`."""
     id: str = ""
-    """The ID that ties the config to its logs, or "" if it has none (decision 241)."""
+    """The ID that ties the config to its logs, or "" if it has none (decision 256)."""
     needs_permit: bool = False
     """Whether it starts with an empty log only after `ordinal create`."""
 

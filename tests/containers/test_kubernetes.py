@@ -11,7 +11,7 @@ from ordinal.config.process_plan import default_data_dir
 from ordinal.exchange.hosting.status_client import NODE
 from tests.tidy.sources import ROOT
 
-(MANIFEST,) = re.findall(r"```yaml\n(.*?)```", (ROOT / "docs/venue/deployment.md").read_text(), re.DOTALL)
+MANIFEST, CREATION = re.findall(r"```yaml\n(.*?)```", (ROOT / "docs/venue/deployment.md").read_text(), re.DOTALL)
 STATEFUL_SET, SERVICE = yaml.safe_load_all(MANIFEST)
 POD = STATEFUL_SET["spec"]["template"]["spec"]
 (CONTAINER,) = POD["containers"]
@@ -30,6 +30,16 @@ def test_volumes_are_where_the_image_looks() -> None:
     data = default_data_dir(Path(mounts["config"], "venue.toml"))
     assert data.parent == Path(mounts["data"])
     assert CONTAINER["livenessProbe"]["exec"]["command"] == ["ordinal", "health", str(data), NODE]
+
+
+def test_job_creates_the_venue_on_the_volume_of_the_pod() -> None:
+    pod = yaml.safe_load(CREATION)["spec"]["template"]["spec"]
+    (container,) = pod["containers"]
+    assert (container["args"], container["volumeMounts"]) == (["create"], CONTAINER["volumeMounts"][:2])
+    assert (pod["securityContext"], pod["volumes"][0]) == (POD["securityContext"], POD["volumes"][0])
+    (claim,) = STATEFUL_SET["spec"]["volumeClaimTemplates"]
+    claim_name = f"{claim['metadata']['name']}-{STATEFUL_SET['metadata']['name']}-0"
+    assert pod["volumes"][1] == {"name": "data", "persistentVolumeClaim": {"claimName": claim_name}}
 
 
 def test_arguments_and_ports_suit_a_new_venue(tmp_path: Path) -> None:
