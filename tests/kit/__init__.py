@@ -28,8 +28,8 @@ A running venue gets its instruments and sessions from `configs` or `load.layout
 go through `operations`. An in-process venue has its own methods for both, chiefly `command`.
 
 `records` and `reports` have sample data, `dictionaries` validates FIX messages, `disks` injects storage faults,
-`fake_clock` shifts a venue's clock, `program` runs commands and venues with `command_server` and `forked_venue`,
-`servers` keeps those out of `make test`, and `waiting` polls. Benchmarks
+`drive` shows what a power failure would leave, `fake_clock` shifts a venue's clock, `program` runs commands and venues
+with `command_server` and `forked_venue`, `servers` keeps those out of `make test`, and `waiting` polls. Benchmarks
 import `running_venue`, `load` and `postgres`, so these must not import pytest.
 
 `macos` imitates macOS on Linux, and has the marker `needs_linux`.
