@@ -13,6 +13,7 @@ from ordinal.dropcopy.consumers.reporting import ReportingConsumer, rebuild_repo
 from ordinal.dropcopy.consumers.retention import prune
 from ordinal.dropcopy.database.schema import dropcopy_log
 from ordinal.dropcopy.errors import InvalidInputError
+from tests.kit.drive import watched_drive
 from tests.kit.fix_client import framed
 from tests.ordinal.dropcopy.rig import NOW, append, drain, ignore_progress, make_config, set_watermarks
 
@@ -32,6 +33,15 @@ def copy(database, config, count):
 
 def read_files(config):
     return [parquet.read_table(file)["position"].to_pylist() for file in sorted(config.reporting.directory.iterdir())]
+
+
+def test_file_is_durable_once_its_rows_count_as_copied(database, tmp_path_factory):
+    root = tmp_path_factory.mktemp("drive")
+    with watched_drive(root) as drive:
+        copy(database, make_config(reporting={"directory": root / "copy"}), 1)
+        remains = drive.fail_now().synced_names
+    name = "copy/000000000001.parquet"
+    assert remains == {name: (root / name).read_bytes()}
 
 
 def test_row_has_the_raw_message_and_its_main_fields(database, config):
