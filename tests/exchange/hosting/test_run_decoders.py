@@ -3,6 +3,7 @@
 import os
 from collections import defaultdict
 from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -49,3 +50,22 @@ async def test_checkpoints_are_compact_from_the_rules_of_release_1_3(role: str, 
         driver.on_records(ReadRun("refdata", position, position, 0, 0, [encode(LimitSet(*limit))]))
         is_compact.append(driver._checkpointer.is_compact)
     assert is_compact == [False, False, True, True]
+
+
+@pytest.mark.parametrize(
+    ("role", "level"),
+    [
+        ("matcher:sym-1:a", 0),
+        ("transactor:clearing:a", 0),
+        ("partitioner:sym-1:a", 2),
+        ("clearer:sym-1:a", 2),
+        ("risk:clearing:a", 2),
+        ("marketdata:sym-1:a", 2),
+    ],
+)
+async def test_only_matchers_and_transactors_read_unsettled_input(role: str, level: int, tmp_path: Path) -> None:
+    config = replace(next(iter(plan_processes(demo_venue(), tmp_path).values())), settle_level=2)
+    client = Mock()
+    await _build_driver(config, Role.parse(role), defaultdict(lambda: client)).start()
+    _partition, _reader, subscribed_level, _first = client.subscribe.call_args.args
+    assert subscribed_level == level

@@ -18,7 +18,7 @@ from ordinal.exchange.records.trading.market_data import (
 )
 from ordinal.exchange.records.trading.order_entry import Side
 from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.streams.api import ReadRun
+from ordinal.exchange.streams.api import SETTLED, ReadRun
 from ordinal.runtime.times import MonotonicNs
 
 SECOND = 10**9
@@ -91,6 +91,21 @@ async def test_staleness_survives_a_wrong_clock(
     await feed.follow(["sym-1"])
     feed.close()
     assert feed.stale_partitions(wall_s * SECOND, silent_s * SECOND) == (["sym-1"] if is_stale else [])
+
+
+async def test_feed_reads_only_settled_records(monkeypatch: pytest.MonkeyPatch) -> None:
+    def subscribe(partition: str, reader: _PartitionReader, level: int, *_: object) -> None:
+        levels.append(level)
+        reader.on_subscribed({})
+        reader.on_level(0)
+
+    levels: list[int] = []
+    no_checkpoint = AsyncMock(return_value=(None, Mock(emitted={}, end=0)))
+    monkeypatch.setattr("ordinal.exchange.market_data.feed.restore_latest_parts", no_checkpoint)
+    feed = MarketDataFeed({"sym-1": Mock(subscribe=subscribe)}, MarketDataLimits())
+    await feed.follow(["sym-1"])
+    feed.close()
+    assert levels == [SETTLED]
 
 
 @pytest.mark.parametrize("state_s", [0, 1_000], ids=["new", "stopped for a year"])
