@@ -30,8 +30,8 @@ go through `operations`. An in-process venue has its own methods for both, chief
 `own_data` has a small venue with an ID, whose files a test can replace.
 
 `records` and `reports` have sample data, `dictionaries` validates FIX messages, `disks` injects storage faults,
-`fake_clock` shifts a venue's clock, `program` runs commands and venues with `command_server` and `forked_venue`,
-`servers` keeps those out of `make test`, and `waiting` polls. Benchmarks
+`drive` shows what a power failure would leave, `fake_clock` shifts a venue's clock, `program` runs commands and venues
+with `command_server` and `forked_venue`, `servers` keeps those out of `make test`, and `waiting` polls. Benchmarks
 import `running_venue`, `load` and `postgres`, so these must not import pytest.
 
 `macos` imitates macOS on Linux, and has the marker `needs_linux`.
