@@ -79,7 +79,7 @@ def test_venue_is_created_and_restored_under_the_unit(tmp_path: Path) -> None:
         ordinal backup /var/backups/ordinal/first > /dev/null
         {{ {restore} }} > restored
         grep history restored
-        ordinal ledger balance ACME | tr -d , | grep -o -m 1 10000007
+        ordinal ledger balance ACME | tr -d , | grep -o 10000007 | uniq
         ordinal admin kill participant ACME | grep -o '^kill switch of participant ACME active'
         {{ {status.strip()} || true; }} | grep -o -m 1 'safe mode'
         systemctl stop ordinal

@@ -33,7 +33,6 @@ from ordinal.exchange.streams.local.storage.committer import write_file
 from ordinal.exchange.streams.local.storage.disk import DISK, Disk
 from ordinal.exchange.streams.local.storage.log import (
     Log,
-    check_segment_sizes,
     is_complete,
     load_venue_id,
     truncate_stale_tail,
@@ -46,6 +45,7 @@ from ordinal.exchange.streams.local.storage.log_table import (
     latest,
     shared_end,
 )
+from ordinal.exchange.streams.local.storage.sealed_segments import check_sealed_segments
 from ordinal.exchange.streams.venue_id import derive_venue_id, explain_other_venue
 from ordinal.exchange.streams.venue_time import TOLERANCE_NS
 from ordinal.exchange.telemetry.log import logger
@@ -171,7 +171,7 @@ async def repair(
         own = repaired.log_state
         if problem := expected.explain_other_venue(str(repaired.directory), own):
             raise LogError(problem)
-        check_segment_sizes(disk, repaired.reader.segments)
+        check_sealed_segments(repaired.reader)
         source = await _wait_for_source(own, committers, settle_level, accepted, limits, expected)
         repaired.set_venue_id(expected.venue_id)
         if not expected.is_intact(own) and (source is not None or not own.complete):

@@ -1,7 +1,6 @@
 """The log shared by all partitions of a sequencer: crash recovery, appends and group commit."""
 
 from collections.abc import Callable, Sequence
-from itertools import pairwise
 from pathlib import Path
 
 import msgpack
@@ -268,20 +267,6 @@ def list_orphaned_indexes(disk: Disk, directory: Path, segments: Sequence[Segmen
     """Return the indexes of the last segment and of later ones. Each proves that a following segment has existed."""
     first = segment_path(directory, max(1, len(segments))).with_suffix(".index")
     return [path for path in disk.files(directory, "segment-*.index") if path.name >= first.name]
-
-
-def check_segment_sizes(disk: Disk, segments: Sequence[Segment]) -> None:
-    """Raise LogError unless each sealed segment ends where the next begins, or its damage has been accepted.
-
-    That finds a file which was only partly copied, is an earlier copy, or is of another log, without reading it.
-    """
-    for segment, following in pairwise(segments):
-        size, expected = segment.size(disk), following.base - segment.base
-        if size != expected and not disk.files(segment.path.parent, f"{segment.path.stem}.lost-*"):
-            raise LogError(
-                f"{segment.path}: ends at log offset {segment.base + size}, but {following.path.name} begins at "
-                f"{following.base}; put the right file back (docs/venue/storage.md, A start that refuses its log)"
-            )
 
 
 def lock_directory(disk: Disk, directory: Path) -> int:

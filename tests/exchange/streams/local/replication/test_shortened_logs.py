@@ -70,6 +70,26 @@ async def test_short_sealed_segment_is_refused_until_it_is_filled_up(tmp_path: P
     await write_log(tmp_path, [])
 
 
+@pytest.mark.parametrize("number", [1, 2])
+@pytest.mark.parametrize("order", [("own", "other"), ("other", "own")])
+async def test_segment_of_the_same_size_from_another_log_is_refused(
+    tmp_path: Path, number: int, order: tuple[str, str]
+) -> None:
+    for name in order:
+        await write_log(tmp_path / name)
+    shutil.copy(tmp_path / f"other/log/segment-0000000{number}.log", tmp_path / "own/log")
+    with pytest.raises(LogError, match=f"segment-0000000{number}.log: is of another log than its index"):
+        await write_log(tmp_path / "own", [])
+
+
+async def test_log_whose_time_steps_back_is_accepted(tmp_path: Path) -> None:
+    for hour in (2, 1):
+        for _ in range(8):  # the blocks that begin an epoch have the time of the system clock
+            await write_log(tmp_path, [], wall_clock=lambda hour=hour: hour * 3600 * 10**9)
+    await write_log(tmp_path)
+    assert tape_of(tmp_path) == PAYLOADS
+
+
 async def test_index_of_another_log_is_not_used(tmp_path: Path) -> None:
     await write_log(tmp_path / "own")
     await write_log(tmp_path / "other", [payload * 9 for payload in PAYLOADS])

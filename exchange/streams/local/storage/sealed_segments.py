@@ -1,0 +1,61 @@
+"""Checks at a start that each sealed segment is the one that the log wrote, without reading the segments.
+
+A file that was only partly copied, or is an earlier copy, has the wrong size. One of another log nearly always has too.
+If not, it was written at another time, so its first block is out of order with those of its neighbours. That is no
+proof, because an operator can set venue time back. Such a segment is therefore read, and compared with its index.
+"""
+
+from collections.abc import Sequence
+from contextlib import suppress
+from itertools import pairwise
+
+from ordinal.exchange.streams.api import LogError
+from ordinal.exchange.streams.local.protocol.block import HEADER_SIZE, DamagedBlockError, parse_header
+from ordinal.exchange.streams.local.storage.disk import Disk
+from ordinal.exchange.streams.local.storage.log_reader import LogReader
+from ordinal.exchange.streams.local.storage.segment import SEGMENT_HEADER_SIZE, Segment, read_blocks, read_index_file
+from ordinal.runtime.times import LogTimeNs
+
+_REMEDY = "put the right file back (docs/venue/storage.md, A start that refuses its log)"
+
+
+def check_sealed_segments(log: LogReader) -> None:
+    """Raise LogError if a sealed segment is not the log's own, unless its damage has been accepted. Raises OSError."""
+    disk = log.disk
+    for segment, following in pairwise(log.segments):
+        end = segment.base + segment.size(disk)
+        if end != following.base and not disk.files(segment.path.parent, f"{segment.path.stem}.lost-*"):
+            problem = f"ends at log offset {end}, but {following.path.name} begins at {following.base}"
+            raise LogError(f"{segment.path}: {problem}; {_REMEDY}")
+    for segment in _list_out_of_order(log):
+        if not _matches_index(disk, segment):
+            raise LogError(f"{segment.path}: is of another log than its index; {_REMEDY}")
+
+
+def _list_out_of_order(log: LogReader) -> Sequence[Segment]:
+    """Return the segments on either side of each step back in time, and the first if it has another first start."""
+    times = {segment: time for segment in log.segments if (time := _read_first_time(log.disk, segment)) is not None}
+    suspects = [each for pair in pairwise(times) if times[pair[0]] > times[pair[1]] for each in pair]
+    if log.segments[0] in times and times[log.segments[0]] != log.table.starts[0].time:
+        suspects.append(log.segments[0])
+    return suspects
+
+
+def _read_first_time(disk: Disk, segment: Segment) -> LogTimeNs | None:
+    """Return None for a segment that is empty or damaged, and for an archive, which is too slow to read."""
+    with suppress(OSError, DamagedBlockError):
+        return parse_header(disk.read(segment.path, SEGMENT_HEADER_SIZE, HEADER_SIZE)).sequencing_time
+    return None
+
+
+def _matches_index(disk: Disk, segment: Segment) -> bool:
+    """Return False only if a segment is intact, and its index does not know the time of its last block."""
+    file = read_index_file(disk, segment)
+    if file is None:
+        return True
+    try:
+        *_, last_time = (header.sequencing_time for _, header, _ in read_blocks(disk, segment, segment.base))
+    except (DamagedBlockError, LogError, OSError):
+        return True  # the scrubber reports damage
+    table = file.decode_table()
+    return last_time in (table.starts[-1].time, *(each.sequencing_time for each in table.partitions.values()))
