@@ -26,7 +26,7 @@ from ordinal.exchange.telemetry.log import hide_routine_events, set_up_server_lo
 from ordinal.exchange.telemetry.status import SafeModeStatus
 from ordinal.runtime.files import make_output_private
 from ordinal.runtime.remedies import set_command_target
-from ordinal.supervisor.data_directory import check_outside_backups
+from ordinal.supervisor.data_directory import check_outside_backups, explain_unwritable
 from ordinal.supervisor.node import lock_data_dir, run_venue
 
 if TYPE_CHECKING:  # the functions import the game themselves, so that the other commands do not load it
@@ -101,7 +101,7 @@ def _prepare_directory(data_dir: Path, case: "Case", is_new: bool) -> "GameDirec
                 _set_aside(data_dir.resolve())
             directory.prepare(case)
     except OSError as error:
-        raise UsageError(f"--data {data_dir}: {error.strerror}; choose a writable directory") from error
+        raise explain_unwritable(data_dir, error) from error
     return directory
 
 

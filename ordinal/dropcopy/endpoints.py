@@ -33,6 +33,7 @@ from ordinal.http.listener import HttpListener, bind_tcp
 from ordinal.http.sites import ANY_HOST, Site, check_fetch_site, list_hosts, protect_site
 from ordinal.runtime.installation import INSTALLATION
 from ordinal.runtime.output import count_dropped_lines
+from ordinal.runtime.reasons import is_temporary, suggest_listen_remedy
 
 READ_TIMEOUT_S = 2
 _LIMITS = ListenerLimits(
@@ -100,10 +101,13 @@ async def serve_http(probe: HealthProbe, monitoring: Monitoring) -> AsyncIterato
         listening = bind_tcp(*address, _LIMITS)
     except OSError as error:
         reason = str(error.strerror).partition(" (while")[0].lower()
+        problem = f"monitoring.http: cannot listen on {address}: {reason}"
+        if is_temporary(error):
+            raise IngestionError(f"{problem}; {suggest_listen_remedy(error)}") from error
         remedy = "choose another address with --http"
         if error.errno == errno.EADDRINUSE:
             remedy = f"if an earlier ingester still runs or is frozen, end it first; otherwise {remedy}"
-        raise InvalidInputError(f"monitoring.http: cannot listen on {address}: {reason}; {remedy}") from error
+        raise InvalidInputError(f"{problem}; {remedy}") from error
     listener = HttpListener(listening, app, _LIMITS)
     try:
         yield Address(*listening.getsockname()[:2])

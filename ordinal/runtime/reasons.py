@@ -1,7 +1,27 @@
-"""Formats exceptions for logs, status documents and error messages."""
+"""Formats exceptions for logs, status documents and error messages, and tells which causes can pass."""
 
+import errno
+import socket
 from pathlib import Path
 from traceback import walk_tb
+
+_TEMPORARY_ERRORS = (errno.ENOSPC, errno.EDQUOT, errno.EIO, errno.ENFILE, errno.EMFILE, errno.ENOMEM, errno.ENOBUFS)
+
+
+def is_temporary(error: OSError) -> bool:
+    """Return whether an error lies in the host's present state, so that the same command may succeed later."""
+    return error.errno in _TEMPORARY_ERRORS or _is_missing_address(error)
+
+
+def suggest_listen_remedy(error: OSError) -> str:
+    """Return the remedy for a temporary error in listening on an address."""
+    if _is_missing_address(error):
+        return "start again once this host has that address, or correct it"
+    return "start again once this host has the resources"
+
+
+def _is_missing_address(error: OSError) -> bool:
+    return isinstance(error, socket.gaierror) or error.errno == errno.EADDRNOTAVAIL
 
 
 def reason_of(error: BaseException) -> str:

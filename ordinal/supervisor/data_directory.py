@@ -1,6 +1,5 @@
 """Chooses a node's data directory, checks its file system, and keeps the data of the two engines apart."""
 
-import errno
 import fcntl
 import os
 import socket
@@ -15,7 +14,7 @@ from ordinal.config.deployment import deployment_path, encode_deployment, resolv
 from ordinal.config.process_plan import default_data_dir, run_dir
 from ordinal.config.venue import Venue
 from ordinal.config_paths import link_data_dir
-from ordinal.errors import UsageError
+from ordinal.errors import CheckFailedError, CommandError, UsageError
 from ordinal.exchange.hosting.local_storage import find_log_directories
 from ordinal.exchange.hosting.pending_commands import PendingCommands
 from ordinal.exchange.operating_system import unix_address
@@ -24,7 +23,7 @@ from ordinal.exchange.streams.address import JETSTREAM
 from ordinal.exchange.streams.api import LogNotFoundError
 from ordinal.http.tokens import hash_token
 from ordinal.runtime.files import make_directory, sync_directory, write_private_file
-from ordinal.runtime.reasons import system_reason_of
+from ordinal.runtime.reasons import is_temporary, system_reason_of
 
 _MARKER = "jetstream-engine"
 """An empty file in each data directory of a JetStream venue. The local engine is recognised by its log."""
@@ -32,8 +31,6 @@ BACKUP_MARKER = "ordinal-backup"
 """An empty file in each backup, even an incomplete one."""
 RESTORE_MARKER = "restoring"
 """An empty file in a data directory from the beginning of a restore to its end."""
-_TEMPORARY_ERRORS = (errno.ENOSPC, errno.EDQUOT, errno.EIO, errno.ENFILE, errno.EMFILE, errno.ENOMEM, errno.ENOBUFS)
-"""These say nothing about what a file system can do. A UsageError for one would keep systemd from starting again."""
 _USE_LOCAL_DISK = "choose a directory on a local disk, not a shared folder or network drive (in WSL, not under /mnt)"
 
 
@@ -84,14 +81,14 @@ def prepare_data_dir(venue: Venue, data: Path | None, node: str | None = None) -
         (data / _MARKER).touch()
         sync_directory(data)
     except OSError as error:
-        raise UsageError(f"--data {data}: {error.strerror}; choose a writable directory") from error
+        raise explain_unwritable(data, error) from error
     return data
 
 
 def make_run_dir(data_dir: Path) -> Path:
     """Create a data directory and its directory of sockets and locks, and return the latter.
 
-    Raises UsageError if it is not writable, or if its file system lacks something that a venue needs.
+    Raises CommandError if it is not writable, or if its file system lacks something that a venue needs.
     """
     directory = run_dir(data_dir)
     try:
@@ -101,16 +98,25 @@ def make_run_dir(data_dir: Path) -> Path:
             _check_file_system(data_dir)
         make_directory(data_dir)
     except OSError as error:
-        raise UsageError(f"--data {data_dir}: {error.strerror}; choose a writable directory") from error
+        raise explain_unwritable(data_dir, error) from error
     return directory
+
+
+def explain_unwritable(data_dir: Path, error: OSError) -> CommandError:
+    """Build the error for a data directory that cannot be written."""
+    problem = f"--data {data_dir}: {error.strerror}"
+    if is_temporary(error):  # another directory would be another venue
+        return CheckFailedError(f"{problem}; free or repair the disk or the host, and start again")
+    return UsageError(f"{problem}; choose a writable directory")
 
 
 @contextmanager
 def _ignore_temporary_errors() -> Iterator[None]:
+    """Ignore the errors that say nothing about what a file system can do."""
     try:
         yield
     except OSError as error:
-        if error.errno not in _TEMPORARY_ERRORS:
+        if not is_temporary(error):
             raise
 
 
@@ -120,7 +126,7 @@ def _check_file_system(data_dir: Path) -> None:
         try:
             yield
         except OSError as error:
-            if error.errno in _TEMPORARY_ERRORS:
+            if is_temporary(error):
                 raise
             problem = f"its file system cannot {ability} ({system_reason_of(error)})"
             raise UsageError(f"--data {data_dir}: {problem}; {_USE_LOCAL_DISK}") from error

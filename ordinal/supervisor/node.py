@@ -45,10 +45,10 @@ from ordinal.exchange.telemetry.status import NodeStatus, ProcessState, SafeMode
 from ordinal.exchange.telemetry.status_socket import serve_status
 from ordinal.fix_tools.bots.plan import BOTS_MODULE, BotPlan, write_plan
 from ordinal.runtime.files import write_private_file
-from ordinal.runtime.reasons import system_reason_of
+from ordinal.runtime.reasons import is_temporary, suggest_listen_remedy, system_reason_of
 from ordinal.runtime.tasks import spawn, wait_for_first, watch_process
 from ordinal.supervisor.child_process import HOST_MODULE, command_line
-from ordinal.supervisor.data_directory import make_run_dir, write_deployment
+from ordinal.supervisor.data_directory import explain_unwritable, make_run_dir, write_deployment
 from ordinal.supervisor.restarts import RestartPolicy
 from ordinal.supervisor.slow_start import waiting_for
 from ordinal.supervisor.start_lock import explain_start_lock, take_start_lock
@@ -114,7 +114,7 @@ def lock_data_dir(data_dir: Path) -> Iterator[None]:
     try:
         lock = os.open(directory / "node.lock", os.O_RDWR | os.O_CREAT, 0o600)
     except OSError as error:
-        raise UsageError(f"--data {data_dir}: {error.strerror}; choose a writable directory") from error
+        raise explain_unwritable(data_dir, error) from error
     try:
         fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError as error:
@@ -129,12 +129,12 @@ def lock_data_dir(data_dir: Path) -> Iterator[None]:
 
 
 def check_ports_free(venue: Venue, node: str | None = None, servers: bool = False) -> None:
-    """Raise PortsInUseError if a port is in use.
+    """Raise PortsInUseError if a port is in use, and CheckFailedError if this host cannot listen on an address yet.
 
     `node` selects the processes of one node, and `servers` adds the ports of the NATS servers.
     Gateways use SO_REUSEPORT, so two venues would otherwise share a port unnoticed.
     """
-    errors = ConfigErrors(venue.file)
+    errors, unavailable = ConfigErrors(venue.file), ConfigErrors(venue.file)
     addresses = {
         f"process.{process.name}.{kind.key}": (venue.listen_host(process, kind.name), process.ports[kind.name])
         for process in venue.processes.values()
@@ -149,7 +149,12 @@ def check_ports_free(venue: Venue, node: str | None = None, servers: bool = Fals
             check_port_free(host, port)
         except OSError as error:
             message = f"{port} on {host}: {system_reason_of(error).lower()}"
-            errors.add(key, f"{message}; choose a free port")
+            if is_temporary(error):
+                unavailable.add(key, f"{message}; {suggest_listen_remedy(error)}")
+            else:
+                errors.add(key, f"{message}; choose a free port")
+    if unavailable.lines:
+        raise CheckFailedError(unavailable.lines + errors.lines)
     if errors.lines:
         # The nodes of a cluster must all have the same port base.
         free_base = find_free_port_base(venue.port_base, addresses.values()) if node is None else None

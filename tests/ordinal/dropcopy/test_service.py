@@ -13,7 +13,7 @@ from ordinal.dropcopy.config import Monitoring
 from ordinal.dropcopy.database.schema import source
 from ordinal.dropcopy.database.store import Database
 from ordinal.dropcopy.endpoints import serve_http
-from ordinal.dropcopy.errors import InvalidInputError, RoleLockError
+from ordinal.dropcopy.errors import IngestionError, InvalidInputError, RoleLockError
 from ordinal.dropcopy.health import IngestionHealth
 from tests.kit.ports import free_port
 from tests.kit.site_checks import assert_site_is_protected
@@ -94,6 +94,13 @@ class HealthyProbe:
 async def test_other_sites_cannot_use_the_port():
     async with serve_http(HealthyProbe(), Monitoring(http=f"127.0.0.1:{free_port()}")) as address:
         await assert_site_is_protected(f"http://{address}/order-gate")
+
+
+async def test_an_address_that_is_not_there_yet_is_no_invalid_input():
+    with pytest.raises(IngestionError, match="start again once this host has that address, or correct it") as raised:
+        async with serve_http(HealthyProbe(), Monitoring(http="198.51.100.7:9180")):
+            pass
+    assert raised.type is IngestionError
 
 
 @pytest.mark.parametrize(
