@@ -33,7 +33,7 @@ BATCH_ORDERS, LAST_ORDERS = 50_000, 5_000
 RATE, BEFORE_KILL_S, AFTER_KILL_S = 2_000, 1, 2
 KILL_ORDERS = RATE * (BEFORE_KILL_S + AFTER_KILL_S)
 MOST_REPEATS = 3
-"""The supervisor doubles its delay with each crash of a process, and gives up after five in a minute."""
+"""The supervisor doubles its delay with each crash of a process, and waits a minute after five in a minute."""
 REPLAY_FRACTION = 0.9
 """The part of the checkpoint interval that the killed matcher must replay."""
 SEQUENCER, MATCHER = "sequencer", "matcher-a"

@@ -57,7 +57,7 @@ class SupervisionLimits:
     """Limits on restarting, stopping and monitoring processes."""
 
     crashes_per_minute: int = 5
-    """Crashes within a minute after which a process is marked failed and no longer restarted."""
+    """Crashes within a minute after which a process is marked failed, and restarted only once a minute."""
     hang_timeout_s: int = 15
     """Time without a status reply after which the supervisor kills and restarts a process."""
     cluster_wait_s: int = 60

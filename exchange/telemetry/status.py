@@ -538,7 +538,7 @@ class ProcessState(StrEnum):
     RESTARTING = "restarting"
     """Crashed, and waiting to be restarted."""
     FAILED = "failed"
-    """Crashed too often or with a permanent error, and will not be restarted."""
+    """Crashed too often, and has not been ready since. It is retried once a minute, unless its log is unusable."""
     STOPPING = "stopping"
     STOPPED = "stopped"
 
@@ -664,7 +664,10 @@ ServiceStatus = (
 
 
 class ServiceFailure(Struct, frozen=True):
-    """Why a service is not running. It is about to be restarted, unless the failure `is_final`."""
+    """Why a service is not working. It is about to be restarted or, if the failure `is_final`, counts as failed.
+
+    A service that has crashed too often counts as failed, and is still retried once a minute.
+    """
 
     reason: str
     is_final: bool

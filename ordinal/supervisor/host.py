@@ -20,7 +20,7 @@ from ordinal.exchange.hosting.process_config import (
     load_process_config,
 )
 from ordinal.exchange.hosting.releases import find_old_processes
-from ordinal.exchange.hosting.service import EXIT_NO_RESTART, EXIT_RESTART, Body, Process, Service
+from ordinal.exchange.hosting.service import EXIT_RESTART, Body, Process, Service
 from ordinal.exchange.hosting.status_client import StatusClient
 from ordinal.exchange.hosting.termination import STOP_GATEWAY, exit_with_supervisor, handle_stop_signals
 from ordinal.exchange.operating_system import raise_descriptor_limit
@@ -154,8 +154,8 @@ class Host:
             if is_essential or exit_code in (0, EXIT_RESTART) or self._exit_code.done():
                 self._exit(exit_code)
                 return exit_code
-            delay_s = None if exit_code == EXIT_NO_RESTART else policy.delay_after_crash(started, loop.time())
-            self._failures[name] = ServiceFailure(last_error(), is_final=delay_s is None)
+            delay_s = policy.delay_after_crash(started, loop.time())
+            self._failures[name] = ServiceFailure(last_error(), is_final=policy.has_failed)
             self._services[name] = Service(self._process)
             self._process.has_status.set()
             log.warning("service failed", service=name, restart_in_s=delay_s)
@@ -198,7 +198,7 @@ class Host:
         return status is not None and status().ready
 
     def status(self) -> HostStatus:
-        """Return the status of each service that runs, and the failure of each that does not."""
+        """Return the status of each service that runs, and the failure of each that has not recovered."""
         running, failures = {}, {}
         for name, service in self._services.items():
             if service.status is not None:
@@ -206,8 +206,11 @@ class Host:
                     running[name] = service.describe()
                 except Exception as error:
                     failures[name] = self._explain_status_error(name, error)
-            elif name in self._failures:
-                failures[name] = self._failures[name]
+            if name in running and running[name].ready:
+                self._failures.pop(name, None)
+            # A service that has failed keeps that state during each further attempt, until one succeeds.
+            elif (failure := self._failures.get(name)) and (service.status is None or failure.is_final):
+                failures.setdefault(name, failure)
         expected = [name for name in self._services if name not in failures or not failures[name].is_final]
         links = [link for status in running.values() for link in status.sequencers.items()]
         return HostStatus(
@@ -266,7 +269,7 @@ async def _run_host(config: ProcessConfig, bodies: Mapping[str, Body]) -> int:
     if problem := await find_old_processes(StatusClient(run_dir), neighbours, _NEIGHBOUR_TIMEOUT_S):
         log.error("cannot start", reason=problem)
         _write_reason(config, problem)
-        return EXIT_NO_RESTART
+        return 1
     # The start-up checks need only the log. Until they pass, the other services would act on outdated reference data.
     held = [name for name in config.services if name not in _LOG_KEEPERS]
     host = Host(config, bodies, held)

@@ -182,7 +182,7 @@ def _start_error(process: SupervisedProcess, why: str) -> CheckFailedError:
 
 
 async def _raise_on_failure(process: SupervisedProcess) -> None:
-    await process.gave_up.wait()
+    await process.failed.wait()
     raise _start_error(process, process.reason or str(process.last_death))
 
 

@@ -32,7 +32,7 @@ class _CommonStatus(ProcessStatus):
 
 
 class SupervisedProcess:
-    """Keeps one process running. `gave_up` is set when it has failed.
+    """Keeps one process running. `failed` is set from when it has failed until it is ready again.
 
     A process that is hung for `hang_timeout_s` seconds is killed and restarted. `reason` is the last error logged
     before the most recent crash, or "" if there was none.
@@ -51,12 +51,12 @@ class SupervisedProcess:
         self.name = name
         self._roles = roles
         self._outcomes: dict[str, str] = {}
-        """By service, "" once it has been ready, or the reason for which the process has given up on it."""
+        """By service, "" once it has been ready, or the reason for which it has failed."""
         self.state = ProcessState.WAITING
         self.deaths = 0
         self.last_death: str | None = None
         self.reason = ""
-        self.gave_up = asyncio.Event()
+        self.failed = asyncio.Event()
         self._command = command
         self._status_path = status_path
         self._reason_path = reason_path
@@ -65,6 +65,7 @@ class SupervisedProcess:
         self._child: ChildProcess | None = None
         self._answer: _CommonStatus | None = None
         """The process's answer to the latest poll during its start, if it gave one."""
+        self._is_starting = False
         self._stop = asyncio.Event()
         self._log = logger(child=name)
 
@@ -88,9 +89,9 @@ class SupervisedProcess:
         return keeps_log and self._child is not None and is_waiting_for_disk(self._child.pid)
 
     async def wait_for_service(self, service: str) -> str:
-        """Wait until a service has been ready and return "", or until it has failed for good and return why."""
+        """Wait until a service has been ready and return "", or until it has failed and return why."""
         while service not in self._outcomes:
-            if self.gave_up.is_set():
+            if self.failed.is_set():
                 return self.reason or str(self.last_death)
             await asyncio.sleep(_READY_POLL_S / 4)
         return self._outcomes[service]
@@ -108,7 +109,7 @@ class SupervisedProcess:
         return explain_unready(self._answer.services.get(service))
 
     async def keep_running(self) -> None:
-        """Start the process and restart it whenever it exits, until it is stopped or has failed."""
+        """Start the process and restart it whenever it exits, until it is stopped or its log is unusable."""
         self._remove_reason()
         while not self._stop.is_set():
             started = time.monotonic()
@@ -120,16 +121,25 @@ class SupervisedProcess:
             self.deaths += 1
             self.last_death = describe_exit(code)
             self.reason = self._read_reason()
-            delay = self._policy.delay_after_crash(started, time.monotonic())
-            if delay is None or code == EXIT_NO_RESTART:
-                self._fail()
+            if code == EXIT_NO_RESTART:
+                self._fail(restart_in_s=None)
                 return
-            self.state = ProcessState.RESTARTING
-            self._log.warning("process died", how=self.last_death, restart_in_s=delay)
+            delay = self._policy.delay_after_crash(started, time.monotonic())
+            if self._policy.has_failed or self.failed.is_set():
+                self._fail(restart_in_s=delay)
+            else:
+                self.state = ProcessState.RESTARTING
+                self._log.warning("process died", how=self.last_death, restart_in_s=delay)
             # In a thread, so that the supervisor still answers for the other processes if the disk has stalled.
             await asyncio.to_thread(self._remove_reason)
-            await wait_for_first(self._stop.wait(), asyncio.sleep(delay))
+            await wait_for_first(self._stop.wait(), self._wait_for_restart(delay))
         self.state = ProcessState.STOPPED
+
+    async def _wait_for_restart(self, delay_s: float) -> None:
+        """Wait for `delay_s`, and for the end of any substitute that was started with `ordinal process`."""
+        await asyncio.sleep(delay_s)
+        while self.failed.is_set() and await pid_of(self._status_path):  # noqa: ASYNC110 - no event tells of its end
+            await asyncio.sleep(delay_s)
 
     def _remove_reason(self) -> None:
         with suppress(OSError):
@@ -171,7 +181,9 @@ class SupervisedProcess:
             await asyncio.sleep(_READY_POLL_S)
 
     async def _run_once(self) -> int:
-        self.state = ProcessState.STARTING
+        self._is_starting = True
+        if not self.failed.is_set():
+            self.state = ProcessState.STARTING
         try:
             child = ChildProcess(self._command)
         except OSError as error:
@@ -188,9 +200,7 @@ class SupervisedProcess:
             self._child = None
 
     async def _kill_when_hung(self, child: ChildProcess) -> None:
-        await wait_until_hung(
-            child.pid, self._status_path, self._hang_timeout_s, lambda: self.state is ProcessState.STARTING
-        )
+        await wait_until_hung(child.pid, self._status_path, self._hang_timeout_s, lambda: self._is_starting)
         if not self._stop.is_set():
             child.kill()
             self._log.error("process killed", reason=f"unresponsive for {self._hang_timeout_s} s (hang_timeout_s)")
@@ -207,14 +217,18 @@ class SupervisedProcess:
                 if status.ready:
                     break
             await asyncio.sleep(_READY_POLL_S)
+        self._is_starting = False
         if not self._stop.is_set():
             self.state = ProcessState.RUNNING
+            self.failed.clear()
             self._log.info("process ready", pid=child.pid)
 
-    def _fail(self) -> None:
+    def _fail(self, restart_in_s: float | None) -> None:
         self.state = ProcessState.FAILED
-        self.gave_up.set()
-        self._log.error("process failed", how=self.last_death, reason=self.reason, deaths=self.deaths)
+        self.failed.set()
+        self._log.error(
+            "process failed", how=self.last_death, reason=self.reason, deaths=self.deaths, restart_in_s=restart_in_s
+        )
 
 
 async def pid_of(status_path: Path) -> int | None:

@@ -1,7 +1,7 @@
 """Processes are killed under load. Every client must receive every report exactly once, and the audit must pass.
 
 A venue receives 5,000 requests per second over eight sessions while a process is sent SIGKILL at random times. Each run
-has four kills, because the supervisor gives up after five within a minute. Checkpoints are frequent, so most restarts
+has four kills, because the supervisor pauses after five within a minute. Checkpoints are frequent, so most restarts
 restore one. Kills of a process that runs the gateway disconnect the clients, and are in test_broken_bursts.py.
 """
 

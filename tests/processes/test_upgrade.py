@@ -345,7 +345,7 @@ def test_no_process_starts_beside_release_1_1(release_1_1: Path, tmp_path: Path)
     with running_venue(tmp_path / "data", write_config(release_1_1, tmp_path), install(tmp_path, release_1_1)) as venue:
         install(tmp_path, ROOT)
         venue.kill("services")
-        (refusal,) = wait_until(lambda: venue.events("cannot start"))
+        refusal, *_ = wait_until(lambda: venue.events("cannot start"))
         assert refusal["reason"].startswith(TOO_OLD)
         remedy = "; stop the whole venue and start it with release 1.3, or first upgrade every process to release 1.2 "
         assert remedy in refusal["reason"]

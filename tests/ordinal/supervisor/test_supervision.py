@@ -6,12 +6,16 @@ import signal
 import sys
 import textwrap
 import time
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, closing
 from pathlib import Path
 
 import pytest
 from msgspec import to_builtins
 
-from ordinal.exchange.telemetry.status import ProcessState
+from ordinal.exchange.telemetry.status import ProcessState, ProcessStatus
+from ordinal.exchange.telemetry.status_socket import serve_status
+from ordinal.supervisor import restarts
 from ordinal.supervisor.restarts import RestartPolicy
 from ordinal.supervisor.supervision import SupervisedProcess
 from tests.kit.waiting import until
@@ -39,6 +43,18 @@ def supervised(socket: Path, program: str, crashes_per_minute: int = 5, hang_s: 
     return SupervisedProcess("child", command, socket, socket.with_suffix(".reason"), policy, hang_s)
 
 
+@asynccontextmanager
+async def after_failure(process: SupervisedProcess) -> AsyncIterator[None]:
+    """Supervise a process, enter once it has failed, and stop it at the end."""
+    task = asyncio.ensure_future(process.keep_running())
+    try:
+        await until(process.failed.is_set)
+        yield
+    finally:
+        await process.stop(30, asyncio.Event())
+        await task
+
+
 async def test_process_is_running_once_ready_and_stops_on_request(tmp_path: Path) -> None:
     process = supervised(tmp_path / "s.sock", STATUS_SERVER)
     assert process.state is ProcessState.WAITING
@@ -58,14 +74,66 @@ async def test_process_is_running_once_ready_and_stops_on_request(tmp_path: Path
 
 async def test_process_fails_at_the_crash_limit(tmp_path: Path) -> None:
     process = supervised(tmp_path / "s.sock", "raise SystemExit(3)", crashes_per_minute=3)
-    await process.keep_running()
-    assert process.gave_up.is_set()
-    assert to_builtins(process.status) == {
-        "name": "child", "pid": None, "state": "failed", "deaths": 3, "last_death": "exit code 3", "roles": (),
-    }  # fmt: skip
+    async with after_failure(process):
+        assert to_builtins(process.status) == {
+            "name": "child",
+            "pid": None,
+            "state": "failed",
+            "deaths": 3,
+            "last_death": "exit code 3",
+            "roles": (),
+        }
 
 
-async def test_permanent_error_fails_the_process_at_once_with_its_reason(tmp_path: Path) -> None:
+async def test_a_failed_process_is_retried_and_stays_failed_until_it_is_ready(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(restarts, "FAILED_DELAY_S", 0.01)
+    repaired = tmp_path / "repaired"
+    program = program_with(f"os.path.exists('{repaired}') or sys.exit(3)", BEFORE_LISTENING)
+    process = supervised(tmp_path / "s.sock", program, crashes_per_minute=1)
+    async with after_failure(process):
+        await until(lambda: process.deaths >= 2 and process.status.pid)
+        assert process.state == "failed"
+        repaired.touch()
+        await until(lambda: process.state == "running")
+        assert not process.failed.is_set()
+
+
+async def test_a_long_start_of_a_failed_process_is_not_a_hang(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(restarts, "FAILED_DELAY_S", 0.01)
+    statement = f"""if not Path('{tmp_path}/ran').exists():
+            Path('{tmp_path}/ran').touch()
+            os._exit(3)
+        t = time.time()
+        while time.time() < t + 2: pass"""
+    process = supervised(tmp_path / "s.sock", program_with(statement, BEFORE_READY), crashes_per_minute=1, hang_s=1)
+    async with after_failure(process):
+        await until(lambda: process.deaths > 1 or process.state == "running")
+        assert process.deaths == 1
+
+
+async def test_a_failed_process_is_not_retried_beside_a_substitute(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(restarts, "FAILED_DELAY_S", 0.01)
+    process = supervised(tmp_path / "s.sock", "raise SystemExit(3)", crashes_per_minute=1)
+    polls_after_failure = []
+
+    def answer() -> ProcessStatus:
+        if process.failed.is_set():
+            polls_after_failure.append(process.status)
+        return ProcessStatus(ready=True)
+
+    with closing(await serve_status(tmp_path / "s.sock", "child", answer)) as substitute:
+        async with after_failure(process):
+            await until(lambda: len(polls_after_failure) >= 5)
+            assert {(status.pid, status.deaths) for status in polls_after_failure} == {(None, 1)}
+            substitute.close()
+            await until(lambda: process.deaths > 1)
+
+
+async def test_an_unusable_log_fails_the_process_for_good_with_its_reason(tmp_path: Path) -> None:
     program = """
         import sys
         from pathlib import Path
@@ -74,7 +142,7 @@ async def test_permanent_error_fails_the_process_at_once_with_its_reason(tmp_pat
     """
     process = supervised(tmp_path / "s.sock", program)
     await process.keep_running()
-    assert process.gave_up.is_set()
+    assert process.failed.is_set()
     assert process.reason == "log cannot be used: it is damaged"
     assert to_builtins(process.status) == {
         "name": "child", "pid": None, "state": "failed", "deaths": 1, "last_death": "exit code 78", "roles": (),
@@ -117,8 +185,8 @@ def program_with(statement: str, before: str) -> str:
 )
 async def test_a_process_that_hangs_during_its_start_is_killed(tmp_path: Path, statement: str, before: str) -> None:
     process = supervised(tmp_path / "s.sock", program_with(statement, before), crashes_per_minute=1, hang_s=0.5)
-    await asyncio.wait_for(process.keep_running(), 30)
-    assert (process.last_death, process.state) == ("signal SIGKILL", ProcessState.FAILED)
+    async with after_failure(process):
+        assert (process.last_death, process.state) == ("signal SIGKILL", ProcessState.FAILED)
 
 
 async def test_a_process_in_an_endless_loop_is_restarted(tmp_path: Path) -> None:
@@ -167,5 +235,5 @@ async def test_a_pause_of_both_supervisor_and_process_is_not_a_hang(tmp_path: Pa
 async def test_unreadable_reason_does_not_end_the_supervision(tmp_path: Path) -> None:
     (tmp_path / "p.reason").mkdir()
     process = supervised(tmp_path / "p.sock", "raise SystemExit(1)", crashes_per_minute=2)
-    await process.keep_running()
-    assert (process.deaths, process.reason) == (2, "")
+    async with after_failure(process):
+        assert (process.deaths, process.reason) == (2, "")
