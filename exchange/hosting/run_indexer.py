@@ -4,13 +4,14 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from ordinal.exchange.hosting.process_config import NATS_CONFIG, ProcessConfig, build_retention, name_indexer
-from ordinal.exchange.hosting.service import EXIT_NO_RESTART, Service, exit_code_for
+from ordinal.exchange.hosting.service import Service, exit_code_for
 from ordinal.exchange.records.trading.plans import decode_plan_record
 from ordinal.exchange.records.trading.reference_data import RulesSet
 from ordinal.exchange.records.trading.rules import Rules
 from ordinal.exchange.reference.venue_state import PlanBuffer
 from ordinal.exchange.streams.api import HistoryRemovedError, LogError, StreamClientError
 from ordinal.exchange.streams.jetstream.indexer import Indexer
+from ordinal.exchange.streams.jetstream.log_admin import JetStreamDisabledError
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.telemetry.log import logger
 from ordinal.runtime.reasons import reason_of
@@ -42,11 +43,10 @@ async def run_indexer(config: ProcessConfig, service: Service) -> int:
     except LogError as error:
         log.error("log cannot be used", reason=reason_of(error))
         # An indexer that retention has overtaken resumes from the last index entry when it is restarted.
-        return 1 if isinstance(error, HistoryRemovedError) else exit_code_for(error)
+        return 1 if isinstance(error, HistoryRemovedError | JetStreamDisabledError) else exit_code_for(error)
     except StreamClientError as error:
         log.error("NATS cannot be used", reason=reason_of(error))
-        # While the servers' configs are being changed, only some of them may reject this process.
-        return 1 if indexer.is_ready else EXIT_NO_RESTART
+        return 1  # the servers may accept this process later, for example once they have reloaded their configs
     finally:
         await indexer.close()
     return 0

@@ -95,6 +95,10 @@ class SuspectedLogError(LogError):
     """A failure that a starting cluster can also show for a moment. It is real if it persists."""
 
 
+class JetStreamDisabledError(SuspectedLogError):
+    """The server does not offer JetStream, as after its disk has filled up. This says nothing about the logs."""
+
+
 async def call_api(connection: Connection, action: str, request: object, timeout_s: float) -> NatsApiError | None:
     """Send a request to the JetStream API, and return its error, if any. Raises ConnectionError."""
     payload = b"" if request is None else msgspec.json.encode(request)
@@ -133,7 +137,7 @@ async def check_server(connection: Connection, record_bytes: int) -> None:
     except ConnectionError as error:
         raise ConnectionError(connection.reason or "the NATS cluster has no leader") from error
     if not is_enabled:
-        raise SuspectedLogError(
+        raise JetStreamDisabledError(
             f"JetStream is not enabled for NATS user {connection.process}; enable it on the servers and in the account"
         )
 

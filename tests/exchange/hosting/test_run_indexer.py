@@ -91,9 +91,9 @@ async def running(config: ProcessConfig) -> AsyncIterator[asyncio.Future[int]]:
         await code
 
 
-async def run_to_failure(config: ProcessConfig) -> None:
+async def run_to_failure(config: ProcessConfig, exit_code: int = 78) -> None:
     async with running(config) as code:
-        assert await asyncio.wait_for(asyncio.shield(code), 30) == 78
+        assert await asyncio.wait_for(asyncio.shield(code), 30) == exit_code
 
 
 def append(first: int, count: int, tag: str, token: int = 0, stream: str = "tape") -> Append:
@@ -245,7 +245,7 @@ async def test_unsuitable_server_is_rejected(admin: Connection, tmp_path: Path, 
     settings = json.loads((tmp_path / "n0.conf").read_text())
     (tmp_path / "n0.conf").write_text(json.dumps(settings | {"jetstream": False}, indent=1))
     with plain.running():
-        await run_to_failure(configure(tmp_path, plain.address()))
+        await run_to_failure(configure(tmp_path, plain.address()), exit_code=1)
     assert errors == [
         "the NATS server's max_payload is 1048576, too small for record_bytes = 1048576; "
         "set max_payload to at least 1052672",
@@ -254,6 +254,11 @@ async def test_unsuitable_server_is_rejected(admin: Connection, tmp_path: Path, 
         UNSAFE.format(log=name.replace("command", "sym-1")) + "num_replicas is 1; set it to 3",
         "JetStream is not enabled for NATS user admin; enable it on the servers and in the account",
     ]
+
+
+async def test_rejection_by_the_server_is_not_final(admin: Connection, tmp_path: Path, errors: list[str]) -> None:
+    await run_to_failure(configure(tmp_path, replace(admin.address, password="wrong")), exit_code=1)
+    assert ["rejected this process" in error for error in errors] == [True]
 
 
 async def test_idle_log_is_stamped_so_that_its_time_keeps_up(
