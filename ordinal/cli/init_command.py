@@ -18,7 +18,7 @@ from ordinal.cli.venue_command import serve_venue, show_errors_on_terminal
 from ordinal.config.loader import default_credentials_file, load_venue
 from ordinal.config.location import CONFIG_VARIABLE, DEFAULT_CONFIG
 from ordinal.config.tables import DEFAULT_PORT_BASE
-from ordinal.errors import PortsInUseError, UsageError
+from ordinal.errors import CommandError, PortsInUseError, UsageError
 from ordinal.gateway.sessions.credentials import hashed_password
 from ordinal.http.tokens import generate_token, hash_token
 from ordinal.runtime.files import make_directory, sync_directory, sync_file
@@ -224,7 +224,7 @@ def init(
     commands = [] if directory.samefile(".") else [f"cd {shlex.quote(str(directory))}"]
     try:
         create_venue(load_venue(config), None)
-    except UsageError as error:  # as in a container that has only the config's directory
+    except CommandError as error:  # as in a container that has only the config's directory
         print(f"warning: the data directory is not prepared: {error}", file=sys.stderr)
         commands += ["ordinal create --data DIR", "ordinal run --data DIR"]
     else:

@@ -154,7 +154,7 @@ def _permit_new_logs(venue: Venue, data_dir: Path) -> list[Path]:
 def create_venue(venue: Venue, data: Path | None) -> Path:
     """Let the next start begin the logs of a new venue, or of a new sequencer. Return the data directory.
 
-    Raises UsageError if the venue has run there, or if the directory cannot be used.
+    Raises UsageError if the venue has run there, and the error of `explain_unwritable`.
     """
     data_dir = prepare_data_dir(venue, data)
     try:
@@ -163,7 +163,7 @@ def create_venue(venue: Venue, data: Path | None) -> Path:
             save_permit(data_dir, venue.id)
         adds_sequencer = data_dir in used and _permit_new_logs(venue, data_dir)
     except OSError as error:
-        raise UsageError(f"--data {data_dir}: {system_reason_of(error)}; choose a writable directory") from error
+        raise explain_unwritable(data_dir, error) from error
     if used and not adds_sequencer:
         raise UsageError(f"{used[0]}: a venue has run here, so nothing was changed; start it, or choose another --data")
     with suppress(OSError):
