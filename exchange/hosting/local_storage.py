@@ -36,7 +36,7 @@ from ordinal.exchange.streams.local.storage.log_reader import (
     load_more,
     log_directory,
 )
-from ordinal.exchange.streams.local.storage.log_table import LogTable, SegmentIndex, TableError
+from ordinal.exchange.streams.local.storage.log_table import LogState, LogTable, SegmentIndex, TableError
 from ordinal.exchange.streams.local.storage.segment import (
     SEGMENT_HEADER_SIZE,
     Segment,
@@ -96,7 +96,7 @@ def has_run(data_dir: Path) -> bool:
 
 
 def has_data(data_dir: Path, directory: Path) -> bool:
-    """Return whether a sequencer or committer has used its directory, or has a log there. Raises OSError."""
+    """Return whether a sequencer has used its directory, or has a log there. Raises OSError."""
     return has_run(directory) or locate_mark(data_dir, directory).exists() or has_log(directory)
 
 
@@ -108,8 +108,10 @@ def explain_other_log(data_dir: Path, venue_id: str) -> str:
     directory = log_directory(data_dir)
     if stored := load_venue_id(DISK, directory):
         return explain_other_venue(str(directory), venue_id, stored)
+    if not venue_id:
+        return ""
     with suppress(LogError):
-        return venue_id and ExpectedLog(venue_id).explain_other_venue(str(directory), load_log_state(data_dir))
+        return ExpectedLog(venue_id).explain_other_venue(str(directory), load_log_state(data_dir))
     return ""
 
 
@@ -125,7 +127,7 @@ def list_lost_logs(data_dir: Path, sequencer_dirs: Sequence[Path]) -> list[Path]
         except LogError as error:
             remedy = f"to accept its loss, move {log_directory(directory)} away first"
             raise NotApplicableError(f"{error}; {remedy}") from error
-        if not ExpectedLog(mark=load_sequencer_mark(data_dir, directory)).is_intact(existing):
+        if ExpectedLog(mark=load_sequencer_mark(data_dir, directory)).explain_loss(existing):
             lost.append(directory)
     return lost
 
@@ -215,7 +217,14 @@ def copy_logs(
         for marker in markers:
             copy_file(marker, destination / marker.name)
         copied[directory] = len(sealed)
+    marks = {
+        directory: load_sequencer_mark(data_dir, directory.parent) for directory in targets
+    }  # they follow the logs
     logs = {directory: load_log(directory) for directory in targets}
+    for directory, loaded in logs.items():
+        mark, log_state = marks[directory], LogState(tuple(loaded.table.starts), loaded.end)
+        if mark is not None and not mark.is_reached_by(log_state) and not has_accepted_loss(directory.parent):
+            raise LogError(f"{directory}: has lost its end, or has been replaced; start the venue first")
     for directory, end in _find_cut(logs, wall_clock).items():
         segments = [segment for segment in logs[directory].segments[copied[directory] :] if segment.base <= end]
         for segment, following in pairwise(segments):

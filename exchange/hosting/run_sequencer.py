@@ -15,13 +15,14 @@ from ordinal.exchange.hosting.pending_feed import PendingFeed
 from ordinal.exchange.hosting.process_config import ProcessConfig, build_retention
 from ordinal.exchange.hosting.service import Service, exit_code_for
 from ordinal.exchange.operating_system import listen_unix
+from ordinal.exchange.record_text import time_text
 from ordinal.exchange.records.partitions import COMMAND, PartitionKind, Ticks, select_by_ticks
 from ordinal.exchange.streams.access import AccessTable
 from ordinal.exchange.streams.address import SequencerAddress
 from ordinal.exchange.streams.api import LogError
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.local.memory import MemoryServer
-from ordinal.exchange.streams.local.replication.committer_link import CommitterLink
+from ordinal.exchange.streams.local.replication.committer_link import DISAGREEING_LOGS, CommitterLink
 from ordinal.exchange.streams.local.replication.repair import (
     ConflictingLogError,
     ExpectedLog,
@@ -30,7 +31,7 @@ from ordinal.exchange.streams.local.replication.repair import (
     load_accepted_loss,
     repair,
 )
-from ordinal.exchange.streams.local.replication.settled_mark import MarkKeeper
+from ordinal.exchange.streams.local.replication.settled_mark import MarkKeeper, save_empty_mark
 from ordinal.exchange.streams.local.sequencer import Sequencer
 from ordinal.exchange.streams.local.sequencer_peer import HELLO_S, Peer
 from ordinal.exchange.streams.local.storage.catalog_keeper import CatalogKeeper
@@ -47,7 +48,6 @@ from ordinal.runtime.remedies import format_command
 from ordinal.runtime.tasks import spawn, start_awaited
 from ordinal.runtime.times import UtcNs
 
-_DISAGREEING_LOGS = "docs/venue/storage.md, Two logs that disagree"
 log = logger()
 
 
@@ -70,7 +70,7 @@ async def run_sequencer(
         starting.cancel()
         return 0
     try:
-        sequencer, keeper, marker = starting.result()
+        sequencer, keeper, mark = starting.result()
     except (LogError, OSError) as error:
         log.error("log cannot be used", reason=reason_of(error))
         if isinstance(error, OSError) and error.errno == ENOSPC:
@@ -89,7 +89,7 @@ async def run_sequencer(
     retainer = Retainer(sequencer.log, build_retention(config), lambda: sequencer.committed, sequencer.now)
     retaining = spawn(retainer.run())
     cataloging = spawn(keeper.run())
-    marking = spawn(marker.run())
+    marking = spawn(mark.run())
     scrubber = Scrubber(lambda: sequencer.log.reader, limits.scrub_bytes_per_s)
     scrubbing = spawn(scrubber.run())
     service.report(
@@ -111,7 +111,7 @@ async def run_sequencer(
     scrubbing.cancel()
     marking.cancel()
     sequencer.close()
-    marker.update()
+    mark.update()
     for committer in committers:
         await committer.close()
     if sequencer.stopped.done():
@@ -126,7 +126,7 @@ async def _start(
     disk: Disk,
     wall_clock: Callable[[], UtcNs],
 ) -> tuple[Sequencer, CatalogKeeper, MarkKeeper]:
-    """Start a sequencer and wait for its epochs to begin. Raises LogError for a log loss that is not accepted."""
+    """Start a sequencer and wait for its epochs to begin. Raises LogError if it refuses its log."""
     data_dir, limits = _find_directory(config), config.limits.select(StreamLimits)
     loss = load_accepted_loss(data_dir, disk)
     repaired = await _repair(config, committers, loss is not None, disk)
@@ -169,13 +169,13 @@ async def _start(
         reason = sequencer.failed or f"{late} did not sync the new epoch within committer_wait_s"
         raise LogError(reason, retryable=True)
     starts = repaired.reader.table.starts
-    marker = MarkKeeper(disk, locate_mark(Path(config.data_dir), data_dir), starts[-1], lambda: sequencer.settled)
+    mark = MarkKeeper(disk, locate_mark(Path(config.data_dir), data_dir), starts[-1], lambda: sequencer.settled)
     remove_permit(data_dir, disk)
     if loss is not None:
         delete_accepted_loss(data_dir, disk)
     if COMMAND in partitions:
         warn_of_missing_id(config, derive_venue_id(starts[0].time))
-    return sequencer, keeper, marker
+    return sequencer, keeper, mark
 
 
 async def _repair(config: ProcessConfig, committers: list[CommitterLink], accepted: bool, disk: Disk) -> Log:
@@ -189,16 +189,22 @@ async def _repair(config: ProcessConfig, committers: list[CommitterLink], accept
         is_main=COMMAND in _local_partitions(config),
     )
     try:
-        return await repair(data_dir, limits, committers, config.settle_level, accepted, disk, expected)
+        repaired = await repair(data_dir, limits, committers, config.settle_level, accepted, disk, expected=expected)
     except ConflictingLogError as error:
         other = log_directory(Path(config.committers[error.committer].directory))
         problem = f"{directory} and {other} disagree: the log of {error.committer} {error}"
-        raise LogError(f"{problem}; move away the one that is not this venue's ({_DISAGREEING_LOGS})") from error
+        (log_state,) = (each.log_state for each in committers if each.name == error.committer)
+        if log_state is not None and log_state.starts:
+            problem += f", and was last started at {time_text(log_state.starts[-1].time)}"
+        raise LogError(f"{problem}; find out which is right before you move either ({DISAGREEING_LOGS})") from error
     except LogLostError as error:
         remedy = f"restore the log, or accept the loss: {format_command('admin', 'accept-loss --why TEXT')}"
-        if expected.mark is None and not expected.may_be_new:
+        if not expected.is_main and expected.mark is None:
             remedy = f"if this sequencer has never run, use `{format_command('create')}`; otherwise {remedy}"
         raise LogError(f"{directory}: {error}; {remedy}", error.retryable) from error
+    if expected.mark is None and repaired.end:  # or a crash before the first mark would look like an incomplete copy
+        save_empty_mark(disk, locate_mark(Path(config.data_dir), data_dir))
+    return repaired
 
 
 def _find_directory(config: ProcessConfig) -> Path:

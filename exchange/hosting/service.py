@@ -23,7 +23,7 @@ from ordinal.exchange.telemetry.status import LinkStatus, ServiceStatus
 EXIT_RESTART = 75
 """Exit code that requests a restart of the process. It does not indicate a failure."""
 EXIT_NO_RESTART = 78
-"""Exit code for a log that is damaged or lost, the only failure that the supervisor does not retry.
+"""Exit code for a log that is damaged, lost or does not fit the config. Nothing else is exempt from retries.
 
 A retry could open a log that the operator is still repairing, or accept a replaced one that it has never seen before.
 """

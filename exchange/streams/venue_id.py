@@ -25,12 +25,12 @@ def explain_other_venue(log_name: str, configured: str, stored: str, derived: st
     if stored == configured:
         return ""
     if not configured:
-        remedy = f'use the config of that venue, which has id = "{stored}" in [venue]'
+        remedy = f'check that this is the right data, and use its config, which has id = "{stored}" in [venue]'
         return f"venue.id: missing, but {log_name} belongs to a venue with an ID; {remedy}"
     if stored:
         remedy = "use the config of that venue, or the data of this one"
         return f'venue.id: "{configured}", but {log_name} belongs to the venue "{stored}"; {remedy}'
     if derived not in ("", configured):
-        remedy = f'use the data of this venue or, if you are sure that this is it, set id = "{derived}"'
-        return f'venue.id: "{configured}", but {log_name} was created without that ID; {remedy}'
+        problem = f'venue.id: "{configured}", but {log_name} has no ID, so it is another venue\'s or an incomplete copy'
+        return f'{problem}; if you are giving this venue its first ID, set id = "{derived}"'
     return ""

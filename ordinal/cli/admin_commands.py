@@ -554,8 +554,8 @@ def accept_loss_of_log(
     """Accept the loss of the log or of its latest records, and start from the longest log that remains.
 
     Use this when the sequencer refuses to start. Also use it, before any start, when the data directory has gone back
-    to a snapshot. The next start has the effects of a restore: it cancels every order, issues no ID again, and opens in
-    safe mode.
+    to a snapshot. The next start has the effects of a restore: it cancels every order, reuses no OrderID or ExecID, and
+    opens in safe mode.
 
     Example: ordinal admin config/demo.toml accept-loss --why "log disk failed"
     """

@@ -17,8 +17,10 @@ from ordinal.cli.parameters import AllowDemoCredentials, Config, Data, Host, Pla
 from ordinal.cli.venue_command import serve_venue, show_errors_on_terminal
 from ordinal.config.loader import default_credentials_file, load_venue
 from ordinal.config.location import CONFIG_VARIABLE, DEFAULT_CONFIG
+from ordinal.config.process_plan import list_committer_dirs
 from ordinal.config.tables import DEFAULT_PORT_BASE
 from ordinal.errors import CommandError, PortsInUseError, UsageError
+from ordinal.exchange.hosting.local_storage import has_log
 from ordinal.gateway.sessions.credentials import hashed_password
 from ordinal.http.tokens import generate_token, hash_token
 from ordinal.runtime.files import make_directory, sync_directory, sync_file
@@ -238,12 +240,19 @@ def create(config: Config, data: Data = None, port_base: PortBase = None) -> Non
     Without this, a venue that has an ID refuses an empty data directory, which may be a disk that is not mounted. So
     never make it a part of each start. In a cluster, run it for one node. A restore does not need it.
 
+    If a second disk still has the venue's log, the next start recovers it from there.
+
     Example: ordinal create /etc/ordinal/venue.toml --data /var/lib/ordinal
     """
     venue = load_venue(config, port_base)
     if venue.jetstream is not None and venue.jetstream.generation:
         raise UsageError(f"{config}: jetstream.generation: set, so only ordinal restore creates the logs; remove it")
-    print(f"{create_venue(venue, data).resolve()}: the next start here creates the log of {venue.name}")
+    data_dir = create_venue(venue, data).resolve()
+    replicas = [str(each.resolve()) for each in list_committer_dirs(venue, data_dir) if has_log(each)]
+    if replicas and not has_log(data_dir):
+        print(f"{data_dir}: the next start here recovers the log of {venue.name} from {', '.join(replicas)}")
+    else:
+        print(f"{data_dir}: the next start here creates the log of {venue.name}")
 
 
 def _format_keys(values: Mapping[str, str]) -> str:

@@ -257,7 +257,7 @@ def _read_tables(text: Mapping[str, Any], errors: ConfigErrors, is_backup: bool)
         file=Path(errors.file),
         name=venue.name,
         id=venue.id,
-        needs_permit=bool(venue.id or os.environ.get(REQUIRE_CREATE_VARIABLE)),
+        needs_permit=bool(venue.id) or os.environ.get(REQUIRE_CREATE_VARIABLE) == "1",
         comp_id=venue.comp_id,
         host="" if clustered else venue.host,
         port_base=venue.port_base,

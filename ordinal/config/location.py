@@ -6,7 +6,7 @@ from pathlib import Path
 
 CONFIG_VARIABLE = "ORDINAL_CONFIG"
 REQUIRE_CREATE_VARIABLE = "ORDINAL_REQUIRE_CREATE"
-"""If it is set, as by the systemd unit, even a config without an ID needs `ordinal create` to start empty."""
+"""If it is 1, as in the systemd unit, even a config without an ID needs `ordinal create` to start empty."""
 DEFAULT_CONFIG = Path("venue.toml")
 
 

@@ -15,7 +15,6 @@ from ordinal.config.location import read_data_dir_key
 from ordinal.config.process_plan import (
     default_data_dir,
     explain_other_data_dir,
-    list_committer_dirs,
     list_sequencer_dirs,
     nats_store_dir,
     run_dir,
@@ -110,45 +109,53 @@ def check_named_data_dir(venue: Venue, data_dir: Path) -> None:
 def prepare_start(venue: Venue, data: Path | None, node: str | None = None) -> Path:
     """Do what `prepare_data_dir` does, for a start. Raise CheckFailedError if it would create the venue unasked.
 
-    The sequencers and indexers refuse that too. This check comes before anything is written, because the directory may
-    be the mount point of a missing disk.
+    On one host, the check comes before anything is written, because the directory may be the mount point of a missing
+    disk. A second disk does not replace that one, which may also have a pending kill switch.
     """
     data_dir = prepare_data_dir(venue, data, node)
     with suppress(OSError):  # the start reports a directory that cannot be used
-        if node == data_dir.name and has_permit(data_dir.parent, venue.id):  # `create` knows of no node
-            save_permit(data_dir, venue.id)
-            remove_permit(data_dir.parent)
+        if node == data_dir.name:
+            _move_permit_to_node(venue, data_dir)
         if has_permit(data_dir, venue.id):  # the config may have got further sequencers since `init`
             _permit_new_logs(venue, data_dir)
-        elif venue.needs_permit and venue.jetstream is None and not _list_used_dirs(venue, data_dir):
+        elif venue.needs_permit and venue.jetstream is None and not has_data(data_dir, data_dir):
             raise CheckFailedError(_explain_no_log(venue, data_dir))
     return data_dir
+
+
+def _move_permit_to_node(venue: Venue, node_dir: Path) -> None:
+    """Take the permit that `create`, which knows of no node, has left in the directory above the nodes' own."""
+    if has_permit(node_dir.parent, venue.id):
+        save_permit(node_dir, venue.id)
+        remove_permit(node_dir.parent)
 
 
 def _explain_no_log(venue: Venue, data_dir: Path) -> list[str]:
     return [
         f"{data_dir}: has no log of {venue.file}, and a start alone does not create one",
-        "If the venue has run before, mount its disk or correct the data directory, or else restore a backup",
+        "If the venue has run before, mount its disk or correct the data directory",
+        "If that disk is lost, see docs/venue/storage.md, Recover from a lost disk",
         f"If it is a new venue, run this once: {format_command('create')}",
     ]
 
 
 def _list_used_dirs(venue: Venue, data_dir: Path) -> list[Path]:
-    """Return the directories of the sequencers and committers that have data, or of the NATS stores that have."""
+    """Return the directories of the sequencers that have data, or of the NATS stores that have."""
     if venue.jetstream is not None:
         stores = (nats_store_dir(venue, each) for each in (data_dir, *(data_dir / node for node in venue.nodes)))
         return [store for store in stores if any(store.glob("jetstream/*/streams/*"))]
-    sequencers = [each for each in list_sequencer_dirs(venue, data_dir) if has_data(data_dir, each)]
-    return sequencers or [each for each in list_committer_dirs(venue, data_dir) if has_data(each, each)]
+    return [each for each in list_sequencer_dirs(venue, data_dir) if has_data(data_dir, each)]
 
 
-def _permit_new_logs(venue: Venue, data_dir: Path) -> list[Path]:
-    """Let each sequencer that has never run begin a log, and return their directories."""
-    new = [each for each in list_sequencer_dirs(venue, data_dir) if not has_data(data_dir, each)]
-    for directory in new:
+def _list_new_sequencer_dirs(venue: Venue, data_dir: Path) -> list[Path]:
+    return [each for each in list_sequencer_dirs(venue, data_dir) if not has_data(data_dir, each)]
+
+
+def _permit_new_logs(venue: Venue, data_dir: Path) -> None:
+    """Let each sequencer that has never run begin a log."""
+    for directory in _list_new_sequencer_dirs(venue, data_dir):
         if not has_permit(directory, venue.id):
             save_permit(directory, venue.id)
-    return new
 
 
 def create_venue(venue: Venue, data: Path | None) -> Path:
@@ -161,16 +168,18 @@ def create_venue(venue: Venue, data: Path | None) -> Path:
         used = _list_used_dirs(venue, data_dir)
         if not used:
             save_permit(data_dir, venue.id)
-        adds_sequencer = data_dir in used and _permit_new_logs(venue, data_dir)
+        elif data_dir in used and _list_new_sequencer_dirs(venue, data_dir):
+            _permit_new_logs(venue, data_dir)
+        else:
+            remedy = "start it, or choose another --data"
+            raise UsageError(f"{used[0]}: a venue has run here, so nothing was changed; {remedy}")
     except OSError as error:
         raise explain_unwritable(data_dir, error) from error
-    if used and not adds_sequencer:
-        raise UsageError(f"{used[0]}: a venue has run here, so nothing was changed; start it, or choose another --data")
     with suppress(OSError):
         # `init` has prepared the default directory. A start without --data would open a second venue there.
         if (default := place_data_dir(venue.file)).resolve() != data_dir.resolve() and has_permit(default, venue.id):
             remove_permit(default)
-            default.rmdir()  # or `accept-loss` would take it for a new disk
+            default.rmdir()  # or `accept-loss` without --data would take it for a new disk
     return data_dir
 
 

@@ -39,6 +39,7 @@ from ordinal.exchange.hosting.status_client import NODE, name_supervisor, open_s
 from ordinal.exchange.hosting.termination import handle_hangup
 from ordinal.exchange.operating_system import check_port_free
 from ordinal.exchange.streams.api import ForeignRecordsError
+from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.venue_time import VenueClock
 from ordinal.exchange.telemetry.log import hide_routine_events, logger
 from ordinal.exchange.telemetry.status import NodeStatus, ProcessState, SafeModeStatus
@@ -241,7 +242,7 @@ class _Node:
         failure.add_done_callback(lambda _: self._stop_requested.set())
         # The later services would wait for ever for a log whose process has failed since it was ready.
         needed = {"sequencer", INDEXER}
-        if self._venue.settle_level == self._venue.committer_count > 1:
+        if self._venue.settle_level == self._venue.committer_count:  # nothing settles without every committer
             needed.add("committer")
         keepers = [name for name, config in self._configs.items() if needed & set(config.services)]
         try:
@@ -343,13 +344,22 @@ class _Node:
         if service == config.services[0]:
             self._tasks.append(spawn(process.keep_running()))
         if service == "committer":
-            return  # the sequencer itself waits for the committers that it needs
+            await self._wait_for_committer(process)
+            return
         with waiting_for(f"the service {service} of {process.name}", partial(self._explain_wait, process, service)):
             why = await process.wait_for_service(service)
         if why and serves_only_market_data(config, service):
             self._log.error("continuing without market data", child=process.name, reason=why)
         elif why:
             raise _start_error(process, why)
+
+    async def _wait_for_committer(self, process: SupervisedProcess) -> None:
+        """Let a committer open its log before the sequencer starts, unless it dies or takes `committer_wait_s`.
+
+        Its log may show that the sequencer's has gone back, and the sequencer waits long only for those that it needs.
+        """
+        wait_s = self._venue.limits.select(StreamLimits).committer_wait_s
+        await wait_for_first(process.wait_for_service("committer"), process.has_died.wait(), asyncio.sleep(wait_s))
 
     def _explain_wait(self, process: SupervisedProcess, service: str) -> str:
         is_released = self._start_lock is None

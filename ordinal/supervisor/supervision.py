@@ -57,6 +57,7 @@ class SupervisedProcess:
         self.last_death: str | None = None
         self.reason = ""
         self.failed = asyncio.Event()
+        self.has_died = asyncio.Event()
         self._command = command
         self._status_path = status_path
         self._reason_path = reason_path
@@ -119,6 +120,7 @@ class SupervisedProcess:
             if code == EXIT_RESTART:
                 continue
             self.deaths += 1
+            self.has_died.set()
             self.last_death = describe_exit(code)
             self.reason = self._read_reason()
             if code == EXIT_NO_RESTART:

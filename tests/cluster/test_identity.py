@@ -49,7 +49,7 @@ def test_cluster_without_an_id_accepts_only_the_one_that_it_advises(scratch: Pat
     with running_venue(data, config) as venue:
         (advised,) = set(re.findall(r"add id = '(\w+)'", venue.log.read_text()))
     edit_config(config, ("[venue]\n", '[venue]\nid = "0123456789abcdef"\n'))
-    assert "was created without that ID" in read_refusal(data, config)
+    assert "if you are giving this venue its first ID" in read_refusal(data, config)
     edit_config(config, ("0123456789abcdef", advised))
     with running_venue(data, config) as venue:
         assert "continued from the cluster's log" in venue.printed

@@ -60,7 +60,7 @@ async def sequencer(
         link.start()
     try:
         expected = ExpectedLog(mark=load_mark(disk, data_dir / MARK_FILE))
-        repaired = await repair(data_dir, limits, links, settle_level, loss is not None, disk, expected)
+        repaired = await repair(data_dir, limits, links, settle_level, loss is not None, disk, expected=expected)
         running = Sequencer(
             repaired, partitions, AccessTable(access), limits, None, committers=links, settle_level=settle_level,
             loss=loss, wall_clock=wall_clock, memory=memory,

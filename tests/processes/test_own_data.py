@@ -72,16 +72,43 @@ async def test_second_disk_that_a_copy_has_used_is_refused(scratch: Path, settle
     copy_folder(folder, staging)
     with start_venue(staging) as venue:
         await trade(venue, 2)
-    assert read_refusal(folder) == (
+    code, refusal = read_refusal(folder)
+    assert (code, re.sub("started at [^;]+", "started at TIME", refusal)) == (
         1,
-        f"{FAILED_START}{folder}/data/log and {scratch}/second/log disagree: the log of committer-2 has a start of the "
-        "venue that the sequencer's log lacks; move away the one that is not this venue's "
+        f"{FAILED_START}{folder}/data/log and {scratch}/second/log disagree: the log of committer-2 has an epoch that "
+        "the sequencer's log lacks, and was last started at TIME; find out which is right before you move either "
         "(docs/venue/storage.md, Two logs that disagree)",
     )
     (scratch / "second").rename(scratch / "used by staging")
     with start_venue(folder) as venue:
         fills += await trade(venue, 1)
     assert list_fills(folder / "data") == fills
+
+
+async def test_empty_first_disk_is_filled_from_the_second_only_when_asked(scratch: Path) -> None:
+    folder = scratch / "venue"
+    create_venue(folder, disks=2)
+    with start_venue(folder) as venue:
+        fills = await trade(venue, 2)
+    (folder / "data").rename(scratch / "not mounted")
+    (folder / "data").mkdir()
+    assert "a start alone does not create one" in read_refusal(folder)[1]
+    assert list((folder / "data").iterdir()) == []
+    assert run_on(folder, "create") == (
+        0,
+        f"{folder}/data: the next start here recovers the log of venue from {folder}/second\n",
+    )
+    with start_venue(folder) as venue:
+        fills += await trade(venue, 1)
+    assert list_fills(folder / "data") == fills
+
+
+def test_copy_without_its_mark_is_refused(scratch: Path) -> None:
+    folder = scratch / "venue"
+    create_venue(folder)
+    start_venue(folder).stop()
+    (folder / "data/has-run").unlink()
+    assert "the log may be an incomplete copy, because the file has-run is missing" in read_refusal(folder)[1]
 
 
 async def test_newest_segment_can_be_put_back_after_a_refusal(scratch: Path) -> None:
@@ -116,6 +143,7 @@ async def test_mark_follows_the_log_of_a_venue_that_is_killed(scratch: Path) -> 
         for pid in (await venue.processes()).values():
             os.kill(pid, signal.SIGKILL)
     segment.write_bytes(earlier)
+    assert "has lost its end" in run_on(folder, "backup", str(scratch / "backup"))[1]
     assert "the log has lost its end" in read_refusal(folder)[1]
 
 
@@ -173,7 +201,7 @@ def test_other_venues_config_changes_nothing(scratch: Path) -> None:
     assert read_refusal(without_id) == (
         2,
         f"{without_id}/venue.toml: venue.id: missing, but {without_id}/data/log belongs to a venue with an ID; "
-        f'use the config of that venue, which has id = "{own_id}" in [venue]',
+        f'check that this is the right data, and use its config, which has id = "{own_id}" in [venue]',
     )
     assert read_files(folder) == before
 
@@ -187,8 +215,9 @@ async def test_venue_without_an_id_is_told_the_only_one_that_it_accepts(scratch:
     edit_config(config, ('id = ""', 'id = "0123456789abcdef"'))
     assert read_refusal(folder) == (
         2,
-        f'{config}: venue.id: "0123456789abcdef", but {folder}/data/log was created without that ID; '
-        f'use the data of this venue or, if you are sure that this is it, set id = "{advised}"',
+        f'{config}: venue.id: "0123456789abcdef", but {folder}/data/log has no ID, '
+        "so it is another venue's or an incomplete copy; "
+        f'if you are giving this venue its first ID, set id = "{advised}"',
     )
     edit_config(config, ("0123456789abcdef", advised))
     with start_venue(folder) as venue:
@@ -260,6 +289,6 @@ def test_kill_switch_is_not_pending_for_a_venue_that_runs_elsewhere(scratch: Pat
         [
             f"NOT IN FORCE: the kill switch of the venue is kept in {earlier}, but no venue is running there, and "
             f"another process has the venue's port {venue.order_entry_port}",
-            "Repeat the command with the --data of the venue that trades",
+            "It applies only if the venue starts there. Repeat the command with the right --data",
         ],
     )

@@ -86,8 +86,8 @@ async def test_start_refuses_or_has_every_reported_fill(
     lossy = {(disks, *case) for case, outcome in outcomes.items() if outcome == "lost fills"}
     assert lossy == {case for case in UNDETECTABLE if case[0] == disks}
     # A start that always refused would pass so far.
-    harmless = ["data/run", "data/messages", "data/has-run", "data/log/segment-00000001.index"]
-    repairable = ["second", "data", "data/log"] if settle_level > 1 else []
+    harmless = ["data/run", "data/messages", "data/log/segment-00000001.index"]
+    repairable = ["second", "data/log", "data/has-run"] if settle_level > 1 else []
     assert {outcomes[REMOVED, name] for name in harmless + repairable} == {"complete"}
 
 

@@ -108,7 +108,7 @@ class CommandKeeper:
         if doubt := await _explain_other_directory(self._deployment):
             return [
                 f"NOT IN FORCE: the {self._subject} is kept in {self._deployment.data_dir}, but {doubt}",
-                "Repeat the command with the --data of the venue that trades",
+                "It applies only if the venue starts there. Repeat the command with the right --data",
             ]
         lines = [
             f"PENDING: the {self._subject} is kept on this host, and will be in force before any later order trades",
@@ -189,7 +189,7 @@ def _explain_no_store(deployment: Deployment) -> str:
         return "a cluster keeps no command outside its log, because other nodes could trade without this one"
     with suppress(OSError):  # a broken disk is what the spare file is for
         if not has_run(deployment.data_dir):
-            return f"no venue has run in {deployment.data_dir}; pass the venue's data directory with --data"
+            return f"no venue has run in {deployment.data_dir}; mount its disk, or pass the right one with --data"
     return ""
 
 

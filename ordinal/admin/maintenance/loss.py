@@ -8,7 +8,6 @@ from ordinal.admin.attribution import Attribution
 from ordinal.config.process_plan import list_sequencer_dirs, run_dir
 from ordinal.config.venue import Venue
 from ordinal.errors import UnreachableError, UsageError
-from ordinal.exchange.hosting.creation import has_permit
 from ordinal.exchange.hosting.local_storage import (
     NotApplicableError,
     has_data,
@@ -39,7 +38,7 @@ def accept_loss(venue: Venue, data_dir: Path, attribution: Attribution) -> str:
     """
     check_local_engine(venue, "accept-loss")
     check_own_log(venue, data_dir)
-    if not _may_have_run(venue, data_dir):
+    if not _may_have_run(data_dir):
         raise UnreachableError(f"{data_dir.resolve()}: no venue has run here; {DATA_DIR_HINT}")
     directories = list_sequencer_dirs(venue, data_dir)
     if any(map(has_log, directories)) and not asyncio.run(explain_stop(venue, data_dir)):
@@ -58,11 +57,11 @@ def accept_loss(venue: Venue, data_dir: Path, attribution: Attribution) -> str:
     return f"loss accepted: the next start on {data_dir.resolve()} will use the longest remaining log, in safe mode"
 
 
-def _may_have_run(venue: Venue, data_dir: Path) -> bool:
-    """Return whether a directory may be the venue's. An empty one is the new disk of a venue that refuses to start."""
+def _may_have_run(data_dir: Path) -> bool:
+    """Return whether a directory may be the venue's. An empty one is taken for the replacement of its disk."""
     if run_dir(data_dir).is_dir() or has_data(data_dir, data_dir):
         return True
-    return venue.needs_permit and data_dir.is_dir() and not has_permit(data_dir, venue.id)
+    return data_dir.is_dir() and all(entry.name == "lost+found" for entry in data_dir.iterdir())
 
 
 def _name_logs(directories: list[Path]) -> str:

@@ -269,7 +269,7 @@ async def test_logs_accept_only_their_own_id(admin: Connection, tmp_path: Path, 
     await run_to_failure(other)
     await run_to_failure(config)
     assert [error.partition(";")[0] for error in errors] == [
-        f'venue.id: "other", but {log} was created without that ID',
+        f'venue.id: "other", but {log} has no ID, so it is another venue\'s or an incomplete copy',
         f'venue.id: "other", but {log} belongs to the venue "{derived}"',
         f"venue.id: missing, but {log} belongs to a venue with an ID",
     ]

@@ -31,7 +31,7 @@ from ordinal.runtime.tasks import spawn
 _FIRST_RETRY_S = 0.02
 _MAX_RETRY_S = 0.5
 _LINGER_S = 0.5
-_LOG_STATE_FIELDS = 6
+DISAGREEING_LOGS = "docs/venue/storage.md, Two logs that disagree"
 log = logger()
 
 
@@ -156,10 +156,8 @@ class CommitterLink(asyncio.Protocol):
         version, starts, end, complete = typed_fields(body, int, tuple, int, bool)
         if version != PROTOCOL_VERSION:
             raise ProtocolError(f"protocol version {version} is not {PROTOCOL_VERSION}")
-        self.log_state = LogState(tuple(SequencerStart(*start) for start in starts), end, complete)
-        if len(control_fields(body, 0)) >= _LOG_STATE_FIELDS:  # a committer of release 1.3 sends only the first four
-            *_, synced, venue_id = typed_fields(body, int, tuple, int, bool, int, str)
-            self.log_state = self.log_state._replace(sequencer_synced=synced, venue_id=venue_id)
+        added = control_fields(body, 0)[4:6]  # a committer of release 1.3 does not send these, so they have defaults
+        self.log_state = LogState(tuple(SequencerStart(*start) for start in starts), end, complete, *added)
         self.on_change()
         if self._sequencer is not None:
             self._follow(self._sequencer, self.log_state)
@@ -182,7 +180,7 @@ class CommitterLink(asyncio.Protocol):
         """Resume at the last common offset, unless the committer may have the only copy of settled records."""
         own = sequencer.log_state
         if conflict := explain_conflict(own, log_state):
-            self._reject(f"its log {conflict}; keep it, and see docs/venue/storage.md, Two logs that disagree")
+            self._reject(f"its log {conflict}; keep it, and act now, or the next start refuses ({DISAGREEING_LOGS})")
             return
         self._next = shared_end(own, log_state)
         self.ends = {}  # its disk may have been replaced, so wait for a new report

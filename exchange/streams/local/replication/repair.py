@@ -28,7 +28,7 @@ from ordinal.exchange.streams.api import LogError
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.local.protocol.block import split_blocks
 from ordinal.exchange.streams.local.replication.committer_link import CommitterLink
-from ordinal.exchange.streams.local.replication.settled_mark import SettledMark
+from ordinal.exchange.streams.local.replication.settled_mark import MARK_FILE, SettledMark
 from ordinal.exchange.streams.local.storage.committer import write_file
 from ordinal.exchange.streams.local.storage.disk import DISK, Disk
 from ordinal.exchange.streams.local.storage.log import (
@@ -49,7 +49,6 @@ from ordinal.exchange.streams.local.storage.sealed_segments import check_sealed_
 from ordinal.exchange.streams.venue_id import derive_venue_id, explain_other_venue
 from ordinal.exchange.streams.venue_time import TOLERANCE_NS
 from ordinal.exchange.telemetry.log import logger
-from ordinal.runtime.reasons import reason_of
 from ordinal.runtime.times import MICROSECOND_NS, SECOND_NS, LogTimeNs, UtcNs
 
 _ACCEPTED_LOSS = "loss-accepted.json"
@@ -79,13 +78,17 @@ class ExpectedLog:
 
     def is_met_by(self, replica: LogState) -> bool:
         """Return whether a replica has all that the log is known to have had."""
-        if self.mark is None:
-            return self.may_be_new or bool(replica.starts)
-        return self.mark.is_reached_by(replica)
+        return self.mark is None or self.mark.is_reached_by(replica)
 
-    def is_intact(self, own: LogState) -> bool:
-        """Return whether the sequencer has a log, and nothing on its own disk shows that the log lacks records."""
-        return bool(own.starts) and own.complete and self.is_met_by(own)
+    def explain_loss(self, own: LogState) -> str:
+        """Return what the sequencer's own disk shows to be wrong with its log, or "" if the log is intact."""
+        if not own.starts:
+            return "is missing"
+        if not own.complete or not self.is_met_by(own):
+            return "has lost its end, or has been replaced"
+        if self.mark is None and not self.may_be_new:  # the first start leaves a mark before it gives up its permit
+            return f"may be an incomplete copy, because the file {MARK_FILE} is missing"
+        return ""
 
 
 class LogLostError(LogError):
@@ -121,27 +124,36 @@ def choose_source(
     replied without a quorum.
     """
     replies = {name: replica for name, replica in others.items() if replica is not None}
-    for name, replica in replies.items():
-        is_foreign = not is_same_venue(own, replica) if own.starts else expected.explain_other_venue(name, replica)
-        if is_foreign:
-            raise ConflictingLogError(name, "is that of another venue")
     longest = latest({_OWN: own, **replies})
-    is_intact = expected.is_intact(own)
+    loss = expected.explain_loss(own)
+    is_intact = not loss
     kept = own if is_intact else replies.get(longest, own)
+    for name, replica in replies.items():
+        _check_same_venue(name, replica, own, expected)
     for name, replica in replies.items():
         if conflict := explain_conflict(kept, replica):
             raise ConflictingLogError(name, conflict)
+    if own.starts and own.starts[-1] not in kept.starts:
+        raise ConflictingLogError(longest, "lacks an epoch of the sequencer's log")
     if len(replies) < settle_level - 1:
         return None  # nothing could be settled without them
     if is_intact or (_has_quorum(replies, len(others), settle_level) and expected.is_met_by(kept)):
         return longest
     if len(replies) < len(others):
         return None
-    is_new = not kept.starts and own.complete and expected.is_met_by(own)
+    is_new = not kept.starts and own.complete and expected.mark is None and expected.may_be_new
     if accepted or is_new:
         return longest
-    problem = "has lost its end, or has been replaced" if own.starts else "is missing"
-    raise LogLostError(f"the log {problem}, and no other committer is guaranteed to have all settled records")
+    raise LogLostError(f"the log {loss}, and no other committer is guaranteed to have all settled records")
+
+
+def _check_same_venue(name: str, replica: LogState, own: LogState, expected: ExpectedLog) -> None:
+    """Raise ConflictingLogError for a committer's log of another venue. Without a local log, only its ID can tell."""
+    if own.starts:
+        if not is_same_venue(own, replica):
+            raise ConflictingLogError(name, "is that of another venue")
+    elif problem := expected.explain_other_venue("it", replica):
+        raise ConflictingLogError(name, f"is that of another venue ({problem})")
 
 
 def _has_quorum(replies: Mapping[str, LogState], committers: int, settle_level: int) -> bool:
@@ -160,11 +172,12 @@ async def repair(
     settle_level: int,
     accepted: bool,
     disk: Disk = DISK,
-    expected: ExpectedLog = ExpectedLog(),
+    *,
+    expected: ExpectedLog,
 ) -> Log:
     """Open the local log, restoring settled records if needed. Raises a one-line LogError if that is impossible.
 
-    A refusal leaves the log as it was, so that the operator can put back what is missing.
+    A refusal only cuts off an incomplete block, as every start does. The operator can still put back what is missing.
     """
     repaired = open_own_log(data_dir, limits, disk)
     try:
@@ -174,8 +187,10 @@ async def repair(
         check_sealed_segments(repaired.reader)
         source = await _wait_for_source(own, committers, settle_level, accepted, limits, expected)
         repaired.set_venue_id(expected.venue_id)
-        if not expected.is_intact(own) and (source is not None or not own.complete):
-            repaired.mark_incomplete()  # an intact log stays so while it is extended, even if that is interrupted
+        # An intact log is not marked while it is extended, or an interruption would turn a crash into a loss.
+        is_replaced = source is not None and expected.explain_loss(own)
+        if is_replaced or not own.complete:
+            repaired.mark_incomplete()
     except BaseException:
         repaired.close()
         raise
@@ -212,13 +227,13 @@ async def _wait_for_source(
     first_wait_s = min(limits.optional_committer_wait_s, limits.committer_wait_s)
     await _wait_until(lambda: len(collect_replies()) == len(by_name), committers, first_wait_s)
     await _wait_until(lambda: choose() is not None, committers, limits.committer_wait_s - first_wait_s)
-    if (name := choose()) is not None:
-        return by_name.get(name)
-    replies = collect_replies()
-    if accepted and len(replies) >= settle_level - 1:
-        return by_name.get(latest({_OWN: own, **replies}))
+    name, replies = choose(), collect_replies()
+    if name is None and accepted and len(replies) >= settle_level - 1:
+        name = latest({_OWN: own, **replies})
+    if name is not None:
+        return None if name == _OWN else by_name[name]
     missing = ", ".join(name for name in by_name if name not in replies)
-    kind = LogError if expected.is_intact(own) else LogLostError
+    kind = LogLostError if expected.explain_loss(own) else LogError
     raise kind(f"no answer from {missing} within committer_wait_s", retryable=True)
 
 
@@ -250,12 +265,15 @@ async def _copy_from(source: CommitterLink, data_dir: Path, limits: StreamLimits
     restored = open_own_log(data_dir, limits, disk)
     try:
         while restored.end < end:
-            for header, block, runs in split_blocks(await source.read(restored.end)):
+            async with asyncio.timeout(limits.committer_wait_s):
+                blocks = await source.read(restored.end)
+            for header, block, runs in split_blocks(blocks):
                 restored.append(block, header, runs)
             restored.commit_now()
-    except ConnectionError as error:
+    except (ConnectionError, TimeoutError) as error:
         restored.close()
-        raise LogError(f"{directory}: log restore was interrupted: {reason_of(error)}", retryable=True) from error
+        problem = f"{source.name} stopped answering at log offset {restored.end}; check its disk and its errors"
+        raise LogError(f"{directory}: log restore was interrupted: {problem}", retryable=True) from error
     return restored
 
 

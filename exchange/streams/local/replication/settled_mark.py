@@ -51,6 +51,12 @@ def load_mark(disk: Disk, path: Path) -> SettledMark | None:
     return SettledMark(SequencerStart(*start), end)
 
 
+def save_empty_mark(disk: Disk, path: Path) -> None:
+    """Durably note only that there has been a log. Raises OSError."""
+    write_file(disk, path, b"")
+    disk.sync_directory(path.parent)
+
+
 class MarkKeeper:
     """Keeps the mark of a running sequencer. `read_settled` returns the log offset up to which its log is settled."""
 

@@ -88,7 +88,7 @@ def explain_conflict(own: LogState, other: LogState) -> str:
     not synced. Those were never settled. A start is synced before any committer gets it.
     """
     if other.starts and other.starts[-1] not in own.starts:
-        return "has a start of the venue that the sequencer's log lacks"
+        return "has an epoch that the sequencer's log lacks"
     if other.starts[-1:] != own.starts[-1:] and other.sequencer_synced > shared_end(own, other):
         return "has records that the sequencer's log has lost"
     return ""

@@ -29,15 +29,23 @@ def check_sealed_segments(log: LogReader) -> None:
             raise LogError(f"{segment.path}: {problem}; {_REMEDY}")
     for segment in _list_out_of_order(log):
         if not _matches_index(disk, segment):
-            raise LogError(f"{segment.path}: is of another log than its index; {_REMEDY}")
+            raise LogError(f"{segment.path}: does not match its index, so it is of another log; {_REMEDY}")
 
 
 def _list_out_of_order(log: LogReader) -> Sequence[Segment]:
     """Return the segments on either side of each step back in time, and the first if it has another first start."""
-    times = {segment: time for segment in log.segments if (time := _read_first_time(log.disk, segment)) is not None}
-    suspects = [each for pair in pairwise(times) if times[pair[0]] > times[pair[1]] for each in pair]
-    if log.segments[0] in times and times[log.segments[0]] != log.table.starts[0].time:
-        suspects.append(log.segments[0])
+    suspects: list[Segment] = []
+    previous: Segment | None = None
+    previous_time = LogTimeNs(0)
+    for segment in log.segments:
+        time = _read_first_time(log.disk, segment)
+        if time is None:
+            continue
+        if segment.number == 1 and time != log.table.starts[0].time:
+            suspects.append(segment)
+        if previous is not None and time < previous_time:
+            suspects += [previous, segment]
+        previous, previous_time = segment, time
     return suspects
 
 
@@ -54,8 +62,8 @@ def _matches_index(disk: Disk, segment: Segment) -> bool:
     if file is None:
         return True
     try:
-        *_, last_time = (header.sequencing_time for _, header, _ in read_blocks(disk, segment, segment.base))
+        times = [header.sequencing_time for _, header, _ in read_blocks(disk, segment, segment.base)]
     except (DamagedBlockError, LogError, OSError):
         return True  # the scrubber reports damage
     table = file.decode_table()
-    return last_time in (table.starts[-1].time, *(each.sequencing_time for each in table.partitions.values()))
+    return times[-1] in (table.starts[-1].time, *(each.sequencing_time for each in table.partitions.values()))

@@ -260,11 +260,11 @@ async def test_committer_with_a_newer_log_is_never_truncated(tmp_path: Path) -> 
             await until(lambda: running.appenders["sym-1"].levels[1:] == [2, 2])
         shutil.rmtree(data)
         backup.rename(data)
-        with pytest.raises(ConflictingLogError, match="has a start of the venue that the sequencer's log lacks"):
+        with pytest.raises(ConflictingLogError, match="has an epoch that the sequencer's log lacks"):
             async with sequencer(data, committers=("two",)):
                 pass
     async with sequencer(data, IMPATIENT, committers=("two",)) as running, committer(data, "two"):
-        reason = "its log has a start of the venue that the sequencer's log lacks; keep it"
+        reason = "its log has an epoch that the sequencer's log lacks; keep it"
         await until(lambda: running.status().committers["two"].reason.startswith(reason))
     assert tape_of(tmp_path / "two") == [b"A"]
 

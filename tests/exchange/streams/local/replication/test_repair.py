@@ -19,6 +19,8 @@ OLD = LogState((FIRST, SECOND), 250)
 LONG = LogState((FIRST, SECOND), 280)
 NEW = LogState((FIRST, SECOND, THIRD), 260)
 EMPTY = LogState()
+FORKED = LogState((FIRST, SECOND._replace(time=LogTimeNs(9))), 150)
+"""A copy of the venue has begun its own second epoch."""
 FOREIGN = LogState((SequencerStart(Epoch(1), 0, LogTimeNs(9), 3), THIRD), 900)
 LEVEL_1 = LogState((FIRST, SECOND._replace(settle_level=1)), 250)
 """A replica whose last epoch had settle level 1."""
@@ -103,12 +105,12 @@ def test_possibly_incomplete_log_requires_an_accepted_loss(
 @pytest.mark.parametrize(
     ("level", "own", "others", "reason"),
     [
-        (2, OLD, {"b": NEW}, "has a start of the venue that the sequencer's log lacks"),
-        (1, OLD, {"b": NEW}, "has a start of the venue that the sequencer's log lacks"),
+        (2, OLD, {"b": NEW}, "has an epoch that the sequencer's log lacks"),
+        (1, OLD, {"b": NEW}, "has an epoch that the sequencer's log lacks"),
         (2, NEW, {"b": LONG._replace(sequencer_synced=201)}, "has records that the sequencer's log has lost"),
         (2, OLD, {"b": FOREIGN}, "is that of another venue"),
         (2, OLD, {"b": FOREIGN, "c": OLD}, "is that of another venue"),
-        (2, EMPTY, {"b": OLD._replace(venue_id="other")}, "is that of another venue"),
+        (2, OLD._replace(complete=False), {"b": FORKED}, "lacks an epoch of the sequencer's log"),
     ],
 )
 def test_only_the_operator_chooses_between_two_histories(

@@ -78,7 +78,7 @@ async def test_segment_of_the_same_size_from_another_log_is_refused(
     for name in order:
         await write_log(tmp_path / name)
     shutil.copy(tmp_path / f"other/log/segment-0000000{number}.log", tmp_path / "own/log")
-    with pytest.raises(LogError, match=f"segment-0000000{number}.log: is of another log than its index"):
+    with pytest.raises(LogError, match=f"segment-0000000{number}.log: does not match its index"):
         await write_log(tmp_path / "own", [])
 
 
