@@ -339,6 +339,6 @@ def test_admin_fails_when_the_venue_is_not_running(tmp_path: Path) -> None:
         3,
         "",
         f"{tmp_path}: the venue is not running\n"
-        f"NOT KEPT: the halt of ALFA is not pending: no venue has run in {tmp_path}; pass the venue's data directory "
-        "with --data\nOrders can trade as soon as the venue returns. Repeat the command until it succeeds\n",
+        f"NOT KEPT: the halt of ALFA is not pending: no venue has run in {tmp_path}; mount its disk, or "
+        "pass the right one with --data\nOrders can trade as soon as the venue returns. Repeat the command until it succeeds\n",
     )
