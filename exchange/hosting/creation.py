@@ -25,7 +25,7 @@ def save_permit(directory: Path, venue_id: str) -> None:
 def has_permit(directory: Path, venue_id: str, disk: Disk = DISK) -> bool:
     """Return whether the venue with this ID may begin a log in a directory. Raises OSError."""
     try:
-        return disk.read(directory / PERMIT_FILE).strip() == venue_id.encode()
+        return disk.read(directory / PERMIT_FILE) == f"{venue_id}\n".encode()
     except (FileNotFoundError, NotADirectoryError):
         return False
 

@@ -100,13 +100,24 @@ def has_data(data_dir: Path, directory: Path) -> bool:
     return has_run(directory) or locate_mark(data_dir, directory).exists() or has_log(directory)
 
 
+def list_further_sequencers(data_dir: Path) -> set[str]:
+    """Return the sequencers, other than that of the command partition, that have run here. Raises OSError."""
+    marked = {mark.name.removeprefix(f"{MARK_FILE}-") for mark in data_dir.glob(f"{MARK_FILE}-*") if not mark.suffix}
+    return marked | {directory.name for directory in (data_dir / SEQUENCERS).glob("*") if has_log(directory)}
+
+
+def read_stored_id(data_dir: Path) -> str:
+    """Return the venue ID that the log of the command partition has, or "". Raises OSError."""
+    return load_venue_id(DISK, log_directory(data_dir))
+
+
 def explain_other_log(data_dir: Path, venue_id: str) -> str:
     """Return why the log of the command partition is not that of the venue with this ID, or "". Raises OSError.
 
     The log is only loaded if it has yet to get the ID. If it is damaged, the sequencer reports that.
     """
     directory = log_directory(data_dir)
-    if stored := load_venue_id(DISK, directory):
+    if stored := read_stored_id(data_dir):
         return explain_other_venue(str(directory), venue_id, stored)
     if not venue_id:
         return ""

@@ -452,6 +452,8 @@ def restore_backup(
         if not marker.exists():
             prepare_data_dir(venue, data_dir)
             _check_no_logs([data_dir, *(data_dir / SEQUENCERS).glob("*")], "move it away, or choose another --data")
+        else:
+            _check_only_leftovers(backup, data_dir)
         _check_no_logs(
             list_committer_dirs(venue, data_dir),
             "it may be newer than the backup (see ordinal admin accept-loss); to restore anyway, move it away",
@@ -539,6 +541,15 @@ def _check_config(venue: Venue, backup: Path, manifest: Manifest) -> None:
 def _check_no_logs(directories: list[Path], remedy: str) -> None:
     if found := [f"{directory / 'log'}: a log exists; {remedy}" for directory in directories if has_log(directory)]:
         raise UsageError(found)
+
+
+def _check_only_leftovers(backup: Path, data_dir: Path) -> None:
+    """Raise UsageError if a segment has more than the backup's. The operator may have put the real log back."""
+    for segment in sorted([*data_dir.glob("log/segment-*.log"), *data_dir.glob(f"{SEQUENCERS}/*/log/segment-*.log")]):
+        original = backup / segment.relative_to(data_dir)
+        if not original.exists() or segment.stat().st_size > original.stat().st_size:
+            remedy = f"move it away or, to start on it without a restore, delete {data_dir / RESTORE_MARKER}"
+            raise UsageError(f"{segment.parent}: has a log that is not a part of this backup; {remedy}")
 
 
 def _copy_logs(backup: Path, manifest: Manifest, data_dir: Path, progress: Progress) -> None:

@@ -25,7 +25,7 @@ from ordinal.gateway.sessions.credentials import hashed_password
 from ordinal.http.tokens import generate_token, hash_token
 from ordinal.runtime.files import make_directory, sync_directory, sync_file
 from ordinal.runtime.reasons import system_reason_of
-from ordinal.supervisor.data_directory import create_venue
+from ordinal.supervisor.data_directory import create_default_venue, create_venue
 
 _SPOT_CONFIG = """\
 # An Ordinal venue. The keys are described in docs/reference/config.md of the Ordinal repository.
@@ -225,7 +225,7 @@ def init(
     )
     commands = [] if directory.samefile(".") else [f"cd {shlex.quote(str(directory))}"]
     try:
-        create_venue(load_venue(config), None)
+        create_default_venue(load_venue(config))
     except CommandError as error:  # as in a container that has only the config's directory
         print(f"warning: the data directory is not prepared: {error}", file=sys.stderr)
         commands += ["ordinal create --data DIR", "ordinal run --data DIR"]

@@ -1,6 +1,7 @@
 """Where a command finds the venue's config and data directory if it is given none."""
 
 import os
+import re
 from contextlib import suppress
 from pathlib import Path
 
@@ -15,8 +16,8 @@ def find_config() -> Path:
     return Path(os.environ.get(CONFIG_VARIABLE) or DEFAULT_CONFIG)
 
 
-def read_data_dir_key(config: Path) -> str:
-    """Return the value of `venue.data_dir`, or "" if the config has none or cannot be read.
+def read_venue_key(config: Path, key: str) -> str:
+    """Return the text of a key of `[venue]`, or "" if the config has none or cannot be read.
 
     A kill switch must find its venue even while a mistake elsewhere in the file makes it invalid (decision 122).
     """
@@ -24,14 +25,15 @@ def read_data_dir_key(config: Path) -> str:
         text = config.read_text(errors="replace")
     except OSError:
         return ""
-    if "data_dir" not in text:
+    if not re.search(rf"^[^#\n]*\b{key}\b", text, re.MULTILINE):
         return ""
     import tomllib  # a venue's own processes seldom get here, and start faster without it
 
-    single_lines = (f"[venue]\n{line}" for line in text.splitlines() if line.lstrip().startswith("data_dir"))
-    for document in (text, *single_lines):
+    # The key's own line comes first, because the whole file may take long to parse, or not be TOML.
+    single_lines = [f"[venue]\n{line}" for line in text.splitlines() if line.lstrip().startswith(key)]
+    for document in (*single_lines, text):
         with suppress(tomllib.TOMLDecodeError):
-            match tomllib.loads(document):
-                case {"venue": {"data_dir": str(named)}}:
-                    return named
+            settings = tomllib.loads(document).get("venue")
+            if isinstance(settings, dict) and isinstance(value := settings.get(key), str):
+                return value
     return ""

@@ -9,12 +9,12 @@ from contextlib import suppress
 from pathlib import Path
 
 from ordinal.config.demo_credentials import find_demo_password
-from ordinal.config.location import read_data_dir_key
+from ordinal.config.location import read_venue_key
 from ordinal.config.ports import PURPOSES
 from ordinal.config.venue import Process, Venue
 from ordinal.config_paths import AmbiguousPathError, locate, place_data_dir, place_relative
 from ordinal.errors import UsageError
-from ordinal.exchange.hosting.local_storage import locate_sequencer
+from ordinal.exchange.hosting.local_storage import locate_sequencer, read_stored_id
 from ordinal.exchange.hosting.process_config import (
     AUDITOR,
     CLOCK,
@@ -44,6 +44,7 @@ from ordinal.exchange.records.trading import (
 )
 from ordinal.exchange.streams.access import Access
 from ordinal.exchange.streams.address import JETSTREAM, JetStreamAddress, SequencerAddress
+from ordinal.exchange.streams.venue_id import explain_other_venue
 from ordinal.runtime.remedies import CommandTarget
 
 OPERATOR = "operator"
@@ -60,9 +61,18 @@ _Permission = tuple[str, tuple[str, ...], tuple[str, ...]]
 def default_data_dir(config: Path) -> Path:
     """Return the data directory to use without `--data`: `venue.data_dir`, or else one beside the config.
 
-    Raises UsageError if the config is a link, and both it and its target have one.
+    Raises UsageError if the config is a link, and both it and its target have one. Also if the directory is another
+    venue's, as after `data_dir` was copied from its config.
     """
-    named = read_data_dir_key(config)
+    data_dir, own_id = _locate_data_dir(config), read_venue_key(config, "id")
+    with suppress(OSError):  # a kill switch must get as far as the broken disk
+        if own_id and (problem := explain_other_venue(str(data_dir), own_id, read_stored_id(data_dir))):
+            raise UsageError(f"{config}: {problem}")
+    return data_dir
+
+
+def _locate_data_dir(config: Path) -> Path:
+    named = read_venue_key(config, "data_dir")
     try:
         return locate(config, place_relative(named) if named else place_data_dir)
     except AmbiguousPathError as error:
@@ -71,9 +81,9 @@ def default_data_dir(config: Path) -> Path:
 
 def explain_other_data_dir(venue: Venue, data_dir: Path) -> str:
     """Return why a venue does not start in a directory, or "". If its config names one, it starts only there."""
-    if not read_data_dir_key(venue.file):
+    if not read_venue_key(venue.file, "data_dir"):
         return ""
-    named = default_data_dir(venue.file)
+    named = _locate_data_dir(venue.file)
     allowed = (named, *(named / node for node in venue.nodes))
     if os.path.realpath(data_dir) in map(os.path.realpath, allowed):
         return ""

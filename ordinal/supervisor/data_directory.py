@@ -11,7 +11,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from ordinal.config.deployment import deployment_path, encode_deployment, resolve_deployment, sign_in_path
-from ordinal.config.location import read_data_dir_key
+from ordinal.config.location import read_venue_key
 from ordinal.config.process_plan import (
     default_data_dir,
     explain_other_data_dir,
@@ -21,9 +21,9 @@ from ordinal.config.process_plan import (
 )
 from ordinal.config.venue import Venue
 from ordinal.config_paths import link_data_dir, place_data_dir
-from ordinal.errors import CheckFailedError, CommandError, UsageError
-from ordinal.exchange.hosting.creation import has_permit, remove_permit, save_permit
-from ordinal.exchange.hosting.local_storage import find_log_directories, has_data
+from ordinal.errors import CheckFailedError, CommandError, ConfigError, UsageError
+from ordinal.exchange.hosting.creation import PERMIT_FILE, has_permit, remove_permit, save_permit
+from ordinal.exchange.hosting.local_storage import SEQUENCERS, find_log_directories, has_data, list_further_sequencers
 from ordinal.exchange.hosting.pending_commands import PendingCommands
 from ordinal.exchange.operating_system import unix_address
 from ordinal.exchange.record_text import printable
@@ -31,7 +31,7 @@ from ordinal.exchange.streams.address import JETSTREAM
 from ordinal.exchange.streams.api import LogNotFoundError
 from ordinal.history.venue_log import check_own_log
 from ordinal.http.tokens import hash_token
-from ordinal.runtime.files import make_directory, sync_directory, write_private_file
+from ordinal.runtime.files import make_directory, sync_directory, sync_file, write_private_file
 from ordinal.runtime.reasons import is_temporary, system_reason_of
 from ordinal.runtime.remedies import format_command
 
@@ -74,7 +74,7 @@ def prepare_data_dir(venue: Venue, data: Path | None, node: str | None = None) -
     """
     if data is None:
         default = prepare_data_dir(venue, default_data_dir(venue.file))
-        if read_data_dir_key(venue.file):
+        if read_venue_key(venue.file, "data_dir"):
             return default
         link_data_dir(venue.file)
         return default if node is None else prepare_data_dir(venue, default / node)
@@ -114,13 +114,25 @@ def prepare_start(venue: Venue, data: Path | None, node: str | None = None) -> P
     """
     data_dir = prepare_data_dir(venue, data, node)
     with suppress(OSError):  # the start reports a directory that cannot be used
+        _check_no_sequencer_dropped(venue, data_dir)
         if node == data_dir.name:
             _move_permit_to_node(venue, data_dir)
         if has_permit(data_dir, venue.id):  # the config may have got further sequencers since `init`
             _permit_new_logs(venue, data_dir)
+            if _locate_second_name(venue).samefile(data_dir / PERMIT_FILE):  # last, because it raises if there is none
+                _locate_second_name(venue).unlink()
         elif venue.needs_permit and venue.jetstream is None and not has_data(data_dir, data_dir):
             raise CheckFailedError(_explain_no_log(venue, data_dir))
     return data_dir
+
+
+def _check_no_sequencer_dropped(venue: Venue, data_dir: Path) -> None:
+    """Raise ConfigError if no sequencer would open one of the logs. Its partitions would begin again elsewhere."""
+    used = list_sequencer_dirs(venue, data_dir)
+    for name in sorted(list_further_sequencers(data_dir)):
+        if (directory := data_dir / SEQUENCERS / name) not in used:
+            remedy = "restore that sequencer, and the `home` of its partitions"
+            raise ConfigError(f"{venue.file}: process.{name}: missing or changed, but {directory} has a log; {remedy}")
 
 
 def _move_permit_to_node(venue: Venue, node_dir: Path) -> None:
@@ -167,6 +179,7 @@ def create_venue(venue: Venue, data: Path | None) -> Path:
     try:
         used = _list_used_dirs(venue, data_dir)
         if not used:
+            _withdraw_default_permit(venue)
             save_permit(data_dir, venue.id)
         elif data_dir in used and _list_new_sequencer_dirs(venue, data_dir):
             _permit_new_logs(venue, data_dir)
@@ -175,12 +188,33 @@ def create_venue(venue: Venue, data: Path | None) -> Path:
             raise UsageError(f"{used[0]}: a venue has run here, so nothing was changed; {remedy}")
     except OSError as error:
         raise explain_unwritable(data_dir, error) from error
-    with suppress(OSError):
-        # `init` has prepared the default directory. A start without --data would open a second venue there.
-        if (default := place_data_dir(venue.file)).resolve() != data_dir.resolve() and has_permit(default, venue.id):
-            remove_permit(default)
-            default.rmdir()  # or `accept-loss` without --data would take it for a new disk
     return data_dir
+
+
+def create_default_venue(venue: Venue) -> None:
+    """Do what `create_venue` does in the default directory, so that a later `create_venue` can undo it.
+
+    A disk may be mounted over that directory later, and the hidden permit would open an empty venue whenever the disk
+    is missing. So the permit has a second name beside the config, through which it can still be emptied.
+    """
+    data_dir = create_venue(venue, None)
+    with suppress(OSError):  # the directory is on a disk of its own already
+        _locate_second_name(venue).hardlink_to(data_dir / PERMIT_FILE)
+        sync_directory(venue.file.parent)
+
+
+def _withdraw_default_permit(venue: Venue) -> None:
+    """Keep a venue that is being created anew from also starting empty in the directory that `init` has prepared."""
+    for path in (place_data_dir(venue.file) / PERMIT_FILE, _locate_second_name(venue)):
+        with suppress(OSError), path.open("r+b") as permit:  # it may be absent, or read-only
+            permit.truncate()
+            sync_file(permit.fileno())
+    with suppress(OSError):
+        _locate_second_name(venue).unlink()
+
+
+def _locate_second_name(venue: Venue) -> Path:
+    return venue.file.with_name(f".{venue.file.stem}.{PERMIT_FILE}")
 
 
 def make_run_dir(data_dir: Path) -> Path:

@@ -244,6 +244,18 @@ def test_backup_is_restored_only_for_its_venue(scratch: Path) -> None:
     assert not (other / "data").exists()
 
 
+def test_repeated_restore_deletes_no_log_that_was_put_back(scratch: Path) -> None:
+    folder, backup = scratch / "venue", scratch / "backup"
+    create_venue(folder)
+    with start_venue(folder):
+        assert run_on(folder, "backup", str(backup))[0] == 0
+    (folder / "data/restoring").touch()  # as an interrupted restore leaves it
+    before = read_files(folder / "data/log")
+    code, output = run_on(folder, "restore", str(backup))
+    assert (code, "has a log that is not a part of this backup" in output) == (2, True)
+    assert read_files(folder / "data/log") == before
+
+
 def test_interrupted_first_start_can_be_repeated(scratch: Path) -> None:
     folder = scratch / "venue"
     create_venue(folder, disks=2)
@@ -276,6 +288,8 @@ def test_log_of_a_further_sequencer_is_created_once_and_then_checked(scratch: Pa
     shutil.rmtree(further)
     assert f"{further}/log: the log is missing" in read_refusal(folder)[1]
     assert run_on(folder, "create")[0] == 2
+    edit_config(config, (SECOND_SEQUENCER, '\n[partition.user-2]\nhome = "main"\n'))
+    assert f"process.other: missing or changed, but {further} has a log" in read_refusal(folder)[1]
 
 
 def test_kill_switch_is_not_pending_for_a_venue_that_runs_elsewhere(scratch: Path) -> None:

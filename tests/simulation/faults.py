@@ -344,7 +344,8 @@ class Faults:
             return
 
         def roll_back() -> None:
-            if process.alive and not self.healed and not self._disk_lost:
+            copies = [venue.machine(committer).storage for committer in venue.find("committer")]
+            if process.alive and not self.healed and not self._disk_lost and all(map(_has_complete_log, copies)):
                 self._disk_lost = True
                 self._hit("disk rolled back", self._sequencer)
                 venue.crash(venue.machine(self._sequencer))

@@ -106,7 +106,7 @@ class SimulatedVenue:
         self._venue = simulated_venue(layout, committers, 2 if layout == SEPARATE else rng.choice(GATEWAYS))
         self._plan = plan_simulation(self._venue, _limits(rng), self.settle_level)
         (self.sequencer,) = self.find("sequencer")
-        self.machine(self.sequencer).storage.put(DATA / PERMIT_FILE, VENUE_ID.encode())
+        self.machine(self.sequencer).storage.put(DATA / PERMIT_FILE, f"{VENUE_ID}\n".encode())
         (self._ledger,) = self.find("ledger")
         self.processes: dict[str, SimulatedProcess] = {}
         self._is_ending = False

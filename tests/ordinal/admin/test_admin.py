@@ -340,5 +340,6 @@ def test_admin_fails_when_the_venue_is_not_running(tmp_path: Path) -> None:
         "",
         f"{tmp_path}: the venue is not running\n"
         f"NOT KEPT: the halt of ALFA is not pending: no venue has run in {tmp_path}; mount its disk, or "
-        "pass the right one with --data\nOrders can trade as soon as the venue returns. Repeat the command until it succeeds\n",
+        "pass the right one with --data\n"
+        "Orders can trade as soon as the venue returns. Repeat the command until it succeeds\n",
     )

@@ -45,6 +45,26 @@ def test_venue_that_is_created_elsewhere_no_longer_starts_in_the_default_directo
     assert run_command(["admin", str(config), "accept-loss", "--why", "without --data"]) == 3
 
 
+def test_permit_below_a_mount_point_is_withdrawn(config: Path, tmp_path: Path) -> None:
+    (tmp_path / "data").rename(tmp_path / "hidden")
+    assert run_command(["create", str(config)]) == 0
+    (tmp_path / "data").rename(tmp_path / "not mounted")
+    (tmp_path / "hidden").rename(tmp_path / "data")
+    with pytest.raises(CheckFailedError):
+        prepare_start(load_venue(config), None)
+
+
+def test_commands_refuse_a_config_that_names_another_venues_directory(
+    config: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    (tmp_path / "production/log").mkdir(parents=True)
+    (tmp_path / "production/log/venue-id").write_text("production\n")
+    name_data_dir(config, "production")
+    for command in (["admin", "kill", "venue"], ["ledger", "deposit", "ACME", "1", "USD"], ["run"]):
+        assert run_command([command[0], str(config), *command[1:]]) == 2
+        assert f'but {tmp_path}/production belongs to the venue "production"' in capsys.readouterr().err
+
+
 def test_directory_is_prepared_for_one_venue(config: Path, tmp_path: Path) -> None:
     assert run_command(["init", str(tmp_path / "other")]) == 0
     with pytest.raises(CheckFailedError):

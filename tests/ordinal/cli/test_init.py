@@ -69,7 +69,7 @@ def test_likely_mistakes_name_their_remedy(line: str, error: str, capsys: pytest
 @pytest.mark.long
 def test_standard_layout_runs_and_keeps_its_symbol_partitions(tmp_path: Path) -> None:
     assert run_command(["init", str(tmp_path)]) == 0
-    config, data = tmp_path / "venue.toml", tmp_path / "data"
+    config, data = tmp_path / "venue.toml", tmp_path / "data/venue"
     written = config.read_text()
     config.write_text(written.replace('symbol = "BTC/USD"', 'symbol = "BTC/USD"\npartition = "sym-2"'))
     with running_venue(data, config) as venue:

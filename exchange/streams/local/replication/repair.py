@@ -4,8 +4,8 @@ The sequencer's own committer takes part in settling every record, so its log ha
 replaced. A start therefore looks for evidence of that, in the log's own files, in the settled mark and in the logs of
 the other committers (decision 13):
 
-- A committer has the same starts, and more blocks. Either a crash took blocks that were not settled, or the disk has
-  gone back to a snapshot. Copying the blocks is right in both cases, so they need not be told apart.
+- A committer has the same starts, and more blocks. A crash can cause that, so the blocks are copied. But if their
+  headers show that the local disk had synced some of them, it has gone back to a snapshot, and counts as lost.
 - A committer has a start that the local log lacks. Either the disk has gone back further, or a copy of the venue has
   used that committer. The remedies are opposite, so only the operator can choose.
 - The local log is missing, or has lost its end. A quorum of the others is then needed: any n - k + 1 of n committers
@@ -125,7 +125,7 @@ def choose_source(
     """
     replies = {name: replica for name, replica in others.items() if replica is not None}
     longest = latest({_OWN: own, **replies})
-    loss = expected.explain_loss(own)
+    loss = expected.explain_loss(own) or _explain_rollback(own, replies)
     is_intact = not loss
     kept = own if is_intact else replies.get(longest, own)
     for name, replica in replies.items():
@@ -145,6 +145,14 @@ def choose_source(
     if accepted or is_new:
         return longest
     raise LogLostError(f"the log {loss}, and no other committer is guaranteed to have all settled records")
+
+
+def _explain_rollback(own: LogState, replies: Mapping[str, LogState]) -> str:
+    """Return the proof, if there is one, that the local log lacks blocks which its disk had synced."""
+    for name, replica in replies.items():
+        if replica.starts == own.starts and replica.sequencer_synced > own.end:
+            return f"has gone back to an earlier state, as the log of {name} shows"
+    return ""
 
 
 def _check_same_venue(name: str, replica: LogState, own: LogState, expected: ExpectedLog) -> None:

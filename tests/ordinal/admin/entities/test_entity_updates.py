@@ -71,7 +71,7 @@ def demo(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Api]:
     directory = tmp_path_factory.mktemp("demo")
     limits = "[limits]\nstall_timeout_ms = 120_000\n"
     config = write_demo(directory, ('day_end = "00:00"', ""), append=limits, clearing=True, layout="single")
-    with running_venue(directory / "data", config) as venue:
+    with running_venue(directory / "data/venue", config) as venue:
         yield Api(venue, "demo")
 
 
@@ -81,7 +81,7 @@ def own(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Api]:
     assert run_command(["init", str(directory)]) == 0
     config = directory / "venue.toml"
     config.write_text(replace_once(config.read_text(), ("# layout =", "layout =")))
-    with running_venue(directory / "data", config) as venue:
+    with running_venue(directory / "data/venue", config) as venue:
         added = admin(venue, "token", "add", "ops", "--role", "administrator", "--json")[1]
         yield Api(venue, json.loads(added)["secret"])
 

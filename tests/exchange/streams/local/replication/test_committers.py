@@ -185,10 +185,18 @@ async def lose_last_blocks(data: Path, *lost: bytes) -> bytes:
 @pytest.mark.parametrize("level", [1, 2])
 async def test_longer_log_of_the_same_run_extends_the_sequencers(tmp_path: Path, level: int) -> None:
     data = tmp_path / "data"
-    await lose_last_blocks(data, b"B", b"C")
+    await lose_last_blocks(data, b"B")
     async with committer(data, "two"), sequencer(data, committers=("two",), settle_level=level):
         pass
-    assert tape_of(data) == tape_of(tmp_path / "two") == [b"A", b"B", b"C"]
+    assert tape_of(data) == tape_of(tmp_path / "two") == [b"A", b"B"]
+
+
+async def test_snapshot_is_not_repaired_from_a_committer_that_may_have_lagged(tmp_path: Path) -> None:
+    data = tmp_path / "data"
+    await lose_last_blocks(data, b"B", b"C")
+    with pytest.raises(LogLostError, match="the log has gone back to an earlier state, as the log of two shows"):
+        async with committer(data, "two"), sequencer(data, committers=("two",)):
+            pass
 
 
 async def test_start_waits_for_a_committer_that_settling_does_not_need(tmp_path: Path) -> None:
