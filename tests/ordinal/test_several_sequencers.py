@@ -93,7 +93,7 @@ def test_loss_of_only_one_log_cannot_be_accepted(tmp_path: Path) -> None:
     command = ("accept-loss", "--why", "it burnt")
     alone = run_admin(venue, *command)
     assert (alone.returncode, alone.stderr) == (
-        2, f"{lost}: lost, but {left} has records derived from it; move that log away too\n",
+        2, f"{lost}: lost, but {left} has records derived from it; restore a backup, or move every log away\n",
     )  # fmt: skip
     left.rename(tmp_path / "left")
     assert run_admin(venue, *command).returncode == 0

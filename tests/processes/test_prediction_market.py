@@ -46,7 +46,6 @@ def venue(tmp_path: Path) -> Iterator[RunningVenue]:
     Terminal(tmp_path).run(Guide(GUIDE).take("Create the venue")[0])
     config = tmp_path / "venue.toml"
     config.write_text(config.read_text().replace("# layout", "layout") + "[limits]\nstall_timeout_ms = 120_000\n")
-    (tmp_path / "data").mkdir()
     with running_venue(tmp_path / "data" / "venue", config) as running:
         yield running
 

@@ -71,7 +71,7 @@ def demo(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Api]:
     directory = tmp_path_factory.mktemp("demo")
     limits = "[limits]\nstall_timeout_ms = 120_000\n"
     config = write_demo(directory, ('day_end = "00:00"', ""), append=limits, clearing=True, layout="single")
-    with running_venue(directory / "data/venue", config) as venue:
+    with running_venue(directory / "data", config) as venue:
         yield Api(venue, "demo")
 
 
