@@ -108,11 +108,12 @@ class Venue:
 
     async def retain(self, checkpoints: tuple[str, ...] = (), after_ns: int = HOUR_NS, passes: int = 2) -> None:
         """Apply a `history_s` of one hour, as of `after_ns` from now."""
+        now = time.time_ns() + after_ns  # before the requests, whose duration would move a cutoff between two records
         for tailer in self.tailers.values():
             await tailer.sync()
         retainer = NatsRetainer(self.admin, self.tailers, Retention(REMOVE, 3600, checkpoints), allows_release_1_2)
         for _ in range(passes):
-            await retainer.apply(time.time_ns() + after_ns)
+            await retainer.apply(now)
 
     async def write_blocks(self, partition: str, stream: str, blocks: int, size: int = 10) -> None:
         """Write `blocks` messages of `size` records, each followed by an index entry."""
