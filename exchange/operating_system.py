@@ -6,6 +6,7 @@ Linux has also needs a test of `sys.platform` in its own `if` statement, which i
 
 import asyncio
 import ctypes
+import fcntl
 import io
 import os
 import pwd
@@ -16,6 +17,7 @@ import socket
 import struct
 import subprocess
 import sys
+import termios
 import threading
 import weakref
 from collections.abc import Callable, Iterator
@@ -188,6 +190,14 @@ def has_hung_up(connected: socket.socket) -> bool:
     else:
         poll.register(connected, select.POLLHUP)
     return bool(poll.poll(0))
+
+
+def count_unsent_bytes(connected: socket.socket) -> int:
+    """Return the output that the kernel holds because the peer has not taken it yet. The fallback returns 0."""
+    if sys.platform == "linux" and _may_use(termios, "TIOCOUTQ"):
+        with suppress(OSError, ValueError):  # the socket has just closed
+            return int.from_bytes(fcntl.ioctl(connected.fileno(), termios.TIOCOUTQ, bytes(4)), sys.byteorder)
+    return 0
 
 
 def set_send_timeout(listener: socket.socket, timeout_ms: int) -> None:

@@ -44,7 +44,7 @@ from ordinal.gateway.market_data.application import MarketDataApplication
 from ordinal.gateway.message_log.writer import MessageLog, MessageLogLimits
 from ordinal.gateway.messages.value_texts import TradeDates
 from ordinal.gateway.operator_reader import OperatorReader, wait_for_reference_data
-from ordinal.gateway.order_entry.admission import ELECTION_TIMEOUT_S, STALL_CHECK_MS
+from ordinal.gateway.order_entry.admission import ELECTION_TIMEOUT_S, STALL_CHECK_MS, CutOffDetector
 from ordinal.gateway.order_entry.application import OrderEntryApplication
 from ordinal.gateway.order_entry.converter import RequestConverter
 from ordinal.gateway.sessions.acquirer import SessionAcquirer
@@ -59,6 +59,8 @@ from ordinal.gateway.sessions.ports.logon import LogonPolicy
 from ordinal.gateway.sessions.ports.port import FixPort
 from ordinal.gateway.sessions.ports.registry import Application, SessionRegistry
 from ordinal.gateway.transport.hop import serve_hop
+from ordinal.gateway.transport.intake import Intake
+from ordinal.gateway.transport.turns import get_turns
 from ordinal.runtime.tasks import log_failure, spawn, start_awaited
 from ordinal.runtime.times import SECOND_NS, Instant, UtcNs
 
@@ -103,6 +105,8 @@ class Gateway:
         self._stalled_partitions: list[str] = []
         self._dispatchers: dict[str, ReportDispatcher] = {}
         clients, limits = self._clients, self._limits
+        self._stall_timeout_ms = config.limits.select(MatcherLimits).stall_timeout_ms
+        self.intake = Intake(get_turns(), self._stall_timeout_ms, limits.in_flight_orders)
         converter, levels = RequestConverter(self._references), CommitLevels(clients)
         self.order_entry = OrderEntryApplication(
             config.name, clients, entry.symbol_partitions, self._dispatchers, converter, levels, limits
@@ -137,8 +141,10 @@ class Gateway:
         )
 
     def _create_port(self, purpose: str, application: Application) -> FixPort:
-        messages_per_s = self._limits.messages_per_s
-        registry = SessionRegistry(application, self._acquirer, self._resets_of, self._list_losses, messages_per_s)
+        intake = None if purpose == "market_data" else self.intake
+        registry = SessionRegistry(
+            application, self._acquirer, self._resets_of, self._list_losses, self._limits.messages_per_s, intake
+        )
         passwords = Passwords(self._clients[SESSION])
         message_log = self._message_log if self._entry.message_log else None
         demo_password = self._entry.demo_password.encode() if self._entry.demo_password else None
@@ -214,7 +220,9 @@ class Gateway:
         if name in self._dispatchers:
             return
         stalls = StallDetector(self._references)
-        dispatcher = ReportDispatcher(name, self._clients[name], self._feed_names, stalls, self._limits, self._dates)
+        dispatcher = ReportDispatcher(
+            name, self._clients[name], self._feed_names, stalls, self.intake, self._limits, self._dates
+        )
         self._dispatchers[name] = dispatcher
 
         async def announce() -> None:
@@ -255,7 +263,7 @@ class Gateway:
         participant = self._references[entry.home_partition].state.participants[entry.participant].participant
         if self._entry.serves_reports:
             await self._dispatchers[participant.user_partition].ready.wait()
-        session = SessionContext(entry, record.password_hash, participant.user_partition, self._limits.in_flight_orders)
+        session = SessionContext(entry, record.password_hash, participant.user_partition, self.intake)
         self._update_session(session, record)
         self.ports[entry.purpose].registry.sessions[entry.comp_id] = session
         if self._listening:
@@ -312,8 +320,8 @@ class Gateway:
 
     async def monitor_stalls(self) -> None:
         """Log stalled partitions and stale market data, and notify the clients, until cancelled."""
-        timeout_ms = self._config.limits.select(MatcherLimits).stall_timeout_ms
         election_ms = ELECTION_TIMEOUT_S * 1000 if select_engine(self._config).is_clustered else 0
+        cut_off = CutOffDetector(max(2 * self._stall_timeout_ms, election_ms))
         while True:
             await asyncio.sleep(STALL_CHECK_MS / 1000)
             if not self._listening:
@@ -328,7 +336,8 @@ class Gateway:
             elif self._stalled_partitions and not stalled:
                 log.info("gate open")
             self._stalled_partitions = stalled
-            self.order_entry.check_stalls(timeout_ms, election_ms, now)
+            self.intake.check(stalled, now.monotonic)
+            self.order_entry.check_stalls(cut_off, now)
             self.market_data.check_staleness(now)
 
     def _create_reader(self, partition: str) -> OperatorReader:

@@ -71,13 +71,14 @@ _REQUEST_IDS = {TRADE_CAPTURE_REPORT_REQUEST: Tag.TRADE_REQUEST_ID, APPLICATION_
 class _StatusRequest(NamedTuple):
     """A status request for a participant's orders, to publish to each symbol partition in `targets`.
 
-    `key` is its sequence index and MsgSeqNum.
+    `key` is its sequence index and MsgSeqNum. `cost` is the number of orders that it counts as in the intake.
     """
 
     key: tuple[int, int]
     targets: tuple[str, ...]
     participant: str
     payload: bytes
+    cost: int
 
 
 class DropCopyApplication:
@@ -262,7 +263,8 @@ class DropCopyHandler(SessionHandler):
         targets = (partitions,) if isinstance(partitions, str) else partitions
         payload = encode(restrict_to_scope(participant, scope, request))
         key = message.sequence_index, message.msg_seq_num
-        self._status_requests.append(_StatusRequest(key, targets, participant, payload))
+        cost = 1 + BULK_COST if isinstance(request, MassStatusRequest) else 1
+        self._status_requests.append(_StatusRequest(key, targets, participant, payload, cost))
         if not self._connection.is_paused_for(PauseReason.STATUS_REQUESTS):
             self._connection.pause_reading(PauseReason.STATUS_REQUESTS)
             self._connection.run(self._publish_status_requests())
@@ -290,10 +292,14 @@ class DropCopyHandler(SessionHandler):
                 self._status_requests.popleft()
                 if all(request.key <= self._last_published[writer] for writer in writers):
                     continue
+                now = instant()
                 for writer in writers:
-                    writer.stage([request.payload], LogTimeNs(instant().wall))
+                    writer.stage([request.payload], LogTimeNs(now.wall))
+                    self._session.on_published(
+                        writer.partition, request.participant, request.key, request.cost, now.monotonic
+                    )
                 self._session.in_flight += 1  # count it only now: an unpublished request gets no response
-                self._session.charge_if_queued(1)
+                self._session.check_in_flight()
         self._connection.resume_reading(PauseReason.STATUS_REQUESTS)
 
     async def _order_stream(self, request: _StatusRequest, target: str) -> ExclusivePublication:

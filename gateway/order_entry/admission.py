@@ -1,4 +1,4 @@
-"""Decides whether a request is admitted, despite the session's throttle and any stalled partition. Sans-I/O.
+"""Decides whether a request is admitted, despite its age, the session's throttle and any stall. Sans-I/O.
 
 These checks could give a different result for a resend, so a failed request is still sequenced and the matcher rejects
 it (architecture, rejections). The session sends a Reject(3) only for a FIX protocol violation.
@@ -6,10 +6,12 @@ it (architecture, rejections). The session sends a Reject(3) only for a FIX prot
 
 from collections.abc import Collection
 from enum import Enum, auto
+from typing import NamedTuple
 
 from ordinal.exchange.records.trading.entities import Session
 from ordinal.exchange.records.trading.order_entry import OrderStreamPayload
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
+from ordinal.gateway.fix.codec.fields import parse_timestamp
 from ordinal.gateway.fix.codec.messages import ApplicationMessage, Message, encode_reply_routing
 from ordinal.gateway.fix.dictionary.tags import NEW_ORDER_SINGLE, ORDER_CANCEL_REPLACE_REQUEST, Tag
 from ordinal.gateway.limits import DEFAULT_GATEWAY_LIMITS, GatewayLimits
@@ -20,7 +22,7 @@ from ordinal.runtime.times import MILLISECOND_NS, SECOND_NS, DeadlineNs, Monoton
 
 _ORDERS = (NEW_ORDER_SINGLE, ORDER_CANCEL_REPLACE_REQUEST)
 ELECTION_TIMEOUT_S = 15
-"""Time that an order-entry session waits for its journal on JetStream. The client is then disconnected."""
+"""The least time for which a gateway on JetStream waits for its journals, before it counts as cut off."""
 THROTTLE_BAN_S = 10
 """Time for which a session's Logons are rejected after it exceeds `throttle_breaches`."""
 
@@ -55,13 +57,17 @@ class Throttle:
         self._last_breach = 0
         self._ban_ends: DeadlineNs = 0
 
-    def check(self, msg_type: bytes, is_resend: bool, now: MonotonicNs) -> Verdict:
-        """Count a message and return the decision. `is_resend` means that it has PossDupFlag(43)=Y."""
+    def check(self, msg_type: bytes, is_resend: bool, now: MonotonicNs, held_ns: int = 0) -> Verdict:
+        """Count a message and return the decision. `is_resend` means that it has PossDupFlag(43)=Y.
+
+        `held_ns` is how long the gateway has made it wait. Orders that were sent at a legal rate do not become a burst.
+        """
         if is_resend or msg_type not in _ORDERS:
             return Verdict.ADMITTED
-        if self._orders.wait_ns(now):
+        arrival = MonotonicNs(now - held_ns)
+        if self._orders.wait_ns(arrival):
             return self._breach(now)
-        self._orders.charge(1, now)
+        self._orders.charge(1, arrival)
         return Verdict.ADMITTED
 
     def _breach(self, now: MonotonicNs) -> Verdict:
@@ -82,8 +88,6 @@ class Throttle:
 
 STALL_CHECK_MS = 250
 """The interval between two checks of a connection."""
-_BLOCKED_DURING_STALL_MS = 500
-"""How long a connection may stay blocked while a partition is stalled."""
 
 
 class StallGate:
@@ -98,14 +102,21 @@ class StallGate:
         self._delayed_since: MonotonicNs | None = None
         self._was_delayed = False
         """Whether input has waited since the previous check."""
-        self._blocked_on: tuple[str, int] | None = None
-        self._blocked_ms = 0
 
     def on_input_delayed(self, since: MonotonicNs) -> None:
-        """Note that input is waiting in the socket or for a sequence gap to close."""
+        """Note that input is held, or waits for a sequence gap to close."""
         self._was_delayed = True
         if self._delayed_since is None:
             self._delayed_since = since
+
+    def on_input_processed(self, sent_at: MonotonicNs) -> None:
+        """Note when the last processed message was sent. The gate thus reopens for a member that always has a queue."""
+        if self._delayed_since is not None and sent_at > self._delayed_since:
+            self._delayed_since = sent_at
+
+    def limit_to_wait(self, delay_ns: int, now: MonotonicNs) -> int:
+        """Return the part of a message's delay for which it can have waited for the gateway."""
+        return 0 if self._delayed_since is None else min(delay_ns, now - self._delayed_since)
 
     def closed_partitions(self, now: MonotonicNs, age_ns: int | None = None) -> list[str]:
         """Return the partitions for which an order must be rejected. `age_ns` is how long it waited before a resend."""
@@ -129,19 +140,33 @@ class StallGate:
         changed = sorted(set(before) ^ set(self._announced))
         return [self._detector.build_news(partition, partition in self._announced) for partition in changed]
 
-    def check_blocked(self, blocked_on: tuple[str, int] | None, timeout_ms: int, election_ms: int = 0) -> bool:
-        """Return whether the connection has been blocked for too long. Call this after each `check`.
 
-        `blocked_on` is (cause, a counter that changes with progress), or None if the connection is not blocked.
-        It may stay blocked for at least `election_ms`, the time allowed for a leader election.
-        """
+class CutOffDetector:
+    """Notices that a gateway cannot write its sessions' journals at all, and so can send its clients nothing.
+
+    They are then disconnected, so that they can use another gateway. The journals share one queue, so the progress of
+    any shows that the log is only busy.
+    """
+
+    def __init__(self, timeout_ms: int) -> None:
+        self._timeout_ms = timeout_ms
+        self._blocked_ms = 0
+
+    def check(self, is_waiting: bool, has_progressed: bool) -> bool:
+        """Return whether output has waited for too long without any progress. Call this every STALL_CHECK_MS."""
         # Count checks rather than elapsed time: a gateway that was suspended has not read its acknowledgements yet.
-        self._blocked_ms = self._blocked_ms + STALL_CHECK_MS if blocked_on == self._blocked_on else 0
-        self._blocked_on = blocked_on
-        limit_ms = _BLOCKED_DURING_STALL_MS if self._announced else timeout_ms
-        return blocked_on is not None and self._blocked_ms >= max(limit_ms, election_ms)
+        self._blocked_ms = self._blocked_ms + STALL_CHECK_MS if is_waiting and not has_progressed else 0
+        return self._blocked_ms >= self._timeout_ms
 
 
+class Delay(NamedTuple):
+    """How late a message is: in all, by the member's clock, and the part for which the gateway has held it."""
+
+    total_ns: int = 0
+    held_ns: int = 0
+
+
+_NO_DELAY = Delay()
 RoutedRequest = tuple[tuple[str, ...], OrderStreamPayload]
 """(target symbol partitions, record)."""
 
@@ -155,17 +180,19 @@ def admit(
     now: MonotonicNs,
     stalled: Collection[str] = (),
     echo_tags: Collection[bytes] = (),
+    delay: Delay = _NO_DELAY,
 ) -> tuple[RoutedRequest | SessionReject, bool]:
     """Return the record or session reject for a message, and whether to log out for too many throttle breaches.
 
     `resend_end` is the last MsgSeqNum that the member was asked to resend.
-    Orders and replaces for `stalled` partitions are rejected. `echo_tags` are accepted in them.
+    Orders and replaces are rejected if they are for `stalled` partitions, or older than the session's `stale_after_s`.
+    `echo_tags` are accepted in them.
     """
     verdict = Verdict.ADMITTED
     if throttle is not None:
         # Check the range too, or a client could bypass the throttle by setting PossDupFlag(43).
         is_resend = message.msg_seq_num <= resend_end and message.fields.get(Tag.POSS_DUP_FLAG) == b"Y"
-        verdict = throttle.check(message.msg_type, is_resend, now)
+        verdict = throttle.check(message.msg_type, is_resend, now, delay.held_ns)
     must_log_out = verdict is Verdict.REJECTED_WITH_LOGOUT
     home, route = entry.home_partition, encode_reply_routing(message.fields)
     request: RoutedRequest | SessionReject
@@ -179,6 +206,8 @@ def admit(
             routed = converter.convert(home, message)
             if not isinstance(routed, SessionReject) and routed[0] in stalled:
                 reject_reason = RejectReason.GATE_CLOSED
+        if reject_reason is None and message.msg_type in _ORDERS and _has_gone_stale(entry, message, delay.total_ns):
+            reject_reason = RejectReason.STALE_ORDER
         outcome = converter.convert_slow_path(home, message, entry.stale_after_s, reject_reason, route, echo_tags)
         request = outcome if isinstance(outcome, SessionReject) else ((outcome[0],), outcome[1])
     if isinstance(request, SessionReject):
@@ -186,3 +215,17 @@ def admit(
     if route and (routing_reject := converter.validate_routing(message.fields)):
         return routing_reject, must_log_out
     return request, must_log_out
+
+
+def find_resend_age(message: ApplicationMessage) -> int | None:
+    """Return the nanoseconds from the first sending of a message to its resend, or None if it is not a resend."""
+    fields = message.fields
+    if fields.get(Tag.POSS_DUP_FLAG) != b"Y":
+        return None
+    return parse_timestamp(fields[Tag.SENDING_TIME]) - parse_timestamp(fields[Tag.ORIG_SENDING_TIME])
+
+
+def _has_gone_stale(entry: Session, message: ApplicationMessage, delay_ns: int) -> bool:
+    """Return whether an order passed `stale_after_s` on its way. The matcher rejects one that was older when resent."""
+    age_ns = find_resend_age(message) or 0
+    return entry.stale_after_s > 0 and age_ns <= entry.stale_after_s * SECOND_NS < age_ns + delay_ns

@@ -3,6 +3,8 @@
 from collections.abc import Mapping, Sequence
 from weakref import WeakKeyDictionary
 
+import msgspec
+
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.trading.order_entry import (
     HeldRequest,
@@ -14,7 +16,7 @@ from ordinal.exchange.records.trading.order_entry import (
 from ordinal.exchange.streams.api import StreamClient
 from ordinal.exchange.telemetry.histogram import Histogram
 from ordinal.exchange.telemetry.log import logger
-from ordinal.gateway.fix.codec.fields import encode_tags, parse_timestamp
+from ordinal.gateway.fix.codec.fields import encode_tags
 from ordinal.gateway.fix.codec.messages import ApplicationMessage
 from ordinal.gateway.fix.dictionary.tags import NEW_ORDER_SINGLE, ORDER_MASS_STATUS_REQUEST, ORDER_STATUS_REQUEST, Tag
 from ordinal.gateway.fix.reject_reasons import Reason
@@ -22,7 +24,15 @@ from ordinal.gateway.fix.session.events import LoggedOn, LogonReceived
 from ordinal.gateway.limits import GatewayLimits
 from ordinal.gateway.messages.dictionary.echo import STANDARD_ECHO_TAGS
 from ordinal.gateway.messages.rejects import GatewayRejectReason
-from ordinal.gateway.order_entry.admission import RoutedRequest, StallGate, Throttle, admit
+from ordinal.gateway.order_entry.admission import (
+    CutOffDetector,
+    Delay,
+    RoutedRequest,
+    StallGate,
+    Throttle,
+    admit,
+    find_resend_age,
+)
 from ordinal.gateway.order_entry.cancel_on_disconnect import CancelOnDisconnect
 from ordinal.gateway.order_entry.converter import (
     MASS_REQUEST_TYPES,
@@ -43,7 +53,7 @@ from ordinal.gateway.sessions.handler import ConnectionEnd, SessionHandler
 from ordinal.gateway.sessions.order_latency import LatencyTracker
 from ordinal.gateway.sessions.owned_session import OwnedSession
 from ordinal.gateway.transport.allowance import BULK_COST
-from ordinal.runtime.times import DeadlineNs, Instant, LogTimeNs, MonotonicNs
+from ordinal.runtime.times import SECOND_NS, DeadlineNs, Instant, LogTimeNs, MonotonicNs
 
 log = logger()
 
@@ -78,6 +88,8 @@ class OrderEntryApplication:
         self._symbol_partitions = symbol_partitions
         self._dispatchers = dispatchers
         self._levels = levels
+        self._journal_ends: dict[str, int] = {}
+        """By session, as of the last check."""
 
     def profile(self, session: SessionContext) -> SessionProfile:
         """See Application. A new session starts at the ends of its user streams and its news stream."""
@@ -106,10 +118,27 @@ class OrderEntryApplication:
         self.handlers[session] = OrderEntryHandler(self, session, owned, orders, dispatcher, self._levels)
         return self.handlers[session]
 
-    def check_stalls(self, timeout_ms: int, election_ms: int, now: Instant) -> None:
-        """Notify clients of stalls, and disconnect those that are blocked. Call this every STALL_CHECK_MS."""
+    def check_stalls(self, cut_off: CutOffDetector, now: Instant) -> None:
+        """Notify clients of stalls, and disconnect them if the gateway is cut off. Call this every STALL_CHECK_MS."""
         for handler in list(self.handlers.values()):
-            handler.check_stalls(timeout_ms, election_ms, now)
+            handler.announce_stalls(now)
+        sessions = [session.owned for session in self.handlers if session.owned is not None]
+        waiting = [owned for owned in sessions if owned.fix.established and owned.is_awaiting_journal]
+        before, self._journal_ends = self._journal_ends, {owned.name: owned.journalled_end for owned in sessions}
+        has_progressed = any(end > before.get(name, end) for name, end in self._journal_ends.items())
+        if cut_off.check(bool(waiting), has_progressed):
+            for owned in waiting:
+                log.error("client disconnected because its session's journal cannot be written", session=owned.name)
+                owned.connection.abort()
+
+
+class _Staged(msgspec.Struct, gc=False):
+    """The requests of one read for one partition, and how many of them are mass requests."""
+
+    first: ApplicationMessage
+    last: ApplicationMessage
+    payloads: list[bytes]
+    mass_requests: int = 0
 
 
 class OrderEntryHandler(SessionHandler):
@@ -138,7 +167,11 @@ class OrderEntryHandler(SessionHandler):
         self._gate = StallGate(dispatcher.stalls)
         self._default_fields: list[tuple[bytes, bytes]] = []
         self._echo_tags = (*STANDARD_ECHO_TAGS, *encode_tags(session.entry.echo_tags))
-        self._latency = self._owned.latency = LatencyTracker(application.order_latency, session.max_in_flight)
+        in_flight_orders = application.limits.in_flight_orders
+        self._latency = self._owned.latency = LatencyTracker(application.order_latency, in_flight_orders)
+        self._stale_after_ns = session.entry.stale_after_s * SECOND_NS
+        if self._stale_after_ns and not application.holds_requests:
+            owned.fix.check_clock_above(self._stale_after_ns // 2)
 
     async def prepare_logon(self, logon: LogonReceived) -> None:
         await self._application.cancel_on_disconnect.begin(self._session, self.orders, logon.fields, self._dispatcher)
@@ -170,21 +203,26 @@ class OrderEntryHandler(SessionHandler):
         session, sequenced, defaults = self._session, self.orders.sequenced, self._default_fields
         convert, home = self._application.converter.convert, session.entry.home_partition
         echo_tags, holds_requests = self._echo_tags, self._application.holds_requests
-        is_stalled = self._gate.is_closed(now.monotonic)
-        is_unrestricted = self._throttle is None and not is_stalled
-        staged: dict[str, tuple[ApplicationMessage, list[bytes]]] = {}
+        is_unrestricted = self._throttle is None and not self._gate.is_closed(now.monotonic)
+        staged: dict[str, _Staged] = {}
+        sending_time, delay_ns, is_plain = b"", 0, is_unrestricted
         for message in messages:
             if sequenced and message.msg_seq_num in sequenced:
                 continue  # deduplicate before admission, which might now give a different result
+            # A sandbox's client may be stopped in a debugger, or have a simulated clock.
+            if message.fields[Tag.SENDING_TIME] != sending_time and not holds_requests:
+                sending_time = message.fields[Tag.SENDING_TIME]
+                delay_ns = self._owned.fix.measure_delay(sending_time, now)
+                is_plain = is_unrestricted and not 0 < self._stale_after_ns < delay_ns
             if defaults and message.msg_type == NEW_ORDER_SINGLE:
                 for tag, value in defaults:
                     message.fields.setdefault(tag, value)
             outcome: tuple[str | tuple[str, ...], OrderStreamPayload] | SessionReject
             # The exact type excludes SlowPathRequest, whose extra fields only `admit` handles.
-            if is_unrestricted and type(message) is ApplicationMessage and message.msg_type in SINGLE_REQUEST_TYPES:
+            if is_plain and type(message) is ApplicationMessage and message.msg_type in SINGLE_REQUEST_TYPES:
                 outcome = convert(home, message)
             else:
-                outcome = self._admit(message, now)
+                outcome = self._admit(message, delay_ns, now)
             if isinstance(outcome, SessionReject):
                 self._owned.reject(message, outcome.reject_reason, outcome.tag, outcome.detail, now)
                 continue
@@ -194,25 +232,26 @@ class OrderEntryHandler(SessionHandler):
             payload = encode(_hold(request, message) if holds_requests else request)
             partitions = (targets,) if isinstance(targets, str) else targets
             for partition in partitions:
-                if partition in staged:
-                    staged[partition][1].append(payload)
-                else:
-                    staged[partition] = message, [payload]
-        for partition, (first, payloads) in staged.items():
-            self._publish(partition, first, payloads, now)
-        if not is_stalled:  # the queue of a stalled partition must not slow the orders for the others
-            session.charge_if_queued(len(messages))
+                if (batch := staged.get(partition)) is None:
+                    batch = staged[partition] = _Staged(message, message, [])
+                batch.last = message
+                batch.payloads.append(payload)
+                if message.msg_type in MASS_REQUEST_TYPES:
+                    batch.mass_requests += 1
+        for partition, batch in staged.items():
+            self._publish(partition, batch, now)
+        if not self._owned.fix.has_inbound_gap:  # or older messages may wait behind these
+            self._gate.on_input_processed(MonotonicNs(now.monotonic - delay_ns))
         session.check_in_flight()
 
-    def _admit(self, message: ApplicationMessage, now: Instant) -> RoutedRequest | SessionReject:
+    def _admit(self, message: ApplicationMessage, delay_ns: int, now: Instant) -> RoutedRequest | SessionReject:
         fix, limits, mass_requests = self._owned.fix, self._application.limits, self.orders.mass_requests
-        fields, age = message.fields, None
-        if fields.get(Tag.POSS_DUP_FLAG) == b"Y":  # it may have waited in the client's engine during a stall
-            age = parse_timestamp(fields[Tag.SENDING_TIME]) - parse_timestamp(fields[Tag.ORIG_SENDING_TIME])
-        stalled = self._gate.closed_partitions(now.monotonic, age)
-        converter, entry = self._application.converter, self._session.entry
+        # A resend may have waited in the client's engine during a stall.
+        stalled = self._gate.closed_partitions(now.monotonic, find_resend_age(message))
+        delay = Delay(delay_ns, self._gate.limit_to_wait(delay_ns, now.monotonic))
+        converter, entry, echo_tags = self._application.converter, self._session.entry, self._echo_tags
         outcome, must_log_out = admit(
-            converter, entry, self._throttle, message, fix.requested_until, now.monotonic, stalled, self._echo_tags
+            converter, entry, self._throttle, message, fix.requested_until, now.monotonic, stalled, echo_tags, delay
         )
         if message.msg_type in MASS_REQUEST_TYPES and not isinstance(outcome, SessionReject):
             _, request = outcome
@@ -224,8 +263,12 @@ class OrderEntryHandler(SessionHandler):
             fix.logout(GatewayRejectReason.TOO_MANY_BREACHES.format(limits.throttle_breaches), now)
         return outcome
 
-    def _publish(self, partition: str, first: ApplicationMessage, payloads: list[bytes], now: Instant) -> None:
-        self._session.in_flight += len(payloads)
+    def _publish(self, partition: str, batch: _Staged, now: Instant) -> None:
+        session, first, payloads = self._session, batch.first, batch.payloads
+        session.in_flight += len(payloads)
+        last = batch.last.sequence_index, batch.last.msg_seq_num
+        cost = len(payloads) + batch.mass_requests * BULK_COST
+        session.on_published(partition, session.entry.participant, last, cost, now.monotonic)
         self._application.requests += len(payloads)
         writer = self.orders.writers[partition]
         writer.stage(payloads, LogTimeNs(self._dispatcher.stalls.receive_time(partition, now.wall)))
@@ -237,30 +280,16 @@ class OrderEntryHandler(SessionHandler):
     def on_input_delayed(self, since: MonotonicNs) -> None:
         self._gate.on_input_delayed(since)
 
-    def check_stalls(self, timeout_ms: int, election_ms: int, now: Instant) -> None:
-        """Announce partitions that have stalled or recovered, and disconnect the client if the connection is blocked.
-
-        A connection is blocked if its journal cannot be written, so that no News can be sent, or if it has reached
-        `in_flight_orders`, so that unread orders would appear new after the stall and trade. A connection that is still
-        being read has no unread orders, so it may wait `election_ms` for its journal.
-        """
+    def announce_stalls(self, now: Instant) -> None:
+        """Announce partitions that have stalled or recovered. Call this every STALL_CHECK_MS."""
         owned = self._owned
         if not owned.active or not owned.fix.established:
             return
+        self._session.check_in_flight()  # its limit is lower during some stalls
         if news := self._gate.check(owned.is_input_delayed, now.monotonic):
             for message in news:
                 owned.fix.send_transient(*message, now)
             owned.flush()
-        blocked_on = None
-        if self._session.is_waiting_for_responses:
-            blocked_on = "in_flight_orders", self._session.in_flight
-        elif owned.awaited_journal_position is not None:
-            blocked_on = "session journal", owned.awaited_journal_position
-        allowed_ms = 0 if owned.connection.is_paused else election_ms
-        has_timed_out = self._gate.check_blocked(blocked_on, timeout_ms, allowed_ms)
-        if has_timed_out and blocked_on is not None:
-            log.error("client disconnected because the venue is stalled", session=owned.name, blocked_on=blocked_on[0])
-            owned.connection.abort()
 
 
 def _hold(request: OrderStreamPayload, message: ApplicationMessage) -> HeldRequest:

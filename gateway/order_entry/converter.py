@@ -229,7 +229,7 @@ class RequestConverter:
     ) -> tuple[str, SingleRequest | PossDupRequest] | SessionReject:
         """Convert like `convert`, and also handle unsupported fields, failed admission and possible duplicates.
 
-        `reject_reason`, one of ADMISSION_REJECTS, has the matcher reject an order or replace. The record goes to the
+        `reject_reason`, the outcome of admission, has the matcher reject an order or replace. The record goes to the
         message's normal partition, so that a resend, which might pass admission, is recognized as already sequenced
         (architecture, sessions). A possible duplicate stays flagged, so that the matcher can report the original.
 

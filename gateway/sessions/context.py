@@ -6,14 +6,17 @@ from dataclasses import dataclass, field
 
 from ordinal.exchange.records.trading.entities import Session, find_token_name
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
+from ordinal.exchange.records.trading.user_feed import user_stream
 from ordinal.exchange.telemetry.status import ClientEvent
 from ordinal.gateway.fix.reject_reasons import Reason
 from ordinal.gateway.messages.rejects import GatewayRejectReason
 from ordinal.gateway.sessions.handler import ConnectionEnd
+from ordinal.gateway.sessions.order_latency import MessageKey
 from ordinal.gateway.sessions.owned_session import OwnedSession
-from ordinal.gateway.transport.allowance import QUEUED_COST, QUEUED_REQUESTS, REJECT_COST
+from ordinal.gateway.transport.allowance import REJECT_COST
 from ordinal.gateway.transport.fix_connection import FixConnection, PauseReason
-from ordinal.runtime.times import DeadlineNs, UtcSeconds
+from ordinal.gateway.transport.intake import Intake
+from ordinal.runtime.times import DeadlineNs, MonotonicNs, UtcSeconds
 
 
 @dataclass(slots=True, weakref_slot=True, eq=False)
@@ -21,7 +24,7 @@ class SessionContext:
     """A configured session, whether or not this gateway currently owns it.
 
     `password_hash`: the one that the operator set last. The member may have replaced it since.
-    `max_in_flight`: the limit `in_flight_orders`.
+    `intake`: the gateway's, or None if any number of requests may stay unanswered.
     `level`: how many committers must hold a report's cause, if that is above the venue's settle level.
     `pending`: the entry and level that replace the current ones when the client disconnects.
     `disabled`: whether the operator has disabled the session.
@@ -45,7 +48,7 @@ class SessionContext:
     entry: Session
     password_hash: str
     user_partition: str
-    max_in_flight: int
+    intake: Intake | None
     level: int | None = None
     pending: tuple[Session, int | None] | None = None
     disabled: bool = False
@@ -90,11 +93,6 @@ class SessionContext:
         """Whether this gateway has exchanged Logons with the client, and no Logout."""
         return self.owned is not None and self.owned.fix.established
 
-    @property
-    def is_waiting_for_responses(self) -> bool:
-        """Whether `check_in_flight` has paused reading."""
-        return self.connection is not None and self.connection.is_paused_for(PauseReason.IN_FLIGHT_ORDERS)
-
     def update(self, entry: Session, level: int | None) -> None:
         """Change the settings as soon as no client is connected."""
         if self.connection is None:
@@ -113,10 +111,11 @@ class SessionContext:
         if self.in_flight:
             self.in_flight -= 1
 
-    def charge_if_queued(self, requests: int) -> None:
-        """Charge the allowance for new requests that wait behind many others of this session."""
-        if self.in_flight > QUEUED_REQUESTS and self.connection is not None:
-            self.connection.charge(requests * QUEUED_COST)
+    def on_published(self, partition: str, participant: str, last: MessageKey, cost: int, now: MonotonicNs) -> None:
+        """Count requests for a participant, which end with `last`, as `cost` orders in the gateway's intake."""
+        if self.intake is not None:
+            key = self.entry.comp_id, *last
+            self.intake.on_published(partition, user_stream(partition, participant), key, cost, now)
 
     def on_reject(self, reason: RejectReason) -> None:
         """Count a reject by the matcher. A participant that ignores THROTTLED rejects is read more slowly."""
@@ -125,13 +124,13 @@ class SessionContext:
             self.connection.charge(REJECT_COST)
 
     def check_in_flight(self) -> None:
-        """Pause reading at `in_flight_orders` unanswered requests, to bound the queue of a lagging matcher."""
-        connection = self.connection
-        if connection is None:
+        """Pause reading at the limit of unanswered requests, and resume once half are answered."""
+        connection, intake = self.connection, self.intake
+        if connection is None or intake is None:
             return
-        if self.in_flight >= self.max_in_flight:
+        if self.in_flight >= intake.session_limit:
             connection.pause_reading(PauseReason.IN_FLIGHT_ORDERS)
-        elif connection.is_paused and self.in_flight * 2 <= self.max_in_flight:
+        elif connection.is_paused and self.in_flight * 2 <= intake.session_limit:
             connection.resume_reading(PauseReason.IN_FLIGHT_ORDERS)
 
     def log_out(self, reason: Reason, end: ConnectionEnd) -> None:

@@ -269,13 +269,15 @@ class OwnedSession:
     def on_data(self, data: bytes, now: Instant) -> None:
         """See ConnectionHandler."""
         fix = self.fix
+        if self.connection.held_since is not None:
+            self.handler.on_input_delayed(self.connection.held_since)
         self.store.processing_from = fix.progress.next_in
         self._handle_events(fix.receive(data, now), now)
         self.store.processing_from = None
         if fix.rejections and (rejects := fix.rejections.total() - self._charged_rejects):
             self._charged_rejects += rejects
             self.connection.charge(rejects * REJECT_COST)
-        if fix.has_inbound_gap or self.connection.has_held_input:
+        if fix.has_inbound_gap:
             self.handler.on_input_delayed(now.monotonic)
         if self.journals_acks:
             self._journal_ack()
@@ -290,8 +292,8 @@ class OwnedSession:
 
     def on_time(self, now: Instant) -> None:
         """See ConnectionHandler."""
-        if self.connection.is_paused and self.connection.writable.is_set():
-            self.fix.restart_inbound_timer(now)  # but not for a client that does not read, which may be gone
+        if self.connection.is_paused or self.connection.held_since is not None:
+            self.fix.on_input_held(self.connection.find_last_sign_of_life(now.monotonic), now)
         self.handler.on_time(now)
         self.fix.on_time(now)
         self.flush()
@@ -303,13 +305,8 @@ class OwnedSession:
 
     @property
     def is_input_delayed(self) -> bool:
-        """Whether input waits behind a sequence gap, for the allowance, or for the client to read its output."""
-        connection = self.connection
-        return (
-            self.fix.has_inbound_gap
-            or connection.has_held_input
-            or connection.is_paused_for(PauseReason.OUTBOUND_BYTES)
-        )
+        """Whether input waits behind a sequence gap, or is held by the connection."""
+        return self.fix.has_inbound_gap or self.connection.held_since is not None
 
     def _handle_events(self, events: list[Event], now: Instant) -> None:
         messages: list[ApplicationMessage] = []
@@ -483,9 +480,14 @@ class OwnedSession:
         return max(0, self._limits.outbound_bytes - self.store.held_bytes)
 
     @property
-    def awaited_journal_position(self) -> int | None:
-        """The journal's next position to be sequenced, or None if no output waits for the journal."""
-        return self.store.writer.appended if self.store.held_bytes else None
+    def is_awaiting_journal(self) -> bool:
+        """Whether any output waits for the journal."""
+        return self.store.held_bytes > 0
+
+    @property
+    def journalled_end(self) -> int:
+        """The end of the journal's sequenced records."""
+        return self.store.writer.appended
 
     def suspend(self) -> None:
         """Stop live delivery. Later reports become the session's backlog."""
@@ -510,7 +512,6 @@ class OwnedSession:
         log.warning("client reads too slowly", session=self.name, limit="outbound_bytes")
         self.suspend()
         self.connection.pause_reading(PauseReason.OUTBOUND_BYTES)
-        self.handler.on_input_delayed(instant().monotonic)
 
     async def drained(self) -> None:
         """Wait until the journal and the socket can accept more output."""

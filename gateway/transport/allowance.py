@@ -8,12 +8,6 @@ from ordinal.runtime.times import SECOND_NS, DeadlineNs, MonotonicNs
 REJECT_COST = 10
 """The number of messages that a reject by the gateway, or a THROTTLED reject, counts as."""
 
-QUEUED_COST, QUEUED_REQUESTS = 10, 100
-"""The number of messages that a request counts as if its session has more than QUEUED_REQUESTS unanswered ones.
-
-A fixed rate would overload a slow machine. With this, a member's flood gives way as soon as it builds a queue.
-"""
-
 BULK_COST = 100
 """The number of messages that a Logon, a mass request or a request for a resend or a replay counts as."""
 

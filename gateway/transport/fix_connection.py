@@ -1,4 +1,9 @@
-"""One accepted socket: its I/O, timer, tasks and flow control. A handler interprets the bytes."""
+"""One accepted socket: its I/O, timer, tasks and flow control. A handler interprets the bytes.
+
+Input that may not be processed yet is *held*: during a pause, and while it waits for a turn at the gateway's `Intake`.
+The socket is still read up to READ_AHEAD_BYTES. That shows when the peer falls silent or closes the connection, which
+would otherwise be noticed only after its whole queue had been processed.
+"""
 
 import asyncio
 import time
@@ -7,28 +12,36 @@ from contextlib import suppress
 from enum import IntEnum, auto
 from typing import Protocol, cast
 
+from ordinal.exchange.operating_system import count_unsent_bytes
 from ordinal.exchange.telemetry.log import logger
 from ordinal.gateway.clock import instant
 from ordinal.gateway.limits import GatewayLimits
 from ordinal.gateway.message_log.writer import ConnectionLog, MessageLog
 from ordinal.gateway.transport.allowance import BYTES_PER_MESSAGE, Allowance
+from ordinal.gateway.transport.intake import Intake
 from ordinal.gateway.transport.metered_socket import MeteredSocket
+from ordinal.gateway.transport.turns import Share
 from ordinal.runtime.reasons import kind_and_reason, location_of, reason_of
 from ordinal.runtime.tasks import spawn
-from ordinal.runtime.times import SECOND_NS, DeadlineNs, Instant
+from ordinal.runtime.times import SECOND_NS, DeadlineNs, Instant, MonotonicNs
 
 LINGER_S = 2.0
-"""How long a peer has to read the remaining output after the connection starts to close."""
+"""How long a peer has to read the remaining output after the connection starts to close.
+
+Also how long the held input of a peer that has closed the connection may still take.
+"""
+READ_AHEAD_BYTES = 262_144
+"""The held input at which the socket is no longer read. One read may add as much again."""
 _SUSPENDED_AFTER_NS = 500_000_000
 _READ_FIRST_NS = 5_000_000
 _ANONYMOUS_READ_COST = 400
 """The number of messages that a read before the Logon counts as. A client needs only one or two."""
-_HELD_INPUT_POLL_S = 0.005
 log = logger()
+_Callback = Callable[[], None]
 
 
 class PauseReason(IntEnum):  # a plain Enum is hashed in Python, and a saturated session is often paused
-    """Why a connection is not being read. Only the object that sets a reason asks for it or clears it."""
+    """Why a connection's input is not being processed. Only the object that sets a reason asks for it or clears it."""
 
     ALLOWANCE = auto()
     """The participant has used up its allowance."""
@@ -43,7 +56,7 @@ class PauseReason(IntEnum):  # a plain Enum is hashed in Python, and a saturated
     OUTBOUND_BYTES = auto()
     """The client does not read its output."""
     IN_FLIGHT_ORDERS = auto()
-    """The session has `in_flight_orders` unanswered requests."""
+    """The session has too many unanswered requests."""
     STATUS_REQUESTS = auto()
     """A drop-copy session's status requests are being published."""
 
@@ -77,6 +90,23 @@ class ConnectionOwner(Protocol):
         """Unregister a closed connection."""
 
 
+class _OutputProgress:
+    """Tracks when a peer last took any output. `written` counts the bytes that were passed to the transport."""
+
+    def __init__(self) -> None:
+        self.written = 0
+        self._taken = self._unsent = 0
+        self._taken_at = MonotonicNs(0)
+
+    def observe(self, unsent: int, now: MonotonicNs) -> MonotonicNs:
+        """Return `now`, or else the earliest observation since which output has waited and none was taken."""
+        taken = self.written - unsent
+        if not unsent or not self._unsent or taken > self._taken:
+            self._taken_at = now
+        self._taken, self._unsent = taken, unsent
+        return self._taken_at
+
+
 class FixConnection(asyncio.Protocol):
     """An accepted socket. Once it starts to close, it drops its handler and cancels its timer and tasks."""
 
@@ -90,7 +120,9 @@ class FixConnection(asyncio.Protocol):
         """The address with its port."""
         self.message_log: ConnectionLog | None = None
         self.is_paused = False
-        """Whether reading is paused, for any reason."""
+        """Whether processing is paused, for any reason."""
+        self.held_since: MonotonicNs | None = None
+        """Since when there has always been held input, or None if there is none."""
         self.writable = asyncio.Event()
         self.writable.set()
         self._pause_reasons: set[PauseReason] = set()
@@ -101,17 +133,32 @@ class FixConnection(asyncio.Protocol):
         self._session_name: str | None = None
         self._allowance = Allowance(limits.messages_per_s)
         """The participant's allowance or, until the connection is authenticated, its own."""
-        self._held_input = b""
-        """The rest of a read that exceeded the allowance. The socket is not read until it has been processed."""
-        self._on_closing: Callable[[], None] | None = None
+        self._held_input = bytearray()
+        self._intake: Intake | None = None
+        self._share: Share | None = None
+        self._is_continuing = False
+        """Whether a turn or a callback will process the held input."""
+        self._is_socket_paused = False
+        self._eof_timer: asyncio.TimerHandle | None = None
+        """Set while the end of the input waits behind held input."""
+        self._arrived_at = MonotonicNs(0)
+        self._output = _OutputProgress()
+        self._on_closing: _Callback | None = None
         self._tasks: list[asyncio.Task[None]] = []
         self._timer: asyncio.TimerHandle | None = None
         self._timer_due: DeadlineNs = 0
         self._linger_timer: asyncio.TimerHandle | None = None
 
-    def bind(self, session_name: str, allowance: Allowance, on_closing: Callable[[], None]) -> None:
-        """Mark the connection as authenticated. `on_closing` is called once, when it starts to close."""
+    def bind(
+        self, session_name: str, participant: str, allowance: Allowance, intake: Intake | None, on_closing: _Callback
+    ) -> None:
+        """Mark the connection as authenticated. `on_closing` is called once, when it starts to close.
+
+        Pass `intake` if its input can cause requests to a symbol partition.
+        """
         self._session_name, self._allowance, self._on_closing = session_name, allowance, on_closing
+        if intake is not None:
+            self._intake, self._share = intake, Share(intake.lane.find_peer(participant))
         self._owner.authenticated(self)
         if self.tls_socket is not None:
             self.tls_socket.stop_metering()
@@ -133,35 +180,54 @@ class FixConnection(asyncio.Protocol):
                 self.pause_reading(PauseReason.ALLOWANCE)  # until the linger timer aborts the connection
         if self.handler is None:
             return
-        self._held_input += data
-        if self.is_paused and self.is_paused_for(PauseReason.ALLOWANCE):
-            return  # TLS may deliver data that it has already decrypted although reading is paused
-        if self._process_slice() or self._held_input:
-            self.pause_reading(PauseReason.ALLOWANCE)
-            self.run(self._process_held_input())
+        now = instant()
+        self._arrived_at = now.monotonic
+        if self._held_input or self.is_paused or len(data) > BYTES_PER_MESSAGE or self._must_wait_for_turn():
+            self._held_input += data
+            self._process_held_input(now)
+        else:
+            self._process(data, now)
 
     def write(self, data: bytes) -> None:
         """Send bytes, unless the socket has closed."""
         if data and self.transport is not None:
             if self.message_log is not None:
                 self.message_log.add_output(data)
+            self._output.written += len(data)
             self.transport.write(data)
 
     # --- closing
 
     def eof_received(self) -> bool:
-        # TLS reports the end of input even while reading is paused, and then closes. The last messages may be cancels.
-        while self._held_input and not self._allowance.is_overdrawn(instant().monotonic):
-            self._process_slice()
+        if self.handler is not None and self._session_name is not None and (self._held_input or self.is_paused):
+            # The last messages may be cancels. The time is bounded, because cancel on disconnect waits for it.
+            self._eof_timer = self._eof_timer or self._loop.call_later(LINGER_S, self._handle_delayed_eof)
+        elif not self._handle_eof():
+            return False
+        return self.transport is not None and self.transport.can_write_eof()  # TLS ends both ways at once
+
+    def _handle_eof(self) -> bool:
+        """Return whether the handler still has output, after which it closes the connection."""
         # The transport closes itself once its output is sent. If the peer does not read it, the linger timer aborts.
         self._start_linger_timer()
-        if self.handler is not None and self.handler.on_eof():
-            return self.transport is not None and self.transport.can_write_eof()  # TLS ends both ways at once
+        if self.transport is not None and self.handler is not None and self.handler.on_eof():
+            return True
         self._detach("by peer")
         return False
 
+    def _handle_delayed_eof(self) -> None:
+        self._drop_held_input()
+        if self._handle_eof():
+            return
+        if self.transport is None:
+            self._owner.disconnected(self)
+        else:
+            self.transport.close()
+
     def connection_lost(self, error: Exception | None) -> None:
         self.transport = self.tls_socket = None
+        if self._eof_timer is not None and error is None:
+            return  # TLS has closed the socket at the end of its input
         self._detach("by peer" if error is None else reason_of(error))
         if self._linger_timer is not None:
             self._linger_timer.cancel()
@@ -170,14 +236,15 @@ class FixConnection(asyncio.Protocol):
     def close(self, reason: str) -> None:
         """Half-close the socket and discard further input, so that the final messages reach the peer."""
         transport = self.transport
+        if self._eof_timer is not None and (transport is None or transport.is_closing()):
+            self.abort()
         if transport is None or transport.is_closing() or self.handler is None:
             return
         self._detach(reason)
         self._start_linger_timer()
-        if self.is_paused:
-            self._pause_reasons.clear()
-            self.is_paused = False
-            transport.resume_reading()
+        self._pause_reasons.clear()
+        self.is_paused = False
+        self._pause_or_resume_socket()
         if self.tls_socket is not None:
             self.tls_socket.linger()
             return
@@ -194,6 +261,8 @@ class FixConnection(asyncio.Protocol):
             self.transport.abort()
         elif self.tls_socket is not None:
             self.tls_socket.abort()
+        else:
+            self._owner.disconnected(self)
 
     def failed(self, error: BaseException) -> None:
         """Log an internal error and abort this connection only."""
@@ -210,8 +279,19 @@ class FixConnection(asyncio.Protocol):
         if self.transport is not None and self._linger_timer is None:
             self._linger_timer = self._loop.call_later(LINGER_S, self.transport.abort)
 
+    def _drop_held_input(self) -> None:
+        """Process no further input. The next Logon of the session requests what is dropped."""
+        self._held_input.clear()
+        self.held_since = None
+        if self._share is not None:
+            self._share.close()
+        if self._eof_timer is not None:
+            self._eof_timer.cancel()
+            self._eof_timer = None
+
     def _detach(self, reason: str) -> None:
-        self.handler, self._held_input = None, b""
+        self.handler = None
+        self._drop_held_input()
         self.stop_timer()
         for task in self._tasks:
             task.cancel()
@@ -225,10 +305,18 @@ class FixConnection(asyncio.Protocol):
 
     # --- flow control
 
-    @property
-    def has_held_input(self) -> bool:
-        """Whether input that has been read from the socket is waiting for the allowance."""
-        return bool(self._held_input)
+    def find_last_sign_of_life(self, now: MonotonicNs) -> MonotonicNs:
+        """Return when the peer last showed that it is alive, for a connection whose input is not being processed.
+
+        That is when input last arrived, or now if the socket is not being read. But a socket can go on delivering the
+        queue of a peer that has died, so the peer must also take our output.
+        """
+        if self.transport is None:
+            return self._arrived_at
+        unsent = self.transport.get_write_buffer_size()
+        if (connected := self.transport.get_extra_info("socket")) is not None:
+            unsent += count_unsent_bytes(connected)
+        return min(now if self._is_socket_paused else self._arrived_at, self._output.observe(unsent, now))
 
     def charge(self, messages: int) -> None:
         """Charge the participant's allowance for work that is worth this many messages."""
@@ -239,12 +327,45 @@ class FixConnection(asyncio.Protocol):
         if wait_ns := self._allowance.wait_ns(instant().monotonic):
             await asyncio.sleep(wait_ns / SECOND_NS)
 
-    def _process_slice(self) -> bool:
-        """Process the start of the held input. Return whether the connection must then wait for the allowance."""
-        now, data, self._held_input = instant(), self._held_input, b""
-        if len(data) > BYTES_PER_MESSAGE:  # the smallest slice
-            size = self._allowance.slice_bytes(now.monotonic)
-            data, self._held_input = data[:size], data[size:]
+    def _must_wait_for_turn(self) -> bool:
+        intake = self._intake
+        return intake is not None and (intake.is_full or bool(intake.lane.waiting))
+
+    def _process_held_input(self, now: Instant) -> None:
+        """Process as much held input as is allowed now, and arrange for the rest."""
+        while self._held_input and not (self.is_paused or self._is_continuing):
+            if self._share is not None and self._must_wait_for_turn():
+                self._is_continuing = True
+                self._share.run_in_turn(self._use_turn)
+            else:
+                self._process_slice(now)
+        if self._held_input and self.held_since is None:
+            self.held_since = now.monotonic
+        self._pause_or_resume_socket()
+        if self._eof_timer is not None and not (self._held_input or self.is_paused):
+            self._handle_delayed_eof()
+
+    def _use_turn(self) -> None:
+        self._loop.call_soon(self._continue)
+        if self._held_input and not self.is_paused:
+            self._process_slice(instant())
+
+    def _continue(self) -> None:
+        self._is_continuing = False
+        if self.handler is not None:
+            self._process_held_input(instant())
+
+    def _process_slice(self, now: Instant) -> None:
+        size = self._allowance.slice_bytes(now.monotonic)
+        if self._intake is not None and self._intake.slice_bytes < size:
+            size = self._intake.slice_bytes
+        data = bytes(self._held_input[:size])
+        del self._held_input[:size]
+        self._process(data, now)
+        if not self._held_input:
+            self.held_since = None
+
+    def _process(self, data: bytes, now: Instant) -> None:
         self._allowance.charge_input(data, now.monotonic)
         try:
             if self.message_log is not None:
@@ -253,15 +374,12 @@ class FixConnection(asyncio.Protocol):
                 self.handler.on_data(data, now)
         except Exception as error:
             self.failed(error)
-        return self.handler is not None and self._allowance.wait_ns(now.monotonic) > 0
+        if self.handler is not None and self._allowance.wait_ns(now.monotonic):
+            self.pause_reading(PauseReason.ALLOWANCE)
+            self.run(self._resume_with_allowance())
 
-    async def _process_held_input(self) -> None:
+    async def _resume_with_allowance(self) -> None:
         await self.wait_for_allowance()
-        while self._held_input:
-            if len(self._pause_reasons) > 1:  # held input is subject to the same flow control as the socket
-                await asyncio.sleep(_HELD_INPUT_POLL_S)
-            elif self._process_slice():
-                await self.wait_for_allowance()
         self.resume_reading(PauseReason.ALLOWANCE)
 
     def is_paused_for(self, reason: PauseReason) -> bool:
@@ -269,19 +387,34 @@ class FixConnection(asyncio.Protocol):
         return reason in self._pause_reasons
 
     def pause_reading(self, reason: PauseReason) -> None:
-        """Stop reading the socket until `resume_reading` is called with the same reason."""
-        if not self.is_paused and self.transport is not None and not self.transport.is_closing():
-            self.transport.pause_reading()
+        """Process no input until `resume_reading` is called with the same reason."""
         self._pause_reasons.add(reason)
         self.is_paused = True
+        self._pause_or_resume_socket()
 
     def resume_reading(self, reason: PauseReason) -> None:
-        """Clear one pause reason, and resume reading if none remains."""
+        """Clear one pause reason. If none remains, processing resumes in the loop's next iteration."""
         if reason not in self._pause_reasons:
             return
         self._pause_reasons.remove(reason)
         self.is_paused = bool(self._pause_reasons)
-        if not self.is_paused and self.transport is not None and not self.transport.is_closing():
+        self._pause_or_resume_socket()
+        if not (self.is_paused or self._is_continuing) and (self._held_input or self._eof_timer is not None):
+            self._is_continuing = True
+            self._loop.call_soon(self._continue)
+
+    def _pause_or_resume_socket(self) -> None:
+        """Read ahead only for a client that has logged on."""
+        must_pause = len(self._held_input) >= READ_AHEAD_BYTES or (
+            self.is_paused and (self._session_name is None or PauseReason.CREDENTIALS in self._pause_reasons)
+        )
+        if must_pause == self._is_socket_paused or self.transport is None or self.transport.is_closing():
+            return
+        self._is_socket_paused = must_pause
+        if must_pause:
+            self.transport.pause_reading()
+        else:
+            self._arrived_at = instant().monotonic  # the peer's silence counts from here
             self.transport.resume_reading()
 
     def pause_writing(self) -> None:

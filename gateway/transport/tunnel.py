@@ -122,6 +122,9 @@ class Tunnel(asyncio.Transport):
     def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None:
         self._high_water = high or TUNNEL_CHUNK_BYTES
 
+    def get_write_buffer_size(self) -> int:
+        return len(self._output)
+
     def _start_sending(self) -> None:
         if self._peer and not self._is_sending:
             self._is_sending = True

@@ -125,9 +125,13 @@ class Peer(_Entrant):
 
 
 class Lane:
-    """The anonymous peers of one port or, without a port, those of a Unix socket or all that have a token."""
+    """The anonymous peers of one port or, without a port, a group of authenticated ones or those of a Unix socket.
 
-    def __init__(self, turns: "Turns", port: int | None) -> None:
+    `find_pause_ns` returns how long the lane must pause for a reason of its owner, or 0.
+    """
+
+    def __init__(self, turns: "Turns", port: int | None, find_pause_ns: Callable[[], int] | None = None) -> None:
+        self._find_pause_ns = find_pause_ns
         self.turns = turns
         self.port = port
         self.waiting: _CpuQueue[Peer] = _CpuQueue()
@@ -143,8 +147,9 @@ class Lane:
         return peer
 
     def wait_ns(self) -> int:
-        """Return how long the lane must pause because it has used up its share, or 0."""
-        return self.allowance.wait_ns(MonotonicNs(time.monotonic_ns()))
+        """Return how long the lane must pause because it has used up its share, or for its owner, or 0."""
+        wait_ns = self.allowance.wait_ns(MonotonicNs(time.monotonic_ns()))
+        return wait_ns if self._find_pause_ns is None else max(wait_ns, self._find_pause_ns())
 
 
 class Turns:
@@ -172,7 +177,7 @@ class Turns:
         if lane.waiting or self._left_ns <= 0 or lane.wait_ns():
             return False
         self._left_ns -= _MIN_TURN_NS
-        self._request_round()
+        self.request_round()
         return True
 
     def may_start(self, lane: Lane) -> bool:
@@ -195,7 +200,7 @@ class Turns:
             peer.lane.waiting.add(peer)
             if peer.lane not in self._lanes:
                 self._lanes.append(peer.lane)
-                self._request_round()
+                self.request_round()
 
     def charge(self, peer: Peer, cpu_ns: int, held_ns: int, now: MonotonicNs, is_start: bool) -> None:
         """Count work for a peer: its CPU time, which decides who goes first, and the time for which it held the loop.
@@ -207,7 +212,7 @@ class Turns:
         self._charged_in_round_ns += cpu_ns
         if is_start:
             self._left_to_start_ns -= cpu_ns
-            self._request_round()
+            self.request_round()
         if now >= self._second_ends_ns:
             self._end_second(now)
         self._used_in_second[peer.name, lane.port] += held_ns
@@ -216,7 +221,8 @@ class Turns:
         """Take the time that a turn has used from the round."""
         self._left_ns -= max(cost_ns - _MIN_TURN_NS, 0)
 
-    def _request_round(self) -> None:
+    def request_round(self) -> None:
+        """Give out turns in the loop's next iteration, for example because the pause of a lane has ended early."""
         if not self._has_next_round:
             self._has_next_round = True
             self._round_began_ns, self._charged_in_round_ns = time.thread_time_ns(), 0
@@ -254,7 +260,7 @@ class Turns:
         if self._wake_up is not None:
             self._wake_up.cancel()
         wait_ns = min(lane.wait_ns() for lane in paused) if paused else None
-        self._wake_up = None if wait_ns is None else loop.call_later(wait_ns / SECOND_NS + 0.001, self._request_round)
+        self._wake_up = None if wait_ns is None else loop.call_later(wait_ns / SECOND_NS + 0.001, self.request_round)
 
     def _serve(self, lane: Lane) -> None:
         peer = lane.waiting.pop()

@@ -32,7 +32,7 @@ class CombinedApplication:
         return self._orders.validate_logon(session, now)
 
     async def open_session(self, session: SessionContext, owned: OwnedSession) -> SessionHandler:
-        session.max_in_flight = 10**9  # a rule may leave any number of requests without a response
+        session.intake = None  # a rule may leave any number of requests without a response
         orders = await self._orders.open_session(session, owned)
         return _CombinedHandler(orders, await self._market_data.open_session(session, owned))
 

@@ -278,6 +278,7 @@ def test_silent_disconnect_counts_its_code(data: bytes, seconds: int, reject_tex
     venue = small_venue()
     venue.feed(data)
     if seconds:
+        venue.on_time(seconds // 2)
         venue.on_time(seconds)
     assert not [frame for frame in venue.take() if "|35=5|" in frame]
     assert (venue.session.close_reason, dict(venue.session.rejections)) == (reject_text, {code_of(reject_text): 1})

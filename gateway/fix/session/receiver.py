@@ -2,7 +2,7 @@
 
 import re
 
-from ordinal.gateway.fix.codec.fields import Fields, FieldViolation, encode_fields, parse_seq_num
+from ordinal.gateway.fix.codec.fields import Fields, FieldViolation, encode_fields, parse_seq_num, parse_timestamp
 from ordinal.gateway.fix.codec.framing import Framing
 from ordinal.gateway.fix.codec.layouts import Layouts
 from ordinal.gateway.fix.codec.messages import ApplicationMessage, SlowPathRequest
@@ -29,6 +29,7 @@ from ordinal.gateway.fix.session.events import (
 )
 from ordinal.gateway.fix.session.handshake import Handshake
 from ordinal.gateway.fix.session.inbound_gap import InboundMessage
+from ordinal.gateway.fix.session.peer_clock import PeerClock
 from ordinal.gateway.fix.session.settings import SessionSettings
 from ordinal.gateway.fix.session.state import ProtocolState, SessionPhase
 from ordinal.gateway.fix.session.validator import (
@@ -63,6 +64,7 @@ class MessageReceiver:
         writer: MessageWriter,
         validator: MessageValidator,
         handshake: Handshake,
+        clock: PeerClock,
     ) -> None:
         self.framing: Framing | None = None
         self.requested_until = 0
@@ -72,6 +74,7 @@ class MessageReceiver:
         self._writer = writer
         self._validator = validator
         self._handshake = handshake
+        self._clock = clock
         fixed = {Tag.TARGET_COMP_ID: settings.sender_comp_id}
         self._layouts = Layouts(settings.dictionary, fixed, settings.policy.value_dependent_tags)
         self._garbled_before = 0
@@ -337,7 +340,10 @@ class MessageReceiver:
         if msg_type not in ADMIN_MSG_TYPES:
             self._deliver(msg_seq_num, fields)
         elif msg_type == HEARTBEAT:
-            state.acks.on_heartbeat(fields.get(Tag.TEST_REQ_ID, b""), state.last_application)
+            test_req_id = fields.get(Tag.TEST_REQ_ID, b"")
+            state.acks.on_heartbeat(test_req_id, state.last_application)
+            self._clock.on_heartbeat(test_req_id, parse_timestamp(fields[Tag.SENDING_TIME]))
+            self.measure_delay(fields[Tag.SENDING_TIME], now)  # so that a step is corrected before the next order
         elif msg_type == TEST_REQUEST:
             self._writer.send(HEARTBEAT, encode_fields((Tag.TEST_REQ_ID, fields[Tag.TEST_REQ_ID])), now)
         elif msg_type == RESEND_REQUEST:
@@ -353,6 +359,13 @@ class MessageReceiver:
             state.events.append(RejectReceived(msg_seq_num, fields))
         elif msg_type == LOGON:
             self._reject(msg_seq_num, FieldViolation(SessionRejectReason.LOGON_IN_SESSION, b"", "", fields), now)
+
+    def measure_delay(self, sending_time: bytes, now: Instant) -> int:
+        """See Session."""
+        delay_ns = self._clock.measure_delay(parse_timestamp(sending_time), now)
+        if delay_ns and self._state.is_established:
+            self._clock.ask_if_late(delay_ns, now)
+        return delay_ns
 
     def _deliver(self, msg_seq_num: int, fields: Fields) -> ApplicationMessage:
         message = self._settings.policy.create_message(

@@ -20,7 +20,7 @@ The driver stores the entries from `drain_sent` and uses them to serve the peer'
 
 from collections.abc import Sequence
 
-from ordinal.gateway.fix.codec.fields import Fields, FieldViolation, encode_fields
+from ordinal.gateway.fix.codec.fields import Fields, FieldViolation, encode_fields, parse_timestamp
 from ordinal.gateway.fix.codec.framing import Framing
 from ordinal.gateway.fix.codec.messages import Message
 from ordinal.gateway.fix.dictionary.tags import HEARTBEAT, TEST_REQUEST, Tag
@@ -28,6 +28,7 @@ from ordinal.gateway.fix.reject_reasons import Reason, SessionRejectReason
 from ordinal.gateway.fix.session.events import Event, LogonReceived, MessageRejected, ResendRange
 from ordinal.gateway.fix.session.handshake import Handshake, UnidentifiedConnection
 from ordinal.gateway.fix.session.inbound_gap import InboundMessage
+from ordinal.gateway.fix.session.peer_clock import PeerClock
 from ordinal.gateway.fix.session.receiver import MessageReceiver
 from ordinal.gateway.fix.session.sent_messages import AdministrativeSent, ReportsSent, SentEntry, StoredMessageSent
 from ordinal.gateway.fix.session.settings import Limits, SessionSettings
@@ -50,6 +51,7 @@ class HeartbeatTimer:
         self._state = state
         self._writer = writer
         self._test_request_at = MonotonicNs(-1)
+        """When the first TestRequest since `last_received` was sent, if it is later than that."""
         self._probe_deadline: DeadlineNs = 0
         """The deadline for the reply to a probe; 0 if no probe is outstanding."""
 
@@ -63,7 +65,7 @@ class HeartbeatTimer:
         state = self._state
         # This runs after every read and write, and a comparison costs a fraction of min().
         if self._test_request_at > state.last_received:
-            deadline = state.last_received + 2 * state.heart_bt_int * _GRACE_NS
+            deadline = self._find_reply_deadline()
         else:
             silent_at = state.last_received + state.heart_bt_int * _GRACE_NS
             heartbeat_at = state.last_sent + state.heart_bt_int * SECOND_NS
@@ -72,6 +74,11 @@ class HeartbeatTimer:
             deadline = state.acks.request_at
         return self._probe_deadline if 0 < self._probe_deadline < deadline else deadline
 
+    def _find_reply_deadline(self) -> DeadlineNs:
+        """Return when a silent peer is given up. It has time to answer even if we were late in asking."""
+        grace_ns = self._state.heart_bt_int * _GRACE_NS
+        return max(self._state.last_received + grace_ns, self._test_request_at) + grace_ns
+
     def check_peer(self, now: Instant) -> Reason | None:
         """Return the reason to disconnect if the peer has been silent for too long."""
         state = self._state
@@ -79,7 +86,7 @@ class HeartbeatTimer:
             self._probe_deadline = 0
         if state.resends.active and state.acks.request_at:
             state.schedule_ack_request(now)  # the peer cannot acknowledge until the resend completes
-        if now.monotonic - state.last_received >= 2 * state.heart_bt_int * _GRACE_NS:
+        if self._test_request_at > state.last_received and now.monotonic >= self._find_reply_deadline():
             return SessionRejectReason.PEER_SILENT.format(state.heart_bt_int)
         if 0 < self._probe_deadline <= now.monotonic:
             return SessionRejectReason.PROBE_UNANSWERED.format(PROBE_TIMEOUT_S)
@@ -104,7 +111,8 @@ class HeartbeatTimer:
 
     def _send_test_request(self, now: Instant) -> None:
         """Send a TestRequest. The reply also acknowledges any unacknowledged messages."""
-        self._test_request_at = now.monotonic
+        if self._test_request_at <= self._state.last_received:
+            self._test_request_at = now.monotonic
         test_req_id = self._state.acks.start_request(self._state.next_out)
         body = encode_fields((Tag.TEST_REQ_ID, test_req_id if self._state.has_unacked_messages else b"TEST"))
         self._writer.send(TEST_REQUEST, body, now)
@@ -121,14 +129,17 @@ class Session:
     def __init__(self, settings: SessionSettings, numbers: SequenceState = SequenceState()) -> None:  # noqa: B008
         self.settings = settings
         # No part refers back to the session, so it is freed without the garbage collector.
-        validator = MessageValidator(settings)
         self._state = state = ProtocolState(settings, numbers)
         self.progress: SessionProgress = state
         """The values that a driver reads for every message, without the cost of a property call."""
         self._writer = writer = MessageWriter(settings, state)
+        self._clock = PeerClock(writer)
+        if not settings.allow_late_messages:
+            self.check_clock_above(settings.limits.sending_time_skew_s * SECOND_NS // 2)
+        validator = MessageValidator(settings, self._clock)
         self._heartbeats = HeartbeatTimer(settings.limits, state, writer)
         self._handshake = Handshake(settings, state, writer, validator)
-        self._receiver = MessageReceiver(settings, state, writer, validator, self._handshake)
+        self._receiver = MessageReceiver(settings, state, writer, validator, self._handshake, self._clock)
         self.rejections = state.rejections
         """Counts of rejects and disconnects by code. The driver counts rejected Logons."""
 
@@ -233,6 +244,7 @@ class Session:
         Raises IllegalTriggerError if the session is already connected.
         """
         self._attach(connection.framing, now)
+        self._clock.measure_delay(parse_timestamp(logon.fields[Tag.SENDING_TIME]), now)
         frame = connection.framing.last_frame if self.settings.report_messages else b""
         self._handshake.on_first_logon(InboundMessage(logon.fields, frame=frame), connection.next_deadline)
 
@@ -287,6 +299,7 @@ class Session:
         self._state.on_connected()
         self._receiver.on_connected(framing)
         self._heartbeats.on_connected(now)
+        self._clock.on_connected(now)
 
     def logout(self, reason: Reason | None, now: Instant, acknowledge: bool = False) -> None:
         """Send a Logout. `close_expected` is set when the reply arrives or times out.
@@ -421,6 +434,23 @@ class Session:
         """Set the time of the next TestRequest that asks for an acknowledgement."""
         self._state.acks.request_at = deadline
 
-    def restart_inbound_timer(self, now: Instant) -> None:
-        """Restart the inbound heartbeat timer. Call this while the driver has paused reading from the peer."""
-        self._state.last_received = now.monotonic
+    def on_input_held(self, alive_at: MonotonicNs, now: Instant) -> None:
+        """Note that the driver holds back input, and when it last had a sign that the peer is alive.
+
+        Call this before `on_time`. The messages of a queue show only that the peer was alive when it sent them, and a
+        resend that we have requested may be waiting in that queue.
+        """
+        state = self._state
+        state.last_received = alive_at
+        if state.gap.request_seq_num:
+            state.gap.progress_at = now.monotonic
+
+    # The peer's clock.
+
+    def measure_delay(self, sending_time: bytes, now: Instant) -> int:
+        """Return the nanoseconds for which a message with a valid SendingTime(52) has waited. See PeerClock."""
+        return self._receiver.measure_delay(sending_time, now)
+
+    def check_clock_above(self, delay_ns: int) -> None:
+        """Have the peer asked for its time whenever a message seems to be delayed by more than this."""
+        self._clock.ask_above_ns = min(delay_ns, self._clock.ask_above_ns or delay_ns)

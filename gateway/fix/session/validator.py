@@ -15,8 +15,9 @@ from ordinal.gateway.fix.dictionary.tags import (
 )
 from ordinal.gateway.fix.reject_reasons import SessionRejectReason
 from ordinal.gateway.fix.session.inbound_gap import InboundMessage
+from ordinal.gateway.fix.session.peer_clock import PeerClock
 from ordinal.gateway.fix.session.settings import SessionSettings
-from ordinal.runtime.times import SECOND_NS, Instant
+from ordinal.runtime.times import SECOND_NS, Instant, UtcNs
 
 _RESEND_TAGS: Final = frozenset((Tag.POSS_DUP_FLAG, Tag.POSS_RESEND, Tag.ORIG_SENDING_TIME))
 """Header tags that are accepted anywhere, because some engines, such as asyncfix, append them on a resend."""
@@ -31,8 +32,9 @@ _PROTOCOL_TAGS: Final = {
 class MessageValidator:
     """The checks of one session. Each `validate` method returns the first violation, or None."""
 
-    def __init__(self, settings: SessionSettings) -> None:
+    def __init__(self, settings: SessionSettings, clock: PeerClock | None = None) -> None:
         self._settings = settings
+        self._clock = clock
         self._dictionary = settings.dictionary
         self._max_skew_ns = settings.limits.sending_time_skew_s * SECOND_NS
 
@@ -67,10 +69,14 @@ class MessageValidator:
 
         Only whole seconds are compared, so values within a second of the limit are left to the slow path.
         """
-        age = whole_seconds(sending_time) * SECOND_NS - now.wall
-        return abs(age) <= self._max_skew_ns - SECOND_NS and (
-            timestamp == sending_time or whole_seconds(timestamp) >= 0
-        )
+        sent = whole_seconds(sending_time) * SECOND_NS
+        is_accurate = abs(sent - now.wall) <= self._max_skew_ns - SECOND_NS or self._is_only_delayed(sent, now)
+        return is_accurate and (timestamp == sending_time or whole_seconds(timestamp) >= 0)
+
+    def _is_only_delayed(self, sending_time: UtcNs, now: Instant) -> bool:
+        """Whether a message has waited. The limit is for the peer's clock, and the wait may be our own doing."""
+        is_past = 0 <= sending_time < now.wall - SECOND_NS
+        return is_past and self._clock is not None and self._clock.is_only_delayed(sending_time, self._max_skew_ns, now)
 
     def validate_origin(self, fields: Fields, now: Instant) -> FieldViolation | None:
         """Check the CompIDs and the accuracy of SendingTime. A violation ends the session (FIX 4.4 vol. 2)."""
@@ -79,7 +85,7 @@ class MessageValidator:
             return FieldViolation(SessionRejectReason.COMP_ID_PROBLEM, b"", "", fields)
         sending_time = parse_timestamp(fields.get(Tag.SENDING_TIME, b""))
         is_late = 0 <= sending_time < now.wall - self._max_skew_ns and not self._settings.allow_late_messages
-        if is_late or sending_time > now.wall + self._max_skew_ns:
+        if (is_late and not self._is_only_delayed(sending_time, now)) or sending_time > now.wall + self._max_skew_ns:
             return FieldViolation(SessionRejectReason.SENDING_TIME_ACCURACY, b"", "", fields)
         return None
 

@@ -56,6 +56,7 @@ from ordinal.gateway.messages.value_texts import UTC_DATES, TradeDates
 from ordinal.gateway.sessions.context import SessionContext
 from ordinal.gateway.sessions.delivery.stall_detector import StallDetector
 from ordinal.gateway.sessions.order_latency import MessageKey
+from ordinal.gateway.transport.intake import Intake, RequestKey
 from ordinal.runtime.times import Instant, MonotonicNs, UtcNs
 
 Records = Sequence[UserFeedPayload]
@@ -150,6 +151,7 @@ class ReportDispatcher:
         client: StreamClient,
         feed_names: list[str],
         stalls: StallDetector,
+        intake: Intake,
         limits: GatewayLimits,
         dates: TradeDates = UTC_DATES,
     ) -> None:
@@ -160,6 +162,7 @@ class ReportDispatcher:
         self.client = client
         self.last_ticks: dict[str, UtcNs] = {}
         """By symbol partition: the time of the last feed heartbeat received."""
+        self._intake = intake
         self._now: Instant | None = None
         """The arrival time of the current batch of blocks, used as the sending time of all its reports."""
         self._next_update: asyncio.Future[None] | None = None
@@ -212,9 +215,12 @@ class ReportDispatcher:
         if not live and not drop_copies:
             if payloads and feed.is_heartbeat_stream:
                 self._on_heartbeat(feed, payloads[-1], run.sequencing_time)
+            else:
+                self._finish_requests(feed, map(decode_user_feed, reversed(payloads)))
             return
         now = self._now = self._now or instant()
         records = list(map(decode_user_feed, payloads))
+        self._finish_requests(feed, reversed(records))
         reports: list[Message | None] = [None] * len(records)
         if live:
             for name, output in render_reports(feed, records, expected, live, reports):
@@ -230,6 +236,15 @@ class ReportDispatcher:
                 send_copies(feed, expected, records, reports, now)
                 self._touched_drop_copies[session] = True
         self._unflushed_records += len(records)
+
+    def _finish_requests(self, feed: Feed, newest_first: Iterable[UserFeedPayload]) -> None:
+        """Tell the intake of the latest answer that it awaits, whether or not its session can be sent it now."""
+        if awaited := self._intake.awaited.get(feed.name):
+            for record in newest_first:
+                if (request := _find_request(record)) in awaited:
+                    now = self._now = self._now or instant()
+                    self._intake.on_answered(feed.symbol_partition_name, awaited[request], now.monotonic)
+                    return
 
     def _skip_received(self, run: ReadRun, expected: int) -> Sequence[bytes]:
         """Return the payloads from stream position `expected`. A new epoch repeats some that were received before."""
@@ -377,6 +392,18 @@ def recipients(record: UserFeedPayload) -> tuple[tuple[str, int | None], ...]:
     if isinstance(record, Response):
         return ((record.session, record.sequence_index),)
     return ((record.session, None),) if isinstance(record, Report) else ()
+
+
+def _find_request(record: UserFeedPayload) -> RequestKey | None:
+    """Return the request that a record answers, if any."""
+    if type(record) is Fill:
+        return None
+    if type(record) is OrderCanceled or type(record) is OrderReplaced:
+        requester = record.requester
+        return None if requester is None else (requester.session, requester.sequence_index, requester.msg_seq_num)
+    if type(record) is OrderAccepted or type(record) is OrderStatus or isinstance(record, Response):
+        return record.session, record.sequence_index, record.msg_seq_num
+    return None
 
 
 def render_reports(

@@ -221,12 +221,14 @@ class LogonHandler:
         except ClaimRejectedError:
             self._reject_duplicate(session)
             return
+        self._restart_timer()  # each step has its own time, because a busy venue is slow in all of them
         owned.watch_ownership(self._on_ownership_lost)
         reason = _validate_version(session.entry, owned.journal.state, logon)
         reason = reason or owned.fix.validate_logon(logon, instant())
         if not reason:  # a rejected Logon must have no effects, such as cancel on disconnect
             await self._change_password(session, logon)
             await owned.handler.prepare_logon(logon)
+            self._restart_timer()
         now = instant()
         owned.fix.connect(self._unidentified, logon, now)
         if reason:

@@ -20,6 +20,7 @@ from ordinal.gateway.sessions.journal import LOSS_NOTICE, Resets
 from ordinal.gateway.sessions.owned_session import OwnedSession
 from ordinal.gateway.transport.allowance import Allowance
 from ordinal.gateway.transport.fix_connection import FixConnection
+from ordinal.gateway.transport.intake import Intake
 from ordinal.runtime.tasks import log_failure, spawn
 from ordinal.runtime.times import SECOND_NS, Instant
 
@@ -46,6 +47,7 @@ class SessionRegistry:
     """The sessions that may log on to `application`, by SenderCompID.
 
     `resets_of` returns a session's latest resets, and `list_losses` every accepted loss with its symbol partition.
+    `intake` is None for a port whose input causes no requests to a symbol partition.
     """
 
     def __init__(
@@ -55,12 +57,14 @@ class SessionRegistry:
         resets_of: Callable[[Session], Resets],
         list_losses: Callable[[], list[tuple[str, RecordsLost]]],
         messages_per_s: int,
+        intake: Intake | None,
     ) -> None:
         self.application = application
         self.sessions: dict[str, SessionContext] = {}
         self.events: Counter[ClientEvent] = Counter()
         """The events of all sessions, including removed ones."""
         self._acquirer = acquirer
+        self._intake = intake
         self._resets_of = resets_of
         self._list_losses = list_losses
         self._allowances: defaultdict[str, Allowance] = defaultdict(partial(Allowance, messages_per_s))
@@ -122,7 +126,8 @@ class SessionRegistry:
             session.classifying.cancel()
             session.classifying = None
         session.connection = connection
-        connection.bind(session.name, self._allowances[session.entry.participant], detach)
+        participant = session.entry.participant
+        connection.bind(session.name, participant, self._allowances[participant], self._intake, detach)
 
     def release(self, session: SessionContext) -> None:
         """Start releasing the session, if this gateway owns it."""

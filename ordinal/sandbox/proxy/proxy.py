@@ -567,9 +567,7 @@ class Relay:
             async with asyncio.timeout_at(deadline):
                 await self._proxy.driver.wait_until_idle(self.session)
                 while quiet_polls < 2 and session and (owned := session.owned) and not owned.is_input_delayed:
-                    is_answered = (
-                        owned.fix.next_in > self.client.last_seq_num and owned.awaited_journal_position is None
-                    )
+                    is_answered = owned.fix.next_in > self.client.last_seq_num and not owned.is_awaiting_journal
                     quiet_polls = quiet_polls + 1 if is_answered and not _has_input(self._venue) else 0
                     await asyncio.sleep(_POLL_S)
         self.client.on_settled()

@@ -1,6 +1,6 @@
 """The effect of a stall on one connection."""
 
-from ordinal.gateway.order_entry.admission import StallGate
+from ordinal.gateway.order_entry.admission import CutOffDetector, StallGate
 from tests.gateway.sessions.delivery.detector import MS, make_detector
 
 
@@ -24,17 +24,23 @@ def test_gate_stays_closed_for_input_that_waited_during_the_stall() -> None:
     assert gate.closed_partitions(4_750 * MS, age_ns=501 * MS) == ["sym-1"]
 
 
-def test_blocked_connection_times_out_without_progress_and_sooner_during_a_stall() -> None:
-    gate = StallGate(make_detector())
-    gate.check(False, 0)
-    assert [gate.check_blocked(("journal", end), 750) for end in (1, 1, 2, 2, 2, 2)] == [False] * 5 + [True]
-    gate.check(False, 4_000 * MS)
-    assert [gate.check_blocked(None, 750) for _ in range(3)] == [False] * 3
-    assert [gate.check_blocked(("journal", 3), 750) for _ in range(3)] == [False, False, True]
+def test_gate_reopens_for_a_member_that_always_has_a_queue() -> None:
+    detector = make_detector()
+    gate = StallGate(detector)
+    assert headlines(gate, False, 0) == []
+    detector.on_heartbeat("sym-2", 7, 7, 3_000 * MS)
+    gate.on_input_delayed(100 * MS)
+    assert headlines(gate, True, 3_250) == [b"GATE_CLOSED"]
+    for now_ms in (4_000, 4_250):
+        detector.on_heartbeat("sym-1", 8, 8, now_ms * MS)
+    gate.on_input_processed(4_249 * MS)
+    assert headlines(gate, True, 5_000) == []
+    gate.on_input_processed(4_250 * MS)
+    assert headlines(gate, True, 5_250) == [b"GATE_OPEN"]
 
 
-def test_blocked_connection_outlasts_a_leader_election_even_during_a_stall() -> None:
-    gate = StallGate(make_detector())
-    gate.check(False, 0)
-    assert headlines(gate, False, 4_000) == [b"GATE_CLOSED", b"GATE_CLOSED"]
-    assert [gate.check_blocked(("journal", 1), 750, election_ms=2_000) for _ in range(9)] == [False] * 8 + [True]
+def test_gateway_is_cut_off_only_while_no_journal_makes_progress() -> None:
+    detector = CutOffDetector(750)
+    assert [detector.check(False, False) for _ in range(4)] == [False] * 4
+    progress = (False, False, True, False, False, False)
+    assert [detector.check(True, has_progressed) for has_progressed in progress] == [False] * 5 + [True]

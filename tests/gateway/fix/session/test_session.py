@@ -775,7 +775,7 @@ def test_any_complete_frame_restarts_inbound_timer(venue: Venue) -> None:
 def test_peer_does_not_time_out_while_reading_is_paused(venue: Venue) -> None:
     venue.log_on(10)
     for now in (12, 24, 36, 48, 60):
-        venue.session.restart_inbound_timer(at(now))
+        venue.session.on_input_held(at(now).monotonic, at(now))
         venue.on_time(now)
         assert "35=1" not in "".join(venue.take()), now
     assert not venue.session.close_expected
@@ -1087,7 +1087,9 @@ def test_session_uses_configured_limits() -> None:
     session.connect(connection, logon, at(0))
     assert session.next_deadline == at(2).monotonic
     session.accept_logon(at(0))
-    session.receive(from_client("0", 2, "", 0), at(5.1))
+    session.receive(from_client("0", 2, "", 0.9), at(5.9))
+    assert not session.close_expected
+    session.receive(from_client("0", 3, "", 11), at(5.9))
     assert session.close_expected
 
 

@@ -90,7 +90,7 @@ def test_a_stored_heartbeat_is_used_only_if_recent(age_ms: int, is_used: bool) -
 async def test_a_starting_gateway_reads_the_last_stored_heartbeats(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("ordinal.gateway.sessions.delivery.dispatcher.instant", lambda: Instant(0, 5_100 * MS))
     read_stream = AsyncMock(return_value=StreamBatch([encode(FeedHeartbeat(20, 5_000 * MS))], True))
-    dispatcher = ReportDispatcher("user-1", Mock(read_stream=read_stream), [], make_detector(), GatewayLimits())
+    dispatcher = ReportDispatcher("user-1", Mock(read_stream=read_stream), [], make_detector(), Mock(), GatewayLimits())
     dispatcher.on_subscribed({"sym-1/*": StreamEnd(9), "sym-2/*": StreamEnd(4)})
     await dispatcher.read_stored_heartbeats(["sym-1", "sym-2", "sym-3"])
     assert read_stream.call_args_list == [call("user-1", "sym-1/*", 8), call("user-1", "sym-2/*", 3)]
