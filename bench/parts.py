@@ -23,6 +23,7 @@ PARTS = {
     "instructions": "bench.instructions:measure",
     "recovery": "bench.recovery:measure",
     "fairness": "bench.fairness:measure",
+    "overload": "bench.overload.scenarios:measure",
     "consumers": "bench.consumers:measure",
     "market_data": "bench.market_data:measure",
     "quiet_market": "bench.quiet_market:measure",
@@ -45,6 +46,7 @@ BASELINE_PARTS = (
     "sessions",
     "instructions",
     "fairness",
+    "overload",
     "quiet_market",
     "member_api",
     "ledger",
@@ -86,11 +88,12 @@ def _measure(name: str, options: Options, run: Run, file: Path) -> None:
     part = Part(run, round(time.monotonic() - start), round(100 * stolen / total, 1), tables)
     file.write_bytes(msgspec.json.encode(part))
     for table in tables:
-        _print_table(table)
+        print_table(table)
     print(f"{name} took {part.seconds} s, with {part.steal_percent} % steal", flush=True)
 
 
-def _print_table(table: Table) -> None:
+def print_table(table: Table) -> None:
+    """Print a table of results."""
     columns = (rich.table.Column(name, justify="right") for name in table.columns[1:])
     printed = rich.table.Table(table.columns[0], *columns, title=table.title, title_justify="left")
     for row in table.rows:
