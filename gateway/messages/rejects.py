@@ -240,9 +240,9 @@ REJECT_MAPPINGS: Final[dict[int, RejectMapping]] = {
     RejectReason.STALE_ORDER: RejectMapping(
         8,
         OTHER,
-        "resent too long after OrigSendingTime(122), or after a cancel on disconnect or a loss of the venue's data",
-        "The FIX engine may have resent the order automatically. If it is still wanted, send it with a new ClOrdID.",
-        "resent too long after the first attempt, or after a cancel on disconnect or a loss of the venue's data",
+        "first sent too long ago, or before a cancel on disconnect or a loss of the venue's data",
+        "The order was delayed by more than `stale_after_s`, or the FIX engine resent it automatically. If it is still "
+        "wanted, send it with a new ClOrdID.",
     ),
     RejectReason.KILL_SWITCH: RejectMapping(
         OTHER,

@@ -18,7 +18,7 @@ from ordinal.gateway.clock import instant
 from ordinal.gateway.limits import GatewayLimits
 from ordinal.gateway.message_log.writer import ConnectionLog, MessageLog
 from ordinal.gateway.transport.allowance import BYTES_PER_MESSAGE, Allowance
-from ordinal.gateway.transport.intake import Intake
+from ordinal.gateway.transport.intake import FEW_REQUESTS_BYTES, Intake
 from ordinal.gateway.transport.metered_socket import MeteredSocket
 from ordinal.gateway.transport.turns import Share
 from ordinal.runtime.reasons import kind_and_reason, location_of, reason_of
@@ -336,6 +336,8 @@ class FixConnection(asyncio.Protocol):
         while self._held_input and not (self.is_paused or self._is_continuing):
             if self._share is not None and self._must_wait_for_turn():
                 self._is_continuing = True
+                if len(self._held_input) > FEW_REQUESTS_BYTES:
+                    self._share.forgo_head_start()
                 self._share.run_in_turn(self._use_turn)
             else:
                 self._process_slice(now)

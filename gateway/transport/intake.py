@@ -33,8 +33,10 @@ _HORIZONS_PER_TIMEOUT = 8
 _TRICKLE_NS = 50 * MILLISECOND_NS
 """A full window still admits a few requests this often, so that a cancel is sequenced even while nothing finishes."""
 
-_SLICE_BYTES, _TRICKLE_BYTES = 16_384, 1_024
-"""The most input of one connection to process at once, while there is room and while there is none."""
+_SLICE_BYTES = 16_384
+"""The most input of one connection to process at once."""
+FEW_REQUESTS_BYTES = 1_024
+"""The same while there is no room. A member that has no more input than this counts as quiet."""
 
 RequestKey = tuple[str, int, int]
 """The session, sequence index and MsgSeqNum of a request."""
@@ -143,7 +145,7 @@ class Intake:
         was_full = self.is_full
         self.is_full = any(window.in_flight >= window.size and not window.has_stopped for window in windows)
         is_crowded = any(window.has_stopped and window.in_flight >= self._in_flight_orders for window in windows)
-        self.slice_bytes = _TRICKLE_BYTES if self.is_full or is_crowded else _SLICE_BYTES
+        self.slice_bytes = FEW_REQUESTS_BYTES if self.is_full or is_crowded else _SLICE_BYTES
         self.session_limit = self._in_flight_orders
         if is_crowded:
             self.session_limit = min(CROWDED_IN_FLIGHT_ORDERS, self._in_flight_orders)

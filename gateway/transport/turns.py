@@ -82,6 +82,10 @@ class _CpuQueue(Generic[_Waiting]):
         if entrant.place < (earliest := self._fair_place - _HEAD_START_NS):
             entrant.place = earliest
 
+    def fall_in(self, entrant: _Waiting) -> None:
+        """Take away whatever an entrant has saved up."""
+        entrant.place = max(entrant.place, self._fair_place)
+
     def move(self, entrant: _Waiting, other: "_CpuQueue[_Waiting]") -> None:
         """Give an entrant a place in another queue that is as far from the fair one."""
         entrant.place += other._fair_place - self._fair_place
@@ -323,6 +327,10 @@ class Share(_Entrant):
             self.peer.waiting.move(self, peer.waiting)
             self.peer = peer
             self._join_queue()
+
+    def forgo_head_start(self) -> None:
+        """Count the peer as busy already, as it has much work. Quiet ones then pass even if all begin at once."""
+        self.peer.lane.waiting.fall_in(self.peer)
 
     def run_in_turn(self, work: Callable[[], object]) -> bool:
         """Call `work` in a turn, and return whether that was at once. It must not raise."""

@@ -50,10 +50,7 @@ NUMBERS = "allowed: above 0, at most 18 digits"
 ORDER_TYPE = "UNSUPPORTED_ORDER_TYPE: OrdType(40) is not supported for this request"
 TIME_IN_FORCE = "UNSUPPORTED_TIME_IN_FORCE: TimeInForce(59) is not supported for this request"
 TERM = "UNSUPPORTED_TERM: the request has a field that the venue does not support"
-STALE = (
-    "STALE_ORDER: resent too long after OrigSendingTime(122), "
-    "or after a cancel on disconnect or a loss of the venue's data"
-)
+STALE = "STALE_ORDER: first sent too long ago, or before a cancel on disconnect or a loss of the venue's data"
 MISMATCH = (
     "ORDER_MISMATCH: Symbol(55), Side(54) or Account(1) differs from the order's "
     "(the order has symbol ABC, side 1, no account)"

@@ -70,14 +70,17 @@ async def test_an_order_that_waited_in_the_socket_of_a_stopped_gateway_is_reject
         assert "|379=LATE|380=0|58=GATE_CLOSED: " in (await client.until("=LATE|"))[-1]
 
 
-async def test_a_client_at_the_in_flight_limit_is_disconnected_during_a_stall(tmp_path: Path) -> None:
+async def test_a_client_at_the_in_flight_limit_waits_and_none_of_its_orders_trades(tmp_path: Path) -> None:
     with running_venue(tmp_path / "data") as venue:
         client = await venue.logged_on("ACME-1")
         with venue.paused("matcher-a", "matcher-b"):
             await client.until("|148=GATE_CLOSED|")
-            await client.send(b"".join(client.order_frame(f"N{n}", "buy 1 ALFA 10") for n in range(10_000)))
-            await client.until_closed()
-        assert [event["blocked_on"] for event in venue.events() if "blocked_on" in event] == ["in_flight_orders"]
+            await client.send(b"".join(client.order_frame(f"N{n}", "buy 1 ALFA 10") for n in range(11_000)))
+            await asyncio.sleep(4)  # it reaches the limit, and stays there
+        frames = await client.until("|148=GATE_OPEN|")
+        await client.order("NEW", "buy 1 ALFA 10")
+        frames += await client.until("=NEW|")
+        assert (values(frames, 379), values(frames, 11)) == ([f"N{n}" for n in range(11_000)], ["NEW"])
 
 
 async def test_an_order_that_waited_behind_a_sequence_gap_during_a_stall_is_rejected(tmp_path: Path) -> None:

@@ -28,7 +28,7 @@ class RejectReason(IntEnum):
     CLOCK_NOT_ACCEPTED = 194
     """The gateway's clock is more than MAX_CLOCK_STEP_DAYS ahead of venue time, so orders may be overdue to expire."""
     STALE_ORDER = 15
-    """The request was resent too long after it was first sent, or after a cancel on disconnect."""
+    """The request was first sent more than `stale_after_s` ago, or was resent after a cancel on disconnect."""
     KILL_SWITCH = 65
     """The kill switch of the session, of its participant or of the venue is active."""
     SAFE_MODE = 220

@@ -4,8 +4,11 @@ SendingTime(52) is by the peer's clock, so the time of arrival minus SendingTime
 The smallest such difference on a connection is that of its promptest message. Whatever another message has above that
 is its delay, wherever it waited: in the peer's socket, in the network or in our own queue.
 
-A clock that is stepped back looks like a delay, and only a question can tell them apart. The answer to a TestRequest
-was sent after the request, so its SendingTime gives a lower bound for the offset, however late the answer arrives.
+A clock that is stepped back looks like a delay, and a question tells them apart. The answer to a TestRequest was sent
+after the request, so its SendingTime gives a lower bound for the offset, however late the answer arrives.
+
+A peer may not answer. But messages keep their order, so a SendingTime that goes back also suggests a step. It is
+believed after a second, unless a prompt message has shown that the engine had only kept back an old one.
 """
 
 import re
@@ -16,6 +19,7 @@ from ordinal.gateway.fix.session.writer import MessageWriter
 from ordinal.runtime.times import MILLISECOND_NS, SECOND_NS, DeadlineNs, Instant, MonotonicNs, UtcNs
 
 _ASK_AGAIN_NS = 2 * SECOND_NS
+_BELIEVE_STEP_NS = SECOND_NS
 _RESOLUTION_NS = SECOND_NS
 """SendingTime may have only whole seconds, and the threads of an engine may stamp their messages out of order."""
 _TEST_REQ_ID = re.compile(rb"CLOCK-([0-9]{1,15})")
@@ -32,18 +36,28 @@ class PeerClock:
         self._offset_ns: int | None = None
         """Monotonic time minus the peer's time."""
         self._latest: UtcNs = 0
+        self._step: tuple[DeadlineNs, int] | None = None
+        """After SendingTime has gone back: when to believe it, and the smallest offset since then."""
         self._connected_at = MonotonicNs(0)
         self._next_request_at: DeadlineNs = 0
 
     def on_connected(self, now: Instant) -> None:
         """Forget the previous connection."""
-        self._offset_ns, self._latest, self._connected_at, self._next_request_at = None, 0, now.monotonic, 0
+        self._offset_ns = self._step = None
+        self._latest, self._connected_at, self._next_request_at = 0, now.monotonic, 0
 
     def measure_delay(self, sending_time: UtcNs, now: Instant) -> int:
         """Return the nanoseconds by which a message that is processed now is later than the promptest one."""
         offset_ns = now.monotonic - sending_time
         if sending_time > self._latest:
             self._latest = sending_time
+        elif sending_time < self._latest - _RESOLUTION_NS:
+            self._latest, self._step = sending_time, (now.monotonic + _BELIEVE_STEP_NS, offset_ns)
+        if self._step is not None:
+            believed_at, stepped_ns = self._step
+            self._step = believed_at, min(stepped_ns, offset_ns)
+            if now.monotonic >= believed_at:
+                self._step, self._offset_ns = None, stepped_ns
         if self._offset_ns is None or offset_ns <= self._offset_ns:
             self._offset_ns = offset_ns
             return 0

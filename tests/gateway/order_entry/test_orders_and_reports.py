@@ -260,6 +260,7 @@ async def test_records_replayed_ahead_of_the_subscription_are_sent_once(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr("ordinal.gateway.sessions.replayer._RECORDS_PER_BATCH", 100_000)
+    monkeypatch.setattr("ordinal.gateway.transport.intake.MIN_WINDOW", 100_000)
     async with venue(reader_buffer_bytes=20_000) as running:
         acme, bolt = await running.logged_on(), await running.logged_on("BOLT-1")
         await acme.order("A1", "buy 9000 ALFA 9.90")

@@ -58,3 +58,10 @@ def test_logout_texts_state_the_reason() -> None:
     assert GatewayRejectReason.BANNED_FOR_BREACHES.format(5).text == (
         "BANNED_FOR_BREACHES: logged out for sending too many orders; log on again in 5 s"
     )
+
+
+def test_orders_that_the_gateway_has_held_count_at_their_arrival() -> None:
+    throttle, now = Throttle(TEN_A_SECOND), START + 5_000 * MS
+    legal = [throttle.check(b"D", False, now, held_ms * MS) for held_ms in range(5_000, 0, -100)]
+    burst = [throttle.check(b"D", False, now, 0) for _ in range(4)]
+    assert (legal, burst) == ([ADMITTED] * 50, [ADMITTED] * 3 + [REJECTED])

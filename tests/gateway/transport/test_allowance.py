@@ -48,12 +48,13 @@ async def test_flood_waits_while_others_trade_and_cancel(session: str) -> None:
 async def test_held_input_is_processed_when_tls_reports_its_end() -> None:
     async with venue(messages_per_s=1_000) as running:
         client = await running.logged_on()
-        connection = running.connection()
+        connection, fix = running.connection(), running.fix()
         connection.data_received(b"".join(client.order_frame(f"A{n}", "buy 1 ALFA 9.90") for n in range(50)))
-        assert connection.has_held_input
-        fix = running.fix()
+        assert connection.held_since is not None
         connection.eof_received()
-        assert fix.next_in == 52
+        connection.transport.close()  # as TLS does
+        await running.released()
+        assert (fix.next_in, list(running.fix_port().acceptor.connections)) == (52, [])
 
 
 async def test_orders_sent_with_the_logon_are_paced_and_none_is_lost() -> None:

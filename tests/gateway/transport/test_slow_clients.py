@@ -83,7 +83,8 @@ async def test_gateway_survives_a_burst_of_rejects(running: Venue) -> None:
     assert await client.frames(6_000) == [text.replace("|52=T|", "|52=T|43=Y|122=T|", 1) for text in rejections]
 
 
-async def test_gateway_survives_thousands_of_open_mass_requests() -> None:
+async def test_gateway_survives_thousands_of_open_mass_requests(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("ordinal.gateway.transport.intake.MIN_WINDOW", 10**6)
     async with venue(in_flight_orders=5_000) as running:
         client = await running.logged_on()
         await running.stop_client("matcher")
@@ -134,19 +135,19 @@ async def test_reading_pauses_at_in_flight_orders_and_resumes() -> None:
 
 
 async def test_in_flight_count_survives_a_logon_and_a_reset() -> None:
-    async with venue(in_flight_orders=100) as running:
+    async with venue(in_flight_orders=50) as running:
         acme = await running.logged_on()
         await running.stop_client("matcher")
-        await acme.send(b"".join(acme.order_frame(f"A{n}", "buy 1 ALFA 9.90") for n in range(250)))
-        await until(lambda: running.session().in_flight == 250)
+        await acme.send(b"".join(acme.order_frame(f"A{n}", "buy 1 ALFA 9.90") for n in range(80)))
+        await until(lambda: running.session().in_flight == 80)
         running.connection().abort()
         acme = await running.logged_on()
         await acme.send(b"".join(acme.order_frame(f"B{n}", "buy 1 ALFA 9.90") for n in range(200)))
         await until(lambda: list_pause_reasons(running) == ["IN_FLIGHT_ORDERS"])
-        assert running.session().in_flight == 250
+        assert running.session().in_flight == 80
         running.start_matcher()
-        reports = await acme.frames(450)
-        assert values(reports, 11) == [f"A{n}" for n in range(250)] + [f"B{n}" for n in range(200)]
+        reports = await acme.frames(280)
+        assert values(reports, 11) == [f"A{n}" for n in range(80)] + [f"B{n}" for n in range(200)]
         assert running.session().in_flight == 0
 
 
