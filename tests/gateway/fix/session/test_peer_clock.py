@@ -37,12 +37,14 @@ def test_answer_corrects_a_step_that_sending_time_does_not_show() -> None:
 
 def test_sending_time_that_goes_back_is_believed_without_an_answer() -> None:
     venue = logged_on()
-    assert [measure(venue, now_s - 65, now_s) for now_s in (1.5, 2.4, 2.5)] == [65, 65, 0]
+    assert measure(venue, 100.5, 100.5) == 0
+    assert [measure(venue, now_s - 65, now_s) for now_s in (101.5, 102.4, 102.5)] == [65, 65, 0]
 
 
 def test_one_old_message_among_prompt_ones_is_no_step() -> None:
     venue = logged_on()
-    assert [measure(venue, *times) for times in ((-63.5, 1.5), (1.6, 1.6), (2.5, 42.5))] == [65, 0, 40]
+    sent_and_received = (100.5, 100.5), (36.5, 101.5), (101.6, 101.6), (102.5, 142.5)
+    assert [measure(venue, *times) for times in sent_and_received] == [0, 65, 0, 40]
 
 
 def test_skew_limit_spares_a_delayed_message_but_not_a_clock_that_has_stopped() -> None:
