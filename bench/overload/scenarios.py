@@ -188,6 +188,7 @@ async def _time_event(
 ) -> Figures:
     """Give the command, and wait until each resting order has a report of this type."""
     resting = {member: member.reports[b"0"] for member in trial.members}
+    expected = resting | {trial.drop_copy: sum(resting.values())}
     confirmed: Figures = {"Command confirmed after, s": None}
     async with trial.measuring():
         if command:
@@ -196,7 +197,7 @@ async def _time_event(
                 confirmed = dict.fromkeys(confirmed, time.monotonic() - trial.began)
             except ApiError as error:
                 confirmed = dict.fromkeys(confirmed, f"failed: {error.code}")
-        await trial.wait_for(lambda: all(it.failure or it.reports[exec_type] >= count for it, count in resting.items()))
+        await trial.wait_for(lambda: all(it.failure or it.reports[exec_type] >= due for it, due in expected.items()))
     return {
         "Resting orders": f"{sum(resting.values()):,}",
         "Reported on order entry": f"{trial.count_reports()[exec_type]:,}",

@@ -120,7 +120,7 @@ class Trial:
         """Wait until every member that is still connected has all its answers."""
         await self.wait_for(lambda: not any(member.is_waiting for member in self.members))
 
-    async def wait_for_drop_copy(self) -> None:
+    async def _wait_for_drop_copy(self) -> None:
         """Wait until the drop copy has as many reports as the members."""
         copy = self.drop_copy
         await self.wait_for(lambda: bool(copy.failure) or copy.reports.total() >= self.count_reports().total())
@@ -145,7 +145,7 @@ class Trial:
             self.cancels = Probe(lambda number: self._bystander.cancel(resting[number % len(resting)]), _CANCEL_GAP_S)
             yield
             await self.cancels.stop()
-            await self.wait_for_drop_copy()
+            await self._wait_for_drop_copy()
             self._ended, self._cpu_s = time.monotonic(), time.process_time() - cpu_s
             while not self._has_recovered() and time.monotonic() < self._ended + DEADLINE_S:  # noqa: ASYNC110
                 await asyncio.sleep(POLL_S)
@@ -157,8 +157,9 @@ class Trial:
         return bool(is_calm) and math.inf not in observer.find_lags_s(self.began, self._ended)
 
     def _has_all_fills(self) -> bool:
-        fills = min(self.count_reports()[FILL], self.drop_copy.reports[FILL])
-        return fills >= self._count_matched_fills() or any(engine.failure for engine in self._engines)
+        fills, copy = self._count_matched_fills(), self.drop_copy
+        is_delivered = self.count_reports()[FILL] >= fills or any(member.failure for member in self.members)
+        return is_delivered and (copy.reports[FILL] >= fills or bool(copy.failure))
 
     def _count_matched_fills(self) -> int:
         return 2 * (self._observer.trades - self._earlier_trades)
