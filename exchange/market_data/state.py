@@ -6,12 +6,14 @@ ticks, and quantities in lots.
 
 from bisect import bisect_left, insort
 from collections.abc import Iterator, Mapping, Sequence
+from itertools import islice
 
 import msgspec
 from msgspec import structs
 
 from ordinal.exchange.decoding.decoder import Part
 from ordinal.exchange.market_data.summary import Candle, TradeSummary
+from ordinal.exchange.matching.order_book import MAX_RUN_LENGTH, PriceLadder
 from ordinal.exchange.records.trading.ids import format_trade_id
 from ordinal.exchange.records.trading.market_data import (
     BookChanged,
@@ -55,23 +57,30 @@ class DisplayedSide(msgspec.Struct, array_like=True):
     """One side of a book, aggregated by price. `prices` is in ascending order."""
 
     side: Side
-    prices: list[int] = []
+    prices: PriceLadder = msgspec.field(default_factory=PriceLadder)
     levels: dict[int, DisplayedLevel] = {}
 
     def set(self, level: DisplayedLevel) -> None:
         """Add or replace a level, or delete it if it has no orders."""
-        price = level.price
+        price, runs = level.price, self.prices.runs
+        # Most books fit in one run, and changing that directly saves a call for each new or empty level.
         if level.orders:
             if price not in self.levels:
-                insort(self.prices, price)
+                if len(runs) == 1 and len(runs[0]) < MAX_RUN_LENGTH:
+                    insort(runs[0], price)
+                else:
+                    self.prices.insert(price)
             self.levels[price] = level
         elif self.levels.pop(price, None) is not None:
-            del self.prices[bisect_left(self.prices, price)]
+            if len(runs) == 1:
+                del runs[0][bisect_left(runs[0], price)]
+            else:
+                self.prices.delete(price)
 
     def top(self, depth: int = FULL_DEPTH) -> list[DisplayedLevel]:
         """Return the best `depth` levels, best first."""
-        prices = self.prices[-depth:][::-1] if self.side is Side.BUY else self.prices[: depth or None]
-        return [self.levels[price] for price in prices]
+        prices = self.prices.descending() if self.side is Side.BUY else self.prices
+        return [self.levels[price] for price in islice(prices, depth or None)]
 
 
 PreviousLevels = dict[tuple[Side, int], DisplayedLevel | None]
@@ -241,15 +250,22 @@ class MarketState(msgspec.Struct):
         return instrument
 
 
+def _restore_prices(_: type, prices: object) -> PriceLadder:
+    return PriceLadder(msgspec.convert(prices, list[int]))
+
+
+_encode_market = msgspec.json.Encoder(enc_hook=list).encode  # a PriceLadder is stored as a list
+
+
 def snapshot_state(state: MarketState) -> Iterator[Part]:
     """Yield the snapshot parts. They are JSON, because a total quantity can exceed the 64 bits of MessagePack."""
-    yield Part(MARKET_PART, immutable=False, encode=lambda: msgspec.json.encode(structs.replace(state, time=0)))
+    yield Part(MARKET_PART, immutable=False, encode=lambda: _encode_market(structs.replace(state, time=0)))
     yield Part(_TIME_PART, immutable=False, encode=lambda: msgspec.json.encode(state.time))
 
 
 def restore_state(parts: Mapping[str, bytes]) -> MarketState:
     """Decode the STATE_PARTS of a snapshot. Raises ValueError if they are malformed."""
-    state = msgspec.json.decode(parts[MARKET_PART], type=MarketState)
+    state = msgspec.json.decode(parts[MARKET_PART], type=MarketState, dec_hook=_restore_prices)
     if _TIME_PART in parts:  # release 1.0 wrote the time in the other part
         state.time = msgspec.json.decode(parts[_TIME_PART], type=int)
     return state
@@ -265,4 +281,5 @@ def restore_summary(part: bytes, symbol: str) -> tuple[TradeSummary, int]:
     market = msgspec.json.decode(part, type=_UndecodedMarket)
     if symbol not in market.instruments:
         return TradeSummary(), market.position
-    return msgspec.json.decode(market.instruments[symbol], type=InstrumentState).summary, market.position
+    instrument = msgspec.json.decode(market.instruments[symbol], type=InstrumentState, dec_hook=_restore_prices)
+    return instrument.summary, market.position

@@ -83,6 +83,7 @@ def uncross(market: Market, instrument: TradedInstrument, live: LiveOrders, exec
     for order in _list_collected(instrument):
         live.cancel(order, CancelReason.AUCTION_REMAINDER)
     instrument.has_auction_orders = False
+    market.count_open_lots(instrument)  # continuous trading must not pay for a count that only the auction needed
     return None if outcome is None else outcome.price
 
 

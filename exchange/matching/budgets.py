@@ -154,7 +154,7 @@ class Credit:
         """The price in ticks at which each live buy order without a limit is reserved, by order position."""
         self.parked: OrderedDict[int, ParkedRequest] = OrderedDict()
         """By position, oldest first."""
-        self.parked_stops: dict[int, ParkedStop] = {}
+        self.parked_stops: OrderedDict[int, ParkedStop] = OrderedDict()  # a dict is slow to find its first entry
         """By order position, in the order in which they were triggered. They go before the parked requests."""
         self.is_suspended = False
         """Whether the budgets are out of use, because the matcher and the ledger may disagree about their amounts."""
@@ -197,7 +197,7 @@ class Credit:
             budgets,
             self.estimates,
             parked,
-            self.parked_stops,
+            dict(self.parked_stops),
             self.is_suspended,
             self.blocked_through,
             self.granted_since_block,
@@ -208,7 +208,7 @@ class Credit:
         """Rebuild the result of `state`, without the reservations."""
         credit = cls(state.since, ids)
         credit.budgets = {asset: Budget(int(saved[0]), 0, *saved[1:]) for asset, saved in state.budgets.items()}
-        credit.estimates, credit.parked_stops = state.estimates, state.parked_stops
+        credit.estimates, credit.parked_stops = state.estimates, OrderedDict(state.parked_stops)
         credit.is_suspended = state.is_suspended
         credit.blocked_through, credit.granted_since_block = state.blocked_through, state.granted_since_block
         for parked in state.parked:

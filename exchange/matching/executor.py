@@ -419,7 +419,7 @@ class Executor:
             bought = lots if order.attributes.side is _BUY else -lots
             market.positions.net[instrument.symbol][order.participant] += bought * instrument.lot_quantity
             market.positions.changed[instrument.symbol] = None
-        if order.participant in market.credit or instrument.max_position is not None:
+        if order.participant in market.credit or instrument.symbol in market.open_lots:
             self._live.set_open_quantity(order, order.leaves)  # which frees the reservation of the filled lots
         if order.participant in market.credit:
             market.funds.spend(order, price, lots, fee)

@@ -2,8 +2,8 @@
 
 A live order is in three places: in a queue of its instrument, in its participant's ClOrdIDs, and, if the participant
 is credit-checked, in a reservation of its budget. LiveOrders changes them together, so that the code that matches
-orders never deals with reservations. An incoming order is in none of them until it rests. In an instrument with
-`max_position`, the count of open lots changes with the reservation.
+orders never deals with reservations. An incoming order is in none of them until it rests. In an instrument whose
+open lots are counted, that count changes with the reservation.
 """
 
 from collections.abc import Sequence

@@ -14,9 +14,10 @@ from ordinal.exchange.matching.fee_rates import FeeRates
 from ordinal.exchange.matching.funds import Funds
 from ordinal.exchange.matching.id_aging import IdAging
 from ordinal.exchange.matching.instrument import TradedInstrument
+from ordinal.exchange.matching.open_lots import OpenLots
 from ordinal.exchange.matching.order_book import BookLevel, Order, OrderQueue
 from ordinal.exchange.matching.order_validation import ParticipantLimits
-from ordinal.exchange.matching.positions import OpenLots, Positions
+from ordinal.exchange.matching.positions import Positions
 from ordinal.exchange.matching.quotas import Quotas
 from ordinal.exchange.matching.shared_values import create_sharer
 from ordinal.exchange.matching.trade_history import TradeHistory
@@ -175,6 +176,8 @@ class Market:
         """Nothing is due before this time. An earlier value is only slower: snapshots omit it."""
         self.is_large = False
         """Whether new orders share their values. That changes no output, so snapshots omit it."""
+        self._creation_numbers: dict[str, int] = {}
+        """The index of each symbol in `instruments`, as of the last `sort_for_reporting`."""
         self._share = create_sharer(partial(_share_symbol, self.instruments))
 
     @property
@@ -244,11 +247,23 @@ class Market:
         """Start or stop counting the open lots of an instrument, whose settings may have changed.
 
         `max_position` needs them, and so does the exemption of closing orders from a contract's `min_notional`.
+        Other controls need them only now and then, and start the count with `find_open_lots`.
         """
         if instrument.max_position is None and (instrument.max_price is None or instrument.min_notional is None):
             self.open_lots.pop(instrument.symbol, None)
-        elif instrument.symbol not in self.open_lots:
+        else:
+            self.find_open_lots(instrument)
+
+    def find_open_lots(self, instrument: TradedInstrument) -> OpenLots:
+        """Return the open lots of an instrument. If they were not being counted, this reads its orders."""
+        if instrument.symbol not in self.open_lots:
             self.open_lots[instrument.symbol] = OpenLots(it for it in instrument.orders() if not self.is_parked(it))
+        return self.open_lots[instrument.symbol]
+
+    def recount(self, order: Order) -> None:
+        """Note that a live order has another total quantity, queue or reservation, but the same leaves."""
+        if (open_lots := self.open_lots.get(order.attributes.symbol)) is not None:
+            open_lots.set(order, order.leaves)
 
     def explain_unfunded(self, order: Order) -> CancelReason:
         """Return the reason for canceling a market order that its budget does not cover.
@@ -323,7 +338,8 @@ class Market:
         Orders outside the book follow their instrument's asks, by OrderID. Sorting by time priority would require
         walking every participant's orders at each price.
         """
-        created = {symbol: number for number, symbol in enumerate(self.instruments)}
+        if len(self._creation_numbers) != len(self.instruments):
+            self._creation_numbers = {symbol: number for number, symbol in enumerate(self.instruments)}
         by_level: defaultdict[BookLevel, list[Order]] = defaultdict(list)
         for order in orders:
             by_level[order.level].append(order)
@@ -331,5 +347,5 @@ class Market:
         for level, members in by_level.items():
             sign = level.side.sign
             rank = (2,) if isinstance(level.side, OrderQueue) else (-sign, -sign * level.price)
-            groups[created[level.next.attributes.symbol], *rank] += members
+            groups[self._creation_numbers[level.next.attributes.symbol], *rank] += members
         return [order for key in sorted(groups) for order in sorted(groups[key], key=_ORDER_ID)]

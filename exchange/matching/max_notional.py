@@ -17,10 +17,11 @@ trigger or an auction. It is checked when its price is known: at its trigger, or
 """
 
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 
 from ordinal.exchange.matching.instrument import TradedInstrument, find_market_limit, find_price_bound
 from ordinal.exchange.matching.market import Market
+from ordinal.exchange.matching.open_lots import Pair
 from ordinal.exchange.matching.order_book import Order
 from ordinal.exchange.matching.order_types import AT_THE_CLOSE, MARKET, STOP_TYPES
 from ordinal.exchange.matching.order_validation import describe_amounts, find_likely_price, find_value
@@ -113,7 +114,7 @@ def _find_limit(market: Market, participant: str) -> tuple[int, int] | None:
 
 
 def _charge_open_orders(market: Market, participant: str, now: UtcNs) -> None:
-    """Charge for a check that reads all of a participant's open orders. Repeats could otherwise stall the matcher."""
+    """Charge for a check that depends on all of a participant's open orders, although it reads only changed ones."""
     records = len(market.participants[participant].live_positions) // VISITS_PER_RECORD
     market.quotas.charge(participant, Work.ORDERS, records, now)
 
@@ -153,7 +154,7 @@ def _find_reach(market: Market, participant: str, attributes: OrderAttributes, b
     _, opposite = instrument.sides[attributes.side]
     lots, price = attributes.quantity, None
     if _passes_own_orders(market, participant, attributes):
-        lots += sum(order.leaves for order in _list_open(market, participant, attributes.symbol, not is_buy))
+        lots += market.find_open_lots(instrument).count(participant, Side.SELL if is_buy else Side.BUY)
     for number, level in enumerate(opposite.levels()):
         if lots <= 0 or not opposite.is_within(level.price, bound):
             break
@@ -192,13 +193,16 @@ def _count_closable(
         return 0
     # An order that is within the limit by itself claims nothing. In ticks times lots, that is faster to test.
     most = to_exact(*limit) // to_exact(*find_value(instrument, 1, 1))
-    for other in _list_open(market, participant, instrument.symbol, is_buy):
-        if other is order or _find_cost(instrument, attributes.side, other.price) * other.attributes.quantity <= most:
-            continue
+
+    def measure_claim(other: Order) -> Pair | None:
+        if _find_cost(instrument, attributes.side, other.price) * other.attributes.quantity <= most:
+            return None
         waits = other.attributes.order_type in STOP_TYPES or other.level.side is instrument.waiting.at_the_close
-        if not (waits and precedes_waiting):
-            closable -= other.leaves
-    return closable
+        return (0, other.leaves) if waits else (other.leaves, 0)
+
+    own = market.find_open_lots(instrument).sides.get((participant, is_buy))
+    entered, waiting = (0, 0) if own is None else own.add_up("claims", measure_claim, most, without=order)
+    return closable - entered - (0 if precedes_waiting else waiting)
 
 
 def _count_opening(attributes: OrderAttributes, order: Order | None, closable: int) -> int:
@@ -206,11 +210,3 @@ def _count_opening(attributes: OrderAttributes, order: Order | None, closable: i
     if closable <= 0:
         return attributes.quantity
     return max(0, attributes.quantity - (0 if order is None else order.cum_qty) - closable)
-
-
-def _list_open(market: Market, participant: str, symbol: str, is_buy: bool) -> Iterator[Order]:
-    """Yield a participant's open buys or sells in an instrument."""
-    for order in market.participants[participant].live_positions.values():
-        is_on_side = order.attributes.symbol == symbol and (order.attributes.side is Side.BUY) == is_buy
-        if is_on_side and not market.is_parked(order):
-            yield order

@@ -144,7 +144,7 @@ class BookLevel(Order):
         self.prev = self.next = self
 
 
-class PriceLadder:
+class PriceLadder:  # noqa: PLW1641 (it is mutable, so it has no hash)
     """A sorted set of ints that scales to one price per order.
 
     Insertion into a single sorted list becomes slow at around ten thousand prices, so the values are split into runs of
@@ -153,12 +153,22 @@ class PriceLadder:
 
     __slots__ = ("_lowest", "last_run", "runs")
 
-    def __init__(self) -> None:
-        self.last_run: list[int] = []
+    def __init__(self, ascending: Sequence[int] = ()) -> None:
+        starts = range(0, len(ascending) or 1, MAX_RUN_LENGTH)
+        self.runs = [list(ascending[start : start + MAX_RUN_LENGTH]) for start in starts]
+        self.last_run = self.runs[-1]
         """Its last entry is the highest; it is empty only when the ladder is."""
-        self.runs = [self.last_run]
-        self._lowest = [0]
+        self._lowest = [0, *(run[0] for run in self.runs[1:])]
         """The lower bound of each run. The first run also holds any lower values."""
+
+    def __len__(self) -> int:
+        return sum(map(len, self.runs))
+
+    def __iter__(self) -> Iterator[int]:
+        return chain.from_iterable(self.runs)
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, PriceLadder) and list(self) == list(other)
 
     def insert(self, value: int) -> None:
         """Add a value that is not present."""
@@ -181,8 +191,7 @@ class PriceLadder:
             self.last_run = runs[-1]
 
     def _run_of(self, value: int) -> int:
-        index = bisect_left(self._lowest, value + 1) - 1
-        return max(index, 0)  # a value below every bound belongs to the first run
+        return bisect_left(self._lowest, value + 1, 1) - 1  # a value below every bound belongs to the first run
 
     def _split_run(self, index: int) -> None:
         run = self.runs[index]
@@ -201,9 +210,8 @@ class PriceLadder:
         return None
 
     def descending(self) -> Iterator[int]:
-        """Yield all values, highest first."""
-        for run in reversed(self.runs):
-            yield from reversed(run)
+        """Iterate over all values, highest first."""
+        return chain.from_iterable(map(reversed, reversed(self.runs)))
 
 
 class BookSide:

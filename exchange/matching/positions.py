@@ -14,7 +14,6 @@ from collections.abc import Iterable, Mapping
 import msgspec
 
 from ordinal.exchange.matching.instrument import TradedInstrument
-from ordinal.exchange.matching.order_book import Order
 from ordinal.exchange.records.amounts import EXACT_DECIMALS, Amount, pack_amount, to_exact
 from ordinal.exchange.records.codec import decimal_text
 from ordinal.exchange.records.trading.order_entry import OrderAttributes, Side
@@ -106,26 +105,6 @@ def _pack(tables: Mapping[str, Mapping[str, int]]) -> dict[str, dict[str, Amount
 
 def _unpack(tables: Mapping[str, Mapping[str, Amount]]) -> dict[str, dict[str, int]]:
     return {key: {name: int(quantity) for name, quantity in table.items()} for key, table in tables.items()}
-
-
-class OpenLots:
-    """The open lots of each participant in one instrument. They follow from the live orders."""
-
-    def __init__(self, orders: Iterable[Order]) -> None:
-        self._by_order: dict[int, int] = {}
-        self._sums: defaultdict[tuple[str, bool], int] = defaultdict(int)
-        for order in orders:
-            self.set(order, order.leaves)
-
-    def set(self, order: Order, lots: int) -> None:
-        """Count `lots` for an order, in place of what it had."""
-        self._sums[order.participant, order.attributes.side is Side.BUY] += lots - self._by_order.pop(order.position, 0)
-        if lots:
-            self._by_order[order.position] = lots
-
-    def count(self, participant: str, side: Side) -> int:
-        """Return the lots of a participant's open buys, or those of its open sells."""
-        return self._sums.get((participant, side is Side.BUY), 0)
 
 
 def check_max_position(

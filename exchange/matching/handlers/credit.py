@@ -1,6 +1,5 @@
 """Checks orders against budgets, parks those that must wait, and deals with the ledger (docs/internals/credit.md)."""
 
-from collections import Counter
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from enum import Enum, auto
@@ -14,6 +13,7 @@ from ordinal.exchange.matching.funds import estimate_price
 from ordinal.exchange.matching.instrument import TradedInstrument, find_price_bound
 from ordinal.exchange.matching.live_orders import LiveOrders
 from ordinal.exchange.matching.market import Market
+from ordinal.exchange.matching.open_lots import Pair
 from ordinal.exchange.matching.order_book import Order
 from ordinal.exchange.matching.order_types import AT_THE_CLOSE, FILL_OR_KILL, MARKET, STOP, find_minimum
 from ordinal.exchange.matching.self_trade import find_prevention
@@ -339,6 +339,7 @@ class CreditHandler:
         for order in affected:
             if order.participant in funds.credit:
                 funds.reprice(order)
+                self._market.recount(order)
         for participant, asset in funds.changed:
             self._request_deficit(participant, asset)
 
@@ -388,13 +389,25 @@ class CreditHandler:
 
     def _request_for_auction(self, instrument: TradedInstrument, price: int) -> None:
         """Request what the market buys of an auction would lack at its indicative price."""
-        funds, increases = self._funds, Counter[str]()
-        for order in instrument.waiting.market_buys.orders():
-            if order.participant in funds.credit:
-                increases[order.participant] += funds.find_increase(order, price)
-        for participant, increase in increases.items():
-            if (lacking := increase - funds.credit[participant].open_budget(instrument.quote_asset).unused) > 0:
-                self._request(participant, instrument.quote_asset, lacking)
+        funds, market_buys = self._funds, instrument.waiting.market_buys
+        if (first := market_buys.first()) is None:
+            return
+
+        def measure(order: Order) -> Pair | None:
+            return (order.leaves, funds.find_reservation(order)) if order.level.side is market_buys else None
+
+        lacking: dict[str, int] = {}
+        for (participant, is_buy), own in self._market.find_open_lots(instrument).sides.items():
+            lots, reserved = own.add_up("market buys", measure) if is_buy and participant in funds.credit else (0, 0)
+            if lots:
+                increase = funds.find_cost(participant, first.attributes, price, lots) - reserved
+                if (amount := increase - funds.find_budget(participant, first.attributes).unused) > 0:
+                    lacking[participant] = amount
+        for order in market_buys.orders():  # the requests are in the order of each participant's first market buy
+            if not lacking:
+                break
+            if order.participant in lacking:
+                self._request(order.participant, instrument.quote_asset, lacking.pop(order.participant))
 
     def _return_unused(self, participant: str, asset: str, budget: Budget, recall: int = 0) -> None:
         if returned := max(0, budget.unused):

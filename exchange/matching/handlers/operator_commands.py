@@ -24,6 +24,7 @@ from ordinal.exchange.records.trading.operator_commands import (
     CancelOnBehalf,
     InstrumentHalted,
     InstrumentResumed,
+    KillScope,
     KillSwitchSet,
     OperatorCommand,
     PhaseSet,
@@ -99,7 +100,8 @@ class OperatorHandler:
             switches[command.target] = command
             orders = self._market.sort_for_reporting(
                 order
-                for ids in self._market.participants.values()
+                for name, ids in self._market.participants.items()
+                if command.scope is not KillScope.PARTICIPANT or name == command.name
                 for order in ids.live_positions.values()
                 if command.covers(order.participant, order.session)
             )
@@ -226,6 +228,7 @@ class AmendmentHandler:
             leaves, status = order.leaves, ResolvedOrder(order).ord_status
         elif status is None:
             order.attributes = structs.replace(order.attributes, quantity=order.attributes.quantity - removed)
+            self._market.recount(order)
             leaves, status = order.leaves, target.ord_status
         else:
             leaves, status = 0, OrdStatus.CANCELED if removed and status is OrdStatus.FILLED else status

@@ -174,6 +174,7 @@ class PhaseHandler:
                 if self._live.cap(order, count_excess(self._market, order)):
                     waiting.at_the_close.remove(order)
                     self._live.place(instrument, order)
+                    self._market.recount(order)
                     self._tape.end_entry(order)
         if instrument.has_stops:
             if price is not None:

@@ -3,11 +3,15 @@
 import pytest
 
 from ordinal.exchange.matching import executor
+from ordinal.exchange.records.trading.credit import BudgetRequested, GrantBudget
+from ordinal.exchange.records.trading.operator_commands import PhaseSet
 from ordinal.exchange.records.trading.order_entry import SelfTradeMode, TimeInForce
+from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.reference_data import LimitSet
+from ordinal.runtime.times import SECOND_NS
 from tests.exchange.matching.credit_market import CreditMarket, texts
-from tests.kit.records import instrument_set
-from tests.kit.symbol_partition import BUY, FOK, IOC, SELL, shortfall
+from tests.kit.records import instrument_set, participant_set
+from tests.kit.symbol_partition import BUY, FOK, IOC, MARKET, SELL, SymbolPartition, exact, shortfall
 
 
 @pytest.fixture
@@ -265,6 +269,29 @@ def test_tick_requests_what_the_orders_lack_at_the_indicative_price(
     auction.enter("b", BUY, 1, None)
     auction.tick()
     assert auction.requests() == requests
+
+
+def test_requests_of_an_auction_follow_its_market_buys_from_tick_to_tick() -> None:
+    market = SymbolPartition()  # without restarts, which would add the orders up afresh
+    market.put("refdata", instrument_set("ALFA", reference_ticks=1000))
+    market.put("operator", PhaseSet("ALFA", TradingPhase.OPENING_AUCTION, 0, "jane", ""))
+    for name in ("ACME", "BOLT"):
+        market.put("refdata", participant_set(name, credit_check=True))
+        market.put("credit", GrantBudget(name, "USD", "sym-1", market.next_position, exact(10_000), 2))
+    for session, name, lots in (("ACME-1", "A", 1), ("BOLT-1", "B", 6), ("ACME-1", "C", 7)):
+        market.order(session, name, BUY, lots, None, order_type=MARKET)
+    market.order("CRUX-1", "D", SELL, 20, 2000)
+
+    def tick() -> list[tuple[str, int | str | None]]:
+        market.time_offset += 5 * SECOND_NS  # the ledger has not answered, so the matcher asks again
+        market.tick()
+        return [(each.account, each.amount) for each in market.reports if isinstance(each, BudgetRequested)]
+
+    assert tick() == [("ACME", exact(6_000)), ("BOLT", exact(2_000))]
+    market.cancel("ACME-1", "E", "A", BUY)
+    assert tick() == [("BOLT", exact(2_000)), ("ACME", exact(4_000))]
+    market.put("refdata", participant_set("BOLT", credit_check=True, taker_fees={"ALFA": "1"}))
+    assert tick() == [("BOLT", exact(2_120)), ("ACME", exact(4_000))]
 
 
 @pytest.mark.parametrize(("quantity", "outcome"), [(10_000, "Accepted A"), (10_001, "INSUFFICIENT_CREDIT")])

@@ -253,6 +253,37 @@ def test_position_is_claimed_only_by_orders_that_need_it() -> None:
     assert market.try_order(SELL, 1_000, 1) == "accepted"
 
 
+def test_claim_follows_fills_busts_replaces_and_the_limit() -> None:
+    market = hold(BUY, 1_000, **CONTRACT)
+    market.restarts = False  # a restart would count the claims afresh
+
+    def count_unclaimed() -> int:
+        """Return the lots that a further sale can close. It reports the cost of the others, at 0.99 each."""
+        return 2_000 - round(float(market.try_order(SELL, 2_000, 1).split()[2]) / 0.99)
+
+    market.order("A", SELL, 50, 40)
+    assert count_unclaimed() == 1_000 - 50
+    trade = market.next_position
+    market.order("b", BUY, 10, 40)
+    assert count_unclaimed() == 990 - 40
+    market.send("operator", AmendTrade(trade, 1, None, "0", "ana", ""))
+    assert count_unclaimed() == 1_000  # 40 lots can cost only 24 USD
+    market.set_limit("20")
+    assert count_unclaimed() == 1_000 - 40
+    market.replace("A", SELL, LIMIT, DAY, 35, 40)
+    assert count_unclaimed() == 1_000 - 35
+
+
+def test_orders_at_the_close_share_the_position_that_is_left() -> None:
+    market = hold(BUY, 1_000, **CONTRACT)
+    for name in "AB":
+        market.order(name, SELL, 500, 2, AT_THE_CLOSE)
+    market.order("PROFIT", SELL, 200, 98)
+    market.order("taker", BUY, 200, 98)
+    assert market.set_phase("CLOSING_AUCTION") == ["CLOSING_AUCTION", "displayed 500@2", "Capped B"]
+    assert market.tape[-1].display == (2, 300)
+
+
 def test_partly_filled_closing_order_can_be_repriced_but_not_enlarged() -> None:
     market = hold(BUY, 1_000, **CONTRACT)
     market.order("A", SELL, 1_000, 2)
@@ -291,7 +322,7 @@ def test_first_stop_to_be_triggered_closes_the_position_that_is_left() -> None:
 
 
 @pytest.mark.parametrize(("price", "terms"), [(1, {}), (None, {"self_trade_mode": 2})])
-def test_check_that_reads_all_open_orders_uses_the_quota_up(price: int | None, terms: Any) -> None:
+def test_check_that_depends_on_all_open_orders_uses_the_quota_up(price: int | None, terms: Any) -> None:
     market = hold(BUY, 1_000, **CONTRACT)
     market.restarts = False
     for number in range(200):
