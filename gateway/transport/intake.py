@@ -1,4 +1,4 @@
-"""Bounds the requests that a gateway has in flight over all its sessions (architecture, rule 18; decision 257).
+"""Bounds the requests that a gateway has in flight over all its sessions (architecture, rule 18).
 
 A request that has been published waits in a queue that everyone shares: the log. Nothing can pass it there, neither a
 cancel nor a kill switch nor the heartbeat by which the gateway knows that the partition is alive. A request that has
@@ -13,7 +13,7 @@ A partition answers in the order of its log. One answer therefore shows that all
 those whose answers are not delivered, or never come. No member can occupy the window by not reading.
 
 While a window is full, connections wait for a turn in a lane of `Turns`, where the participant that has used the least
-goes first.
+goes first. Decision 257 has the alternatives.
 """
 
 from collections import defaultdict, deque

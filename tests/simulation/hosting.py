@@ -59,6 +59,7 @@ from ordinal.exchange.streams.api import StreamClient
 from ordinal.exchange.streams.local.client import LocalClient
 from ordinal.exchange.telemetry.status import SequencerStatus
 from ordinal.exchange.telemetry.status_socket import StatusProtocol
+from ordinal.gateway.transport import intake, turns
 from ordinal.supervisor import host
 from ordinal.web.ledger_api import run_ledger
 from tests.exchange.matching import oracle
@@ -254,7 +255,7 @@ class _Time:
     def monotonic(self) -> float:
         return self._world.now / SECOND
 
-    perf_counter_ns = monotonic_ns
+    perf_counter_ns = thread_time_ns = monotonic_ns
 
 
 def _host_replacements(world: World) -> list[tuple[ModuleType, str, Any]]:
@@ -310,12 +311,13 @@ def _host_replacements(world: World) -> list[tuple[ModuleType, str, Any]]:
     timed = (
         driver, clock_driver, ordinal.gateway.clock, ordinal.gateway.sessions.delivery.dispatcher, run_ledger, feed,
         ordinal.gateway.transport.fix_connection, ordinal.gateway.order_entry.cancel_on_disconnect, operator_peer,
-        service, clock,
+        service, clock, turns,
     )  # fmt: skip
     return [
         *((module, "GATEWAY_TIMEOUT_TICKS", GATEWAY_TIMEOUT_TICKS) for module in (connection_tracker, oracle)),
         (ordinal.gateway.order_entry.cancel_on_disconnect, "_HEARTBEAT_INTERVAL_S", 0.25),
         (ordinal.gateway.drop_copy.application, "SECOND_NS", FEED_HEARTBEAT_NS),
+        (intake, "MIN_WINDOW", 4),  # so that members often wait for their turns
         (deduplication, "PAGE_OPERATIONS", PAGE_OPERATIONS),
         (transactor, "POSITIONS_PER_TRANSACTION", CONVERSIONS_PER_STEP),
         (transactor, "TRANSACTIONS_PER_STEP", 1),

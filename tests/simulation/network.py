@@ -18,9 +18,13 @@ _HIGH_BYTES = 64 * 1024
 
 
 class _Socket:
-    """The socket attributes that the sequencer reads."""
+    """The socket attributes that the sequencer and the gateway read."""
 
     family = socket.AF_INET
+
+    @staticmethod
+    def fileno() -> int:
+        return -1
 
 
 class Endpoint(asyncio.Transport):
