@@ -172,6 +172,14 @@ def find_peer_uid(connection: socket.socket) -> int:
     return os.getuid()
 
 
+def find_peer_pid(connection: socket.socket) -> int:
+    """Return the process ID of a Unix socket's peer, or 0 if it is in another namespace. The fallback returns 0."""
+    if sys.platform == "linux" and _may_use(socket, "SO_PEERCRED"):
+        credentials = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _PEER_CREDENTIALS.size)
+        return int(_PEER_CREDENTIALS.unpack(credentials)[0])
+    return 0
+
+
 def name_unix_user(uid: int) -> str:
     """Return `user:NAME`, or `user:UID` for a user without a name, as in a container."""
     try:

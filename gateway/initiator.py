@@ -29,6 +29,9 @@ class Initiator:
     Nothing is sent and no input is processed until `handler` returns. A handler that commits the events and sequence
     numbers together can therefore resume from those `numbers` after a crash. The latest `stored_messages` are kept for
     resends. No message is rejected for having waited for a slow handler.
+
+    With `is_patient`, a peer that is silent or does not read is not disconnected. The caller must then notice a dead
+    peer by other means, and bound its unanswered messages.
     """
 
     def __init__(
@@ -37,7 +40,9 @@ class Initiator:
         handler: EventHandler,
         numbers: SequenceState = SequenceState(),  # noqa: B008
         stored_messages: int = STORED_MESSAGES,
+        is_patient: bool = False,
     ) -> None:
+        self._is_patient = is_patient
         self._session = Session(replace(settings, allow_late_messages=True), numbers)
         self._store = MemoryStore(self._session, stored_messages)
         self._limits = settings.limits
@@ -145,8 +150,9 @@ class Initiator:
             try:
                 if not writer.is_closing():
                     writer.write(output)
-                    async with asyncio.timeout(2 * session.heart_bt_int):
-                        await writer.drain()
+                    if not self._is_patient:
+                        async with asyncio.timeout(2 * session.heart_bt_int):
+                            await writer.drain()
                 data = None if session.close_expected else await self._read(reader)
             except TimeoutError:
                 return "the peer stopped reading"
@@ -181,6 +187,8 @@ class Initiator:
         events = session.receive(data, now)
         while accepted := session.accept_logon(now):  # the peer has reset the sequence numbers in mid-session
             events += accepted + session.receive(b"", now)
+        if self._is_patient and session.established:
+            session.restart_inbound_timer(now)
         session.on_time(now)
         return events
 

@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Iterable, Mapping, Sequence
 
+from ordinal.exchange.market_data.backlog import SharedOutput
 from ordinal.exchange.market_data.feed import MarketDataFeed
 from ordinal.exchange.market_data.updates import InstrumentUpdate
 from ordinal.exchange.records.platform.session_journal import ReportRun
@@ -27,13 +28,15 @@ from ordinal.gateway.transport.allowance import BYTES_PER_MESSAGE
 from ordinal.runtime.tasks import spawn
 from ordinal.runtime.times import MILLISECOND_NS, SECOND_NS, Instant
 
+MARKET_DATA_BEHIND_S = 5
+"""Time for which a session with `outbound_bytes` unread may lose ground. It then gets snapshots in place of updates."""
 _LOAD_WAIT_S = 2.0
 """How long a gateway waits for a current feed before it opens. Until a partition is loaded, it is reported as stale."""
 _LOAD_POLL_S = 0.01
 _ENVELOPE_BYTES = 512
 """The part of `message_bytes` reserved for the header, the trailer and the fields outside the entries."""
 _BATCH_BYTES = 65_536
-"""Size of the snapshots that are rendered for one session at a time. The rest are paced like any backlog."""
+"""Size of the updates or snapshots that one session is sent at a time. The rest are paced like any backlog."""
 
 log = logger()
 
@@ -56,6 +59,8 @@ class MarketDataApplication:
         self._references = references
         self._refdata_records = 0
         self._encoders: dict[WireFormat, MarketDataEncoder] = {}
+        self._output = SharedOutput()
+        self._next_count_ns = 0
         self._loading: dict[str, asyncio.Task[None]] = {}
         self._logged_stale: list[str] = []
         self._start_ends_ns = 0
@@ -80,7 +85,7 @@ class MarketDataApplication:
         if wire_format not in self._encoders:
             echoed_bytes = (1 + len(ROUTING_TAGS)) * IDENTIFIER_BYTES  # the request ID and the routing fields
             entries_bytes = limits.message_bytes - echoed_bytes - _ENVELOPE_BYTES
-            self._encoders[wire_format] = MarketDataEncoder(wire_format, entries_bytes)
+            self._encoders[wire_format] = MarketDataEncoder(wire_format, entries_bytes, self._output)
         return MarketDataHandler(self, session, owned, self._encoders[wire_format])
 
     async def follow(self, partitions: Iterable[str]) -> None:
@@ -110,7 +115,11 @@ class MarketDataApplication:
             self.market.listed = {symbol: partition for partition, reader in readers for symbol in reader.instruments}
 
     def check_staleness(self, now: Instant) -> None:
-        """Notify the clients of partitions that have become stale or current. Call this periodically."""
+        """Notify the clients of partitions that are stale or current, and conflate slow ones. Call this often."""
+        if now.monotonic >= self._next_count_ns:
+            self._next_count_ns = now.monotonic + SECOND_NS
+            for handler in self.handlers.values():
+                handler.check_progress()
         self._clear_caches()  # in a quiet market, snapshots of many views would accumulate
         self.update_listed()
         stale = self._list_stale(now)
@@ -192,16 +201,14 @@ class MarketDataHandler(SessionHandler):
         self.subscriber.on_gap_fill()
 
     def on_updates(self, updates: Mapping[str, InstrumentUpdate], now: Instant) -> None:
-        """Send the feed's updates in one write, or conflate them if the session has no room."""
+        """Send the feed's updates in one write, or add them to the backlog if they are many or there is no room."""
         owned, subscriber = self._owned, self.subscriber
         if not owned.fix.established:
             return
-        had_notice = subscriber.notice is not None
         try:
-            messages = subscriber.on_updates(updates, owned.room_bytes, now.wall)
-            if not had_notice and subscriber.notice is not None:
-                self._application.conflations += 1
-                log.warning("market data conflated", session=owned.name, limit="outbound_bytes")
+            messages = subscriber.on_updates(updates, min(owned.room_bytes, _BATCH_BYTES), now.wall)
+            if subscriber.backlog.is_overrun:
+                self._conflate("market_data_backlog_bytes")
             if messages:
                 _send(owned, messages, now)
                 owned.flush()
@@ -209,18 +216,34 @@ class MarketDataHandler(SessionHandler):
         except Exception as error:  # the other sessions must still get this update
             owned.connection.failed(error)
 
+    def check_progress(self) -> None:
+        """Conflate the updates of a client that has been losing ground for too long. Call this every second."""
+        backlog = self.subscriber.backlog
+        backlog.count_second(bool(backlog) and not self._owned.connection.writable.is_set())
+        if backlog.is_overrun:
+            self._conflate("market_data_backlog_bytes")
+        elif backlog.lost_s > MARKET_DATA_BEHIND_S:
+            self._conflate("outbound_bytes")
+
+    def _conflate(self, limit: str) -> None:
+        if self.subscriber.notice is None:
+            self._application.conflations += 1
+            log.warning("market data conflated", session=self._owned.name, limit=limit)
+        self.subscriber.conflate()
+
     def schedule_pending(self) -> None:
-        """Have the session's replay send the pending snapshots and notices, as fast as the client reads them."""
+        """Have the session's replay send the pending messages, as fast as the client reads them."""
         if self.subscriber.has_pending:
             self._owned.catch_up()
 
     def on_logout(self, end: ConnectionEnd) -> None:
         if self._application.handlers.get(self._session) is self:
             del self._application.handlers[self._session]
+        self.subscriber.clear()
 
 
 class _SnapshotBacklog:
-    """The ReportSource of a market data session. Its backlog is the pending snapshots and notices."""
+    """The ReportSource of a market data session. Its backlog is the pending updates, snapshots and notices."""
 
     def __init__(self, subscriber: FixSubscriber, owned: OwnedSession) -> None:
         self._subscriber = subscriber
@@ -229,10 +252,12 @@ class _SnapshotBacklog:
     def send(self, room_bytes: int, now: Instant) -> int:
         """Send pending messages until they fill `room_bytes`. Return the room that is left."""
         while room_bytes > 0 and self._subscriber.has_pending:
+            is_update = self._subscriber.is_update_next
             messages = self._subscriber.pop_pending(now.wall)
             _send(self._owned, messages, now)
             size = sum(len(body) for _, body in messages)
-            self._owned.connection.charge(size // BYTES_PER_MESSAGE)  # a short request can ask for a deep book
+            if not is_update:  # a short request can ask for a deep book
+                self._owned.connection.charge(size // BYTES_PER_MESSAGE)
             room_bytes -= size
         return room_bytes
 
@@ -249,7 +274,7 @@ class _SnapshotBacklog:
         return True
 
     def suspend(self) -> None:
-        """Do nothing: updates continue while `room_bytes` allows, even if snapshots are pending."""
+        """Do nothing: updates continue, even if snapshots are pending."""
 
     async def render_resend(self, run: ReportRun, position: int, dialect: str) -> None:
         """Return None: the journal of a market data session has no reports."""

@@ -7,8 +7,9 @@ message table decides which optional tags they have.
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from enum import IntEnum
 from itertools import compress, islice
-from typing import Final
+from typing import Final, NamedTuple
 
+from ordinal.exchange.market_data.backlog import TRADE_BYTES, TRADES_PER_MESSAGE, SharedOutput
 from ordinal.exchange.market_data.state import DisplayedLevel, InstrumentState
 from ordinal.exchange.market_data.updates import InstrumentUpdate, UpdateAction
 from ordinal.exchange.records.codec import decimal_text
@@ -52,8 +53,8 @@ class ListResult(IntEnum):
     UNAVAILABLE = 4
 
 
-class Snapshot:
-    """The messages of one book at one moment. Each is rendered when a session first needs it (decision 176).
+class MessageSeries:
+    """The messages of a snapshot or a burst of trades. Each is rendered when a session first needs it (decision 176).
 
     `messages` yields each of them, and whether another follows.
     """
@@ -69,13 +70,34 @@ class Snapshot:
         return self._rendered[index]
 
 
+class Increments(NamedTuple):
+    """The messages of one update for one view, and about how many bytes they have.
+
+    A large update begins with `trades`, which all views share. They have all of its trades but the last.
+    """
+
+    messages: list[Message]
+    size: int
+    trades: MessageSeries | None = None
+
+    def render(self) -> Iterator[Message]:
+        """Yield the messages."""
+        index, has_more = 0, True
+        while self.trades is not None and has_more:
+            message, has_more = self.trades.render(index)
+            index += 1
+            yield message
+        yield from self.messages
+
+
 class MarketDataEncoder:
     """Renders messages with at most `entries_bytes` of entries each. Call `clear` whenever the feed changes.
 
     The bodies of snapshots and increments lack the fields of `format_prefix`, which differ between subscriptions.
     """
 
-    def __init__(self, wire_format: WireFormat, entries_bytes: int) -> None:
+    def __init__(self, wire_format: WireFormat, entries_bytes: int, output: SharedOutput) -> None:
+        self.output = output
         edition = BY_BEGIN_STRING[wire_format.begin_string], Dialect(wire_format.dialect)
         tags = {it.msg_type: frozenset(b"%d" % tag for tag in walk_tags(it.parts)) for it in messages(*edition)}
         self._snapshot_tags, self._increment_tags, self._list_tags = tags["W"], tags["X"], tags.get("y", frozenset())
@@ -90,13 +112,15 @@ class MarketDataEncoder:
         self.has_terms_in_status = Tag.MATURITY_DAY in self._status_tags
         self.entries_bytes = entries_bytes
         self._dropped_decimals = MICROSECOND_DECIMALS - wire_format.decimals
-        self._snapshots: dict[tuple[str, View], Snapshot] = {}
-        self._increments: dict[tuple[str, View], list[Message]] = {}
+        self._snapshots: dict[tuple[str, View], MessageSeries] = {}
+        self._increments: dict[tuple[str, View], Increments] = {}
+        self._trades: dict[str, MessageSeries] = {}
 
     def clear(self) -> None:
         """Discard the cached messages."""
         self._snapshots.clear()
         self._increments.clear()
+        self._trades.clear()
 
     def format_prefix(self, request_id: bytes, instrument: InstrumentState, previous: int | None) -> bytes:
         """Format the first fields of a W or X. `previous` is the book sequence number that an X continues."""
@@ -108,11 +132,11 @@ class MarketDataEncoder:
 
     # --- snapshots
 
-    def render_snapshot(self, instrument: InstrumentState, view: View, now_ns: UtcNs) -> Snapshot:
+    def render_snapshot(self, instrument: InstrumentState, view: View, now_ns: UtcNs) -> MessageSeries:
         """Return a MarketDataSnapshotFullRefresh(W). Levels that do not fit follow as new entries of increments."""
         key = instrument.definition.symbol, view
         if key not in self._snapshots:
-            self._snapshots[key] = Snapshot(self._render_snapshot(instrument, view, now_ns))
+            self._snapshots[key] = MessageSeries(self._render_snapshot(instrument, view, now_ns))
         return self._snapshots[key]
 
     def _render_snapshot(
@@ -154,20 +178,39 @@ class MarketDataEncoder:
 
     # --- increments
 
-    def render_increments(self, update: InstrumentUpdate, view: View) -> list[Message]:
+    def render_increments(self, update: InstrumentUpdate, view: View) -> Increments:
         """Return the MarketDataIncrementalRefresh(X) messages of an update. There are none if the view is unchanged."""
         key = update.instrument.definition.symbol, view
         if key not in self._increments:
-            self._increments[key] = self._encode_increments(self._format_changes(update, view))
+            is_burst = EntryType.TRADE in view.entry_types and len(update.trades) > TRADES_PER_MESSAGE
+            own_trades = update.trades[-1:] if is_burst else update.trades
+            messages = self._encode_increments(self._format_changes(update, view, own_trades))
+            increments = Increments(messages, sum(len(body) for _, body in messages))
+            self.output.end += increments.size
+            self._increments[key] = self._add_trades(increments, update) if is_burst else increments
         return self._increments[key]
 
-    def _format_changes(self, update: InstrumentUpdate, view: View) -> list[str]:
+    def _add_trades(self, increments: Increments, update: InstrumentUpdate) -> Increments:
+        symbol, size = update.instrument.definition.symbol, len(update.trades) * TRADE_BYTES
+        if symbol not in self._trades:
+            self._trades[symbol] = MessageSeries(self._render_trades(update.instrument, update.trades[:-1]))
+            self.output.end += size
+        return Increments(increments.messages, increments.size + size, self._trades[symbol])
+
+    def _render_trades(self, instrument: InstrumentState, trades: list[PublicTrade]) -> Iterator[tuple[Message, bool]]:
+        symbol, remaining = f"55={instrument.definition.symbol}\x01", len(trades)
+        entries = ("279=0\x01" + self._format_trade(instrument, it, symbol, self._increment_tags) for it in trades)
+        for part in split_by_size(entries, self.entries_bytes):
+            remaining -= len(part)
+            yield (INCREMENTAL_REFRESH, _encode_entries(part, is_continued=True)), remaining > 0
+
+    def _format_changes(self, update: InstrumentUpdate, view: View, trades: list[PublicTrade]) -> list[str]:
         instrument, wanted = update.instrument, view.entry_types
         texts, symbol = UNIT_TEXTS[instrument.definition.units], f"55={instrument.definition.symbol}\x01"
         entries = []
         if EntryType.TRADE in wanted and (update.trades or update.amendments):
             tags = self._increment_tags
-            entries += ["279=0\x01" + self._format_trade(instrument, it, symbol, tags) for it in update.trades]
+            entries += ["279=0\x01" + self._format_trade(instrument, it, symbol, tags) for it in trades]
             for amended in update.amendments:
                 action = UpdateAction.CHANGE if amended.trade.quantity else UpdateAction.DELETE
                 trade = self._format_trade(instrument, amended.trade, symbol, tags)

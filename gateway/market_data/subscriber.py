@@ -1,13 +1,14 @@
 """The subscriptions of one session, and the messages to send for them. Sans-I/O.
 
-Updates wait only behind a snapshot that has begun. Otherwise a subscription that misses an update is marked for a new
-snapshot (decision 58).
+Updates that cannot be sent at once wait in a backlog. If the client is too slow for that, its subscriptions are marked
+for new snapshots (decision 58).
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
+from ordinal.exchange.market_data.backlog import Backlog
 from ordinal.exchange.market_data.state import InstrumentState
 from ordinal.exchange.market_data.updates import InstrumentUpdate
 from ordinal.exchange.records.trading.phases import TradingPhase
@@ -15,7 +16,6 @@ from ordinal.gateway.fix.codec.fields import Fields, encode_fields, printable_va
 from ordinal.gateway.fix.codec.messages import ApplicationMessage, Message, encode_reply_routing
 from ordinal.gateway.fix.dictionary.tags import (
     BUSINESS_MESSAGE_REJECT,
-    INCREMENTAL_REFRESH,
     MARKET_DATA_REQUEST,
     MARKET_DATA_REQUEST_REJECT,
     SECURITY_LIST_REQUEST,
@@ -26,9 +26,10 @@ from ordinal.gateway.fix.reject_reasons import NO_REASON, Reason
 from ordinal.gateway.fix.session.writer import encode_business_reject, encode_text
 from ordinal.gateway.limits import GatewayLimits
 from ordinal.gateway.market_data.encoder import (
+    Increments,
     ListResult,
     MarketDataEncoder,
-    Snapshot,
+    MessageSeries,
     TradingSessionStatus,
     affects_view,
     find_session_status,
@@ -99,17 +100,16 @@ class _Subscription:
     book: MarketDataRequest | None
     sequences: dict[str, int | None]
     session_status: TradingSessionStatus | None = None
+    is_canceled: bool = False
 
 
 @dataclass(slots=True)
 class _Continuation:
-    """The unsent part of a snapshot, and the updates that must follow it. `prefix` starts each of its messages."""
+    """The unsent part of a snapshot. `prefix` starts each of its messages."""
 
-    snapshot: Snapshot
+    snapshot: MessageSeries
     prefix: bytes
     index: int = 1
-    updates: list[Message] = field(default_factory=list)
-    updates_bytes: int = 0
 
 
 class FixSubscriber:
@@ -118,6 +118,9 @@ class FixSubscriber:
     def __init__(self, market: SharedMarket, encoder: MarketDataEncoder, limits: GatewayLimits) -> None:
         self.notice: Message | None = None
         """The News that explains the next snapshots, if the client did not request them."""
+        self.backlog: Backlog[Message] = Backlog(encoder.output, _measure)
+        self._waiting: dict[tuple[_Subscription, str], None] = {}
+        """The views that have had updates in the backlog since it was last empty."""
         self._market = market
         self._encoder = encoder
         self._limits = limits
@@ -141,6 +144,7 @@ class FixSubscriber:
         self._active.clear()
         self._pending.clear()
         self._announced_stale.clear()
+        self._clear_backlog()
         self.notice = self._continuation = None
 
     def on_request(self, message: ApplicationMessage, now_ns: UtcNs) -> list[Message]:
@@ -153,6 +157,7 @@ class FixSubscriber:
             if key not in self._active:
                 raise RequestRejectedError(GatewayRejectReason.MD_UNKNOWN_REQUEST_ID.format(detail=detail))
             subscription = self._active[key]
+            subscription.is_canceled = True
             self._remove(subscription, list(subscription.sequences))
             return []
         if key in self._active:
@@ -193,24 +198,17 @@ class FixSubscriber:
         for symbol in symbols:
             del subscription.sequences[symbol]
             self._pending.pop((subscription, symbol), None)
+            self._waiting.pop((subscription, symbol), None)
         if not subscription.sequences:
             del self._active[subscription.msg_type, subscription.request_id]
 
     # --- updates
 
     def on_updates(self, updates: Mapping[str, InstrumentUpdate], room_bytes: int, now_ns: UtcNs) -> list[Message]:
-        """Return the messages for the feed's updates. Once they fill `room_bytes`, further updates are conflated.
+        """Return the messages for the feed's updates that fit in `room_bytes`. The others wait in the backlog.
 
         Full refreshes become pending instead, because a deep book takes long enough to render to delay other sessions.
         """
-        if (continuation := self._continuation) is None:
-            return self._render_updates(updates, room_bytes, now_ns)
-        messages = self._render_updates(updates, room_bytes - continuation.updates_bytes, now_ns)
-        continuation.updates += messages
-        continuation.updates_bytes += sum(len(body) for _, body in messages)
-        return []
-
-    def _render_updates(self, updates: Mapping[str, InstrumentUpdate], room_bytes: int, now_ns: UtcNs) -> list[Message]:
         messages: list[Message] = []
         for subscription in self._active.values():
             for symbol, sequence in subscription.sequences.items():
@@ -219,17 +217,30 @@ class FixSubscriber:
                         self._pending[subscription, symbol] = None
                 elif not self._is_affected(subscription, symbol, updates):
                     continue
-                elif room_bytes <= 0:
-                    self._invalidate(subscription, symbol, _CONFLATED_NEWS)
                 elif subscription.book is not None and (
                     not subscription.book.is_incremental or updates[symbol].is_new_instrument
                 ):
                     subscription.sequences[symbol] = self._pending[subscription, symbol] = None
                 else:
                     rendered = self._render_update(subscription, symbol, updates, now_ns)
-                    messages += self._prepare_send(subscription, symbol, rendered)
-                    room_bytes -= sum(len(body) for _, body in rendered)
+                    completed = self._prepare_update(subscription, symbol, rendered)
+                    room_bytes -= rendered.size
+                    if room_bytes < 0 or self.backlog or self._continuation is not None:
+                        self.backlog.add(completed, rendered.size)
+                        self._waiting[subscription, symbol] = None
+                    else:
+                        messages += completed
         return messages
+
+    def conflate(self) -> None:
+        """Discard the backlog, and schedule snapshots in its place."""
+        for subscription, symbol in self._waiting:
+            self._invalidate(subscription, symbol, _CONFLATED_NEWS)
+        self._clear_backlog()
+
+    def _clear_backlog(self) -> None:
+        self.backlog.clear()
+        self._waiting.clear()
 
     def _is_affected(self, subscription: _Subscription, symbol: str, updates: Mapping[str, InstrumentUpdate]) -> bool:
         if subscription.msg_type == SECURITY_LIST_REQUEST:
@@ -255,34 +266,47 @@ class FixSubscriber:
 
     def _render_update(
         self, subscription: _Subscription, symbol: str, updates: Mapping[str, InstrumentUpdate], now_ns: UtcNs
-    ) -> list[Message]:
+    ) -> Increments:
         encoder, book = self._encoder, subscription.book
+        if book is not None:
+            return encoder.render_increments(updates[symbol], book.view)
         if subscription.msg_type == SECURITY_LIST_REQUEST:
             changed = _select_definitions(symbol, updates)
-            return encoder.render_list(subscription.request_id, changed, ListResult.VALID, now_ns)
-        if subscription.msg_type == TRADING_SESSION_STATUS_REQUEST:
-            return self._render_session_status(subscription, is_unsolicited=True)
-        if book is None:  # a status subscription
-            return encoder.render_status(subscription.request_id, updates[symbol].instrument, is_unsolicited=True)
-        return encoder.render_increments(updates[symbol], book.view)
+            messages = encoder.render_list(subscription.request_id, changed, ListResult.VALID, now_ns)
+        elif subscription.msg_type == TRADING_SESSION_STATUS_REQUEST:
+            messages = self._render_session_status(subscription, is_unsolicited=True)
+        else:
+            messages = encoder.render_status(subscription.request_id, updates[symbol].instrument, is_unsolicited=True)
+        size = sum(map(_measure, messages))
+        encoder.output.end += size
+        return Increments(messages, size)
 
-    def _prepare_send(self, subscription: _Subscription, symbol: str, rendered: list[Message]) -> list[Message]:
-        """Complete shared messages with a subscription's own fields, and record that they were sent."""
+    def _prepare_update(self, subscription: _Subscription, symbol: str, rendered: Increments) -> Iterator[Message]:
+        """Record that an update is sent, and return its shared messages with the subscription's own fields."""
+        first = later = subscription.route
+        if subscription.book is not None:
+            instrument, format_prefix = self._market.instruments[symbol], self._encoder.format_prefix
+            first += format_prefix(subscription.request_id, instrument, subscription.sequences[symbol])
+            if rendered.trades is not None or len(rendered.messages) > 1:
+                later += format_prefix(subscription.request_id, instrument, instrument.sequence)
+            if rendered.messages:
+                subscription.sequences[symbol] = instrument.sequence
+        return _add_prefixes(subscription, rendered.render(), first, later)
+
+    def _prepare_snapshot(self, subscription: _Subscription, symbol: str, rendered: list[Message]) -> list[Message]:
+        """Record that a snapshot is sent, and return its messages with the subscription's own fields."""
         if subscription.book is None:
             subscription.sequences[symbol] = 0
             return _add_route(subscription.route, rendered)
-        instrument, previous, messages = self._market.instruments[symbol], subscription.sequences[symbol], []
-        for msg_type, body in rendered:
-            continued = previous if msg_type == INCREMENTAL_REFRESH else None
-            prefix = self._encoder.format_prefix(subscription.request_id, instrument, continued)
-            messages.append((msg_type, subscription.route + prefix + body))
-            previous = instrument.sequence
-        subscription.sequences[symbol] = previous
-        return messages
+        instrument = self._market.instruments[symbol]
+        subscription.sequences[symbol] = instrument.sequence
+        prefix = self._encoder.format_prefix(subscription.request_id, instrument, None)
+        return _add_route(subscription.route + prefix, rendered)
 
     def on_gap_fill(self) -> None:
         """Schedule new snapshots and notices, because the client may have missed any message."""
         self._announced_stale = dict.fromkeys(self._announced_stale)
+        self._clear_backlog()
         for subscription in self._active.values():
             for symbol, sequence in subscription.sequences.items():
                 if sequence is not None:
@@ -296,13 +320,25 @@ class FixSubscriber:
 
     @property
     def has_pending(self) -> bool:
-        """Whether a snapshot or a notice is waiting to be sent."""
-        return bool(self._continuation or self._pending or self.notice or self._find_staleness_changes())
+        """Whether an update, a snapshot or a notice is waiting to be sent."""
+        return bool(
+            self._continuation or self.backlog or self._pending or self.notice or self._find_staleness_changes()
+        )
+
+    @property
+    def is_update_next(self) -> bool:
+        """Whether `pop_pending` continues with the backlog."""
+        return self._continuation is None and bool(self.backlog)
 
     def pop_pending(self, now_ns: UtcNs) -> list[Message]:
-        """Return the next message of a snapshot that has begun, or else the notices, or else begin a snapshot."""
+        """Continue a snapshot, or else the backlog, or else return the notices, or else begin a snapshot."""
         if self._continuation is not None:
             return self._continue_snapshot(self._continuation)
+        if self.backlog:
+            update = self.backlog.pop()
+            if not self.backlog:
+                self._clear_backlog()
+            return [] if update is None else [update]
         if self.notice is not None:
             notice, self.notice = self.notice, None
             return [notice]
@@ -314,7 +350,7 @@ class FixSubscriber:
             return []  # pending again when the feed announces the instrument
         if subscription.msg_type == TRADING_SESSION_STATUS_REQUEST and not self._market.is_loaded:
             return []  # pending again with the feed's next update
-        messages = self._prepare_send(subscription, symbol, self._render_snapshot(subscription, symbol, now_ns))
+        messages = self._prepare_snapshot(subscription, symbol, self._render_snapshot(subscription, symbol, now_ns))
         if not subscription.has_updates:
             self._remove(subscription, (symbol,))
         return messages
@@ -322,11 +358,9 @@ class FixSubscriber:
     def _continue_snapshot(self, continuation: _Continuation) -> list[Message]:
         (msg_type, body), is_continued = continuation.snapshot.render(continuation.index)
         continuation.index += 1
-        messages = [(msg_type, continuation.prefix + body)]
         if not is_continued:
             self._continuation = None
-            messages += continuation.updates
-        return messages
+        return [(msg_type, continuation.prefix + body)]
 
     def _render_snapshot(self, subscription: _Subscription, symbol: str, now_ns: UtcNs) -> list[Message]:
         """Return a snapshot or, for a book, only its first message."""
@@ -369,6 +403,20 @@ def _select_definitions(symbol: str, updates: Mapping[str, InstrumentUpdate]) ->
     symbols = updates if symbol == _ALL_SYMBOLS else (symbol,)
     selected = (updates[each] for each in symbols if each in updates)
     return [update.instrument for update in selected if update.is_new_instrument or update.is_new_definition]
+
+
+def _measure(message: Message) -> int:
+    return len(message[1])
+
+
+def _add_prefixes(
+    subscription: _Subscription, messages: Iterable[Message], prefix: bytes, later_prefix: bytes
+) -> Iterator[Message]:
+    for msg_type, body in messages:
+        if subscription.is_canceled:
+            return
+        yield msg_type, prefix + body
+        prefix = later_prefix
 
 
 def _add_route(route: bytes, messages: list[Message]) -> list[Message]:

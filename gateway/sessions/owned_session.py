@@ -292,6 +292,8 @@ class OwnedSession:
         """See ConnectionHandler."""
         if self.connection.is_paused and self.connection.writable.is_set():
             self.fix.restart_inbound_timer(now)  # but not for a client that does not read, which may be gone
+        if self.connection.has_peer_worked is not None and self.connection.has_peer_worked():
+            self.fix.restart_inbound_timer(now)  # the supervisor ends a monitor that only spins
         self.handler.on_time(now)
         self.fix.on_time(now)
         self.flush()

@@ -88,6 +88,8 @@ class FixConnection(asyncio.Protocol):
         self.address = ""
         self.peer = ""
         """The address with its port."""
+        self.has_peer_worked: Callable[[], bool] | None = None
+        """Only for a monitor on this host: returns whether its process has used the CPU since the previous call."""
         self.message_log: ConnectionLog | None = None
         self.is_paused = False
         """Whether reading is paused, for any reason."""

@@ -5,6 +5,7 @@ a `Hello` and gets a `Welcome`. A probe ends there. Otherwise the FIX messages o
 """
 
 import asyncio
+import socket
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
@@ -16,7 +17,7 @@ from msgspec import Meta, Struct
 
 from ordinal.exchange.hosting.engine import select_engine
 from ordinal.exchange.hosting.process_config import ProcessConfig
-from ordinal.exchange.operating_system import is_trusted_peer, listen_unix
+from ordinal.exchange.operating_system import find_peer_pid, is_trusted_peer, listen_unix, read_activity
 from ordinal.gateway.transport.acceptor import Acceptor
 from ordinal.gateway.transport.fix_connection import FixConnection
 from ordinal.gateway.transport.tunnel import KEY_BYTES, Tunnel, Tunnels
@@ -58,6 +59,22 @@ class Welcome(Struct, frozen=True):
 def locate_hop_socket(run_dir: Path, gateway: str) -> Path:
     """Return the Unix socket on which a gateway accepts the monitors of its host."""
     return run_dir / f"{gateway}.hop"
+
+
+class PeerProcess:
+    """The process at the other end of a hop's Unix socket. One that uses the CPU is busy, however long it is silent."""
+
+    def __init__(self, connection: socket.socket) -> None:
+        self.pid = find_peer_pid(connection)
+        self._cpu_s = self._read_cpu_s()
+
+    def has_worked(self) -> bool:
+        """Return whether the process has used the CPU since the previous call, or since this object was created."""
+        before_s, self._cpu_s = self._cpu_s, self._read_cpu_s()
+        return self._cpu_s > before_s
+
+    def _read_cpu_s(self) -> float:
+        return read_activity(self.pid).cpu_s if self.pid else 0.0
 
 
 class HopAcceptor(Acceptor):
@@ -121,6 +138,7 @@ class _SocketGreeting(asyncio.Protocol):
         self._transport.write(msgspec.json.encode(welcome))
         if welcome.is_accepted and hello.monitor:
             connection = self._acceptor.accept(hello.monitor)
+            connection.has_peer_worked = PeerProcess(self._transport.get_extra_info("socket")).has_worked
             self._transport.set_protocol(connection)
             connection.connection_made(self._transport)
         else:

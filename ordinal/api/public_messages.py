@@ -248,6 +248,7 @@ class Update(Response, frozen=True, tag="update"):
     """The net changes within the subscribed depth, and every trade, since the subscription's previous message.
 
     `amended_trades` replace the trades with the same `id`, which may be in `trades`. A busted trade has quantity zero.
+    Of more than 500 trades, the rest follow in updates with the same `book_sequence` and without `changes`.
     The last six fields are those of an Instrument, and always have their current values.
     """
 

@@ -570,6 +570,8 @@ class AsyncClient:
                     except ConnectionError as error:
                         failure = ApiError("unreachable", f"{self._url}: {reason_of(error)}")
                     except ApiError as error:
+                        if self._watch is not None and error.code == "not_ready":
+                            self._watch.on_not_ready()
                         if is_earlier_in_doubt and error.code in _INCONCLUSIVE_CODES:
                             failure = error
                             break

@@ -1,6 +1,5 @@
 """Builds an aiohttp application from typed routes. It serves its OpenAPI document, and sends every error as JSON."""
 
-import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractAsyncContextManager, contextmanager, nullcontext
@@ -24,6 +23,7 @@ from ordinal.http.routes import ANYONE, CsvFile, Route
 from ordinal.http.sites import Site, check_fetch_site, protect_site
 from ordinal.http.tokens import check_account, check_role, read_secret
 from ordinal.http.wrong_tokens import WrongTokens
+from ordinal.runtime.tasks import limit_time
 
 log = logger()
 
@@ -158,7 +158,7 @@ async def read_body(request: web.Request, max_bytes: int, timeout_ms: int) -> by
             body += request.content.read_nowait()
             _check_size(len(body), max_bytes)
             return bytes(body)
-        async with asyncio.timeout(timeout_s):
+        async with limit_time(timeout_s):
             if request.version == HttpVersion11 and request.headers.get("Expect", "").lower() == "100-continue":
                 await request.writer.write(b"HTTP/1.1 100 Continue\r\n\r\n")
             while chunk := await request.content.readany():
@@ -210,8 +210,9 @@ async def send_response(
     try:
         await response.prepare(request)
         for chunk in chunks:
-            await asyncio.wait_for(response.write(chunk), timeout_s)
-        async with asyncio.timeout(timeout_s):
+            async with limit_time(timeout_s):
+                await response.write(chunk)
+        async with limit_time(timeout_s):
             await response.write_eof()
     except OSError:  # includes TimeoutError
         if request.transport is not None:

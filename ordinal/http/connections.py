@@ -3,8 +3,10 @@
 import asyncio
 import logging
 import re
+import select
 import socket
 import ssl
+import time
 from collections.abc import Callable
 from typing import Any
 
@@ -30,6 +32,7 @@ _BEARER = re.compile(rb"\r\nauthorization: *bearer +([!-~]+)", re.IGNORECASE)
 _REQUEST_LINE = re.compile(rb"[A-Z]{3,7} /")
 _GRACE_S, _GRACES = 1, 30
 """The timeout for a request is extended this often, by this much, while the server is late in reading it."""
+_TICK_S = 0.5
 _SILENT = logging.Logger("http", logging.CRITICAL)
 """aiohttp logs malformed input with a traceback, so anyone could flood the log."""
 ws_logger.disabled = True  # likewise; it also quotes the subprotocols that a client offers, which can have a token
@@ -66,11 +69,28 @@ class HttpConnection(MeteredSocket):
         self.table = table
         self.origin = table.find_origin(address)
         """Pays for the connection until a request has a valid token."""
+        self.arrived_s = table.noticed_s
+        """The latest input has arrived after this time, however long the server was too busy to read it."""
+        self._has_read = False
         self._server = server
         super().__init__(accepted, self.origin, tls)
 
     def create_protocol(self) -> asyncio.Protocol:
         return _HttpProtocol(self._server, self)
+
+    def buffer_updated(self, nbytes: int) -> None:
+        if self._has_read:  # the first input may have waited since the connection was accepted
+            self.arrived_s = self.table.noticed_s
+        self._has_read = True
+        super().buffer_updated(nbytes)
+
+    def is_output_blocked(self) -> bool:
+        """Return whether output waits because the client does not read it, and not because the server is busy."""
+        if not self.get_write_buffer_size() or self.is_closing():
+            return False
+        poll = select.poll()
+        poll.register(self.get_extra_info("socket"), select.POLLOUT)
+        return not poll.poll(0)
 
     def on_crowded(self, waiting: bytes) -> bool:
         """Let a request with a valid token, an invited one, or one for health pass a flood from its own address."""
@@ -179,15 +199,25 @@ class _HttpProtocol(web.RequestHandler):
 class MeteredWebSocket(web.WebSocketResponse):
     """The WebSocket of every API. Each message needs a turn, as a request does, however many one read has brought."""
 
+    is_delaying = False
+    """Whether a message waits for its turn."""
+
     async def prepare(self, request: web.BaseRequest) -> Any:
         """Answer the handshake."""
         self._share = get_share(request)
         return await super().prepare(request)
 
+    @property
+    def has_messages(self) -> bool:
+        """Whether messages have been read from the socket, but not received."""
+        return self._reader is not None and bool(self._reader._buffer)  # aiohttp has no public way to tell
+
     async def receive(self, timeout: float | None = None) -> Any:  # noqa: ASYNC109 - overrides aiohttp
         """Return the next message, in a turn."""
         message = await super().receive(timeout)
+        self.is_delaying = True
         await self._share.wait_for_turn()
+        self.is_delaying = False
         return message
 
 
@@ -218,6 +248,15 @@ class ConnectionTable:
         """A Unix socket has its own too, because the monitor reads the ledger through one for all members."""
         self._anonymous: ConnectionsByAddress[HttpConnection] = ConnectionsByAddress()
         self._protected: ConnectionsByAddress[HttpConnection] = ConnectionsByAddress()
+        self.noticed_s: MonotonicSeconds = time.monotonic()
+        """The event loop has noticed all input and connections that arrived before this time."""
+
+    async def keep_time(self) -> None:
+        """Advance `noticed_s` until cancelled. It lags by a tick, in which the loop can read what a pause has left."""
+        while True:
+            tick_s = time.monotonic()
+            await asyncio.sleep(_TICK_S)
+            self.noticed_s = tick_s
 
     def find_origin(self, address: str) -> Peer:
         """Return the peer of an address. Only the venue's own user can connect to a Unix socket."""

@@ -35,7 +35,7 @@ class HttpLimits:
     websocket_subscriptions: int = 50
     """Subscriptions of one connection. A further one is rejected."""
     websocket_buffer_bytes: int = 1024 * 1024
-    """Unsent messages of one connection, not counting one snapshot. More close the connection."""
+    """Unsent messages of one connection above which it must not lose ground for `http_client_timeout_ms`."""
     console_queries: int = 2
     """Order traces and replays that the console runs at once, each in its own process. Further ones wait."""
     console_query_timeout_ms: int = 30_000

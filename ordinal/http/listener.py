@@ -98,11 +98,13 @@ class HttpListener:
         self._table = ConnectionTable(limits, port, disconnects or Disconnects(), get_tokens, is_invited, self._proxies)
         listening.setblocking(False)  # noqa: FBT003
         self._accepting = spawn(self._accept_forever())
+        self._keeping_time = spawn(self._table.keep_time())
 
     async def close(self) -> None:
         """Stop accepting, and close each connection after a short time for its response."""
         self._accepting.cancel()
-        await asyncio.wait([self._accepting])
+        self._keeping_time.cancel()
+        await asyncio.wait([self._accepting, self._keeping_time])
         self._table.abort_unopened()
         self._listening.close()
         await self._runner.cleanup()

@@ -5,6 +5,8 @@ It has no queue. Its backlog is a position in each user stream, so a slow reader
 
 import asyncio
 import socket
+import time
+from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import ExitStack, suppress
 from functools import partial
@@ -21,10 +23,11 @@ from ordinal.exchange.records.trading.news import NewsDelivered
 from ordinal.exchange.records.trading.user_feed import NotDelivered, UserFeedPayload, decode_user_feed
 from ordinal.exchange.streams.api import HistoryRemovedError
 from ordinal.http.application import attempt_secret, to_api_error
-from ordinal.http.connections import MeteredWebSocket, gather_output, get_share, renew_connection
+from ordinal.http.connections import MeteredWebSocket, gather_output, get_connection, get_share, renew_connection
 from ordinal.http.schemas import decode_body
 from ordinal.http.tokens import check_role, name_holder
-from ordinal.runtime.tasks import start_awaited
+from ordinal.runtime.tasks import limit_time, start_awaited
+from ordinal.runtime.times import MonotonicSeconds
 from ordinal.web.member_api.members import TokenAccess, present_member
 from ordinal.web.member_api.order_desk import OrderDesk
 from ordinal.web.member_api.presenter import present_event, present_loss, present_news
@@ -40,6 +43,9 @@ HEARTBEAT_S = 5
 MEMBER_SILENCE_S = 5
 """Time without a message or a pong after which a WebSocket with cancel on disconnect counts as lost."""
 _PING_INTERVAL_S = 1
+_EVENTS_PER_PING = 128
+"""Socket buffers can hold a burst of thousands of events. With pings among them, a client answers while it reads."""
+_KEPT_PINGS = 1_024
 _CURSOR_WAIT_S = 3
 """How long a cursor may be ahead, as one from another monitor can be, before the matcher is asked."""
 _CONNECT_COST = 20
@@ -78,6 +84,7 @@ class MemberConnection:
     ) -> None:
         self._request = request
         self._share = get_share(request)
+        self._connection = get_connection(request)
         self._authenticate = authenticate
         self._admit = admit
         self._turns = turns
@@ -90,7 +97,15 @@ class MemberConnection:
         self._tasks: set[asyncio.Future[None]] = set()
         self._slots = asyncio.Semaphore(MEMBER_SOCKET_REQUESTS)
         self._silent_s = 0
-        self._unanswered_pings = 0
+        self._is_watched = False
+        """Whether the connection has cancel on disconnect."""
+        self._is_waiting_for_slot = False
+        self._pings: deque[MonotonicSeconds] = deque(maxlen=_KEPT_PINGS)
+        """When the latest unanswered pings were sent."""
+        self._ping_count = 0
+        self._events_since_ping = 0
+        self._arrived_s = self._connection.arrived_s
+        """The next request has arrived after this time."""
         self._ended: asyncio.Future[ApiError | None] = asyncio.get_running_loop().create_future()
 
     async def serve(self) -> web.StreamResponse:
@@ -157,7 +172,7 @@ class MemberConnection:
 
     async def _read(self) -> None:
         try:
-            async with asyncio.timeout(self._timeout_s):
+            async with limit_time(self._timeout_s):
                 first = await self._socket.receive()
         except TimeoutError:
             raise ApiError("request_timeout", f"no `authenticate` message within {self._timeout_s:g} s") from None
@@ -178,9 +193,10 @@ class MemberConnection:
             if hello.cancel_on_disconnect:
                 stack.enter_context(access.session.cancel_on_disconnect())
                 await desk.run(access.session.wait_until_ready)
-                self._start(self._send_pings())
+                self._is_watched = True
                 self._start(self._watch_for_silence())
             await self._acknowledge(hello)
+            self._start(self._send_pings())
             self._start(self._send_events())
             self._start(self._send_heartbeats())
             await self._read_requests()
@@ -203,24 +219,39 @@ class MemberConnection:
                 await self._send(messages.NewsEvent(**msgspec.structs.asdict(present_loss(loss)), cursor=cursor))
 
     async def _read_requests(self) -> None:
-        async for message in self._socket:
+        while True:
+            idle_since_s = None if self._has_unread_input() else time.monotonic()
+            if (message := await anext(self._socket, None)) is None:
+                return
+            if idle_since_s is not None:
+                self._arrived_s = max(idle_since_s, self._connection.arrived_s)
             self._silent_s = 0
             if message.type is WSMsgType.TEXT:
+                self._is_waiting_for_slot = True
                 await self._slots.acquire()
-                self._start(self._answer(message.data))
+                self._is_waiting_for_slot = False
+                self._start(self._answer(message.data, self._arrived_s))
             elif message.type is WSMsgType.BINARY:
                 raise ApiError("invalid_request", "binary message; send JSON as text")
-            elif message.type is WSMsgType.PONG and self._unanswered_pings:
-                self._unanswered_pings -= 1
-            else:
+            elif not (message.type is WSMsgType.PONG and self._on_pong(message.data)):
                 self._access.open_desk()  # counts towards the rate limit
                 if message.type is WSMsgType.PING:
                     await self._socket.pong(message.data)
 
-    async def _answer(self, text: str) -> None:
+    def _has_unread_input(self) -> bool:
+        """Return whether the client has sent something that waits for the venue."""
+        socket = self._socket
+        return (
+            self._is_waiting_for_slot
+            or socket.is_delaying
+            or socket.has_messages
+            or self._connection.has_waiting_input()
+        )
+
+    async def _answer(self, text: str, arrived_s: MonotonicSeconds) -> None:
         reply: messages.VenueMessage
         try:
-            desk = self._access.open_desk()
+            desk = self._access.open_desk(1, arrived_s)
             request: OrderRequest = decode_body(text.encode(), OrderRequest, REMEDIES)  # type: ignore[arg-type]
             check_role(self._access.token, "trader")
             reply = await desk.run(partial(_execute, desk, request))
@@ -233,29 +264,56 @@ class MemberConnection:
         await self._send(reply)
         self._slots.release()
 
-    # --- cancel on disconnect
+    # --- pings
 
     async def _send_pings(self) -> None:
+        """Ping a client that has cancel on disconnect, or whose requests wait, because a pong also dates those."""
         while True:
             await asyncio.sleep(_PING_INTERVAL_S)
-            self._unanswered_pings += 1
-            await self._socket.ping()
+            if self._is_watched or self._has_unread_input():
+                await self._ping()
+
+    async def _ping(self) -> None:
+        self._ping_count += 1
+        self._events_since_ping = 0
+        self._pings.append(time.monotonic())
+        await self._socket.ping(self._ping_count.to_bytes(8))
+
+    def _on_pong(self, data: bytes) -> bool:
+        """Return whether a pong was asked for. Whatever follows it was sent after its ping.
+
+        A client may answer only the latest of several pings.
+        """
+        later_pings = self._ping_count - int.from_bytes(data)
+        if not 0 <= later_pings < len(self._pings):
+            return False
+        while len(self._pings) > later_pings:
+            self._arrived_s = max(self._arrived_s, self._pings.popleft())
+        return True
 
     async def _watch_for_silence(self) -> None:
-        """End the connection of a silent client. This counts sleeps, so that a pause of the monitor is no silence."""
+        """End the connection of a silent client. This counts sleeps, so that a pause of the monitor is no silence.
+
+        Nor is the time in which its input waits for the venue, unless it does not read either.
+        """
         while self._silent_s < MEMBER_SILENCE_S:
+            positions = dict(self._positions)
             await asyncio.sleep(_PING_INTERVAL_S)
-            self._silent_s += _PING_INTERVAL_S
+            if not self._has_unread_input() or (positions == self._positions and self._connection.is_output_blocked()):
+                self._silent_s += _PING_INTERVAL_S
         problem = f"no message or pong for {MEMBER_SILENCE_S} s, so cancel_on_disconnect applies"
         raise ApiError("request_timeout", f"{problem}; keep reading the WebSocket, so that its pings are answered")
 
     # --- events
 
     async def _send_heartbeats(self) -> None:
+        was_connected = True
         while True:
             await asyncio.sleep(HEARTBEAT_S)
-            if not self._access.reports.reader.client.connected:
+            is_connected = self._access.reports.reader.client.connected
+            if not (is_connected or was_connected):  # a monitor that has paused needs a moment to reconnect
                 raise ApiError("not_ready", "the venue's log cannot be reached; reconnect with the last cursor")
+            was_connected = is_connected
             renew_connection(self._request, is_protected=True, token=self._access.token)
             await self._send(messages.StreamHeartbeat(format_cursor(self._positions)))
 
@@ -298,6 +356,9 @@ class MemberConnection:
                 self._positions[partition] += 1
                 if frame is not None:
                     await self._socket.send_frame(frame, WSMsgType.TEXT)
+            self._events_since_ping += len(frames)
+            if self._is_watched and self._events_since_ping >= _EVENTS_PER_PING:
+                await self._ping()
 
 
 async def _find_start(desk: OrderDesk, cursor: str | None) -> Positions:

@@ -6,6 +6,7 @@ A gateway on the same host is reached on its Unix socket, and any other through 
 import asyncio
 import secrets
 import socket
+import time
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -17,15 +18,22 @@ from ordinal.config.venue import Venue
 from ordinal.exchange.hosting.engine import Relay
 from ordinal.exchange.operating_system import connect_unix
 from ordinal.exchange.telemetry.log import logger
-from ordinal.gateway.transport.hop import HOP_INSTANCE, Hello, TunnelOffer, Welcome, locate_hop_socket
+from ordinal.gateway.transport.hop import HOP_INSTANCE, Hello, PeerProcess, TunnelOffer, Welcome, locate_hop_socket
 from ordinal.gateway.transport.tunnel import KEY_BYTES, Tunnel, Tunnels
 from ordinal.monitor.monitor import Monitor
 from ordinal.runtime.reasons import reason_of
+from ordinal.runtime.tasks import limit_time
+from ordinal.runtime.times import MonotonicSeconds
 
 log = logger()
 
 HOP_TIMEOUT_S = 2
-"""Time for which a gateway may leave a probe or a new connection unanswered. Sessions then move to another one."""
+"""Time for which a gateway may leave a probe or a new connection unanswered. It is then busy or lost."""
+HOP_PATIENCE_S = 10
+"""Time for which sessions stay with a gateway that is busy or has a problem while another one takes orders.
+
+A move triggers cancel on disconnect, and a pause of the whole venue does not begin or end at once for all gateways.
+"""
 _PROBE_INTERVAL_S = 0.5
 _OUTAGE_PROBE_INTERVAL_S = 0.1
 """While no gateway works, orders and health wait for the next probe."""
@@ -44,6 +52,10 @@ class _Gateway:
     path: Path | None
     welcome: Welcome = field(default=Welcome(is_accepted=False, problem="has not been probed yet"))
     transports: set[asyncio.WriteTransport] = field(default_factory=set)
+    is_busy: bool = False
+    """Whether its process was working while it left the latest probe unanswered."""
+    worse_s: float = 0.0
+    """For how long the probes have found it unable to take orders while another one could."""
 
     @property
     def rank(self) -> int:
@@ -97,7 +109,7 @@ class Gateways:
                 await self._tunnels.close()
 
     async def connect(self, failures: int = 0) -> Link:
-        """Connect to the best gateway. Raises ConnectionError. The connection is aborted if another becomes better.
+        """Connect to the best gateway. Raises ConnectionError. The connection is aborted if that one is left.
 
         `failures` counts the caller's attempts since its last Logon. With enough of them, equal gateways take turns.
         """
@@ -111,16 +123,13 @@ class Gateways:
         candidates = [gateway for gateway in self._gateways if gateway.rank == best]
         gateway = candidates[failures // _ATTEMPTS_PER_GATEWAY % len(candidates)]
         try:
-            async with asyncio.timeout(HOP_TIMEOUT_S):
+            async with limit_time(HOP_TIMEOUT_S):
                 if gateway.path is None:
                     reader, writer = await self._open_tunnel(gateway.name)
                 else:
                     reader, writer = await self._open_socket(gateway.path)
         except (OSError, ValueError) as error:
-            problem = _explain_failure(gateway, error)
-            if not isinstance(error, _RefusedError):
-                self._update(gateway, Welcome(is_accepted=False, problem=problem))
-            raise ConnectionError(f"{gateway.name} {problem}") from error
+            raise ConnectionError(f"{gateway.name} {_explain_failure(gateway, error)}") from error
         gateway.transports.add(writer.transport)
         return Link(reader, writer, lambda: gateway.transports.discard(writer.transport))
 
@@ -156,31 +165,37 @@ class Gateways:
         return msgspec.json.decode(reply, type=Welcome)
 
     async def _probe_forever(self, gateway: _Gateway) -> None:
+        probed_s: MonotonicSeconds = time.monotonic()
         while True:
-            self._update(gateway, await self._probe(gateway))
+            gateway.welcome, gateway.is_busy = await self._probe(gateway)
+            before_s, probed_s = probed_s, time.monotonic()
+            self._leave_if_worse(gateway, min(probed_s - before_s, HOP_TIMEOUT_S))  # more is a pause of the monitor
             await asyncio.sleep(_OUTAGE_PROBE_INTERVAL_S if self.describe_outage() else _PROBE_INTERVAL_S)
 
-    async def _probe(self, gateway: _Gateway) -> Welcome:
-        """Ask a gateway how it is, in the same way as a token's session would connect to it."""
+    async def _probe(self, gateway: _Gateway) -> tuple[Welcome, bool]:
+        """Ask a gateway how it is, as a token's session would connect to it. Also return whether it is busy."""
+        process = None
         try:
             if gateway.path is None:
-                return await self._greet_through_nats(gateway.name, Hello())
+                return await self._greet_through_nats(gateway.name, Hello()), False
             with connect_unix(gateway.path) as connection:
-                async with asyncio.timeout(HOP_TIMEOUT_S):
-                    return await _greet_on_socket(connection, Hello())
+                process = PeerProcess(connection)
+                async with limit_time(HOP_TIMEOUT_S):
+                    return await _greet_on_socket(connection, Hello()), False
         except (OSError, ValueError) as error:
-            return Welcome(is_accepted=False, problem=_explain_failure(gateway, error))
+            is_busy = isinstance(error, TimeoutError) and process is not None and process.has_worked()
+            return Welcome(is_accepted=False, problem=_explain_failure(gateway, error)), is_busy
 
-    def _update(self, gateway: _Gateway, welcome: Welcome) -> None:
-        """Record a gateway's state, and end the connections to every gateway that is now worse than another."""
-        gateway.welcome = welcome
+    def _leave_if_worse(self, gateway: _Gateway, elapsed_s: float) -> None:
+        """End the connections to a gateway that has just been probed, if it is lost or has long been the worse one."""
         best = min(each.rank for each in self._gateways)
-        for worse in self._gateways:
-            if worse.transports and worse.rank > best:
-                problem, transports, worse.transports = worse.welcome.problem, worse.transports, set()
-                log.warning("member API leaves a gateway", gateway=worse.name, reason=problem, tokens=len(transports))
-                for transport in transports:
-                    transport.abort()
+        gateway.worse_s = gateway.worse_s + elapsed_s if gateway.rank > best == 0 else 0.0
+        is_lost = gateway.rank == 2 > best and not gateway.is_busy
+        if gateway.transports and (is_lost or gateway.worse_s > HOP_PATIENCE_S):
+            problem, transports, gateway.transports = gateway.welcome.problem, gateway.transports, set()
+            log.warning("member API leaves a gateway", gateway=gateway.name, reason=problem, tokens=len(transports))
+            for transport in transports:
+                transport.abort()
 
 
 def locate_gateways(venue: Venue, monitor: Monitor) -> Gateways:

@@ -18,7 +18,7 @@ from ordinal.http.tokens import hash_token
 from ordinal.monitor.monitor import Monitor
 from ordinal.runtime.reasons import kind_and_reason
 from ordinal.runtime.tasks import log_failure, spawn, watch
-from ordinal.runtime.times import SECOND_NS, MonotonicNs
+from ordinal.runtime.times import SECOND_NS, MonotonicNs, MonotonicSeconds
 from ordinal.web.member_api.gateways import locate_gateways
 from ordinal.web.member_api.news import PublicNews
 from ordinal.web.member_api.order_desk import Attempt, OrderDesk
@@ -61,14 +61,17 @@ class TokenAccess:
         """Return whether the token has no WebSocket, and has made no request for MEMBER_IDLE_S."""
         return not self.sockets and time.monotonic_ns() - self._last_used > MEMBER_IDLE_S * SECOND_NS
 
-    def open_desk(self, cost: int = 1) -> OrderDesk:
-        """Count a request as `cost` requests, and return what serves it. Raises ApiError at the rate limit."""
+    def open_desk(self, cost: int = 1, arrived_s: MonotonicSeconds | None = None) -> OrderDesk:
+        """Count a request as `cost` requests, and return what serves it. Raises ApiError at the rate limit.
+
+        A request that can enter or replace an order needs `arrived_s`, the earliest time at which it can have arrived.
+        """
         now = self._last_used = MonotonicNs(time.monotonic_ns())
         if self._allowance.wait_ns(now):
             limit = f"more than {MEMBER_REQUESTS_PER_S} requests in a second"
             raise ApiError("overloaded", f"token {self.token.name} has made {limit}; retry later")
         self._allowance.charge(cost, now)
-        return OrderDesk(self.reports, self.session, self._attempts, self.charge)
+        return OrderDesk(self.reports, self.session, self._attempts, self.charge, arrived_s)
 
     def charge(self, cost: int) -> None:
         """Count work that a request has caused as `cost` further requests."""

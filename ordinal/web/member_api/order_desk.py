@@ -13,6 +13,7 @@ from ordinal.exchange.records.trading.ids import format_order_id, split_order_id
 from ordinal.exchange.records.trading.order_entry import NO_ORDER, OrderAttributes
 from ordinal.exchange.records.trading.reject_reasons import ADMISSION_REJECTS, Reject, RejectReason
 from ordinal.gateway.fix.codec.messages import Message
+from ordinal.runtime.times import MonotonicSeconds
 from ordinal.web.member_api import requests
 from ordinal.web.member_api.old_orders import find_last_report
 from ordinal.web.member_api.order_terms import (
@@ -29,7 +30,7 @@ from ordinal.web.member_api.reports import MEMBER_HISTORY, FoundOrder, MemberRep
 from ordinal.web.member_api.token_session import Responses, TokenSession
 
 MEMBER_REQUEST_TIMEOUT_S = 10
-"""Time for which a request waits for the venue."""
+"""Time for which a request waits for the venue. An order or replace is not sent later than this after it arrived."""
 _LIST_RETRY_S = 0.25
 _PARKED_S = 7
 """Longer than a request can wait for funds."""
@@ -71,13 +72,15 @@ class _ChangeInDoubt(NamedTuple):
 class OrderDesk:
     """Serves one request, which `run` limits in time. `attempts` are the participant's, by ClOrdID.
 
-    `charge` gets the cost of a search of the log, in requests.
+    `charge` gets the cost of a search of the log, in requests. The request has arrived after `arrived_s`.
     The methods raise ApiError. For a reject by the venue, its code is the reason, such as INSTRUMENT_HALTED.
     """
 
     def __init__(
-        self, reports: MemberReports, session: TokenSession, attempts: dict[str, Attempt], charge: Callable[[int], None]
-    ) -> None:
+        self, reports: MemberReports, session: TokenSession, attempts: dict[str, Attempt],
+        charge: Callable[[int], None], arrived_s: MonotonicSeconds | None = None,
+    ) -> None:  # fmt: skip
+        self._arrived_s = arrived_s
         self.reports = reports
         self._session = session
         self._attempts = attempts
@@ -273,6 +276,7 @@ class OrderDesk:
             if attempt is not None and attempt.terms != terms:
                 raise _build_conflict(cl_ord_id)
             if attempt is None or attempt.responses.done():
+                self._check_age()
                 attempt = attempts[cl_ord_id] = Attempt(terms, self._session.send(encode()), attempt is not None)
                 attempt.responses.add_done_callback(partial(self._end_attempt, cl_ord_id, attempt))
                 if len(attempts) > MEMBER_HISTORY:
@@ -282,6 +286,12 @@ class OrderDesk:
                 return await self._interpret(cl_ord_id, attempt, partition, response)
         attempts.pop(cl_ord_id, None)
         return _Outcome(*known, is_own=False)
+
+    def _check_age(self) -> None:
+        """Raise ApiError if the request may have waited too long. The gateway counts an order's age only from here."""
+        if self._arrived_s is not None and time.monotonic() - self._arrived_s > MEMBER_REQUEST_TIMEOUT_S:
+            problem = f"the venue was busy, and the request may have waited for over {MEMBER_REQUEST_TIMEOUT_S} s"
+            raise ApiError("not_ready", f"{problem}, so it was not sent; retry if you still want it")
 
     def _end_attempt(self, cl_ord_id: str, attempt: Attempt, done: asyncio.Future[Responses]) -> None:
         """Forget an attempt that has left no doubt, even if its request has timed out since."""

@@ -13,11 +13,12 @@ from ordinal.exchange.fair_queue import PacedQueue
 from ordinal.exchange.records.trading.entities import Token
 from ordinal.http.application import TokenGuard, add_open_routes, list_parameters, send_result
 from ordinal.http.child_query import QueryRunner
+from ordinal.http.connections import get_connection
 from ordinal.http.limits import HttpLimits, RequestLimits
 from ordinal.http.routes import CsvFile, Route
 from ordinal.http.tokens import authenticate, check_role, read_secret
 from ordinal.monitor.monitor import Monitor
-from ordinal.runtime.times import MonotonicNs
+from ordinal.runtime.times import MonotonicNs, MonotonicSeconds
 from ordinal.web.member_api.connection import MEMBER_MESSAGE_BYTES, MemberConnection
 from ordinal.web.member_api.members import Members, TokenAccess
 from ordinal.web.member_api.news import NEWS_ROUTE, NewsContext
@@ -51,7 +52,7 @@ class MemberApi:
         self._timeout_ms = timeout_ms
         self._turns = PacedQueue(_BACKLOG_PERCENT, lambda: MonotonicNs(time.monotonic_ns()))
         limits = RequestLimits(MEMBER_MESSAGE_BYTES, MEMBER_TOKEN_BYTES, timeout_ms)
-        self._guard = TokenGuard(self._open, limits, self._call)
+        self._guard = TokenGuard(self._open_request, limits, self._call)
         self._news_guard = TokenGuard(self._open_if_member, limits, self._list_news)
 
     def add_to(self, application: web.Application) -> None:
@@ -68,6 +69,9 @@ class MemberApi:
     def _open(self, token: Token, request: web.Request) -> TokenAccess:
         return self._open_access(token, read_secret(request.headers["Authorization"]), request)
 
+    def _open_request(self, token: Token, request: web.Request) -> tuple[TokenAccess, MonotonicSeconds]:
+        return self._open(token, request), get_connection(request).arrived_s
+
     def _open_access(self, token: Token, secret: str, request: web.Request) -> TokenAccess:
         if token.participant is not None:
             self._monitor.on_member_seen(token.participant, request.remote or "")
@@ -81,9 +85,14 @@ class MemberApi:
         return access
 
     async def _call(
-        self, route: Route, access: TokenAccess, parameters: Iterable[tuple[str, str]], body: bytes
+        self,
+        route: Route,
+        opened: tuple[TokenAccess, MonotonicSeconds],
+        parameters: Iterable[tuple[str, str]],
+        body: bytes,
     ) -> bytes | CsvFile:
-        desk = access.open_desk(COSTS.get(route.handler, 1))
+        access, arrived_s = opened
+        desk = access.open_desk(COSTS.get(route.handler, 1), arrived_s)
         context = Context(access.token, desk, self._valuer, self._statements, access.charge, self._turns)
         return await _run_charged(access, desk, partial(route.call, context, parameters, body), route.method == "GET")
 

@@ -147,7 +147,8 @@ class TokenSession:
         gateways = self._gateways
         comp_ids = self._comp_id.encode(), gateways.comp_id.encode()
         settings = SessionSettings(*comp_ids, _DICTIONARY, time_decimals=MICROSECOND_DECIMALS)
-        initiator = self._initiator = Initiator(settings, self._on_events)
+        # A gateway is silent while it is busy or waits for the log. `gateways` ends the connection to one that is lost.
+        initiator = self._initiator = Initiator(settings, self._on_events, is_patient=True)
         try:
             if self._failures:
                 await asyncio.sleep(_RETRY_S)

@@ -2,22 +2,25 @@
 
 import asyncio
 import socket
+import struct
 import time
-from collections import deque
+from collections.abc import Iterator
 from contextlib import suppress
 
 from aiohttp import WSCloseCode, WSMsgType, web
 
 from ordinal.api.errors import ApiError
+from ordinal.exchange.market_data.backlog import MARKET_DATA_BACKLOG_BYTES, SharedOutput
 from ordinal.exchange.operating_system import set_send_timeout
+from ordinal.exchange.pacer import Pacer
 from ordinal.exchange.records.trading.entities import Token
 from ordinal.exchange.telemetry.log import logger
-from ordinal.http.connections import MeteredWebSocket, get_share, renew_connection
+from ordinal.http.connections import MeteredWebSocket, get_connection, get_share, renew_connection
 from ordinal.http.disconnects import Disconnect, Disconnects
 from ordinal.http.limits import HttpLimits
 from ordinal.http.tokens import SUBPROTOCOL, name_holder
 from ordinal.runtime.tasks import start_awaited
-from ordinal.web.public_api.subscriptions import WebSocketSubscriber, parse_message
+from ordinal.web.public_api.subscriptions import Frame, WebSocketSubscriber, parse_message
 from ordinal.web.public_api.whole_books import WholeBooks
 
 WEBSOCKET_MESSAGE_BYTES = 1_024
@@ -27,21 +30,25 @@ WEBSOCKET_MESSAGES_PER_S = 100
 log = logger()
 
 SLOW_CONSUMER = 4000
-"""The close code for a client whose unsent messages exceed `websocket_buffer_bytes`, or that has stopped reading."""
+"""The close code for a client that keeps falling behind, or has stopped reading."""
 
 _SLOW_CLOSE_S = 300
 """Time for such a client to reach the close frame, which is behind the data that it has not read."""
 
 _SOCKET_BUFFER_BYTES = 64 * 1024
 """The kernel would otherwise buffer megabytes of updates for a slow client, ahead of the close frame."""
+_UNPACED_BYTES = 16 * 1024
+"""A larger backlog is a burst. All connections together send theirs in a share of the time."""
 
 
 class WebSocketConnection:
-    """Serves one client. The feed never waits for it: messages are queued, and a full queue closes the connection."""
+    """Serves one client. The feed never waits for it: its messages wait in a backlog."""
 
     def __init__(
-        self, request: web.Request, token: Token | None, books: WholeBooks, limits: HttpLimits, disconnects: Disconnects
-    ) -> None:
+        self, request: web.Request, token: Token | None, books: WholeBooks, limits: HttpLimits,
+        disconnects: Disconnects, output: SharedOutput, pacer: Pacer,
+    ) -> None:  # fmt: skip
+        self._pacer = pacer
         self.address = request.remote or ""
         self.holder = None if token is None else name_holder(token)
         self._client = self.holder or self.address
@@ -61,17 +68,14 @@ class WebSocketConnection:
             max_msg_size=WEBSOCKET_MESSAGE_BYTES + 1,
             writer_limit=_SOCKET_BUFFER_BYTES,
         )
-        self._queue: deque[bytes | None] = deque()
-        """None stands for the reply. Updates wait behind it until it is complete."""
-        self._queued_bytes = 0
-        self._reply: bytes | None = None
-        """The reply in the queue. It is not counted, because a snapshot can be larger than the limit."""
-        self._write_deadline: float | None = None
-        """The monotonic time by which the write in progress must end."""
+        self._is_building_reply = False
+        """Whether the backlog has a snapshot that lacks levels. Nothing is sent meanwhile."""
+        self._has_written = False
+        """Whether the socket has taken a message since the last `check_progress`."""
         self._has_messages = asyncio.Event()
         self._reply_sent = asyncio.Event()
         self._closing: asyncio.Future[tuple[int, str]] = asyncio.get_running_loop().create_future()
-        self.subscriber = WebSocketSubscriber(self._enqueue, limits.websocket_subscriptions, self._client)
+        self.subscriber = WebSocketSubscriber(output, self._on_queued, limits.websocket_subscriptions, self._client)
 
     def check_handshake(self) -> None:
         """Raise ApiError if the request is not a WebSocket handshake."""
@@ -105,7 +109,6 @@ class WebSocketConnection:
         """Discard the queued messages, and close with a code and a reason of at most 123 bytes."""
         if not self._closing.done():
             self._closing.set_result((code, reason))
-            self._queue.clear()
             self.subscriber.clear()
 
     def evict(self) -> None:
@@ -161,42 +164,75 @@ class WebSocketConnection:
         request = parse_message(text)
         async with self._books.open_market(request, self._client, self._share) as market:
             encode_reply = self.subscriber.handle(request, market)
-            self._queue.append(None)
-        self._reply = encode_reply()
+            self.subscriber.backlog.add(self._note_reply_sent(), 0)
+            self._is_building_reply = True
+        encode_reply()  # here, so that it is charged to the client
+        self._is_building_reply = False
         self._has_messages.set()
         self._reply_sent.clear()
         await self._reply_sent.wait()
 
-    def _enqueue(self, message: bytes) -> None:
+    def _note_reply_sent(self) -> Iterator[Frame]:
+        self._reply_sent.set()
+        yield from ()
+
+    def _on_queued(self) -> None:
         if self._closing.done():
-            return
-        # A client that keeps up is not closed for one large update.
-        if self._queued_bytes > (limit := self._limits.websocket_buffer_bytes):
-            self._close_as_slow(f"more than {limit} bytes unsent")
-        elif self._write_deadline is not None and time.monotonic() > self._write_deadline:
-            self._close_as_slow(f"a message has waited for {self._timeout_s:g} s")
+            self.subscriber.clear()
+        elif self.subscriber.backlog.is_overrun:
+            self._close_as_slow(f"more than {MARKET_DATA_BACKLOG_BYTES} bytes behind the feed")
         else:
-            self._queue.append(message)
-            self._queued_bytes += len(message)
             self._has_messages.set()
+
+    def check_progress(self) -> None:
+        """Close the connection if the client has been losing ground for too long. Call this every second."""
+        backlog, limit = self.subscriber.backlog, self._limits.websocket_buffer_bytes
+        is_stuck, self._has_written = not self._has_written, False
+        is_far_behind = backlog.unsent_bytes > limit
+        backlog.count_second((is_stuck or is_far_behind) and get_connection(self._request).is_output_blocked())
+        if backlog.lost_s > self._timeout_s and not self._closing.done():
+            waited = f"a message has waited for {self._timeout_s:g} s"
+            self._close_as_slow(f"more than {limit} bytes unsent" if is_far_behind else waited)
 
     def _close_as_slow(self, reason: str) -> None:
         self._disconnects.add(Disconnect.SLOW_WEBSOCKET, peer=self.address, reason=reason)
         self.close(SLOW_CONSUMER, f"slow consumer: {reason}; read faster or subscribe to less")
 
     async def _write(self) -> None:
+        backlog = self.subscriber.backlog
         while await self._has_messages.wait():
             self._has_messages.clear()
-            while self._queue:
-                message = self._reply if self._queue[0] is None else self._queue[0]
-                if message is None:  # the reply that has this place is still being built, and later updates wait for it
-                    break
-                self._queue.popleft()
-                self._write_deadline = time.monotonic() + self._timeout_s
-                await self._socket.send_frame(message, WSMsgType.TEXT)
-                self._write_deadline = None
-                if message is self._reply:
-                    self._reply = None
-                    self._reply_sent.set()
+            while backlog and not self._is_building_reply:
+                if backlog.unsent_bytes > _UNPACED_BYTES:
+                    await self._pacer.meter(self._write_paced())
                 else:
-                    self._queued_bytes -= len(message)
+                    await self._write_next()
+
+    async def _write_paced(self) -> None:
+        await self._pacer.pause()
+        backlog = self.subscriber.backlog
+        rest_bytes = backlog.unsent_bytes - _UNPACED_BYTES
+        while backlog and backlog.unsent_bytes > rest_bytes and not self._is_building_reply:
+            await self._write_next()
+
+    async def _write_next(self) -> None:
+        if (frame := self.subscriber.backlog.pop()) is None:
+            return
+        if frame.is_first and frame.is_last:
+            await self._socket.send_frame(frame.data, WSMsgType.TEXT)
+        else:
+            await self._write_fragment(frame)
+        self._has_written = True
+
+    async def _write_fragment(self, frame: Frame) -> None:
+        """Write a part of a message (RFC 6455, section 5.4), which aiohttp cannot do."""
+        transport, size = self._request.transport, len(frame.data)
+        if transport is None or self._socket.closed:
+            raise ConnectionResetError
+        flags = (0x80 if frame.is_last else 0) | (WSMsgType.TEXT if frame.is_first else WSMsgType.CONTINUATION)
+        if size < 126:
+            header = struct.pack("!BB", flags, size)
+        else:
+            header = struct.pack("!BBH", flags, 126, size) if size < 2**16 else struct.pack("!BBQ", flags, 127, size)
+        transport.write(header + frame.data)
+        await self._request.writer.drain()

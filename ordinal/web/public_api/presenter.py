@@ -5,10 +5,11 @@ from functools import partial
 from itertools import groupby
 from typing import Any, NamedTuple, cast
 
-from msgspec.structs import asdict
+from msgspec.structs import asdict, replace
 
 from ordinal.api import public_messages as messages
 from ordinal.api.errors import ApiError
+from ordinal.exchange.market_data.backlog import TRADES_PER_MESSAGE
 from ordinal.exchange.market_data.state import DisplayedLevel, InstrumentState, MarketState
 from ordinal.exchange.market_data.summary import CANDLES_KEPT, Candle, TradeSummary
 from ordinal.exchange.market_data.updates import InstrumentUpdate, LevelChange, UpdateAction
@@ -176,16 +177,13 @@ class InstrumentPresenter:
         )
 
     def present_update(self, update: InstrumentUpdate, depth: int) -> messages.Update | None:
-        """Return the message for subscribers to this depth, or None if nothing has changed for them."""
+        """Return the first message for subscribers to this depth, or None if nothing has changed for them."""
         changes = update.level_changes(depth)
         is_new_state = update.is_new_statistics or update.is_new_phase or update.is_new_indication
         if not (changes or is_new_state or update.is_new_terms or update.is_new_open_interest):
             return None
         if self._update_trades is None:
-            self._update_trades = (
-                encode_slice(list(map(self._present_trade, update.trades))),
-                encode_slice([self._present_trade(each.trade) for each in update.amendments]),
-            )
+            self._update_trades = self._present_trades_from(update, 0)
         trades, amended_trades = self._update_trades
         return messages.Update(
             symbol=self._symbol,
@@ -202,6 +200,30 @@ class InstrumentPresenter:
             previous_close=_format_price(self._summary.previous_close),
             indication=self._present_indication(),
             **self._present_life(),
+        )
+
+    def list_continuations(
+        self, update: InstrumentUpdate, first: messages.Update
+    ) -> list[Callable[[], messages.Update]]:
+        """Return a function for each message with the trades that `first` lacks. They stay valid after the update."""
+        state = replace(first, changes=[], trades=[], amended_trades=[])
+
+        def present(start: int) -> messages.Update:
+            trades, amended_trades = self._present_trades_from(update, start)
+            return replace(state, trades=trades, amended_trades=amended_trades)
+
+        starts = range(TRADES_PER_MESSAGE, len(update.trades) + len(update.amendments), TRADES_PER_MESSAGE)
+        return [partial(present, start) for start in starts]
+
+    def _present_trades_from(
+        self, update: InstrumentUpdate, start: int
+    ) -> tuple[list[messages.Trade], list[messages.Trade]]:
+        """Return the trades and the amended trades of one message. Amendments follow all trades."""
+        end, count = start + TRADES_PER_MESSAGE, len(update.trades)
+        amendments = update.amendments[max(start - count, 0) : max(end - count, 0)]
+        return (
+            encode_slice(list(map(self._present_trade, update.trades[start:end]))),
+            encode_slice([self._present_trade(each.trade) for each in amendments]),
         )
 
     def _present_life(self) -> dict[str, Any]:

@@ -20,8 +20,10 @@ from ordinal.api import public_messages as messages
 from ordinal.api.errors import ApiError
 from ordinal.api.public_messages import Depth, Interval, Settled, Symbol
 from ordinal.api.schemas import Request
+from ordinal.exchange.market_data.backlog import SharedOutput
 from ordinal.exchange.market_data.summary import find_period
 from ordinal.exchange.market_data.updates import InstrumentUpdate
+from ordinal.exchange.pacer import Pacer
 from ordinal.exchange.record_text import UNIX_EPOCH, to_nanoseconds
 from ordinal.exchange.records.trading.entities import Token
 from ordinal.gateway.transport.eviction import site_of
@@ -34,6 +36,7 @@ from ordinal.http.schemas import decode_parameters
 from ordinal.http.search import Search
 from ordinal.http.settled import select_omitted
 from ordinal.http.tokens import Tokens, authenticate, read_handshake_secret
+from ordinal.runtime.times import MonotonicNs
 from ordinal.web.public_api.connection import WebSocketConnection
 from ordinal.web.public_api.places import WebSocketPlaces
 from ordinal.web.public_api.presenter import INTERVALS, MarketPresenter
@@ -142,6 +145,8 @@ ROUTES = (
 
 
 _HEARTBEAT_S = 1.0
+_BURST_PERCENT = 50
+"""The share of the event loop for sending bursts, so that orders, commands and health get by."""
 
 
 class PublicApi:
@@ -160,6 +165,8 @@ class PublicApi:
         self._books = WholeBooks(source.get_market, source.open_symbol)
         self._limits = limits
         self._unsent = UnsentResponses(HTTP_RESPONSE_BYTES)
+        self._output = SharedOutput()
+        self._pacer = Pacer(_BURST_PERCENT, lambda: MonotonicNs(time.monotonic_ns()))
         self._connections: dict[WebSocketSubscriber, WebSocketConnection] = {}
         self._places: WebSocketPlaces[WebSocketConnection] = WebSocketPlaces(limits.websocket_connections)
         self._heartbeat: asyncio.TimerHandle | None = None
@@ -198,7 +205,9 @@ class PublicApi:
         self._source.get_market()
         if request.query:
             raise ApiError("invalid_request", f"{STREAM_PATH} takes no parameters; send a `subscribe` message")
-        connection = WebSocketConnection(request, token, self._books, self._limits, self._disconnects)
+        connection = WebSocketConnection(
+            request, token, self._books, self._limits, self._disconnects, self._output, self._pacer
+        )
         connection.check_handshake()
         if evicted := self._places.admit(connection, connection.address, connection.holder):
             evicted.evict()
@@ -219,7 +228,7 @@ class PublicApi:
         return None
 
     def _send_updates(self, updates: Mapping[str, InstrumentUpdate]) -> None:
-        for subscriber in send_updates(self._connections, updates, self._source.get_market()):
+        for subscriber in send_updates(self._connections, updates, self._source.get_market(), self._output):
             self._connections[subscriber].close_as_costly()
 
     def _schedule_heartbeat(self) -> None:
@@ -229,6 +238,8 @@ class PublicApi:
     def _send_heartbeats(self) -> None:
         self._heartbeat = None
         self._schedule_heartbeat()
+        for connection in self._connections.values():
+            connection.check_progress()
         send_heartbeats(self._connections, self._source.get_market(), time.time_ns())
 
     def _close_connections(self) -> None:

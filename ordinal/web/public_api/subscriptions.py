@@ -2,14 +2,17 @@
 
 import heapq
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from functools import cache, partial
 from operator import attrgetter
+from typing import NamedTuple
 
 import msgspec
 
 from ordinal.api import public_messages as messages
 from ordinal.api.errors import ApiError
+from ordinal.exchange.market_data.backlog import TRADE_BYTES, TRADES_PER_MESSAGE, Backlog, SharedOutput
 from ordinal.exchange.market_data.state import FULL_DEPTH
 from ordinal.exchange.market_data.updates import InstrumentUpdate
 from ordinal.exchange.record_text import time_text
@@ -24,8 +27,11 @@ _DEPTH_WORK = 10
 """The messages that the encoding for one more depth counts as, besides one for each level that it has."""
 _COMPARED_LEVELS = 4
 """The number of levels whose comparison counts as one message."""
+FRAGMENT_BYTES = 128 * 1024
+"""The most bytes of a message that are copied for one connection at a time."""
 
 _decode: Callable[[str], messages.ClientMessage] = msgspec.json.Decoder(messages.ClientMessage).decode
+_PREVIOUS = b',"previous_book_sequence":%d'
 _EXAMPLE = '{"type": "subscribe", "symbol": "ALFA", "depth": 10} or {"type": "unsubscribe", "symbol": "ALFA"}'
 
 
@@ -37,6 +43,14 @@ def parse_message(text: str) -> messages.ClientMessage | messages.Reject:
         return messages.Reject("invalid_request", f"{reason_of(error)}; allowed: {_EXAMPLE}", None)
 
 
+class Frame(NamedTuple):
+    """A message or, unless it is both the first and the last, a fragment of one."""
+
+    data: bytes
+    is_first: bool = True
+    is_last: bool = True
+
+
 @dataclass(slots=True)
 class _BookSubscription:
     depth: int
@@ -45,31 +59,44 @@ class _BookSubscription:
 
 
 class WebSocketSubscriber:
-    """The state of one connection. `send` queues an update or heartbeat, and must not block."""
+    """The state of one connection. `on_queued` is called when its `backlog` has grown, and must not block."""
 
-    def __init__(self, send: Callable[[bytes], None], max_subscriptions: int, client: str = "") -> None:
+    def __init__(
+        self, output: SharedOutput, on_queued: Callable[[], None], max_subscriptions: int, client: str = ""
+    ) -> None:
+        self.backlog: Backlog[Frame] = Backlog(output, _measure)
         self.site = site_of(client)
         """The token holder or the address whose share of the work this uses."""
         self.demand = 0
         """Grows with the number and the depths of the subscriptions."""
-        self._send = send
+        self._on_queued = on_queued
         self._max_subscriptions = max_subscriptions
         self._sequence = 0
         self.subscriptions: dict[str, _BookSubscription] = {}
 
     def handle(self, request: messages.ClientMessage | messages.Reject, market: MarketPresenter) -> Callable[[], bytes]:
-        """Execute the result of `parse_message`, and return what encodes the reply. Queue it before the next update."""
-        reply, sequence = self._execute(request, market), self._take_sequence()
+        """Execute the result of `parse_message`, and queue the reply. Return what encodes it, once it is complete."""
+        encode = cache(partial(_encode_fields, self._execute(request, market)))
         self.demand = sum(_DEPTH_WORK + each.depth for each in self.subscriptions.values())
-        return lambda: _add_sequence(sequence, _encode_fields(reply))
+        self.backlog.add(_frame_later(self._take_sequence(), [encode], b""), 0)
+        return encode
 
-    def send(self, fields: bytes) -> None:
-        """Send the output of `_encode_fields` as the connection's next message."""
-        self._send(_add_sequence(self._take_sequence(), fields))
+    def send(self, fields: bytes, own_fields: bytes = b"") -> None:
+        """Queue the output of `_encode_fields` as the connection's next message. `own_fields` begins with a comma."""
+        self.backlog.add(_frame(self._take_sequence(), fields, own_fields), len(fields))
+        self._on_queued()
+
+    def send_later(self, encoders: Sequence[Callable[[], bytes]], own_fields: bytes) -> None:
+        """Queue messages full of trades like `send`, without encoding them yet."""
+        frames = _frame_later(self._sequence + 1, encoders, own_fields)
+        self._sequence += len(encoders)
+        self.backlog.add(frames, len(encoders) * TRADES_PER_MESSAGE * TRADE_BYTES)
+        self._on_queued()
 
     def clear(self) -> None:
-        """End all subscriptions. `send` may call this."""
+        """End all subscriptions, and discard the backlog. `on_queued` may call this."""
         self.subscriptions, self.demand = {}, 0
+        self.backlog.clear()
 
     def _take_sequence(self) -> int:
         self._sequence += 1
@@ -102,7 +129,10 @@ class WebSocketSubscriber:
 
 
 def send_updates(
-    subscribers: Iterable[WebSocketSubscriber], updates: Mapping[str, InstrumentUpdate], market: MarketPresenter
+    subscribers: Iterable[WebSocketSubscriber],
+    updates: Mapping[str, InstrumentUpdate],
+    market: MarketPresenter,
+    output: SharedOutput,
 ) -> list[WebSocketSubscriber]:
     """Send the feed's updates, and return the subscribers that have missed theirs because of WEBSOCKET_UPDATE_WORK.
 
@@ -112,7 +142,7 @@ def send_updates(
     affected = (each for each in subscribers if not each.subscriptions.keys().isdisjoint(updates.keys()))
     for subscriber in sorted(affected, key=attrgetter("demand"), reverse=True):
         waiting[subscriber.site].append(subscriber)
-    queues, distribution = list(waiting.values()), _Distribution(updates, market)
+    queues, distribution = list(waiting.values()), _Distribution(updates, market, output)
     heap = [(0, queue[-1].demand, number) for number, queue in enumerate(queues)]
     heapq.heapify(heap)
     while heap and (before := distribution.work) < WEBSOCKET_UPDATE_WORK:
@@ -126,12 +156,15 @@ def send_updates(
 class _Distribution:
     """Sends one set of updates, and counts the work in messages. Each update is encoded once per depth."""
 
-    def __init__(self, updates: Mapping[str, InstrumentUpdate], market: MarketPresenter) -> None:
+    def __init__(self, updates: Mapping[str, InstrumentUpdate], market: MarketPresenter, output: SharedOutput) -> None:
         self.work = 0
+        self._output = output
         self._updates = updates
         self._market = market
         self._presenters: dict[str, InstrumentPresenter] = {}
         self._encoded: dict[tuple[str, int], bytes | None] = {}
+        self._continuations: dict[str, list[Callable[[], bytes]]] = {}
+        """By symbol: what encodes the further messages of an update, which are the same for every depth."""
 
     def send_to(self, subscriber: WebSocketSubscriber) -> None:
         for symbol, subscription in subscriber.subscriptions.items():
@@ -141,9 +174,10 @@ class _Distribution:
             if (key := (symbol, subscription.depth)) not in self._encoded:
                 self._encoded[key] = self._encode(update, *key)
             if (fields := self._encoded[key]) is not None:
-                if not update.is_new_instrument:
-                    fields = b'%b,"previous_book_sequence":%d' % (fields, subscription.book_sequence)
-                subscriber.send(fields)
+                previous = b"" if update.is_new_instrument else _PREVIOUS % subscription.book_sequence
+                subscriber.send(fields, previous)
+                if continuations := self._continuations.get(symbol):
+                    subscriber.send_later(continuations, _PREVIOUS % update.instrument.sequence)
                 subscription.book_sequence = update.instrument.sequence
 
     def _encode(self, update: InstrumentUpdate, symbol: str, depth: int) -> bytes | None:
@@ -156,7 +190,16 @@ class _Distribution:
             levels = sum(min(depth, len(side.prices)) for side in (update.instrument.bids, update.instrument.asks))
             presented = levels if is_new else len(update.level_changes(depth))
             self.work += _DEPTH_WORK + levels // _COMPARED_LEVELS + presented
-        return None if message is None else _encode_fields(message)
+        if message is None:
+            return None
+        has_more = len(update.trades) + len(update.amendments) > TRADES_PER_MESSAGE
+        if has_more and isinstance(message, messages.Update) and symbol not in self._continuations:
+            later = presenter.list_continuations(update, message)
+            self._continuations[symbol] = [cache(partial(_encode_result, present)) for present in later]
+            self._output.end += len(later) * TRADES_PER_MESSAGE * TRADE_BYTES
+        fields = _encode_fields(message)
+        self._output.end += len(fields)
+        return fields
 
 
 def send_heartbeats(subscribers: Iterable[WebSocketSubscriber], market: MarketPresenter, now_ns: UtcNs) -> None:
@@ -166,8 +209,28 @@ def send_heartbeats(subscribers: Iterable[WebSocketSubscriber], market: MarketPr
         subscriber.send(fields)
 
 
-def _add_sequence(sequence: int, fields: bytes) -> bytes:
-    return b'{"sequence":%d,%b}' % (sequence, fields)
+def _frame(sequence: int, fields: bytes, own_fields: bytes) -> Iterator[Frame]:
+    """Yield a message. A long one comes in fragments, so that no connection has a copy of all of it."""
+    if len(fields) <= FRAGMENT_BYTES:
+        yield Frame(b'{"sequence":%d,%b%b}' % (sequence, fields, own_fields))
+        return
+    yield Frame(b'{"sequence":%d,' % sequence, is_last=False)
+    for start in range(0, len(fields), FRAGMENT_BYTES):
+        yield Frame(fields[start : start + FRAGMENT_BYTES], is_first=False, is_last=False)
+    yield Frame(own_fields + b"}", is_first=False)
+
+
+def _frame_later(first_sequence: int, encoders: Iterable[Callable[[], bytes]], own_fields: bytes) -> Iterator[Frame]:
+    for sequence, encode in enumerate(encoders, first_sequence):
+        yield from _frame(sequence, encode(), own_fields)
+
+
+def _measure(frame: Frame) -> int:
+    return len(frame.data)
+
+
+def _encode_result(present: Callable[[], messages.ServerMessage]) -> bytes:
+    return _encode_fields(present())
 
 
 def _encode_fields(message: messages.ServerMessage) -> bytes:

@@ -85,7 +85,8 @@ async def test_subscriptions_end_with_a_sequence_reset() -> None:
         await assert_nothing_follows_an_order(running, trader, subscriber)
 
 
-async def test_slow_subscriber_is_conflated_and_does_not_delay_others() -> None:
+async def test_slow_subscriber_is_conflated_and_does_not_delay_others(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(application, "MARKET_DATA_BEHIND_S", 0)
     async with subscribed(outbound_bytes=8192) as (running, trader, slow):
         fast = await running.logged_on("BOLT-MD")
         await fast.send(fast.frame("V", SUBSCRIBE))
@@ -97,12 +98,32 @@ async def test_slow_subscriber_is_conflated_and_does_not_delay_others() -> None:
             assert all(frame.startswith("35=X|") for frame in await fast.until(f"|270={prices[-1]}|"))
             assert running.connection("ACME-MD").transport.get_write_buffer_size() < 2 * 8192
             rounds += 1
+            if rounds >= 30:
+                for handler in running.gateway.market_data.handlers.values():
+                    handler.check_progress()
         book = RebuiltBook(0)
         book.apply({35: "W"}, [])
         for frame in (await slow.until("|148=MARKET_DATA_CONFLATED|"))[:-1] + await slow.until(f"|270={rounds}.39|"):
             book.apply(*parse_refresh(frame))
         assert book.levels(BID)[0] == (f"{rounds}.39", "1", 1)
         assert len(book.levels(BID)) == rounds * 40
+
+
+async def test_subscriber_gets_the_trades_that_follow_a_burst_larger_than_its_buffer() -> None:
+    async with subscribed(outbound_bytes=8192) as (running, trader, subscriber):
+        await trader.send(b"".join(trader.order_frame(f"A{it}", "buy 1 ALFA 1") for it in range(601)))
+        summary = running.gateway.market_data.market.instruments["ALFA"].summary
+        await trader.order("S1", "sell 600 ALFA 1")
+        await until(lambda: summary.statistics)
+        await trader.order("S2", "sell 1 ALFA 1")
+        await until(lambda: summary.statistics.trades == 601)
+        book = RebuiltBook(0)
+        book.apply({35: "W"}, [])
+        while len(book.trade_ids) < 601:
+            (frame,) = await subscriber.frames(1)
+            assert frame.startswith("35=X|")
+            book.apply(*parse_refresh(frame))
+        assert (len(set(book.trade_ids)), book.levels(BID)) == (601, [])
 
 
 async def test_large_book_and_burst_of_trades_stay_within_message_bytes() -> None:

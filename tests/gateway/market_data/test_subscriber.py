@@ -10,6 +10,7 @@ from unittest.mock import patch
 import pytest
 import quickfix
 
+from ordinal.exchange.market_data.backlog import SharedOutput
 from ordinal.exchange.market_data.state import MarketState
 from ordinal.exchange.market_data.updates import apply_records
 from ordinal.exchange.records.trading.entities import Identifiers, Units
@@ -80,8 +81,8 @@ class Client:
         self.market = SharedMarket(self.state.instruments)
         self._format = select_wire_format(version.begin_string, Dialect.EXTENDED if extended else Dialect.STRICT, None)
         self._dictionaries = extended or stock_dictionaries(version)
-        self._encoder = MarketDataEncoder(self._format, entries_bytes)
-        self.subscriber = FixSubscriber(self.market, self._encoder, replace(DEFAULT_GATEWAY_LIMITS, **limits))
+        self.encoder = MarketDataEncoder(self._format, entries_bytes, SharedOutput())
+        self.subscriber = FixSubscriber(self.market, self.encoder, replace(DEFAULT_GATEWAY_LIMITS, **limits))
         self.publish(define("ALFA"), define("BETA"))
 
     def request(self, msg_type: str, body: str) -> list[str]:
@@ -96,10 +97,13 @@ class Client:
         return self._validate(replies) + self.read_due()
 
     def publish(self, *records: MarketDataRecord, room_bytes: int = 2**30) -> list[str]:
+        """Without room, the client counts as too slow."""
         updates = apply_records(self.state, records)
         self.market.listed |= dict.fromkeys(self.state.instruments, "sym-1")
-        self._encoder.clear()
+        self.encoder.clear()
         sent = self._validate(self.subscriber.on_updates(updates, room_bytes, NOW))
+        if not room_bytes:
+            self.subscriber.conflate()
         return sent + self.read_due() if room_bytes else sent
 
     def read_due(self) -> list[str]:
@@ -215,13 +219,14 @@ def test_full_refreshes_and_conflated_updates_are_not_rendered_with_the_update()
     client = Client()
     client.request("V", f"262=M1|263=1|264=0|265=0|{BOOK}{ALFA}")
     client.request("V", f"262=M2|263=1|264=0|265=1|{BOOK}146=1|55=BETA|")
+    client.publish(level(Side.BUY, 980, 1, "BETA"), room_bytes=0)
     with patch("ordinal.gateway.market_data.encoder._format_level", side_effect=AssertionError):
         updates = apply_records(client.state, [level(Side.BUY, 990, 1)])
         assert client.subscriber.on_updates(updates, 2**30, NOW) == []
         assert client.publish(level(Side.BUY, 980, 2, "BETA"), room_bytes=0) == []
     assert client.read_due()[1:] == [
-        "35=W|262=M1|55=ALFA|268=1|269=0|270=9.90|271=1|346=1|",
         "35=W|262=M2|55=BETA|268=1|269=0|270=9.80|271=2|346=1|",
+        "35=W|262=M1|55=ALFA|268=1|269=0|270=9.90|271=1|346=1|",
     ]
 
 
@@ -335,12 +340,32 @@ def test_deep_snapshot_is_rendered_message_by_message_and_updates_follow_it() ->
     ]
 
 
-def test_updates_that_wait_behind_a_snapshot_use_up_the_room() -> None:
-    client = start_deep_snapshot()
-    for quantity in range(2, 100):
+def test_updates_without_room_wait_for_each_view_until_it_is_unsubscribed() -> None:
+    client = Client()
+    for name in ("M1", "M2"):
+        client.request("V", f"262={name}|263=1|264=0|{BOOK}{ALFA}")
+    for quantity in (1, 2):
         updates = apply_records(client.state, [level(Side.BUY, 988, quantity)])
+        client.encoder.clear()
         assert client.subscriber.on_updates(updates, 1, NOW) == []
-    assert [text[3] for text in client.publish()] == ["X", "X", "X", "B", "W", "X", "X"]
+    assert client.request("V", "262=M1|263=2|") == [
+        "35=X|262=M2|268=1|279=0|269=0|55=ALFA|270=9.88|271=1|346=1|",
+        "35=X|262=M2|268=1|279=1|269=0|55=ALFA|270=9.88|271=2|346=1|",
+    ]
+
+
+def test_burst_of_trades_is_held_once_for_all_views_and_continues_the_sequence() -> None:
+    client = Client(Version.FIX_5_0_SP2)
+    for depth in (1, 2, 3):
+        client.request("V", f"262=M{depth}|263=1|264={depth}|267=2|269=0|269=2|{ALFA}")
+    sent = client.publish(*(trade(990, 1, number) for number in range(2_000)), level(Side.BUY, 989, 1), room_bytes=1)
+    assert client.encoder.output.end // 100_000 == 2
+    for depth in (1, 2, 3):
+        messages = [parse_refresh(text) for text in sent if f"|262=M{depth}|" in text]
+        assert [(fields[1350], fields[1181]) for fields, _ in messages] == [("0", "2001")] + [("2001", "2001")] * 3
+        entries = [entry for _, entries in messages for entry in entries]
+        assert [entry.get(278) for entry in entries] == [*(f"sym-1-7-T{number}" for number in range(2_000)), None]
+        assert [entries[-1].get(58) for _, entries in messages] == ["CONTINUED"] * 3 + [None]
 
 
 def test_session_without_room_is_conflated_and_notified() -> None:

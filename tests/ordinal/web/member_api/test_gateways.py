@@ -141,7 +141,8 @@ async def test_idle_public_connections_give_up_their_file_descriptors(monkeypatc
             assert await outsider.until_closed() == []
 
 
-async def test_a_session_moves_to_a_gateway_without_a_problem(tmp_path: Path) -> None:
+async def test_a_session_moves_to_a_gateway_without_a_problem(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("ordinal.web.member_api.gateways.HOP_PATIENCE_S", 0.6)
     problems = {"first": "", "second": ""}
     async with venue() as running, AsyncExitStack() as stack:
         await add_token_session(running)

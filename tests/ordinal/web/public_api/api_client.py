@@ -50,7 +50,9 @@ class RebuiltBook:
         }
 
     def apply(self, update: Json) -> None:
-        assert update["previous_book_sequence"] == self.latest["book_sequence"] < update["book_sequence"]
+        assert update["previous_book_sequence"] == self.latest["book_sequence"] <= update["book_sequence"]
+        if update["book_sequence"] == self.latest["book_sequence"]:
+            assert (len(self.latest["trades"] + self.latest["amended_trades"]), update["changes"]) == (500, [])
         bids, asks = self._sides.values()
         for change in update["changes"]:
             levels, price = self._sides[change["side"]], Decimal(change["price"])

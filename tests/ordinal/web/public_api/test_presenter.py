@@ -2,12 +2,14 @@
 
 import asyncio
 import json
-from typing import get_args
+from collections.abc import Callable, Iterator
+from typing import Any, get_args
 
 import pytest
 from msgspec.structs import astuple
 
 from ordinal.api.public_messages import Candle, Interval, Status, Subscribe
+from ordinal.exchange.market_data.backlog import SharedOutput
 from ordinal.exchange.market_data.state import DisplayedLevel, MarketState
 from ordinal.exchange.market_data.updates import apply_records
 from ordinal.exchange.records.trading.market_data import (
@@ -34,6 +36,25 @@ from ordinal.web.public_api.whole_books import WholeBooks
 from tests.kit.records import instrument_set
 
 UNITS = (1, 0, 1, 0)
+
+
+class Session(WebSocketSubscriber):
+    """Reads at once. `sent` gets each message other than a reply."""
+
+    def __init__(self, sent: list[bytes], address: str = "") -> None:
+        super().__init__(SharedOutput(), lambda: sent.extend(self.read()), 1, address)
+
+    def handle(self, request: Any, market: MarketPresenter) -> Callable[[], bytes]:
+        encode = super().handle(request, market)
+        self.backlog.clear()
+        return lambda: b"{%b}" % encode()
+
+    def read(self) -> Iterator[bytes]:
+        message = b""
+        for frame in iter(self.backlog.pop, None):
+            message = frame.data if frame.is_first else message + frame.data
+            if frame.is_last:
+                yield message
 
 
 def trade(second: int, price: int) -> BookChanged:
@@ -72,11 +93,11 @@ def test_candles_ahead_of_the_last_trade_are_omitted() -> None:
 
 def test_instrument_snapshot_and_update_have_the_closing_prices() -> None:
     market, sent = build_market(trade(5, 10), TradingDayStarted(6 * 10**9), trade(7, 11)), []
-    session = WebSocketSubscriber(sent.append, 1)
+    session = Session(sent)
     snapshot = json.loads(session.handle(Subscribe("ALFA"), market)())
     assert (snapshot["previous_close"], snapshot["close"]) == ("10", None)
     closed = PhaseChanged("ALFA", 8, 0, TradingPhase.CLOSED)
-    send_updates([session], apply_records(market.partitions["sym-1"], [closed]), market)
+    send_updates([session], apply_records(market.partitions["sym-1"], [closed]), market, SharedOutput())
     assert [(update["previous_close"], update["close"]) for update in map(json.loads, sent)] == [("10", "11")]
     instrument = market.get_presenter("ALFA").present_instrument()
     assert (instrument.previous_close, instrument.close) == ("10", "11")
@@ -84,9 +105,11 @@ def test_instrument_snapshot_and_update_have_the_closing_prices() -> None:
 
 def test_new_trading_day_clears_the_statistics_of_subscribers() -> None:
     market, sent = build_market(trade(5, 10)), []
-    session = WebSocketSubscriber(sent.append, 1)
+    session = Session(sent)
     assert json.loads(session.handle(Subscribe("ALFA"), market)())["statistics"]["last"] == "10"
-    send_updates([session], apply_records(market.partitions["sym-1"], [TradingDayStarted(10**10)]), market)
+    send_updates(
+        [session], apply_records(market.partitions["sym-1"], [TradingDayStarted(10**10)]), market, SharedOutput()
+    )
     assert list(map(json.loads, sent)) == [
         {
             "sequence": 2, "type": "update", "symbol": "ALFA", "book_sequence": 2, "previous_book_sequence": 1,
@@ -100,14 +123,14 @@ def test_new_trading_day_clears_the_statistics_of_subscribers() -> None:
 
 def test_update_has_the_phase_the_indication_and_busted_trades() -> None:
     market, sent = build_market(trade(5, 10)), []
-    session = WebSocketSubscriber(sent.append, 1)
+    session = Session(sent)
     session.handle(Subscribe("ALFA"), market)
     for record in (
         PhaseChanged("ALFA", 6, 0, TradingPhase.CLOSING_AUCTION),
         IndicationChanged("ALFA", 7, 0, 11, 30, 5, Side.SELL),
         PublicTradeAmended("ALFA", 8, 0, PublicTrade(5, 0, 5 * 10**9, 10, 0, None, UNITS), {}, None, None, None),
     ):
-        send_updates([session], apply_records(market.partitions["sym-1"], [record]), market)
+        send_updates([session], apply_records(market.partitions["sym-1"], [record]), market, SharedOutput())
     phase, indicated, busted = map(json.loads, sent)
     assert (phase["status"], phase["indication"]) == ("closing_auction", None)
     assert indicated["indication"] == {"price": "11", "volume": "30", "imbalance": "5", "imbalance_side": "sell"}
@@ -122,7 +145,7 @@ def test_every_phase_is_a_documented_status() -> None:
 
 
 async def test_whole_book_is_presented_in_slices_as_of_one_moment() -> None:
-    market, session = build_market(), WebSocketSubscriber(print, 1)
+    market, session = build_market(), Session([])
     asks, request = market.instruments["ALFA"].asks, Subscribe("ALFA", 0)
     for price in range(1, 2_501):
         asks.set(DisplayedLevel(price, 1, 1))
@@ -137,7 +160,7 @@ async def test_whole_book_is_presented_in_slices_as_of_one_moment() -> None:
 
 def test_update_follows_each_step_in_the_life_of_a_contract() -> None:
     market, sent = build_market(), []
-    session = WebSocketSubscriber(sent.append, 1)
+    session = Session(sent)
     session.handle(Subscribe("ALFA"), market)()
     for record in (
         TermsChanged("ALFA", 1, Terms(closes_at=10**9)),
@@ -146,7 +169,7 @@ def test_update_follows_each_step_in_the_life_of_a_contract() -> None:
         TermsChanged("ALFA", 4, Terms(announced_price="0")),
         TermsChanged("ALFA", 5, Terms(settlement_price="1")),
     ):
-        send_updates([session], apply_records(market.partitions["sym-1"], [record]), market)
+        send_updates([session], apply_records(market.partitions["sym-1"], [record]), market, SharedOutput())
     keys = "book_sequence", "closes_at", "open_interest", "announced_price", "settles_at", "settlement_price"
     assert [[update[key] for key in keys] for update in map(json.loads, sent)] == [
         [1, "1970-01-01T00:00:01.000000Z", None, None, None, None],
@@ -173,7 +196,7 @@ def test_costly_subscribers_miss_an_update_and_all_others_get_it() -> None:
         market.instruments["ALFA"].asks.set(DisplayedLevel(price, 1, 1))
 
     def subscribe(address: str, depth: int) -> WebSocketSubscriber:
-        subscriber = WebSocketSubscriber(sent.append, 1, address)
+        subscriber = Session(sent, address)
         subscriber.handle(Subscribe("ALFA", depth), market)
         return subscriber
 
@@ -181,6 +204,21 @@ def test_costly_subscribers_miss_an_update_and_all_others_get_it() -> None:
     same_address = [subscribe("10.0.0.1", depth) for depth in (0, 10) for _ in range(250)]
     other_address = subscribe("10.0.0.2", 1_000)
     updates = apply_records(market.partitions["sym-1"], [trade(5, 10)])
-    missed = send_updates([*costly, *same_address, other_address], updates, market)
+    missed = send_updates([*costly, *same_address, other_address], updates, market, SharedOutput())
     assert (len(missed), set(missed) <= set(costly)) == (113, True)
     assert [[each["price"] for each in json.loads(update)["trades"]] for update in sent] == [["10"]] * 588
+
+
+def test_many_trades_continue_in_further_updates_and_amendments_come_last() -> None:
+    market, sent = build_market(), list[bytes]()
+    session = Session(sent)
+    session.handle(Subscribe("ALFA"), market)
+    trades = [trade(second, 10) for second in range(1, 1_001)]
+    bust = PublicTradeAmended("ALFA", 2_000, 0, PublicTrade(5, 0, 5 * 10**9, 10, 0, None, UNITS), {}, None, None, None)
+    send_updates([session], apply_records(market.partitions["sym-1"], [*trades, bust]), market, SharedOutput())
+    keys = ("sequence", "previous_book_sequence", "book_sequence")
+    assert [(*map(it.get, keys), len(it["trades"]), len(it["amended_trades"])) for it in map(json.loads, sent)] == [
+        (2, 0, 1_001, 500, 0),
+        (3, 1_001, 1_001, 500, 0),
+        (4, 1_001, 1_001, 0, 1),
+    ]

@@ -1,0 +1,92 @@
+"""The market data that waits for a subscriber, and the rule that tells a slow subscriber from a burst. Sans-I/O.
+
+An update is encoded once, and each backlog only refers to it. A burst therefore takes the same memory however many
+subscribers wait for it, and its size need not count against any of them (decision 260).
+"""
+
+from collections import deque
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from typing import Generic, TypeVar
+
+MARKET_DATA_BACKLOG_BYTES = 256 * 1024 * 1024
+"""Updates that a port may encode for all subscribers while one of them has yet to be sent an earlier update."""
+TRADES_PER_MESSAGE = 500
+"""An update with more trades has further messages, each of which is encoded when the first subscriber needs it."""
+TRADE_BYTES = 128
+"""What a trade counts as until it is encoded."""
+_ENTRY_BYTES = 512
+"""The memory for one subscriber's reference to an update."""
+
+_Message = TypeVar("_Message")
+
+
+@dataclass(slots=True)
+class SharedOutput:
+    """Counts the bytes that a port has encoded. Its backlogs hold only the latest MARKET_DATA_BACKLOG_BYTES of them."""
+
+    end: int = 0
+
+
+@dataclass(slots=True)
+class _Entry(Generic[_Message]):
+    messages: Iterator[_Message]
+    unsent_bytes: int
+    position: int
+    """The end of the shared output when this was added."""
+
+
+class Backlog(Generic[_Message]):
+    """One subscriber's unsent updates, in order. `measure` returns the size of a message."""
+
+    def __init__(self, output: SharedOutput, measure: Callable[[_Message], int]) -> None:
+        self.unsent_bytes = 0
+        self.lost_s = 0
+        """The seconds in which the subscriber has lost ground by its own fault, less those in which it has gained."""
+        self._output = output
+        self._measure = measure
+        self._entries: deque[_Entry[_Message]] = deque()
+        self._checked_bytes = 0
+
+    def __bool__(self) -> bool:
+        return bool(self._entries)
+
+    @property
+    def is_overrun(self) -> bool:
+        """Whether the backlog holds more of the shared output than it may. The caller must then clear it."""
+        return bool(self._entries) and self._output.end - self._entries[0].position > MARKET_DATA_BACKLOG_BYTES
+
+    def add(self, messages: Iterator[_Message], size: int) -> None:
+        """Append the messages of an update, which have about `size` bytes. Count them in the shared output first."""
+        self._output.end += _ENTRY_BYTES
+        self._entries.append(_Entry(messages, size, self._output.end))
+        self.unsent_bytes += size
+
+    def pop(self) -> _Message | None:
+        """Remove and return the next message, if there is one."""
+        while self._entries:
+            entry = self._entries[0]
+            message = next(entry.messages, None)
+            size = entry.unsent_bytes if message is None else min(self._measure(message), entry.unsent_bytes)
+            entry.unsent_bytes -= size
+            self.unsent_bytes -= size
+            if message is not None:
+                return message
+            self._entries.popleft()
+        return None
+
+    def clear(self) -> None:
+        """Discard all messages."""
+        self._entries.clear()
+        self.unsent_bytes = self.lost_s = self._checked_bytes = 0
+
+    def count_second(self, is_blocked: bool) -> None:
+        """Update `lost_s`. `is_blocked` says that the subscriber has not read what it was sent.
+
+        Call this from a timer, so that a pause of the process counts as one second. A burst also costs only one.
+        """
+        if is_blocked and self.unsent_bytes >= self._checked_bytes:
+            self.lost_s += 1
+        elif self.lost_s:
+            self.lost_s -= 1
+        self._checked_bytes = self.unsent_bytes
