@@ -2,11 +2,14 @@
 
 import asyncio
 import subprocess
+import time
 from collections.abc import AsyncIterator, Iterator
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import replace
 from functools import partial
+from itertools import count
 from pathlib import Path
+from unittest.mock import Mock
 
 import msgspec
 import pytest
@@ -16,6 +19,10 @@ from ordinal.config.process_plan import OBSERVER, peer_config, plan_processes
 from ordinal.config.venue import Venue as VenueConfig
 from ordinal.exchange.hosting.engine import open_relay
 from ordinal.exchange.hosting.process_config import ProcessConfig
+from ordinal.exchange.operating_system import ProcessActivity
+from ordinal.http.listener import bind_unix
+from ordinal.runtime.times import SECOND_NS, Instant, MonotonicNs
+from tests.kit.macos import needs_linux
 from ordinal.gateway.transport import acceptor
 from ordinal.gateway.transport.fix_connection import PauseReason
 from ordinal.gateway.transport.hop import HOP_INSTANCE, Hello, TunnelOffer, Welcome, serve_hop
@@ -160,6 +167,63 @@ async def test_a_session_moves_to_a_gateway_without_a_problem(tmp_path: Path, mo
             )
             async with logging_on(gateways) as stalled:  # it still takes cancels
                 await stalled.reader.readuntil(b"\x0135=A\x01")
+
+
+async def test_a_session_stays_during_a_stall_that_one_gateway_sees_before_the_other(tmp_path: Path) -> None:
+    problems, probes = {"first": "", "second": ""}, list[str]()
+
+    def find_problem(name: str) -> str:
+        probes.append(problems[name])
+        return problems[name]
+
+    async with venue() as running, AsyncExitStack() as stack:
+        await add_token_session(running)
+        for name in problems:
+            config = replace(running.config(), name=name, run_dir=str(tmp_path))
+            await stack.enter_async_context(serve_hop(config, running.fix_port().hop, partial(find_problem, name)))
+        gateways = Gateways("ORDINAL", "monitor", [(name, tmp_path / f"{name}.hop") for name in problems])
+        async with probing(gateways), logging_on(gateways) as link:
+            problems["first"] = "sees a stall"
+            await until(lambda: probes.count("sees a stall") > 1)
+            assert not link.writer.is_closing()
+
+
+async def test_a_session_leaves_a_silent_gateway_only_once_that_stops_working(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("ordinal.web.member_api.gateways.HOP_TIMEOUT_S", 0.2)
+    monkeypatch.setattr("ordinal.web.member_api.gateways.HOP_PATIENCE_S", DEADLINE_S)
+    activity = Mock(side_effect=(ProcessActivity(cpu_s=seconds) for seconds in count()))
+    monkeypatch.setattr("ordinal.gateway.transport.hop.read_activity", activity)
+    monkeypatch.setattr("ordinal.gateway.transport.hop.find_peer_pid", lambda _: 1)
+    async with venue() as running, AsyncExitStack() as stack:
+        for name in ("first", "second"):
+            config = replace(running.config(), name=name, run_dir=str(tmp_path))
+            await stack.enter_async_context(serve_hop(config, running.fix_port().hop, str))
+        await add_token_session(running)
+        gateways = Gateways("ORDINAL", "monitor", [(name, tmp_path / f"{name}.hop") for name in ("first", "second")])
+        async with probing(gateways), logging_on(gateways) as link:
+            await link.reader.readuntil(b"\x0135=A\x01")
+            (tmp_path / "first.hop").unlink()
+            silent = stack.enter_context(bind_unix(tmp_path / "first.hop"))
+            for _ in range(3):
+                stack.enter_context((await asyncio.to_thread(silent.accept))[0])
+            assert not link.writer.is_closing()
+            activity.side_effect = lambda _: ProcessActivity()
+            await link.reader.read()
+
+
+@needs_linux
+async def test_a_gateway_keeps_the_session_of_a_silent_monitor_that_is_working() -> None:
+    async with venue() as running, running.gateway.open_hop():
+        async with probing(await add_token_session(running)) as gateways, logging_on(gateways) as link:
+            await link.reader.readuntil(b"\x0135=A\x01")
+            busy_until_s = time.process_time() + 0.03  # this process is the monitor
+            while time.process_time() < busy_until_s:
+                pass
+            later = Instant(MonotonicNs(time.monotonic_ns() + 100 * SECOND_NS), time.time_ns())
+            running.connection(SESSION).handler.on_time(later)
+            await link.reader.readuntil(b"\x0135=0\x01")
 
 
 # --- through NATS

@@ -152,7 +152,7 @@ async def test_whole_book_is_presented_in_slices_as_of_one_moment() -> None:
     share = Share(get_turns().authenticated.find_peer("ana"))
     async with WholeBooks(lambda: market).open_market(request, "127.0.0.1", share) as opened:
         encode_reply = session.handle(request, opened)
-        assert json.loads(encode_reply())["asks"] == []
+        assert opened.later
         asyncio.get_running_loop().call_soon(asks.set, DisplayedLevel(2_500, 0, 0))
     assert len(asks.prices) == 2_499
     assert [int(level["price"]) for level in json.loads(encode_reply())["asks"]] == [*range(1, 2_501)]
