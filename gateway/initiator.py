@@ -188,7 +188,7 @@ class Initiator:
         while accepted := session.accept_logon(now):  # the peer has reset the sequence numbers in mid-session
             events += accepted + session.receive(b"", now)
         if self._is_patient and session.established:
-            session.restart_inbound_timer(now)
+            session.on_input_held(now.monotonic, now)
         session.on_time(now)
         return events
 

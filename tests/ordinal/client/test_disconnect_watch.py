@@ -10,7 +10,7 @@ from ordinal.client import disconnect_watch
 from ordinal.client.disconnect_watch import DisconnectWatch
 from tests.kit.waiting import DEADLINE_S
 
-AUTHENTICATED = {"type": "authenticated", "token": "t", "participant": "ACME", "can_trade": True, "cursor": "a:0"}
+AUTHENTICATED = {"type": "authenticated", "token": "t", "participant": "ACME", "may_trade": True, "cursor": "a:0"}
 
 
 async def test_silent_socket_is_kept_until_the_venue_answers_elsewhere(monkeypatch: pytest.MonkeyPatch) -> None:
