@@ -20,18 +20,18 @@ from ordinal.config.venue import Venue as VenueConfig
 from ordinal.exchange.hosting.engine import open_relay
 from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.operating_system import ProcessActivity
-from ordinal.http.listener import bind_unix
-from ordinal.runtime.times import SECOND_NS, Instant, MonotonicNs
-from tests.kit.macos import needs_linux
 from ordinal.gateway.transport import acceptor
 from ordinal.gateway.transport.fix_connection import PauseReason
 from ordinal.gateway.transport.hop import HOP_INSTANCE, Hello, TunnelOffer, Welcome, serve_hop
 from ordinal.gateway.transport.tunnel import Tunnel, Tunnels
+from ordinal.http.listener import bind_unix
+from ordinal.runtime.times import SECOND_NS, Instant, MonotonicNs
 from ordinal.supervisor.nats_server import write_server_config
 from ordinal.web.member_api.gateways import Gateways, Link
 from tests.kit.configs import CONFIGS
 from tests.kit.fix_client import framed, utc_now
 from tests.kit.in_process_venue import Venue, rejected_logons, venue
+from tests.kit.macos import needs_linux
 from tests.kit.nats_cluster import running_server
 from tests.kit.ports import free_port_base, is_free
 from tests.kit.waiting import DEADLINE_S, until
@@ -216,7 +216,8 @@ async def test_a_session_leaves_a_silent_gateway_only_once_that_stops_working(
 @needs_linux
 async def test_a_gateway_keeps_the_session_of_a_silent_monitor_that_is_working() -> None:
     async with venue() as running, running.gateway.open_hop():
-        async with probing(await add_token_session(running)) as gateways, logging_on(gateways) as link:
+        gateways = await add_token_session(running)
+        async with probing(gateways), logging_on(gateways) as link:
             await link.reader.readuntil(b"\x0135=A\x01")
             busy_until_s = time.process_time() + 0.03  # this process is the monitor
             while time.process_time() < busy_until_s:

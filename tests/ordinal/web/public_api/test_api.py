@@ -19,7 +19,7 @@ from tests.kit.macos import needs_linux
 from tests.kit.operations import admin, administer
 from tests.kit.program import ordinal
 from tests.kit.running_venue import RunningVenue, running_venue
-from tests.kit.waiting import DEADLINE_S
+from tests.kit.waiting import DEADLINE_S, until
 from tests.ordinal.web.public_api.api_client import DOCUMENT, ApiClient, Json, RebuiltBook, Stream, open_api
 from tests.tidy.sources import ROOT
 
@@ -37,7 +37,7 @@ max_open_orders = 100_000
 records_per_s = 1_000_000
 market_data_stale_ms = 600_000
 stall_timeout_ms = 120_000
-http_client_timeout_ms = 120_000
+http_client_timeout_ms = 5_000
 websocket_connections = 6
 websocket_subscriptions = 2
 websocket_buffer_bytes = 65_536
@@ -280,12 +280,12 @@ async def test_slow_client_is_closed_and_delays_nobody(venue: RunningVenue, api:
         transport = slow.socket._writer.transport
         transport.pause_reading()
         price = 0
-        while "slow WebSocket client disconnected" not in venue.log.read_text():
-            assert price < 100_000
+        while price < 6_000:
             await enter(member, *(f"buy 1 WIDE {price + step}" for step in range(1, 201)))
             price += 200
             while book.list_levels()["bids"] != [level(f"{price}.00", "1")]:
                 book.apply(await fast.receive())
+        await until(lambda: "slow WebSocket client disconnected" in venue.log.read_text(), 0.1)
         transport.resume_reading()
         reason = "slow consumer: more than 65536 bytes unsent; read faster or subscribe to less"
         assert await slow.wait_closed() == (4000, reason)
