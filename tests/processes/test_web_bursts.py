@@ -101,8 +101,14 @@ async def read_replies(stream: MemberStream, count: int) -> set[str]:
     return {reply.get("code", reply["type"]) for reply in replies}
 
 
-async def test_order_that_has_waited_for_the_monitor_is_not_sent_but_a_cancel_is(venue: RunningVenue) -> None:
-    async with open_member(venue, "acme") as acme, acme.open_stream() as stream:
+async def test_long_stop_of_the_monitor_refuses_late_orders_and_cancels_on_disconnect(venue: RunningVenue) -> None:
+    async with (
+        open_member(venue, "acme") as acme,
+        acme.open_stream() as stream,
+        open_member(venue, "bolt") as bolt,
+        bolt.open_stream(cancel_on_disconnect=True) as watched,
+    ):
+        await bolt.enter(symbol="BETA")
         first, second = [(await acme.enter(symbol="GAMA"))["order_id"] for _ in range(2)]
         with venue.paused(venue.find("monitor")):
             await stream.socket.send_json({"type": "enter", "request_id": "r", "order": build_order(symbol="GAMA")})
@@ -112,19 +118,9 @@ async def test_order_that_has_waited_for_the_monitor_is_not_sent_but_a_cancel_is
                 acme.expect("DELETE", f"orders/{second}"),
             )
             await asyncio.sleep(10.5)  # longer than `member_request_timeout_s`
+            await until(lambda: any("PEER_SILENT" in event["reason"] for event in venue.events("disconnected")), 0.1)
         assert (await calls)[:2] == [(503, "not_ready")] * 2
         assert (await stream.receive("event"))["code"] == "not_ready"
         orders = (await acme.expect("GET", "orders", symbol="GAMA"))["orders"]
         assert [(order["order_id"], order["quantity"]) for order in orders] == [(first, "10")]
-
-
-async def test_stopped_monitor_triggers_cancel_on_disconnect(venue: RunningVenue) -> None:
-    def count_silent() -> int:
-        return sum("PEER_SILENT" in event["reason"] for event in venue.events("disconnected"))
-
-    async with open_member(venue, "bolt") as bolt, bolt.open_stream(cancel_on_disconnect=True) as stream:
-        await bolt.enter(symbol="BETA")
-        before = count_silent()
-        with venue.paused(venue.find("monitor")):
-            await until(lambda: count_silent() > before, 0.1)
-        assert [(await stream.receive())["order"]["reason"] for _ in range(2)] == [None, "CANCEL_ON_DISCONNECT"]
+        assert [(await watched.receive())["order"]["reason"] for _ in range(2)] == [None, "CANCEL_ON_DISCONNECT"]
