@@ -70,7 +70,7 @@ class HttpConnection(MeteredSocket):
         self.origin = table.find_origin(address)
         """Pays for the connection until a request has a valid token."""
         self.arrived_s = table.noticed_s
-        """The latest input has arrived after this time, however long the server was too busy to read it."""
+        """The request that is served next has arrived after this time, however long the server was too busy to read it."""
         self._has_read = False
         self._server = server
         super().__init__(accepted, self.origin, tls)
@@ -79,7 +79,8 @@ class HttpConnection(MeteredSocket):
         return _HttpProtocol(self._server, self)
 
     def buffer_updated(self, nbytes: int) -> None:
-        if self._has_read:  # the first input may have waited since the connection was accepted
+        # The first input may have waited since the connection was accepted. Later input must not make a queue look new.
+        if self._has_read and isinstance(self._protocol, _HttpProtocol) and not self._protocol.has_queued_requests:
             self.arrived_s = self.table.noticed_s
         self._has_read = True
         super().buffer_updated(nbytes)
@@ -154,6 +155,11 @@ class _HttpProtocol(web.RequestHandler):
         )
         self.connection = connection
         self._graces = 0
+
+    @property
+    def has_queued_requests(self) -> bool:
+        """Whether pipelined requests wait for an earlier one."""
+        return bool(self._messages)
 
     def _process_keepalive(self) -> None:
         """Close an idle connection, but not one whose request has arrived and waits for a busy server."""
