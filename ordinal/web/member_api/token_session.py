@@ -14,11 +14,12 @@ from ordinal.gateway.fix.dictionary.data_dictionary import DataDictionary
 from ordinal.gateway.fix.dictionary.tags import Tag
 from ordinal.gateway.fix.reject_reasons import SessionRejectReason
 from ordinal.gateway.fix.session.events import Event, LoggedOn, LoggedOut, RejectReceived
-from ordinal.gateway.fix.session.settings import SessionSettings
+from ordinal.gateway.fix.session.settings import Limits, SessionSettings
 from ordinal.gateway.fix.session.state import SequenceState
 from ordinal.gateway.initiator import Initiator
 from ordinal.gateway.sessions.credentials import TOKEN_HASH_PREFIX
 from ordinal.gateway.transport.tunnel import Tunnel
+from ordinal.gateway.transport.turns import Share, get_turns
 from ordinal.runtime.reasons import reason_of
 from ordinal.runtime.tasks import log_failure, spawn
 from ordinal.web.member_api.gateways import Gateways
@@ -33,11 +34,15 @@ _READ_INTERVAL_S = 0.1
 """No request waits for the gateway's reports, so they are read in batches (architecture, rule 16)."""
 _LARGE_BATCH = 100
 """After this many messages, the next read is not delayed, so that the gateway's output does not pile up."""
+_SLICE_BYTES = 32 * 1024
+"""The gateway's output that is processed in one turn."""
 _HEART_BT_INT = 10
 _WATCHED_HEART_BT_INT = 2
 """With cancel on disconnect, the gateway must soon notice a monitor that hangs."""
 _CANCEL_ON_DISCONNECT = Tag.CANCEL_ON_DISCONNECT + b"=Y\x01"
 _SENDING_TIME_ACCURACY = str(SessionRejectReason.SENDING_TIME_ACCURACY.reason).encode()
+_LIMITS = Limits(logon_timeout_s=60)
+"""A gateway refuses a Logon that it cannot serve. Giving up on a busy one would only add another Logon to its work."""
 _DICTIONARY = DataDictionary(b"FIX.4.4")
 
 Responses = list[tuple[str, tape.Report]]
@@ -47,6 +52,24 @@ Responses = list[tuple[str, tape.Report]]
 class _Request(NamedTuple):
     done: asyncio.Future[Responses]
     responses: Responses
+
+
+class _ReaderInTurns(asyncio.StreamReader):
+    """Reads a burst of reports in slices, so that the sessions of many tokens do not hold up health and commands."""
+
+    def __init__(self, reader: asyncio.StreamReader, share: Share) -> None:
+        super().__init__()
+        self._reader = reader
+        self._share = share
+        self._is_behind = False
+
+    async def read(self, n: int = -1) -> bytes:
+        if self._is_behind:
+            await asyncio.sleep(0)
+            await self._share.wait_for_turn()
+        data = await self._reader.read(_SLICE_BYTES)
+        self._is_behind = len(data) == _SLICE_BYTES
+        return data
 
 
 class TokenSession:
@@ -146,7 +169,7 @@ class TokenSession:
     async def _connect(self) -> None:
         gateways = self._gateways
         comp_ids = self._comp_id.encode(), gateways.comp_id.encode()
-        settings = SessionSettings(*comp_ids, _DICTIONARY, time_decimals=MICROSECOND_DECIMALS)
+        settings = SessionSettings(*comp_ids, _DICTIONARY, limits=_LIMITS, time_decimals=MICROSECOND_DECIMALS)
         # A gateway is silent while it is busy or waits for the log. `gateways` ends the connection to one that is lost.
         initiator = self._initiator = Initiator(settings, self._on_events, is_patient=True)
         try:
@@ -155,16 +178,19 @@ class TokenSession:
             self._logout_text = ""
             self._failures += 1
             link = await gateways.connect(self._failures - 1)
+            share = Share(get_turns().authenticated.find_peer(f"session {self._comp_id}"))
             try:
-                initiator.attach(link.reader, link.writer)
+                initiator.attach(_ReaderInTurns(link.reader, share), link.writer)
                 self._transport, cancels = cast(asyncio.Transport, link.writer.transport), self.cancels_on_disconnect
-                reason = await initiator.run(
+                running = initiator.run(
                     _WATCHED_HEART_BT_INT if cancels else _HEART_BT_INT,
                     password=self._password,
                     reset=True,
                     extra_fields=_CANCEL_ON_DISCONNECT if cancels else b"",
                 )
+                reason = await share.meter(running)
             finally:
+                share.close()
                 self._transport = None
                 link.release()
             self.problem = translate(self._logout_text or reason) or "the gateway closed the connection"
