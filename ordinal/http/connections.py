@@ -79,7 +79,7 @@ class HttpConnection(MeteredSocket):
         return _HttpProtocol(self._server, self)
 
     def buffer_updated(self, nbytes: int) -> None:
-        # The first input may have waited since the connection was accepted. Later input must not make a queue look new.
+        # The first input may have waited since the connection was accepted. Later input must not renew a queue.
         if self._has_read and isinstance(self._protocol, _HttpProtocol) and not self._protocol.has_queued_requests:
             self.arrived_s = self.table.noticed_s
         self._has_read = True
