@@ -70,7 +70,7 @@ class HttpConnection(MeteredSocket):
         self.origin = table.find_origin(address)
         """Pays for the connection until a request has a valid token."""
         self.arrived_s = table.noticed_s
-        """The request that is served next has arrived after this time, however long the server was too busy to read it."""
+        """The next request has arrived after this time, however long the server was too busy to read it."""
         self._has_read = False
         self._server = server
         super().__init__(accepted, self.origin, tls)
