@@ -99,40 +99,41 @@ class StallGate:
     def __init__(self, detector: StallDetector) -> None:
         self._detector = detector
         self._announced: list[str] = []
-        self._delayed_since: MonotonicNs | None = None
+        self.delayed_since: MonotonicNs | None = None
+        """The earliest time since which any unprocessed input can have waited, or None if none waits."""
         self._was_delayed = False
         """Whether input has waited since the previous check."""
 
     def on_input_delayed(self, since: MonotonicNs) -> None:
         """Note that input is held, or waits for a sequence gap to close."""
         self._was_delayed = True
-        if self._delayed_since is None:
-            self._delayed_since = since
+        if self.delayed_since is None:
+            self.delayed_since = since
 
     def on_input_processed(self, sent_at: MonotonicNs) -> None:
         """Note when the last processed message was sent. The gate thus reopens for a member that always has a queue."""
-        if self._delayed_since is not None and sent_at > self._delayed_since:
-            self._delayed_since = sent_at
+        if self.delayed_since is not None and sent_at > self.delayed_since:
+            self.delayed_since = sent_at
 
     def limit_to_wait(self, delay_ns: int, now: MonotonicNs) -> int:
         """Return the part of a message's delay for which it can have waited for the gateway."""
-        return 0 if self._delayed_since is None else min(delay_ns, now - self._delayed_since)
+        return 0 if self.delayed_since is None else min(delay_ns, now - self.delayed_since)
 
     def closed_partitions(self, now: MonotonicNs, age_ns: int | None = None) -> list[str]:
         """Return the partitions for which an order must be rejected. `age_ns` is how long it waited before a resend."""
-        since = self._delayed_since if age_ns is None else MonotonicNs((self._delayed_since or now) - age_ns)
+        since = self.delayed_since if age_ns is None else MonotonicNs((self.delayed_since or now) - age_ns)
         return self._detector.stalled_partitions(now, since)
 
     def is_closed(self, now: MonotonicNs) -> bool:
         """Return whether an order that is read now may have to be rejected for some partition."""
-        if self._delayed_since is None:
+        if self.delayed_since is None:
             return self._detector.is_any_stalled(now)
         return bool(self.closed_partitions(now))
 
     def check(self, is_input_delayed: bool, now: MonotonicNs) -> list[Message]:
         """Return a News for each partition that has stalled or recovered. Call this every STALL_CHECK_MS."""
         if not self._was_delayed:
-            self._delayed_since = None
+            self.delayed_since = None
         self._was_delayed = is_input_delayed
         before, self._announced = self._announced, self.closed_partitions(now)
         if before == self._announced:

@@ -240,7 +240,8 @@ class OrderEntryHandler(SessionHandler):
                     batch.mass_requests += 1
         for partition, batch in staged.items():
             self._publish(partition, batch, now)
-        if not self._owned.fix.has_inbound_gap:  # or older messages may wait behind these
+        # During a gap, older messages may wait behind these.
+        if self._gate.delayed_since is not None and not self._owned.fix.has_inbound_gap:
             self._gate.on_input_processed(MonotonicNs(now.monotonic - delay_ns))
         session.check_in_flight()
 

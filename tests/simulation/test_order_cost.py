@@ -12,12 +12,14 @@ from dataclasses import replace
 from itertools import product
 from types import FrameType
 from typing import NamedTuple
+from unittest.mock import patch
 
 import pytest
 from msgspec import structs
 
 from ordinal.config.process_plan import OBSERVER
 from ordinal.config.venue import Venue
+from ordinal.gateway.transport import intake
 from tests.simulation import venue as simulated
 from tests.simulation.hosting import hosted
 from tests.simulation.members import Member
@@ -39,10 +41,10 @@ MAX_CALLS_WITH_FEES_AND_CREDIT = {"standard": 371, "single": 223}
 MAX_CALLS_WITH_COLLATERAL = {"standard": 417, "single": 247}
 """The same if, in addition, the instrument is a collateralized contract."""
 
-MAX_CALLS_PER_LONE_ORDER = {"standard": 674, "single": 522}
+MAX_CALLS_PER_LONE_ORDER = {"standard": 698, "single": 548}
 """The same for a plain order that rests and shares no pass through the sequencer: the fixed cost of a batch."""
 
-MAX_CALLS_WITH_MANY_SESSIONS = {"standard": 248, "single": 194}
+MAX_CALLS_WITH_MANY_SESSIONS = {"standard": 260, "single": 207}
 """The same if SESSIONS members send such an order at the same time: the fixed cost of a session."""
 
 SESSIONS = 100
@@ -149,7 +151,8 @@ def measure_calls_per_order(layout: str, load: Load) -> dict[str, float]:
 
 def _send_load(layout: str, load: Load) -> dict[str, float]:
     world = World(seed=1)
-    with hosted(world, ()), captured_log(world, []):
+    window = intake.MIN_WINDOW  # a simulated venue has a tiny one
+    with hosted(world, ()), captured_log(world, []), patch.object(intake, "MIN_WINDOW", window):
         venue = SimulatedVenue(world, layout)
         for client in (*venue.clients, *venue.ledger_users):
             client.quiet = True

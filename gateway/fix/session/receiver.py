@@ -361,7 +361,7 @@ class MessageReceiver:
             self._reject(msg_seq_num, FieldViolation(SessionRejectReason.LOGON_IN_SESSION, b"", "", fields), now)
 
     def measure_delay(self, sending_time: bytes, now: Instant) -> int:
-        """See Session."""
+        """Return the nanoseconds for which a message with a valid SendingTime(52) has waited. See PeerClock."""
         delay_ns = self._clock.measure_delay(parse_timestamp(sending_time), now)
         if delay_ns and self._state.is_established:
             self._clock.ask_if_late(delay_ns, now)

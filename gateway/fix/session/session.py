@@ -140,6 +140,8 @@ class Session:
         self._heartbeats = HeartbeatTimer(settings.limits, state, writer)
         self._handshake = Handshake(settings, state, writer, validator)
         self._receiver = MessageReceiver(settings, state, writer, validator, self._handshake, self._clock)
+        self.measure_delay = self._receiver.measure_delay
+        """See MessageReceiver. It is bound here, to save a call on the order path."""
         self.rejections = state.rejections
         """Counts of rejects and disconnects by code. The driver counts rejected Logons."""
 
@@ -444,12 +446,6 @@ class Session:
         state.last_received = alive_at
         if state.gap.request_seq_num:
             state.gap.progress_at = now.monotonic
-
-    # The peer's clock.
-
-    def measure_delay(self, sending_time: bytes, now: Instant) -> int:
-        """Return the nanoseconds for which a message with a valid SendingTime(52) has waited. See PeerClock."""
-        return self._receiver.measure_delay(sending_time, now)
 
     def check_clock_above(self, delay_ns: int) -> None:
         """Have the peer asked for its time whenever a message seems to be delayed by more than this."""
