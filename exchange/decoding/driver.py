@@ -21,14 +21,21 @@ from ordinal.exchange.records.positions import End, Position, StreamEnd, StreamP
 from ordinal.exchange.streams.api import LogError, Publication, ReadRun, StreamClient, StreamClientError
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.status import DecoderStatus
+from ordinal.exchange.telemetry.status import DecoderStatus, RecordInProgress
 from ordinal.runtime.reasons import kind_and_reason
-from ordinal.runtime.remedies import format_command
 
 log = logger()
 
 _PROGRESS_RECORDS = 32
 _PROGRESS_INTERVAL_NS = 200_000_000
+
+
+class _RecordInterrupted(BaseException):
+    """Unwinds a decoder in the middle of a record. It is no Exception, so that the decoder cannot handle it."""
+
+    def __init__(self, record: RecordInProgress) -> None:
+        super().__init__(record)
+        self.record = record
 
 
 class DecoderDriver:
@@ -47,7 +54,8 @@ class DecoderDriver:
 
     A record that crashes the decoder would crash both replicas after every restart. The replica therefore stops before
     that record until the operator intervenes, and the process keeps running its other roles. Any other exception also
-    stops only this replica, until its process is restarted.
+    stops only this replica, until its process is restarted. A record that is interrupted stops it like a crash, and
+    `on_interrupted` is called.
     """
 
     def __init__(
@@ -65,6 +73,9 @@ class DecoderDriver:
         history_s: int = StreamLimits().history_s,
         allows_compact: Callable[[ReadRun], bool] = lambda _: True,
     ) -> None:
+        self.on_interrupted: Callable[[], None] = lambda: None
+        self._applying: tuple[ReadRun, int] | None = None
+        """The run that is being applied, and the number of the runner's outputs before it."""
         self.partition = partition
         self._tag = tag
         self._level = level
@@ -89,6 +100,7 @@ class DecoderDriver:
         self._longest_pause_ns = 0
         self._rewinds = 0
         self._stopped = ""
+        self._is_interrupted = False
 
     def _create_decoder(self) -> Decoder:
         self.decoder = self._make_decoder()
@@ -128,7 +140,7 @@ class DecoderDriver:
         self._runner.resume(cut, decompress_parts(parts))
         if had_state and not gc.isenabled():
             gc.collect()  # the former state has reference cycles, such as the orders of a price level
-        self._stopped = ""
+        self._stopped, self._is_interrupted = "", False
         self._schedule = CutSchedule(self._limits.checkpoint_records, self._limits.checkpoint_s)
         self._resumed_at = Position(cut.end)
         log.info("decoder resumed", partition=self.partition, decoder=self.decoder.kind, position=cut.end)
@@ -173,14 +185,37 @@ class DecoderDriver:
                 self._checkpointer.is_compact = self._allows_compact(run)
             parts = (run,) if len(run.payloads) <= _PROGRESS_RECORDS else _split_run(run)
             for part in parts:
+                self._applying = part, len(self._runner.outputs)
                 self._runner.receive(part)
+                self._applying = None
                 if (now := time.monotonic_ns()) >= self._progress_due_ns:
                     self._progress_due_ns = now + _PROGRESS_INTERVAL_NS
                     self._on_progress()
+        except _RecordInterrupted as interruption:
+            self._stop_interrupted(interruption.record)
         except DecoderCrashedError as crash:
-            self._stop_before(crash)
+            self._applying = None
+            self._stop_crashed(crash)
         except Exception as error:
+            self._applying = None
             self.fail(error)
+
+    def find_record(self) -> RecordInProgress | None:
+        """Return the record that is being applied, if any. Another thread may call this."""
+        if (applying := self._applying) is None:
+            return None
+        run, earlier_outputs = applying
+        index = len(self._runner.outputs) - earlier_outputs
+        if not 0 <= index < len(run.payloads):
+            return None
+        return RecordInProgress(self.decoder.kind, self.partition, run.position + index, run.stream)
+
+    def interrupt(self, record: RecordInProgress) -> None:
+        """Abandon the record that `find_record` has just returned. Call this from a signal handler: it raises."""
+        self._applying = None
+        # First, so that nothing is published even if the exception is lost, as it would be in a finalizer.
+        self.stop_applying(f"was interrupted in {record}; restart its process")
+        raise _RecordInterrupted(record)
 
     def _take_checkpoint(self, before: ReadRun) -> None:
         started = time.monotonic_ns()
@@ -214,15 +249,24 @@ class DecoderDriver:
         self.stop_applying("shutting down")
         await self._checkpointer.finish(self._runner.cut_at(Position(self._runner.applied)), self.decoder)
 
-    def _stop_before(self, crash: DecoderCrashedError) -> None:
+    def _stop_crashed(self, crash: DecoderCrashedError) -> None:
         kind, partition, position = self.decoder.kind, self.partition, crash.position
         log.error(
             "decoder crashed", decoder=kind, partition=partition, tag=self._tag, position=position,
             stream=crash.stream, reason=str(crash), exc_info=crash,
         )  # fmt: skip
-        remedy = format_command("admin", f"quarantine {partition} {position} --decoder {kind} --why TEXT")
-        self.stop_applying(f"crashed by {partition} position {position} of {crash.stream} ({crash}): {remedy}")
-        self._runner.applied = End(position)
+        record = RecordInProgress(kind, partition, position, crash.stream)
+        self._stop_before(record, f"crashed by {record} ({crash}): {record.quarantine_command}")
+
+    def _stop_interrupted(self, record: RecordInProgress) -> None:
+        log.warning("decoder interrupted", decoder=record.kind, tag=self._tag, record=str(record))
+        self._stop_before(record, f"was interrupted in {record}, and tries it again unless it is quarantined")
+        self._is_interrupted = True
+        self.on_interrupted()
+
+    def _stop_before(self, record: RecordInProgress, reason: str) -> None:
+        self.stop_applying(reason)
+        self._runner.applied = End(record.position)
         self._publish()
 
     def on_level(self, end: End) -> None:
@@ -267,6 +311,7 @@ class DecoderDriver:
             emitted=sum(self._runner.emitted.values()),
             rewinds=self._rewinds,
             stopped=self._stopped,
+            is_interrupted=self._is_interrupted,
             checkpoint=self._checkpointer.status(self._longest_pause_ns),
             age_ns=time.monotonic_ns() - self._received_ns,
         )

@@ -105,7 +105,7 @@ class Runner:
         self.applied = End(0)
         """The end of the applied input, including streams that the decoder does not read. The driver advances it."""
         self.emitted: dict[Destination, int] = {}
-        self._outputs: list[Outputs] = []
+        self.outputs: list[Outputs] = []
         """The output of each record since the last `_collect`, which sorts it into `_collected`."""
         self._collected: dict[Destination, list[bytes]] = {}
 
@@ -120,7 +120,7 @@ class Runner:
             self.decoder.restore(parts)
         self.applied = cut.end
         self.emitted = dict(cut.emitted)
-        self._outputs, self._collected = [], {}
+        self.outputs, self._collected = [], {}
 
     def cut_at(self, position: Position) -> Cut:
         """Return the cut at `position`. All earlier input must have been received."""
@@ -135,22 +135,22 @@ class Runner:
 
         Raises DecoderCrashedError for a record that the decoder cannot apply. Earlier output remains valid.
         """
-        apply_run(self.decoder, run, self._outputs)
+        apply_run(self.decoder, run, self.outputs)
 
     def _collect(self) -> None:
         last = _NO_DESTINATION
         buffer: list[bytes] = []
-        for destination, payload in chain.from_iterable(self._outputs):
+        for destination, payload in chain.from_iterable(self.outputs):
             # Consecutive outputs usually share a destination, so skip the lookup.
             if destination is not last:
                 buffer = self._collected.setdefault(destination, [])
                 last = destination
             buffer.append(payload)
-        self._outputs.clear()
+        self.outputs.clear()
 
     def to_publish(self) -> list[Output]:
         """Return the output emitted since the last call, with its positions."""
-        if self._outputs:
+        if self.outputs:
             self._collect()
         if not self._collected:
             return []

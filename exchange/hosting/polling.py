@@ -24,6 +24,7 @@ from ordinal.exchange.telemetry.status import (
     LogDamage,
     PartitionStatus,
     ProcessStatus,
+    RecordInProgress,
     RejectedLogon,
     SequencerStatus,
     StallResponse,
@@ -61,6 +62,8 @@ class PollResult:
     """Time of the last reply, or None if there has been none."""
     is_stopped: bool = False
     """Whether the process is certainly not running. One that is hung or cut off may still run."""
+    record: RecordInProgress | None = None
+    """The record that keeps the process from answering, if any."""
 
 
 NOT_POLLED = PollResult(None, "not polled yet", None)
@@ -104,7 +107,9 @@ class StatusPoller:
         try:
             status = await self._client.fetch(name)
         except (OSError, ValueError) as error:
-            self.latest[name] = PollResult(None, _reason(error), self.latest[name].answered_at, _is_stopped(error))
+            record = await self._client.fetch_record(name) if isinstance(error, TimeoutError) else None
+            reason = _reason(error) if record is None else record.explain()
+            self.latest[name] = PollResult(None, reason, self.latest[name].answered_at, _is_stopped(error), record)
         else:
             self.latest[name] = PollResult(status, "", time.monotonic())
 

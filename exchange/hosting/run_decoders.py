@@ -45,21 +45,23 @@ if TYPE_CHECKING:
 log = logger()
 
 Driver = DecoderDriver | ClockDriver
+INTERRUPTION_S = 60
+"""How long an interrupted replica waits for the quarantine. The command may have been refused, or may have died."""
 
 
 async def run_decoders(config: ProcessConfig, service: Service) -> int:
     """Run the replicas and clocks until shutdown, or until an operator decision requires a new process."""
     while True:
         decision = await _run_until_decision(config, service)
-        if decision is None:
+        if service.stop_requested.done():
             return 0
-        if not isinstance(decision, PositionQuarantined):
+        if decision is not None and not isinstance(decision, PositionQuarantined):
             return EXIT_RESTART  # only a new process loads another version
         gc.collect()  # nothing else would free the former replicas if collection is disabled
 
 
 async def _run_until_decision(config: ProcessConfig, service: Service) -> PairDecision | None:
-    """Return the decision that the replicas must start again for, or None after a shutdown."""
+    """Return after a shutdown, or if the replicas must start again. Return the decision that requires it, if any."""
     clients = service.connect()
     drivers = [_build_driver(config, role, clients) for role in config.select_roles(DECODER_SERVICE)]
     decoders = _Decoders(clients, config)
@@ -79,6 +81,7 @@ async def _run_until_decision(config: ProcessConfig, service: Service) -> PairDe
         )
 
     service.report(status)
+    service.process.replicas = tuple(driver for driver in drivers if isinstance(driver, DecoderDriver))
     book_servers = []
     try:
         for matcher in filter(_is_matcher, drivers):
@@ -87,6 +90,8 @@ async def _run_until_decision(config: ProcessConfig, service: Service) -> PairDe
         await service.wait([decoders.restart_due, *(client.failed for client in distinct)], starting)
         await decoders.finish(config.limits.select(SupervisionLimits).stop_grace_ms / 2000)
     finally:
+        service.process.replicas = ()
+        decoders.close()
         starting.cancel()
         for server in book_servers:
             server.close()
@@ -94,11 +99,14 @@ async def _run_until_decision(config: ProcessConfig, service: Service) -> PairDe
             driver.close()
         for client in distinct:
             await client.close()
-    return None if service.stop_requested.done() else decoders.decision
+    return decoders.decision
 
 
 class _Decoders:
-    """The decoders of a process. Each starts once its version is active. `restart_due` follows a `decision`."""
+    """The decoders of a process. Each starts once its version is active.
+
+    `restart_due` follows a `decision`, or an interruption for which none has come.
+    """
 
     def __init__(self, clients: dict[str, StreamClient], config: ProcessConfig) -> None:
         self._drivers: list[DecoderDriver] = []
@@ -107,6 +115,7 @@ class _Decoders:
         self.decision: PairDecision | None = None
         self._starts: set[asyncio.Task[None]] = set()
         self.restart_due: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._retry: asyncio.TimerHandle | None = None
 
     async def start(self, drivers: Iterable[Driver]) -> None:
         """Start the decoders among `drivers`, applying the operator decisions recorded so far."""
@@ -115,6 +124,8 @@ class _Decoders:
             return  # clocks may not read the command partition
         await self._decisions.read()
         self._drivers = decoders
+        for driver in decoders:
+            driver.on_interrupted = self._retry_later
         await asyncio.gather(*map(self._start, decoders))
 
     async def _start(self, driver: DecoderDriver) -> None:
@@ -146,9 +157,22 @@ class _Decoders:
                 start.add_done_callback(self._starts.discard)
             elif self.decision is None:
                 self.decision = decision
-                self.restart_due.set_result(None)
+                self._restart()
             elif isinstance(self.decision, PositionQuarantined):
                 self.decision = decision  # it may need a new process
+
+    def _retry_later(self) -> None:
+        self.close()
+        self._retry = asyncio.get_running_loop().call_later(INTERRUPTION_S, self._restart)
+
+    def _restart(self) -> None:
+        if not self.restart_due.done():
+            self.restart_due.set_result(None)
+
+    def close(self) -> None:
+        """Cancel the restart that follows an interruption."""
+        if self._retry is not None:
+            self._retry.cancel()
 
     async def finish(self, timeout_s: float) -> None:
         """Checkpoint each decoder, waiting at most `timeout_s`."""

@@ -3,6 +3,7 @@
 import asyncio
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from errno import ENOSPC
 from pathlib import Path
 
@@ -45,7 +46,7 @@ from ordinal.exchange.streams.venue_id import derive_venue_id
 from ordinal.exchange.telemetry.log import logger
 from ordinal.runtime.reasons import reason_of
 from ordinal.runtime.remedies import format_command
-from ordinal.runtime.tasks import spawn, start_awaited
+from ordinal.runtime.tasks import limit_time, spawn, start_awaited
 from ordinal.runtime.times import UtcNs
 
 log = logger()
@@ -161,9 +162,9 @@ async def _start(
         memory=memory,
     )
     sequencer.accepts_clock = config.accepts_clock
-    await asyncio.wait(
-        (sequencer.begun, sequencer.stopped), timeout=limits.committer_wait_s, return_when=asyncio.FIRST_COMPLETED
-    )
+    with suppress(TimeoutError):  # a committer that was away must first catch up, which can take any time
+        async with limit_time(limits.committer_wait_s, lambda: [committer.end for committer in committers]):
+            await asyncio.wait((sequencer.begun, sequencer.stopped), return_when=asyncio.FIRST_COMPLETED)
     if not sequencer.begun.done():
         late = ", ".join(committer.name for committer in committers if committer.end < sequencer.log.end)
         reason = sequencer.failed or f"{late} did not sync the new epoch within committer_wait_s"

@@ -9,7 +9,7 @@ import os
 import time
 from collections.abc import Awaitable, Callable, Iterable
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 
@@ -19,6 +19,9 @@ from ordinal.exchange.streams.api import LogError, StreamClient
 from ordinal.exchange.streams.local.memory import MemoryServer
 from ordinal.exchange.streams.local.storage.disk import Disk
 from ordinal.exchange.telemetry.status import LinkStatus, ServiceStatus
+
+if TYPE_CHECKING:
+    from ordinal.exchange.decoding.driver import DecoderDriver
 
 EXIT_RESTART = 75
 """Exit code that requests a restart of the process. It does not indicate a failure."""
@@ -38,6 +41,8 @@ class Process:
         """The way to the process's own sequencer, if it has one and anything else."""
         self.has_status = asyncio.Event()
         """Set once any service can be asked for its status."""
+        self.replicas: tuple[DecoderDriver, ...] = ()
+        """The decoder replicas that it runs now."""
 
 
 class Service:

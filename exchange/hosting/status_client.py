@@ -1,7 +1,7 @@
 """Fetches the status of a venue's processes by name, on either engine.
 
 A process on the same node is read from its status socket. For any other, the supervisor of its node does that.
-A matcher's book socket is reached in the same way.
+A matcher's book socket and a process's record socket are reached in the same way.
 """
 
 import asyncio
@@ -13,8 +13,8 @@ import msgspec
 
 from ordinal.exchange.hosting.engine import Relay, select_engine
 from ordinal.exchange.hosting.process_config import NodeEntry, ProcessConfig
-from ordinal.exchange.telemetry.status import StatusDocument
-from ordinal.exchange.telemetry.status_socket import decode_status, read_status
+from ordinal.exchange.telemetry.status import RecordInProgress, StatusDocument
+from ordinal.exchange.telemetry.status_socket import RECORD_TIMEOUT_S, decode_status, fetch_record, read_status
 
 NODE = "node"
 """The name of a supervisor's status socket."""
@@ -50,7 +50,12 @@ class _BookRequest(msgspec.Struct, array_like=True, tag=3):
     symbol: str
 
 
-_Request = _StatusRequest | _PromptRequest | _BookRequest
+class _RecordRequest(msgspec.Struct, array_like=True, tag=4):
+    process: str
+    interrupt: RecordInProgress | None
+
+
+_Request = _StatusRequest | _PromptRequest | _BookRequest | _RecordRequest
 _decode_request = msgspec.msgpack.Decoder(_Request).decode
 
 
@@ -115,6 +120,16 @@ class StatusClient:
             return isinstance(cause, ConnectionRefusedError | FileNotFoundError | NotADirectoryError)
         return False
 
+    async def fetch_record(self, process: str, interrupt: RecordInProgress | None = None) -> RecordInProgress | None:
+        """Return the record that a process is applying, or None if it names none. Interrupt it if it is `interrupt`."""
+        if (node := self.find_other_node(process)) is None:
+            return await fetch_record(self._run_dir / f"{process}.sock", interrupt)
+        try:
+            reply = await self._request(node, _RecordRequest(process, interrupt), RECORD_TIMEOUT_S)
+            return msgspec.json.decode(reply, type=RecordInProgress)
+        except (OSError, ValueError):
+            return None
+
     async def request_book(self, process: str, partition: str, symbol: str) -> bytes:
         """Return the reply of a matcher's book socket. Raises OSError, or ValueError if it is too large to relay."""
         request = _BookRequest(process, partition, symbol)
@@ -167,12 +182,14 @@ async def relay_statuses(operator: ProcessConfig, node: str | None, processes: C
     """Answer other hosts' requests for the status of this node's supervisor and of its `processes`, if in a cluster."""
     run_dir, partitions = Path(operator.run_dir), {home.name for home in operator.partitions}
 
-    async def read(request: _StatusRequest | _BookRequest, timeout_s: float) -> bytes:
+    async def read(request: _StatusRequest | _BookRequest | _RecordRequest, timeout_s: float) -> bytes:
         try:
             if isinstance(request, _StatusRequest) and (request.socket == NODE or request.socket in processes):
                 return await read_status(run_dir / f"{request.socket}.sock", timeout_s)
             if isinstance(request, _BookRequest) and request.process in processes and request.partition in partitions:
                 return await _read_book(run_dir, request)
+            if isinstance(request, _RecordRequest) and request.process in processes:
+                return msgspec.json.encode(await fetch_record(run_dir / f"{request.process}.sock", request.interrupt))
         except TimeoutError:
             return _TIMED_OUT
         except OSError:

@@ -15,6 +15,7 @@ from typing import TypeVar
 from msgspec import Struct
 
 from ordinal.exchange.telemetry.histogram import Histogram
+from ordinal.runtime.remedies import format_command
 from ordinal.runtime.times import UtcNs
 
 OK, DEGRADED, FAILED = "ok", "degraded", "failed"
@@ -267,6 +268,8 @@ class DecoderStatus(Struct, kw_only=True):
     rewinds: int = 0
     stopped: str = ""
     """The reason that the role has stopped applying input. Empty while it runs."""
+    is_interrupted: bool = False
+    """Whether it has stopped in a record that it might have finished."""
     checkpoint: CheckpointStatus | None = None
     """None for clocks and auditors."""
     start: int = 0
@@ -275,6 +278,27 @@ class DecoderStatus(Struct, kw_only=True):
     """The first mismatch that an auditor found."""
     trading: TradingStatus | None = None
     """Only for a matcher that is running and has finished its replay."""
+
+
+class RecordInProgress(Struct, frozen=True):
+    """The record that a decoder of this kind is applying. A process reports it even while its event loop is blocked."""
+
+    kind: str
+    partition: str
+    position: int
+    stream: str
+
+    def __str__(self) -> str:
+        return f"{self.partition} position {self.position} of {self.stream}"
+
+    @property
+    def quarantine_command(self) -> str:
+        """The command that makes the decoder skip the record."""
+        return format_command("admin", f"quarantine {self.partition} {self.position} --decoder {self.kind} --why TEXT")
+
+    def explain(self) -> str:
+        """Return why a process does not answer, as the continuation of a sentence that starts with its name."""
+        return f"is busy: its {self.kind} is applying {self}; wait, or if that never ends: {self.quarantine_command}"
 
 
 class HaltedInstrument(Struct, frozen=True):

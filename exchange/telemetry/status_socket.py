@@ -17,10 +17,12 @@ from typing import cast
 import msgspec
 
 from ordinal.exchange.operating_system import connect_unix, listen_unix, read_resident_bytes
-from ordinal.exchange.telemetry.status import ProcessStatus, StatusDocument
+from ordinal.exchange.telemetry.status import ProcessStatus, RecordInProgress, StatusDocument
 from ordinal.runtime.installation import INSTALLATION
 from ordinal.runtime.output import count_dropped_lines
+from ordinal.runtime.tasks import limit_time
 
+RECORD_TIMEOUT_S = 0.5
 _READ_BYTES = 65_536
 _DECODER: msgspec.json.Decoder[StatusDocument] = msgspec.json.Decoder(StatusDocument)
 
@@ -72,6 +74,20 @@ def read_progress_mark(path: Path) -> int:
         return 0
 
 
+def locate_record_socket(status_path: Path) -> Path:
+    """Return the record socket of a process, which has one only if it runs decoders."""
+    return status_path.with_suffix(".record")
+
+
+async def fetch_record(status_path: Path, interrupt: RecordInProgress | None = None) -> RecordInProgress | None:
+    """Return the record that a process is applying, or None if it names none. Interrupt it if it is `interrupt`."""
+    try:
+        reply = await read_status(locate_record_socket(status_path), RECORD_TIMEOUT_S, msgspec.json.encode(interrupt))
+        return msgspec.json.decode(reply, type=RecordInProgress)
+    except (OSError, ValueError):
+        return None
+
+
 async def fetch_status(path: Path, timeout_s: float = 2.0) -> StatusDocument:
     """Fetch a process's status. Raises OSError if it does not respond, and ValueError if the document is malformed."""
     return decode_status(await read_status(path, timeout_s))
@@ -89,10 +105,14 @@ async def read_status(path: Path, timeout_s: float | None = 2.0, request: bytes 
     """
     loop, chunks = asyncio.get_running_loop(), []
     # A plain socket, because setting up a transport and a stream would cost more than the rest of a poll.
-    with connect_unix(path) as connection:
+    try:
+        connection = connect_unix(path)
+    except BlockingIOError:  # the process runs, but unanswered requests have filled its listen backlog
+        raise TimeoutError from None
+    with connection:
         if request:
             connection.sendall(request)
-        async with asyncio.timeout(timeout_s):
+        async with limit_time(timeout_s):
             while chunk := await loop.sock_recv(connection, _READ_BYTES):
                 chunks.append(chunk)
     return b"".join(chunks)

@@ -36,7 +36,7 @@ from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.streams.api import SEQUENCED, ReadRun
 from ordinal.gateway.sessions.journal_reader import read_retained
 from ordinal.runtime.reasons import reason_of
-from ordinal.runtime.tasks import log_failure, spawn
+from ordinal.runtime.tasks import limit_time, log_failure, spawn
 
 REMEMBERED_NEWS = 10_000
 """The latest items, whose idempotency keys are recognized."""
@@ -161,7 +161,7 @@ class NewsPublisher:
         """Read the new records of the claimed stream. All of them are settled, so a later epoch has them too."""
         end = peer.end(partition, news.STREAM)
         first = max(self._end, end - REMEMBERED_NEWS)
-        async with asyncio.timeout(TIMEOUT_S):
+        async with limit_time(TIMEOUT_S, lambda: self._end):
             async for position, payload in read_retained(peer.client(partition), partition, news.STREAM, first, end):
                 if payload is not None and (record := news.decode_published(payload)).key:
                     self._keys[record.who, record.key] = _digest(record), record.id

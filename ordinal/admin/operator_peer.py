@@ -41,10 +41,11 @@ from ordinal.exchange.streams.api import (
 from ordinal.history.venue_log import name_venue
 from ordinal.runtime.reasons import reason_of
 from ordinal.runtime.remedies import format_command
+from ordinal.runtime.tasks import limit_time
 from ordinal.runtime.times import MILLISECOND_NS
 
 TIMEOUT_S = 10.0
-"""Timeout for each step of an operator command. A step waits for a reconnection or an election within it."""
+"""How long a step of an operator command may make no progress. It waits for a reconnection or an election within it."""
 _POLL_S = 0.01
 _STATUS_POLL_S = 0.02
 _FIRST_POLL_S = 0.001
@@ -98,6 +99,8 @@ class Confirmation:
         """Partition positions of the settled records, in order."""
         self.response: trade_tape.TapePayload | None = None
         """The first tape record caused by the first published record, apart from those that precede a response."""
+        self.earlier_runs = 0
+        """The runs of the tape that have come before the response. It grows while the matcher works off a backlog."""
         self._partition = writer.partition
         self._stream = writer.name
         self._next = writer.next
@@ -145,7 +148,8 @@ class Confirmation:
                     self.positions.append(Position(run.position + offset))
                     self._next = StreamPosition(self._next + 1)
         elif run.stream == trade_tape.STREAM and self.positions and self.response is None:
-            records = map(trade_tape.decode_tape, run.payloads)
+            records = list(map(trade_tape.decode_tape, run.payloads))
+            self.earlier_runs += any(record.cause <= self.positions[0] for record in records)
             responses = (record for record in records if record.cause == self.positions[0])
             self.response = next(filter(self._is_response, responses), None)
 
@@ -254,7 +258,7 @@ class OperatorPeer:
         """Own a stream, which fences its earlier writers. Raise UnreachableError if another holds it for too long."""
         token = NEXT_TOKEN
         try:
-            async with asyncio.timeout(TIMEOUT_S):
+            async with limit_time(TIMEOUT_S):
                 while (partition, stream) not in self._writers:
                     try:
                         claim = partial(self._clients[partition].claim, partition, stream, token, is_wanted=True)
@@ -299,11 +303,13 @@ class OperatorPeer:
         """Return the payloads of the `operator` and emergency streams by position, in order, from `first` on."""
         client, reader = self._clients[partition], _CommandReader()
         state = await self.fetch_state(partition, None)
-        async with self._limit_time(partition):
-            if ends := {stream: end for stream, end in state.stream_ends.items() if is_command_stream(stream) and end}:
-                reading = client.subscribe(partition, reader, SETTLED, first, tuple(ends))
+        if ends := {stream: end for stream, end in state.stream_ends.items() if is_command_stream(stream) and end}:
+            reading = client.subscribe(partition, reader, SETTLED, first, tuple(ends))
+            async with self._limit_time(partition, lambda: reading.end):
                 await _wait_until(
-                    lambda: len(reader.payloads) >= sum(ends.values()) or reading.end >= state.end, client
+                    lambda: len(reader.payloads) >= sum(ends.values()) or reading.end >= state.end,
+                    client,
+                    lambda: reading.end,
                 )
         return reader.payloads
 
@@ -359,7 +365,7 @@ class OperatorPeer:
             for first in range(0, len(payloads), _BATCH_RECORDS):
                 writer.stage(list(payloads[first : first + _BATCH_RECORDS]))
                 await _wait_until(lambda: confirmation.has_reached(writer.next) or writer.lost, client)
-            await _wait_until(lambda: confirmation.done or writer.lost, client)
+            await _wait_until(lambda: confirmation.done or writer.lost, client, lambda: confirmation.earlier_runs)
             if writer.lost:
                 raise ForeignRecordsError("another operator's command has taken over the stream")
         except (TimeoutError, StreamClientError, ForeignRecordsError) as error:
@@ -371,9 +377,9 @@ class OperatorPeer:
         return UnreachableError(f"{partition}: {why}; nothing was published")
 
     @asynccontextmanager
-    async def _limit_time(self, partition: str) -> AsyncIterator[None]:
+    async def _limit_time(self, partition: str, progress: Callable[[], object] = lambda: None) -> AsyncIterator[None]:
         try:
-            async with asyncio.timeout(TIMEOUT_S):
+            async with limit_time(TIMEOUT_S, progress):
                 yield
         except TimeoutError:
             text = f"{self._engine} did not respond within {TIMEOUT_S:g} s; nothing was published there"
@@ -425,10 +431,12 @@ async def _wait_connected(client: StreamClient) -> None:
     await _wait_until(lambda: client.connected, client)
 
 
-async def _wait_until(reached: Callable[[], bool], client: StreamClient) -> None:
-    """Wait until `reached` returns True. Raise the client's failure, or TimeoutError."""
+async def _wait_until(
+    reached: Callable[[], bool], client: StreamClient, progress: Callable[[], object] = lambda: None
+) -> None:
+    """Wait until `reached` returns True. Raise the client's failure, or TimeoutError once `progress` stands still."""
     interval_s = _FIRST_POLL_S
-    async with asyncio.timeout(TIMEOUT_S):
+    async with limit_time(TIMEOUT_S, progress):
         while not reached():
             await asyncio.wait((client.failed,), timeout=interval_s)
             interval_s = min(2 * interval_s, _POLL_S)

@@ -19,7 +19,7 @@ from ordinal.exchange.telemetry.status import (
     ServiceFailure,
     describe_disk_stall,
 )
-from ordinal.exchange.telemetry.status_socket import read_status
+from ordinal.exchange.telemetry.status_socket import fetch_record, read_status
 from ordinal.runtime.reasons import reason_of
 
 _TIMEOUT_S = 5.0
@@ -90,6 +90,8 @@ async def _fetch(data: Path, name: str) -> _ProbedStatus:
     try:
         return msgspec.json.decode(await read_status(path, _TIMEOUT_S), type=_ProbedStatus)
     except (OSError, ValueError) as error:
+        if isinstance(error, TimeoutError) and (record := await fetch_record(path)):
+            raise UnreachableError(f"{name} is busy: its {record.kind} is applying {record}") from error
         raise UnreachableError(f"{name} does not respond at {path}: {reason_of(error)}") from error
 
 

@@ -352,11 +352,13 @@ def _health(deployment: Deployment, polled: Mapping[str, PollResult]) -> Health 
     results = [monitor.health for monitor in select_statuses(polled, MonitorStatus).values()]
     if results:
         return min(results, key=lambda health: (OK, DEGRADED, FAILED).index(health.status))
-    reasons = [polled[monitor.name].reason for monitor in deployment.venue.processes_running("monitor")]
+    monitors = [polled[monitor.name] for monitor in deployment.venue.processes_running("monitor")]
+    reasons = ["does not answer" if result.record else result.reason for result in monitors]
     reason = f"the monitor {next(filter(None, reversed(reasons)), 'is not running')}"
+    busy = [f"{name} {result.reason}" for name, result in polled.items() if result.record]
     waiting = [name for node in select_statuses(polled, NodeStatus).values() for name in node.disk_waits]
     stalls = [describe_disk_stall(name) for name in waiting if polled.get(name, NOT_POLLED).status is None]
-    return UnknownHealth(reason="; ".join([reason, *stalls]))
+    return UnknownHealth(reason="; ".join([reason, *stalls, *busy]))
 
 
 def _describe_missed_reports(sessions: Sequence[SessionSummary]) -> Iterator[str]:

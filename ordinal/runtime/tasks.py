@@ -6,8 +6,8 @@ module and a TaskGroup therefore create tasks. It is in this package because the
 
 import asyncio
 import threading
-from collections.abc import Awaitable, Callable, Coroutine, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator
+from contextlib import asynccontextmanager, contextmanager, suppress
 from functools import partial
 from typing import Any, TypeVar
 
@@ -16,6 +16,9 @@ from ordinal.runtime.reasons import reason_of
 FIRST_WAIT_REPORT_S = 5
 LONGEST_WAIT_REPORT_GAP_S = 60
 
+_TIME_LIMIT_STEPS = 4
+_LAST_POLL_S = 0.01
+"""Lets the event loop read its sockets once more, in case that it was blocked during the last step of a time limit."""
 _IS_FATAL = "is_fatal"
 """The key with which `fail_process` marks the context that it passes to the loop's exception handler."""
 _Result = TypeVar("_Result")
@@ -75,6 +78,45 @@ async def wait_for_first(*awaitables: Awaitable[object]) -> None:
     for task in tasks:
         if task in done:
             task.result()
+
+
+@asynccontextmanager
+async def limit_time(timeout_s: float | None, progress: Callable[[], object] = lambda: None) -> AsyncIterator[None]:
+    """Like `asyncio.timeout`, but for the time in which a peer makes no progress, and this process could notice it.
+
+    The time starts again whenever the result of `progress` changes. It is counted in steps, so a blocked event loop or
+    a pause of the process costs at most one, and a reply that has arrived meanwhile is still read.
+    """
+    if timeout_s is None:
+        yield
+        return
+    loop, step_s = asyncio.get_running_loop(), timeout_s / _TIME_LIMIT_STEPS
+    async with asyncio.timeout(None) as timeout:
+        countdown = _Countdown(timeout, step_s, progress)
+        countdown.timer = loop.call_later(step_s, countdown.step)
+        try:
+            yield
+        finally:
+            countdown.timer.cancel()
+            del countdown.timer  # many processes have no garbage collector to free a cycle
+
+
+class _Countdown:
+    timer: asyncio.TimerHandle
+
+    def __init__(self, timeout: asyncio.Timeout, step_s: float, progress: Callable[[], object]) -> None:
+        self._timeout = timeout
+        self._step_s = step_s
+        self._progress = progress
+        self._seen, self._steps = progress(), 0
+
+    def step(self) -> None:
+        loop, seen = asyncio.get_running_loop(), self._progress()
+        self._seen, self._steps = seen, self._steps + 1 if seen == self._seen else 0
+        if self._steps < _TIME_LIMIT_STEPS:
+            self.timer = loop.call_later(self._step_s, self.step)
+        else:
+            self._timeout.reschedule(loop.time() + _LAST_POLL_S)
 
 
 def watch_process() -> asyncio.Future[str]:

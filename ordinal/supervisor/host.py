@@ -27,7 +27,7 @@ from ordinal.exchange.operating_system import raise_descriptor_limit
 from ordinal.exchange.records.trading.rules import LATEST_RULES
 from ordinal.exchange.telemetry.log import last_error, logger, set_up_server_logging
 from ordinal.exchange.telemetry.status import HostStatus, ServiceFailure
-from ordinal.exchange.telemetry.status_socket import serve_status
+from ordinal.exchange.telemetry.status_socket import locate_record_socket, serve_status
 from ordinal.runtime.reasons import kind_and_reason, reason_of
 from ordinal.runtime.remedies import set_command_target
 from ordinal.runtime.tasks import spawn, watch_process
@@ -113,6 +113,18 @@ class Host:
     def fail(self) -> None:
         """Have `run` stop the services and return 1. The reason is the last error in the log."""
         self._exit(1)
+
+    def serve_records(self) -> None:
+        """Open the record socket, if there are decoders. This installs a signal handler, so it suits only `main`."""
+        if DECODER_SERVICE not in self._services:
+            return
+        from ordinal.exchange.hosting.record_socket import RecordServer
+
+        path = locate_record_socket(self._config.status_path)
+        try:
+            RecordServer(lambda: self._process.replicas).start(path)
+        except OSError as error:
+            log.warning("cannot report long records", path=str(path), reason=reason_of(error))
 
     def stop_gateway(self) -> None:
         """Stop the gateway, if there is one. The other services continue until `stop`."""
@@ -279,6 +291,7 @@ async def _run_host(config: ProcessConfig, bodies: Mapping[str, Body]) -> int:
 
     async def release_after_checks() -> None:
         await wait_for_start_lock(run_dir)
+        host.serve_records()
         host.release(*held)
 
     releasing = spawn(release_after_checks())

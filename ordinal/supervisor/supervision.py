@@ -7,17 +7,18 @@ from pathlib import Path
 
 import msgspec
 
+from ordinal.exchange.hosting.process_config import CLOCK, DECODER_SERVICE, Role
 from ordinal.exchange.hosting.service import EXIT_NO_RESTART, EXIT_RESTART
 from ordinal.exchange.operating_system import is_waiting_for_disk, read_activity
 from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.status import ChildStatus, ProcessState, ProcessStatus, ServiceFailure
-from ordinal.exchange.telemetry.status_socket import read_status
+from ordinal.exchange.telemetry.status import ChildStatus, ProcessState, ProcessStatus, RecordInProgress, ServiceFailure
+from ordinal.exchange.telemetry.status_socket import fetch_record, read_status
 from ordinal.runtime.reasons import reason_of
 from ordinal.runtime.tasks import log_failure, spawn, start_awaited, wait_for_first
 from ordinal.supervisor.child_process import ChildProcess, describe_exit
 from ordinal.supervisor.restarts import RestartPolicy
 from ordinal.supervisor.slow_start import explain_unready
-from ordinal.supervisor.watchdog import wait_until_hung
+from ordinal.supervisor.watchdog import Watchdog, wait_until_hung
 
 _READY_POLL_S = 0.02
 
@@ -34,8 +35,8 @@ class _CommonStatus(ProcessStatus):
 class SupervisedProcess:
     """Keeps one process running. `failed` is set from when it has failed until it is ready again.
 
-    A process that is hung for `hang_timeout_s` seconds is killed and restarted. `reason` is the last error logged
-    before the most recent crash, or "" if there was none.
+    A process that is hung is killed and restarted. `reason` is the last error logged before the most recent crash, or
+    "" if there was none.
     """
 
     def __init__(
@@ -62,10 +63,13 @@ class SupervisedProcess:
         self._status_path = status_path
         self._reason_path = reason_path
         self._policy = policy
-        self._hang_timeout_s = hang_timeout_s
+        has_decoders = any(role.service == DECODER_SERVICE and role.kind != CLOCK for role in map(Role.parse, roles))
+        self._watchdog = Watchdog(hang_timeout_s, has_decoders)
         self._child: ChildProcess | None = None
         self._answer: _CommonStatus | None = None
         """The process's answer to the latest poll during its start, if it gave one."""
+        self._record: RecordInProgress | None = None
+        """The record that has kept it from answering that poll, if any."""
         self._is_starting = False
         self._stop = asyncio.Event()
         self._log = logger(child=name)
@@ -103,6 +107,8 @@ class SupervisedProcess:
             return f"the process has ended ({self.last_death}) and will be restarted: {self.reason or 'see the log'}"
         if read_activity(self._child.pid).is_suspended:
             return f"the process, pid {self._child.pid}, is suspended"
+        if self._record is not None:
+            return f"the process {self._record.explain()}"
         if self._answer is None:
             return f"the process, pid {self._child.pid}, does not answer on {self._status_path}"
         if failure := self._answer.failures.get(service):
@@ -191,7 +197,7 @@ class SupervisedProcess:
         except OSError as error:
             self._log.error("process not started", reason=reason_of(error))
             return 1
-        self._child, self._answer = child, None
+        self._child, self._answer, self._record = child, None, None
         self._log.info("process started", pid=child.pid)
         watchers = spawn(self._announce_ready(child)), spawn(self._kill_when_hung(child))
         try:
@@ -202,15 +208,17 @@ class SupervisedProcess:
             self._child = None
 
     async def _kill_when_hung(self, child: ChildProcess) -> None:
-        await wait_until_hung(child.pid, self._status_path, self._hang_timeout_s, lambda: self._is_starting)
+        reason = await wait_until_hung(child.pid, self._status_path, self._watchdog, lambda: self._is_starting)
+        record = await fetch_record(self._status_path)
         if not self._stop.is_set():
             child.kill()
-            self._log.error("process killed", reason=f"unresponsive for {self._hang_timeout_s} s (hang_timeout_s)")
+            self._log.error("process killed", reason=reason, record=None if record is None else str(record))
 
     async def _announce_ready(self, child: ChildProcess) -> None:
         while True:
             status = await _fetch_common_status(self._status_path)
             self._answer = status
+            self._record = await fetch_record(self._status_path) if status is None else None
             if status is not None and status.pid == child.pid:
                 self._outcomes |= {name: "" for name, service in status.services.items() if service.ready}
                 self._outcomes |= {

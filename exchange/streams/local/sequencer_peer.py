@@ -77,7 +77,7 @@ class Peer(asyncio.Protocol):
         self.is_in_memory = isinstance(transport, MemoryTransport)
         transport.set_write_buffer_limits(high=self._sequencer.limits.reader_buffer_bytes)
         self._sequencer.add_peer(self)
-        self._hello_timer = asyncio.get_running_loop().call_later(HELLO_S, self._reject, "timed out waiting for HELLO")
+        self._hello_timer = asyncio.get_running_loop().call_later(HELLO_S, self._drop_silent)
         transport.write(reply_frame(FrameType.GREETING, replies.Greeting(PROTOCOL_VERSION, self._nonce)))
 
     def connection_lost(self, error: Exception | None) -> None:
@@ -142,6 +142,12 @@ class Peer(asyncio.Protocol):
         self._unsubscribe()
         self.send(reply_frame(FrameType.REJECTED, replies.Rejected(reason)))
         self._transport.close()
+
+    def _drop_silent(self) -> None:
+        """Close without REJECTED, which is final for a client. Either process may only have been busy."""
+        if self._transport is not None and not self._transport.is_closing():
+            self._sequencer.peer_rejected("timed out waiting for HELLO", self.process)
+            self._transport.close()
 
     def _on_hello(self, kind: int, body: bytes) -> None:
         if kind != FrameType.HELLO:

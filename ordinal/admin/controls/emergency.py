@@ -39,7 +39,7 @@ from ordinal.exchange.streams.api import (
 )
 from ordinal.history.venue_log import explain_stop, name_venue
 from ordinal.runtime.remedies import format_command
-from ordinal.runtime.tasks import start_awaited
+from ordinal.runtime.tasks import limit_time, start_awaited
 
 _Outcome = Confirmation | CommandError
 
@@ -302,7 +302,7 @@ async def _find_name(
         peer = peers[partition]
         try:
             with peer.convert_errors(partition):
-                async with asyncio.timeout(TIMEOUT_S):
+                async with limit_time(TIMEOUT_S):
                     known[partition] = await retry_until_connected(partial(names[partition].read, peer, command))
                     if kind == _SESSION and name not in known[partition]:
                         await asyncio.sleep(_PATIENCE_S)

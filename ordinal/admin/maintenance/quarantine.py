@@ -1,9 +1,11 @@
 """`ordinal admin CONFIG quarantine`: make a decoder reject a poison record without processing it.
 
 A record can be quarantined only while no output of it, or of a later record, has been published. After that, a
-quarantine would change history.
+quarantine would change history. So every replica must be paused before the record. One that has crashed is, and one
+that is still applying the record is interrupted first (decision 258).
 """
 
+import asyncio
 from pathlib import Path
 from typing import NamedTuple
 
@@ -16,6 +18,7 @@ from ordinal.admin.queries.replays import FindPublishedEnd, ReadSettledRecord
 from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError, UnreachableError, UsageError
 from ordinal.exchange.decoding.decisions import decisions_about
+from ordinal.exchange.hosting.polling import StatusPoller, list_statuses
 from ordinal.exchange.hosting.status_client import StatusClient
 from ordinal.exchange.record_text import payload_text
 from ordinal.exchange.records.codec import encode
@@ -23,6 +26,7 @@ from ordinal.exchange.records.partitions import COMMAND
 from ordinal.exchange.records.platform.decoder_commands import STREAM, PositionQuarantined, decode_decision
 from ordinal.exchange.records.positions import Record
 from ordinal.exchange.reference.venue_state import VenueState
+from ordinal.exchange.telemetry.status import DecoderHostStatus, RecordInProgress
 from ordinal.history.venue_log import explain_silence, fetch_settled_ends
 from ordinal.runtime.remedies import format_command
 
@@ -36,6 +40,51 @@ class QuarantineTarget(NamedTuple):
 
     def __str__(self) -> str:
         return f"{self.partition} position {self.position}"
+
+
+async def interrupt_replicas(venue: Venue, client: StatusClient, target: QuarantineTarget) -> None:
+    """Pause the replicas before the target, if any is in the middle of it.
+
+    Raises UsageError instead if another has finished the record, because it then cannot be quarantined.
+    """
+    was_interrupted = False
+    async for _ in repeat_until_timeout():
+        records = await _fetch_records(venue, client, target)
+        busy = {name: record for name, record in records.items() if record is not None}
+        if not busy and not was_interrupted:
+            break
+        others = StatusPoller(client, records.keys() - busy.keys())
+        await others.poll_once()
+        replicas = [
+            replica
+            for host in list_statuses(others.latest, DecoderHostStatus)
+            for replica in host.decoders
+            if (replica.kind, replica.partition) == (target.kind, target.partition)
+        ]
+        if passed := [replica for replica in replicas if replica.position > target.position]:
+            raise _usage_error(target, f"replica {passed[0].tag} has already applied it")
+        await asyncio.gather(*(client.fetch_record(name, interrupt=record) for name, record in busy.items()))
+        was_interrupted = True
+        # A replica that is behind may get the record only now.
+        is_busy = busy or any(result.record for result in others.latest.values())
+        if not is_busy and all(replica.stopped for replica in replicas):
+            break
+
+
+async def _fetch_records(
+    venue: Venue, client: StatusClient, target: QuarantineTarget
+) -> dict[str, RecordInProgress | None]:
+    """Return, for the process of each replica, the target record if that replica is applying it."""
+    names = [
+        process.name
+        for process in venue.processes_running("decoders")
+        if any((role.kind, role.partition) == (target.kind, target.partition) for role in process.roles)
+    ]
+    records = await asyncio.gather(*map(client.fetch_record, names))
+    return {
+        name: record if record and (record.kind, record.partition, record.position) == target else None
+        for name, record in zip(names, records, strict=True)
+    }
 
 
 async def quarantine(
@@ -52,7 +101,7 @@ async def quarantine(
     decision_records = map(decode_decision, await peer.read(COMMAND, STREAM))
     if target.position in decisions_about(target.kind, target.partition, decision_records).quarantined:
         raise UsageError(f"{target}: is already quarantined")
-    running = await _check_replicas_paused(venue, peer.statuses, target)
+    await _check_replicas_paused(venue, peer.statuses, target)
     checkpoint, end = await queries.run(FindPublishedEnd(target.kind, target.partition, target.position))
     if checkpoint is not None:
         raise _usage_error(target, f"a replica has already applied it and has a checkpoint at {checkpoint}")
@@ -60,6 +109,9 @@ async def quarantine(
         raise _usage_error(target, f"the output of position {end - 1} is already published and cannot change")
     if affected := list_affected(state, target.kind, record):
         await suspend_budgets(peer, affected, Attribution(who, why))
+    # Again, because the query may have outlasted the pause of an interrupted replica.
+    await interrupt_replicas(venue, peer.statuses, target)
+    running = await _check_replicas_paused(venue, peer.statuses, target)
     payload = encode(PositionQuarantined(target.kind, target.partition, target.position, who, why))
     publication = await peer.publish(COMMAND, STREAM, [payload])
     decision = f"{target} quarantined: {publication.location}"
@@ -94,7 +146,8 @@ async def _check_replicas_paused(venue: Venue, client: StatusClient, target: Qua
     No replica may be past the position, or reach it without having read the quarantine.
     """
     replicas = await fetch_replica_status(venue, client, target.kind, target.partition)
-    if not any(replicas.values()):  # otherwise a paused replica shows that one on a lost node cannot pass either
+    # A replica that has crashed shows that one on a lost node cannot pass either. An interrupted one does not.
+    if not any(replicas.values()) or any(it.status.is_interrupted for it in replicas.values() if it):
         replicas = await fetch_replica_status(venue, client, target.kind, target.partition, needs_all_nodes=True)
     running = {role: replica for role, replica in replicas.items() if replica is not None}
     for role, replica in running.items():
@@ -109,6 +162,10 @@ async def _wait_until_passed(
 ) -> None:
     pending = set(replicas)
     async for _ in repeat_until_timeout():
+        # A replica that has started just before the decision must not finish the record.
+        for name, record in (await _fetch_records(venue, client, target)).items():
+            if record is not None:
+                await client.fetch_record(name, interrupt=record)
         found = await poll_replica_status(venue, client, target.kind, target.partition)
         pending -= {role for role, replica in found.items() if replica and replica.status.position > target.position}
         if not pending:

@@ -26,7 +26,7 @@ from ordinal.admin.credit.overdrafts import check_amendment
 from ordinal.admin.maintenance.activation import ReplicaPair, activate
 from ordinal.admin.maintenance.clock import accept_clock
 from ordinal.admin.maintenance.loss import check_local_engine
-from ordinal.admin.maintenance.quarantine import QuarantineTarget, quarantine
+from ordinal.admin.maintenance.quarantine import QuarantineTarget, interrupt_replicas, quarantine
 from ordinal.admin.operator_peer import Authority, OperatorPeer
 from ordinal.admin.plans.result_rules import describe_payment
 from ordinal.admin.queries.replays import FindDamage
@@ -46,8 +46,9 @@ from ordinal.api.admin_messages import (
 )
 from ordinal.api.errors import ApiError
 from ordinal.api.schemas import Request
-from ordinal.config.process_plan import OPERATOR
+from ordinal.config.process_plan import OPERATOR, peer_config
 from ordinal.errors import CheckFailedError, CommandError, RejectedError, UnreachableError, UsageError
+from ordinal.exchange.hosting.status_client import open_status_client
 from ordinal.exchange.record_text import price_text
 from ordinal.exchange.records.partitions import COMMAND
 from ordinal.exchange.records.platform import epochs
@@ -292,8 +293,12 @@ async def reset_session(context: Context, parameters: ByCompId, body: Command) -
 
 
 async def quarantine_record(context: Context, parameters: Request, body: Quarantine) -> Result:
-    """Skip a poison record that crashes both replicas of a decoder."""
+    """Skip a poison record that crashes both replicas of a decoder, or that they never finish."""
     target = QuarantineTarget(body.decoder, body.partition, body.position)
+    context.authorize()
+    # Before connecting, because the record may block the process of the sequencer.
+    async with open_status_client(peer_config(context.venue, context.data_dir, OPERATOR)) as client:
+        await interrupt_replicas(context.venue, client, target)
     async with context.connect() as peer:
         state = await context.writer.log.update(peer)
         return Result(await quarantine(peer, context.queries, state, target, context.who, body.why))

@@ -1,6 +1,5 @@
 """The routes of the operator API that only read. Docstrings appear in the OpenAPI document."""
 
-import asyncio
 from typing import Annotated
 
 from msgspec import Meta
@@ -40,6 +39,7 @@ from ordinal.exchange.records.trading.entities import NO_INSTRUMENT_DEFAULTS
 from ordinal.gateway.sessions.journal_reader import read_numbers
 from ordinal.http.routes import Route
 from ordinal.http.search import Search
+from ordinal.runtime.tasks import limit_time
 
 
 class _OrdersQuery(Request, frozen=True):
@@ -109,7 +109,7 @@ async def list_stored_sessions(context: Context, parameters: Search) -> Sessions
         ends = await peer.stream_ends(SESSION)
         page, total = parameters.select(state.sessions.items(), lambda it: (it[0], it[1].session.participant))
         for name, record in page:
-            async with asyncio.timeout(TIMEOUT_S):
+            async with limit_time(TIMEOUT_S):
                 next_in, next_out = await read_numbers(client, record.session, ends.get(name, 0))
             values = asdict(record.session)
             entry = SessionEntry(**values, disabled=name in state.disabled, next_in=next_in, next_out=next_out)

@@ -1,0 +1,72 @@
+"""The record socket: says which record a process's decoders are applying, and interrupts one (decision 258).
+
+A long record blocks the event loop, and with it the status socket. This socket is therefore served by a thread, which
+sleeps until it is asked. The request is a RecordInProgress to interrupt, or null. The reply is the current one, or
+null.
+"""
+
+import signal
+import socket
+import threading
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from pathlib import Path
+
+import msgspec
+
+from ordinal.exchange.decoding.driver import DecoderDriver
+from ordinal.exchange.operating_system import unix_address
+from ordinal.exchange.telemetry.status import RecordInProgress
+
+_INTERRUPT = signal.SIGUSR2
+_REQUEST_BYTES = 1024
+_REQUEST_TIMEOUT_S = 1.0
+_RETRY_S = 0.1
+_DECODER: msgspec.json.Decoder[RecordInProgress | None] = msgspec.json.Decoder(RecordInProgress | None)
+
+
+class RecordServer:
+    """Serves the socket until the process exits. `list_replicas` returns the replicas that it runs at the time."""
+
+    def __init__(self, list_replicas: Callable[[], Iterable[DecoderDriver]]) -> None:
+        self._list_replicas = list_replicas
+        self._unwanted: RecordInProgress | None = None
+
+    def start(self, path: Path) -> None:
+        """Listen at `path`. Call this in the main thread. Raises OSError."""
+        path.unlink(missing_ok=True)
+        listener = socket.socket(socket.AF_UNIX)
+        with unix_address(path) as address:
+            listener.bind(address)
+        path.chmod(0o600)
+        listener.listen()
+        # Not a handler of the event loop, which would run only after the record.
+        signal.signal(_INTERRUPT, lambda *_: self._interrupt())
+        threading.Thread(target=self._serve, args=(listener,), name="records", daemon=True).start()
+
+    def _serve(self, listener: socket.socket) -> None:
+        while True:
+            try:
+                connection, _ = listener.accept()
+            except OSError:  # there is no free descriptor
+                threading.Event().wait(_RETRY_S)
+                continue
+            with connection, suppress(OSError, ValueError):
+                connection.settimeout(_REQUEST_TIMEOUT_S)
+                self._answer(connection)
+
+    def _answer(self, connection: socket.socket) -> None:
+        unwanted = _DECODER.decode(connection.recv(_REQUEST_BYTES))
+        current = next(filter(None, (replica.find_record() for replica in self._list_replicas())), None)
+        # This fails if the client has given up, and an old request must not interrupt anything.
+        connection.sendall(msgspec.json.encode(current))
+        if unwanted is not None and unwanted == current:
+            self._unwanted = unwanted
+            signal.pthread_kill(threading.main_thread().ident or 0, _INTERRUPT)
+
+    def _interrupt(self) -> None:
+        """Run between two instructions of the main thread, which may have finished the record by now."""
+        unwanted, self._unwanted = self._unwanted, None
+        for replica in self._list_replicas():
+            if unwanted is not None and replica.find_record() == unwanted:
+                replica.interrupt(unwanted)
