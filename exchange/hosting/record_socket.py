@@ -8,6 +8,7 @@ null.
 import signal
 import socket
 import threading
+import time
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from pathlib import Path
@@ -17,11 +18,14 @@ import msgspec
 from ordinal.exchange.decoding.driver import DecoderDriver
 from ordinal.exchange.operating_system import unix_address
 from ordinal.exchange.telemetry.status import RecordInProgress
+from ordinal.runtime.times import MonotonicSeconds
 
 _INTERRUPT = signal.SIGUSR2
 _REQUEST_BYTES = 1024
 _REQUEST_TIMEOUT_S = 1.0
 _RETRY_S = 0.1
+_LONG_S = 0.25
+"""Only a record that has been seen this long ago is interrupted, so that no request can pause an ordinary replica."""
 _DECODER: msgspec.json.Decoder[RecordInProgress | None] = msgspec.json.Decoder(RecordInProgress | None)
 
 
@@ -31,6 +35,8 @@ class RecordServer:
     def __init__(self, list_replicas: Callable[[], Iterable[DecoderDriver]]) -> None:
         self._list_replicas = list_replicas
         self._unwanted: RecordInProgress | None = None
+        self._seen: RecordInProgress | None = None
+        self._seen_at: MonotonicSeconds = 0.0
 
     def start(self, path: Path) -> None:
         """Listen at `path`. Call this in the main thread. Raises OSError."""
@@ -58,9 +64,11 @@ class RecordServer:
     def _answer(self, connection: socket.socket) -> None:
         unwanted = _DECODER.decode(connection.recv(_REQUEST_BYTES))
         current = next(filter(None, (replica.find_record() for replica in self._list_replicas())), None)
+        if current != self._seen:
+            self._seen, self._seen_at = current, time.monotonic()
         # This fails if the client has given up, and an old request must not interrupt anything.
         connection.sendall(msgspec.json.encode(current))
-        if unwanted is not None and unwanted == current:
+        if unwanted is not None and unwanted == current and time.monotonic() - self._seen_at >= _LONG_S:
             self._unwanted = unwanted
             signal.pthread_kill(threading.main_thread().ident or 0, _INTERRUPT)
 

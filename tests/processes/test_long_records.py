@@ -79,7 +79,7 @@ async def test_an_endless_record_is_named_and_quarantined_without_a_disconnect(
         assert (values(reports, 11), values(reports, 150)) == (["A1", "CPU-inf", "A2"], ["0", "8", "0"])
         assert "|58=QUARANTINED: " in reports[1]
         venue.wait_until_healthy()
-        venue.output("audit", sources=slow)
+        venue.output("audit", "--port-base", str(venue.port_base), sources=slow)
         assert venue.events("process killed") == []
 
 

@@ -4,16 +4,21 @@ import asyncio
 import re
 from functools import partial
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from msgspec import structs
 
 from ordinal.admin import operator_peer as peers
-from ordinal.admin.operator_peer import operator_peer
+from ordinal.admin.operator_peer import Confirmation, operator_peer
 from ordinal.admin.service import OperatorService
 from ordinal.client import AdminClient, ApiError, SetPhase
 from ordinal.config.deployment import resolve_deployment
 from ordinal.errors import UnreachableError
+from ordinal.exchange.records.codec import encode
+from ordinal.exchange.records.trading.reject_reasons import RejectReason
+from ordinal.exchange.records.trading.trade_tape import CommandRejected
+from ordinal.exchange.streams.api import ReadRun
 from ordinal.exchange.telemetry.status_socket import serve_status
 from tests.kit.configs import demo_venue
 from tests.kit.running_venue import RunningVenue
@@ -42,6 +47,17 @@ async def test_matcher_timeout_reports_the_position_and_the_command_applies_late
     admin_client = create_client(venue.data)
     with pytest.raises(ApiError, match="NOTHING_TO_DO"):
         await admin_client.set_phase(SetPhase(phase="closed", symbols=("ALFA",)))
+
+
+def test_only_the_matchers_answers_to_earlier_records_count_as_progress() -> None:
+    confirmation = Confirmation(SimpleNamespace(partition="sym-1", name="operator", next=0), 1, await_matcher=True)
+    confirmation.on_records(ReadRun("operator", 100, 0, 0, 0, [b""]))
+    progress = []
+    for position, cause in enumerate((98, 99, 101), 102):
+        answer = encode(CommandRejected(cause, 0, 0, RejectReason.NOTHING_TO_DO, ""))
+        confirmation.on_records(ReadRun("tape", position, position, 0, 0, [answer]))
+        progress.append(confirmation.earlier_runs)
+    assert progress == [1, 2, 2]
 
 
 async def test_sequencer_timeout_before_sending_reports_nothing_published(

@@ -1,8 +1,11 @@
 """No task, timer or thread fails unnoticed, and a long wait is reported."""
 
 import asyncio
+import socket
 import threading
+import time
 from collections.abc import Callable
+from itertools import count
 from typing import Any, cast
 
 import pytest
@@ -11,7 +14,7 @@ import uvloop
 from ordinal.api.errors import ApiError
 from ordinal.client.local_book import BookFeed
 from ordinal.exchange.hosting.clock_driver import ClockDriver
-from ordinal.runtime.tasks import log_failure, report_long_wait, spawn, wait_for_first, watch_process
+from ordinal.runtime.tasks import limit_time, log_failure, report_long_wait, spawn, wait_for_first, watch_process
 from tests.kit.waiting import until
 
 REASON = "unexpected AttributeError: fault; see its traceback in the log"
@@ -110,3 +113,26 @@ async def test_a_clock_that_fails_says_so_in_its_status() -> None:
     clock = ClockDriver("sym-1", "a", cast(Any, Client()), 1_000)
     await until(lambda: clock.status().stopped)
     assert clock.status().stopped == "failed with AttributeError: fault; restart its process"
+
+
+@pytest.mark.parametrize("run", [asyncio.run, uvloop.run])
+def test_a_time_limit_does_not_blame_the_peer_for_a_blocked_event_loop(run: Callable[..., bytes]) -> None:
+    async def ask(ours: socket.socket, theirs: socket.socket) -> bytes:
+        loop = asyncio.get_running_loop()
+        async with limit_time(0.2):
+            time.sleep(0.3)  # noqa: ASYNC251 - a long record
+            loop.call_later(0.001, theirs.send, b"reply")
+            return await loop.sock_recv(ours, 10)
+
+    ours, theirs = socket.socketpair()
+    with ours, theirs:
+        ours.setblocking(False)
+        assert run(ask(ours, theirs)) == b"reply"
+
+
+async def test_a_time_limit_ends_only_once_progress_has() -> None:
+    looks = count()
+    with pytest.raises(TimeoutError):
+        async with limit_time(0.01, lambda: min(next(looks), 20)):
+            await asyncio.Event().wait()
+    assert next(looks) == 25

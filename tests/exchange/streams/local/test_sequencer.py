@@ -12,6 +12,7 @@ import pytest
 from ordinal.exchange.records.positions import Position, StreamPosition
 from ordinal.exchange.streams.api import COMMITTED_1, SEQUENCED, ForeignRecordsError, StreamClientError
 from ordinal.exchange.streams.limits import StreamLimits
+from ordinal.exchange.streams.local import sequencer_peer
 from ordinal.exchange.streams.local.client import LocalClient
 from ordinal.exchange.streams.local.protocol import replies
 from ordinal.exchange.streams.local.protocol.block import Run, encode_runs
@@ -306,3 +307,21 @@ async def test_a_task_can_be_canceled_while_it_closes_its_client(tmp_path: Path)
         await asyncio.wait((closing,))
         assert closing.cancelled()
         await until(lambda: not running.peers)
+
+
+async def test_a_client_that_was_too_busy_for_its_hello_connects_again(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    greet = LocalClient._on_greeting
+
+    def miss_first_greeting(self: LocalClient, body: bytes) -> None:
+        if missed:
+            greet(self, body)
+        missed.append(body)
+
+    missed: list[bytes] = []
+    monkeypatch.setattr(LocalClient, "_on_greeting", miss_first_greeting)
+    monkeypatch.setattr(sequencer_peer, "HELLO_S", 0.2)
+    async with sequencer(tmp_path), client(tmp_path, "writer") as writer:
+        await until(lambda: writer.connected or writer.failed.done())
+        assert writer.connected
