@@ -201,12 +201,12 @@ class DecoderDriver:
             self.fail(error)
 
     def find_record(self) -> RecordInProgress | None:
-        """Return the record that is being applied, if any. Another thread may call this."""
+        """Return the record that is being applied, unless it is quarantined. Another thread may call this."""
         if (applying := self._applying) is None:
             return None
         run, earlier_outputs = applying
         index = len(self._runner.outputs) - earlier_outputs
-        if not 0 <= index < len(run.payloads):
+        if not 0 <= index < len(run.payloads) or run.position + index in self._decisions.quarantined:
             return None
         return RecordInProgress(self.decoder.kind, self.partition, run.position + index, run.stream)
 

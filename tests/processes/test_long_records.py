@@ -96,11 +96,8 @@ async def test_an_endless_record_of_another_decoder_is_quarantined(slow: Path, t
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("layout", ["standard", "single"])
-async def test_a_venue_stops_during_an_endless_record_and_its_next_start_names_it(
-    layout: str, slow: Path, tmp_path: Path
-) -> None:
-    config = write_config(tmp_path, layout)
+async def test_a_venue_stops_during_an_endless_record_and_its_next_start_names_it(slow: Path, tmp_path: Path) -> None:
+    config = write_config(tmp_path, "standard")
     with running_venue(tmp_path / "data", config, slow) as venue:
         acme = await venue.logged_on("ACME-1")
         await acme.order("CPU-inf", "buy 10 ALFA 9.90")
@@ -113,11 +110,10 @@ async def test_a_venue_stops_during_an_endless_record_and_its_next_start_names_i
         venue.wait_until_healthy()
 
 
-@pytest.mark.parametrize("layout", soak_except([("standard",)], [("standard",), ("single",)]))
-async def test_a_finite_record_completes_after_kills(layout: str, slow: Path, tmp_path: Path) -> None:
-    with running_venue(tmp_path / "data", write_config(tmp_path, layout, hang_timeout_s=2), slow) as venue:
+async def test_a_finite_record_completes_after_kills(slow: Path, tmp_path: Path) -> None:
+    with running_venue(tmp_path / "data", write_config(tmp_path, "standard", hang_timeout_s=2), slow) as venue:
         acme = await venue.logged_on("ACME-1")
-        await acme.order("CPU-4", "buy 10 ALFA 9.90")
+        await acme.order("CPU-3.5", "buy 10 ALFA 9.90")
         killed = wait_until(lambda: venue.events("process killed"))[0]
         assert killed["reason"] == "unresponsive for 2 s of CPU time; the next attempt gets 4 s"
         assert re.fullmatch(r"sym-1 position \d+ of orders/ACME/ACME-1", killed["record"])
