@@ -50,10 +50,7 @@ NUMBERS = "allowed: above 0, at most 18 digits"
 ORDER_TYPE = "UNSUPPORTED_ORDER_TYPE: OrdType(40) is not supported for this request"
 TIME_IN_FORCE = "UNSUPPORTED_TIME_IN_FORCE: TimeInForce(59) is not supported for this request"
 TERM = "UNSUPPORTED_TERM: the request has a field that the venue does not support"
-STALE = (
-    "STALE_ORDER: resent too long after OrigSendingTime(122), "
-    "or after a cancel on disconnect or a loss of the venue's data"
-)
+STALE = "STALE_ORDER: first sent too long ago, or before a cancel on disconnect or a loss of the venue's data"
 MISMATCH = (
     "ORDER_MISMATCH: Symbol(55), Side(54) or Account(1) differs from the order's "
     "(the order has symbol ABC, side 1, no account)"
@@ -278,6 +275,7 @@ def test_silent_disconnect_counts_its_code(data: bytes, seconds: int, reject_tex
     venue = small_venue()
     venue.feed(data)
     if seconds:
+        venue.on_time(seconds // 2)
         venue.on_time(seconds)
     assert not [frame for frame in venue.take() if "|35=5|" in frame]
     assert (venue.session.close_reason, dict(venue.session.rejections)) == (reject_text, {code_of(reject_text): 1})
