@@ -62,9 +62,10 @@ def test_every_module_that_reads_a_clock_is_given_the_simulated_one() -> None:
         for name, path in modules().items()
         if within(name, "ordinal.exchange", "ordinal.gateway") and "time" in imports(path)
     }
-    # No venue process runs the initiator, and the simulator runs the local engine and no HTTP server.
+    # No venue process runs the initiator, and the simulator runs the local engine, and no HTTP server or thread.
     not_simulated = (
         "ordinal.gateway.initiator",
+        "ordinal.exchange.hosting.record_socket",
         "ordinal.exchange.streams.jetstream",
         "ordinal.gateway.transport.turns",
     )
