@@ -326,7 +326,7 @@ class FindPublishedEnd(Struct, frozen=True):
         applied = next(checkpoints_from(log, self.kind, self.partition, End(self.position + 1)), None)
         if applied is not None:
             return applied.end, applied.end
-        return None, published_input_end(log, deployment.venue.decoders[self.kind], self.partition)
+        return None, published_input_end(log, deployment.venue.decoders[self.kind], self.partition, self.position)
 
 
 class FindTakeover(Struct, frozen=True):

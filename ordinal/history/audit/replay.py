@@ -289,17 +289,19 @@ def log_ends(log: History) -> Mapping[str, End]:
     return {name: table.end for name, table in log.partitions.items()}
 
 
-def published_input_end(log: History, spec: DecoderSpec, partition: str) -> End:
+def published_input_end(log: History, spec: DecoderSpec, partition: str, suspect: int = 0) -> End:
     """Return the end of the input that a pair's latest checkpoint or published output covers.
 
     Only later positions can be quarantined or given to another version. The installed decoder replays the input since
     the checkpoint. Raises DifferenceError if it does not reproduce the output, and NotComparableError if it crashes.
+    The record at `suspect`, which may never end, is applied only if the earlier ones do not explain the output.
     """
     end = End(0)
     for target in log.partitions:
         if spec.output_patterns(target, partition):
             source = _Source(log, spec, partition, from_checkpoint=True)
             source.targets.add(target)
+            source.suspect = suspect
             source.extend_input(log, log_ends(log).get(partition, End(0)))
             for record in source.read_output(log, target):
                 source.prove(target, _run_of(record), 0)
@@ -333,6 +335,8 @@ class _Source:
         """The partitions whose records are compared. Other output is discarded."""
         self.log = log
         self.input_end = End(0)
+        self.suspect = 0
+        """A position at which a run is split, so that its record is not applied along with the earlier ones."""
         self.recent: RecentRuns | None = None
         make = partial(spec.factory, name)
         fresh = make()
@@ -562,7 +566,7 @@ class _Replay:
             for checkpoint in chain(passed, [None]):
                 stop = end if checkpoint is None else checkpoint.end
                 while run is not None and run.position < stop:
-                    count = stop - run.position
+                    count = (source.suspect if run.position < source.suspect < stop else stop) - run.position
                     is_whole = count >= len(run.payloads)
                     self._apply(run if is_whole else run.slice(0, count))
                     yield True
