@@ -110,6 +110,7 @@ async def test_a_venue_stops_during_an_endless_record_and_its_next_start_names_i
         venue.wait_until_healthy()
 
 
+@pytest.mark.soak
 async def test_a_finite_record_completes_after_kills(slow: Path, tmp_path: Path) -> None:
     with running_venue(tmp_path / "data", write_config(tmp_path, "standard", hang_timeout_s=2), slow) as venue:
         acme = await venue.logged_on("ACME-1")
