@@ -292,7 +292,9 @@ class OwnedSession:
 
     def on_time(self, now: Instant) -> None:
         """See ConnectionHandler."""
-        if self.connection.is_paused or self.connection.held_since is not None:
+        if self.connection.has_peer_worked is not None and self.connection.has_peer_worked():
+            self.fix.on_input_held(now.monotonic, now)  # the supervisor ends a monitor that only spins
+        elif self.connection.is_paused or self.connection.held_since is not None:
             self.fix.on_input_held(self.connection.find_last_sign_of_life(now.monotonic), now)
         self.handler.on_time(now)
         self.fix.on_time(now)
