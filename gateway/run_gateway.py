@@ -62,7 +62,7 @@ from ordinal.gateway.transport.hop import serve_hop
 from ordinal.gateway.transport.intake import Intake
 from ordinal.gateway.transport.turns import get_turns
 from ordinal.runtime.tasks import log_failure, spawn, start_awaited
-from ordinal.runtime.times import SECOND_NS, Instant, UtcNs
+from ordinal.runtime.times import MILLISECOND_NS, SECOND_NS, Instant, UtcNs
 
 _FIRST_HEARTBEAT_POLL_S = 0.01
 LISTED_SESSIONS = 500
@@ -465,6 +465,7 @@ class Gateway:
             user_partitions={name: dispatcher.status() for name, dispatcher in self._dispatchers.items()},
             stalled_partitions=self._stalled_partitions,
             full_ports=[port.acceptor.port for port in ports if port.acceptor.is_full()],
+            input_wait_ms=self.order_entry.measure_wait_ns(instant().monotonic) // MILLISECOND_NS,
             unmeasured_drop_copies=self.unread.count_unmeasured(),
             certificate_problem=self._validity.explain(datetime.now(UTC)),
             rejections=dict(rejections),

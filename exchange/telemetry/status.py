@@ -472,6 +472,8 @@ class GatewayStatus(ProcessStatus, tag="gateway"):
     """The most recent ones of each port, from sessions that were logged on."""
     stale_market_data: list[str] = []
     """The partitions that it has reported to its market data subscribers as stale."""
+    input_wait_ms: int = 0
+    """The age of the oldest order-entry input that waits for a turn, because the venue is busy."""
     unmeasured_drop_copies: int = 0
     """The number of drop copies whose unread reports it has failed to measure for some time."""
     order_latency: Histogram | None = None

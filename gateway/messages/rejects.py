@@ -106,6 +106,10 @@ class GatewayRejectReason(RejectCode):
         LOGOUT, NO_REASON, "more than {} orders were rejected as THROTTLED",
         "Wait 10 s before the next Logon, and reduce the order rate.",
     )  # fmt: skip
+    QUEUE_TOO_LONG = (
+        LOGOUT, NO_REASON, "the session's messages have waited for more than {} s in a busy or stalled venue",
+        "Log on again, and keep fewer orders unanswered. Cancel on disconnect applies.",
+    )  # fmt: skip
     REPORTS_UNREADABLE = (
         LOGOUT, NO_REASON, "reports cannot be read from the venue's history any more",
         "Contact the operator, who must restore a damaged file or accept its loss. Then log on again.",

@@ -115,10 +115,6 @@ class StallGate:
         if self.delayed_since is not None and sent_at > self.delayed_since:
             self.delayed_since = sent_at
 
-    def limit_to_wait(self, delay_ns: int, now: MonotonicNs) -> int:
-        """Return the part of a message's delay for which it can have waited for the gateway."""
-        return 0 if self.delayed_since is None else min(delay_ns, now - self.delayed_since)
-
     def closed_partitions(self, now: MonotonicNs, age_ns: int | None = None) -> list[str]:
         """Return the partitions for which an order must be rejected. `age_ns` is how long it waited before a resend."""
         since = self.delayed_since if age_ns is None else MonotonicNs((self.delayed_since or now) - age_ns)

@@ -57,6 +57,9 @@ from ordinal.runtime.times import SECOND_NS, DeadlineNs, Instant, LogTimeNs, Mon
 
 log = logger()
 
+LONGEST_QUEUE_S = 180
+"""The age of a session's queue at which it is logged out, if that is also longer than the connection reads ahead."""
+
 _STATUS_REQUEST_TYPES = frozenset((ORDER_STATUS_REQUEST, ORDER_MASS_STATUS_REQUEST))
 
 
@@ -118,10 +121,15 @@ class OrderEntryApplication:
         self.handlers[session] = OrderEntryHandler(self, session, owned, orders, dispatcher, self._levels)
         return self.handlers[session]
 
+    def measure_wait_ns(self, now: MonotonicNs) -> int:
+        """Return the age of the oldest input that waits because the gateway is busy, or 0."""
+        return max((handler.measure_wait_ns(now) for handler in self.handlers.values()), default=0)
+
     def check_stalls(self, cut_off: CutOffDetector, now: Instant) -> None:
         """Notify clients of stalls, and disconnect them if the gateway is cut off. Call this every STALL_CHECK_MS."""
         for handler in list(self.handlers.values()):
             handler.announce_stalls(now)
+            handler.check_queue(now)
         sessions = [session.owned for session in self.handlers if session.owned is not None]
         waiting = [owned for owned in sessions if owned.fix.established and owned.is_awaiting_journal]
         before, self._journal_ends = self._journal_ends, {owned.name: owned.journalled_end for owned in sessions}
@@ -249,7 +257,8 @@ class OrderEntryHandler(SessionHandler):
         fix, limits, mass_requests = self._owned.fix, self._application.limits, self.orders.mass_requests
         # A resend may have waited in the client's engine during a stall.
         stalled = self._gate.closed_partitions(now.monotonic, find_resend_age(message))
-        delay = Delay(delay_ns, self._gate.limit_to_wait(delay_ns, now.monotonic))
+        held_ns = now.monotonic - (self._owned.connection.held_since or now.monotonic)
+        delay = Delay(delay_ns, min(delay_ns, held_ns))
         converter, entry, echo_tags = self._application.converter, self._session.entry, self._echo_tags
         outcome, must_log_out = admit(
             converter, entry, self._throttle, message, fix.requested_until, now.monotonic, stalled, echo_tags, delay
@@ -281,12 +290,25 @@ class OrderEntryHandler(SessionHandler):
     def on_input_delayed(self, since: MonotonicNs) -> None:
         self._gate.on_input_delayed(since)
 
+    def measure_wait_ns(self, now: MonotonicNs) -> int:
+        """Return about how long the session's next message has waited for a turn, or 0."""
+        connection = self._owned.connection
+        return now - (self._gate.delayed_since or now) if connection.is_waiting_for_turn else 0
+
+    def check_queue(self, now: Instant) -> None:
+        """Log out a client whose queue is so long and so old that its death would go unnoticed."""
+        owned, waited_ns = self._owned, now.monotonic - (self._gate.delayed_since or now.monotonic)
+        if not owned.active or not owned.fix.established:
+            return
+        self._session.check_in_flight()  # its limit is lower during some stalls
+        if owned.connection.is_socket_paused and waited_ns > LONGEST_QUEUE_S * SECOND_NS:
+            self._session.log_out(GatewayRejectReason.QUEUE_TOO_LONG.format(LONGEST_QUEUE_S), ConnectionEnd.LOST)
+
     def announce_stalls(self, now: Instant) -> None:
         """Announce partitions that have stalled or recovered. Call this every STALL_CHECK_MS."""
         owned = self._owned
         if not owned.active or not owned.fix.established:
             return
-        self._session.check_in_flight()  # its limit is lower during some stalls
         if news := self._gate.check(owned.is_input_delayed, now.monotonic):
             for message in news:
                 owned.fix.send_transient(*message, now)

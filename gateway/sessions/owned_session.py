@@ -38,7 +38,7 @@ from ordinal.gateway.sessions.rejected_reports import RejectClassifier
 from ordinal.gateway.sessions.replayer import Replayer, batch_size
 from ordinal.gateway.transport.allowance import BULK_COST, REJECT_COST
 from ordinal.gateway.transport.fix_connection import FixConnection, PauseReason
-from ordinal.runtime.times import Instant
+from ordinal.runtime.times import Instant, MonotonicNs
 
 _JOURNAL_WINDOW_BYTES = 512 * 1024
 """Output that a replay may queue ahead of the journal. Without a window, every batch would wait for a round trip."""
@@ -66,6 +66,8 @@ class OwnedSession:
         """Whether new messages may be sent as they arise: no resend, backlog, slow client or lagging journal."""
         self.end: ConnectionEnd | None = None
         """Why the connection is ending, once that is known."""
+        self.reset_due_at: MonotonicNs | None = None
+        """When a sequence reset was first found to be due."""
         self.has_received_logout = False
         """Whether the client has sent a Logout, or has answered the venue's."""
         self.must_abort = False
@@ -164,6 +166,9 @@ class OwnedSession:
             self.find_received = None
         self.journal.requeues_for_next_owner = self.fix.is_delivery_in_doubt
         self.fix.disconnected()
+        if self.end is ConnectionEnd.RESET and self.connection.has_dropped_input and not self.has_received_logout:
+            log.warning("sequence reset has dropped queued messages", session=self.name, first=self.fix.next_in)
+            self.end = ConnectionEnd.LOST  # they may be cancels, and nobody can ask for them again
         self.handler.on_logout(self.end or ConnectionEnd.LOST)
 
     def close(self) -> None:
@@ -268,12 +273,14 @@ class OwnedSession:
 
     def on_data(self, data: bytes, now: Instant) -> None:
         """See ConnectionHandler."""
-        fix = self.fix
-        if self.connection.held_since is not None:
-            self.handler.on_input_delayed(self.connection.held_since)
+        fix, held_since = self.fix, self.connection.held_since
+        if held_since is not None:
+            self.handler.on_input_delayed(held_since)
         self.store.processing_from = fix.progress.next_in
         self._handle_events(fix.receive(data, now), now)
         self.store.processing_from = None
+        if held_since is not None:
+            fix.on_input_held(self.connection.arrived_at, now)
         if fix.rejections and (rejects := fix.rejections.total() - self._charged_rejects):
             self._charged_rejects += rejects
             self.connection.charge(rejects * REJECT_COST)

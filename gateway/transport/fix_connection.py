@@ -125,6 +125,11 @@ class FixConnection(asyncio.Protocol):
         """Whether processing is paused, for any reason."""
         self.held_since: MonotonicNs | None = None
         """Since when there has always been held input, or None if there is none."""
+        self.is_socket_paused = False
+        self.has_dropped_input = False
+        """Whether the connection has ended with held input."""
+        self.arrived_at = MonotonicNs(0)
+        """When input last arrived, or the socket was last resumed."""
         self.writable = asyncio.Event()
         self.writable.set()
         self._pause_reasons: set[PauseReason] = set()
@@ -140,10 +145,8 @@ class FixConnection(asyncio.Protocol):
         self._share: Share | None = None
         self._is_continuing = False
         """Whether a turn or a callback will process the held input."""
-        self._is_socket_paused = False
         self._eof_timer: asyncio.TimerHandle | None = None
         """Set while the end of the input waits behind held input."""
-        self._arrived_at = MonotonicNs(0)
         self._output = _OutputProgress()
         self._on_closing: _Callback | None = None
         self._tasks: list[asyncio.Task[None]] = []
@@ -183,7 +186,7 @@ class FixConnection(asyncio.Protocol):
         if self.handler is None:
             return
         now = instant()
-        self._arrived_at = now.monotonic
+        self.arrived_at = now.monotonic
         if self._held_input or self.is_paused or len(data) > BYTES_PER_MESSAGE or self._must_wait_for_turn():
             self._held_input += data
             self._process_held_input(now)
@@ -282,7 +285,8 @@ class FixConnection(asyncio.Protocol):
             self._linger_timer = self._loop.call_later(LINGER_S, self.transport.abort)
 
     def _drop_held_input(self) -> None:
-        """Process no further input. The next Logon of the session requests what is dropped."""
+        """Process no further input. Unless the session is reset, its next Logon requests what is dropped."""
+        self.has_dropped_input |= bool(self._held_input)
         self._held_input.clear()
         self.held_since = None
         if self._share is not None:
@@ -314,11 +318,11 @@ class FixConnection(asyncio.Protocol):
         queue of a peer that has died, so the peer must also take our output.
         """
         if self.transport is None:
-            return self._arrived_at
+            return self.arrived_at
         unsent = self.transport.get_write_buffer_size()
         if (connected := self.transport.get_extra_info("socket")) is not None:
             unsent += count_unsent_bytes(connected)
-        return min(now if self._is_socket_paused else self._arrived_at, self._output.observe(unsent, now))
+        return min(now if self.is_socket_paused else self.arrived_at, self._output.observe(unsent, now))
 
     def charge(self, messages: int) -> None:
         """Charge the participant's allowance for work that is worth this many messages."""
@@ -328,6 +332,11 @@ class FixConnection(asyncio.Protocol):
         """Wait, for at most a second, until the participant's allowance covers what has been charged so far."""
         if wait_ns := self._allowance.wait_ns(instant().monotonic):
             await asyncio.sleep(wait_ns / SECOND_NS)
+
+    @property
+    def is_waiting_for_turn(self) -> bool:
+        """Whether input is held only because the gateway is busy."""
+        return self.held_since is not None and not self.is_paused
 
     def _must_wait_for_turn(self) -> bool:
         intake = self._intake
@@ -412,13 +421,13 @@ class FixConnection(asyncio.Protocol):
         must_pause = len(self._held_input) >= READ_AHEAD_BYTES or (
             self.is_paused and (self._session_name is None or PauseReason.CREDENTIALS in self._pause_reasons)
         )
-        if must_pause == self._is_socket_paused or self.transport is None or self.transport.is_closing():
+        if must_pause == self.is_socket_paused or self.transport is None or self.transport.is_closing():
             return
-        self._is_socket_paused = must_pause
+        self.is_socket_paused = must_pause
         if must_pause:
             self.transport.pause_reading()
         else:
-            self._arrived_at = instant().monotonic  # the peer's silence counts from here
+            self.arrived_at = instant().monotonic  # the peer's silence counts from here
             self.transport.resume_reading()
 
     def pause_writing(self) -> None:

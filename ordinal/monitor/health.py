@@ -99,6 +99,10 @@ class ReplicaStates:
             self.differences[pair] = StateDifference(pair[0], str(pair[1]), differing[0], equal_at)
 
 
+_OVERLOADED_MS = 10_000
+"""A wait for a turn that is longer than a short rush causes, and well below the default of `stale_after_s`."""
+
+
 class _PositionTracker:
     """Tracks one position over time: when it last changed, and its value `stale_after_s` ago."""
 
@@ -391,6 +395,9 @@ class HealthEvaluator:
             Check(f"port {port}", connected=True, caught_up=True, current=True, age_s=0.0, reason=full)
             for port in status.full_ports
         ]
+        if status.input_wait_ms >= _OVERLOADED_MS:
+            busy = f"is overloaded: orders wait {status.input_wait_ms // 1000} s for their turn"
+            checks.append(Check("order entry", connected=True, caught_up=True, current=True, age_s=0.0, reason=busy))
         if status.unmeasured_drop_copies:
             unmeasured = 'cannot be measured, so it raises no alert: see the log line "drop copy cannot be measured"'
             checks.append(

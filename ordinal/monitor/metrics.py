@@ -491,6 +491,8 @@ def _delivery_metrics(gateways: Mapping[str, GatewayStatus]) -> Iterator[Metric]
         "order_latency_seconds", "Time from reading a new order to writing its first report.", "gateway",
         {name: status.order_latency for name, status in gateways.items()},
     )  # fmt: skip
+    waits = (((name,), status.input_wait_ms / 1000) for name, status in gateways.items())
+    yield _gauge("input_wait_seconds", "Age of the oldest order that waits for its turn.", ("gateway",), waits)
     yield from _drop_copy_metrics(gateways)
     yield from _client_metrics(gateways)
 

@@ -377,6 +377,7 @@ def test_every_reject_reason_is_tested() -> None:
         "SESSION_DISABLED",
         "REPORTS_UNREADABLE",
         "TOO_MANY_BREACHES",
+        "QUEUE_TOO_LONG",
         "BANNED_FOR_BREACHES",
         "NOT_ON_A_DROP_COPY",
         "NOT_IN_SCOPE",

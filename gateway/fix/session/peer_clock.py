@@ -12,6 +12,7 @@ believed after a second, unless a prompt message has shown that the engine had o
 """
 
 import re
+from dataclasses import dataclass
 
 from ordinal.gateway.fix.codec.fields import encode_fields
 from ordinal.gateway.fix.dictionary.tags import TEST_REQUEST, Tag
@@ -26,6 +27,15 @@ _TEST_REQ_ID = re.compile(rb"CLOCK-([0-9]{1,15})")
 """The number is the time of the request, in milliseconds since the Logon."""
 
 
+@dataclass(slots=True)
+class _Step:
+    """A SendingTime that has gone back: the offset of the message before it, and the smallest offset since."""
+
+    believed_at: DeadlineNs
+    before_ns: int
+    after_ns: int
+
+
 class PeerClock:
     """What one connection has shown of the peer's clock. A step of our own wall clock has no effect on it."""
 
@@ -36,8 +46,8 @@ class PeerClock:
         self._offset_ns: int | None = None
         """Monotonic time minus the peer's time."""
         self._latest: UtcNs = 0
-        self._step: tuple[DeadlineNs, int] | None = None
-        """After SendingTime has gone back: when to believe it, and the smallest offset since then."""
+        self._last_offset_ns = 0
+        self._step: _Step | None = None
         self._connected_at = MonotonicNs(0)
         self._next_request_at: DeadlineNs = 0
 
@@ -52,12 +62,11 @@ class PeerClock:
         if sending_time > self._latest:
             self._latest = sending_time
         elif sending_time < self._latest - _RESOLUTION_NS:
-            self._latest, self._step = sending_time, (now.monotonic + _BELIEVE_STEP_NS, offset_ns)
+            self._latest = sending_time
+            self._step = _Step(now.monotonic + _BELIEVE_STEP_NS, self._last_offset_ns, offset_ns)
+        self._last_offset_ns = offset_ns
         if self._step is not None:
-            believed_at, stepped_ns = self._step
-            self._step = believed_at, min(stepped_ns, offset_ns)
-            if now.monotonic >= believed_at:
-                self._step, self._offset_ns = None, stepped_ns
+            self._follow_step(self._step, offset_ns, now)
         if self._offset_ns is None or offset_ns <= self._offset_ns:
             self._offset_ns = offset_ns
             return 0
@@ -65,6 +74,13 @@ class PeerClock:
         if not sending_time % SECOND_NS:
             delay_ns = max(0, delay_ns - _RESOLUTION_NS)
         return delay_ns
+
+    def _follow_step(self, step: _Step, offset_ns: int, now: Instant) -> None:
+        """Add only the step to the offset, and not the delay that the messages before it already had."""
+        step.after_ns = min(step.after_ns, offset_ns)
+        if now.monotonic >= step.believed_at and self._offset_ns is not None:
+            self._offset_ns += max(0, step.after_ns - step.before_ns)
+            self._step = None
 
     def ask_if_late(self, delay_ns: int, now: Instant) -> None:
         """Send a TestRequest if a delay is so long that a step of the peer's clock would soon have consequences."""
@@ -77,7 +93,8 @@ class PeerClock:
         """Correct the offset if a Heartbeat answers one of our requests."""
         if self._offset_ns is not None and (match := _TEST_REQ_ID.fullmatch(test_req_id)):
             asked_at = self._connected_at + int(match[1]) * MILLISECOND_NS
-            self._offset_ns = max(self._offset_ns, asked_at - sending_time)
+            if asked_at <= self._next_request_at - _ASK_AGAIN_NS:  # or we have not asked this
+                self._offset_ns, self._step = max(self._offset_ns, asked_at - sending_time), None
 
     def is_only_delayed(self, sending_time: UtcNs, max_skew_ns: int, now: Instant) -> bool:
         """Return whether an old SendingTime can be due to a delay, and not to a clock that is too far behind.

@@ -439,12 +439,12 @@ class Session:
     def on_input_held(self, alive_at: MonotonicNs, now: Instant) -> None:
         """Note that the driver holds back input, and when it last had a sign that the peer is alive.
 
-        Call this before `on_time`. The messages of a queue show only that the peer was alive when it sent them, and a
-        resend that we have requested may be waiting in that queue.
+        Call this before `on_time`, and after `receive`. The messages of a queue show only that the peer was alive when
+        it sent them, and a resend that we have requested may be waiting in that queue.
         """
         state = self._state
         state.last_received = alive_at
-        if state.gap.request_seq_num:
+        if state.gap.requested_until and not state.gap.is_request_deferred:
             state.gap.progress_at = now.monotonic
 
     def check_clock_above(self, delay_ns: int) -> None:

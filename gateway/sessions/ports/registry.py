@@ -10,6 +10,7 @@ from ordinal.exchange.records.platform.epochs import RecordsLost
 from ordinal.exchange.records.trading.entities import Session
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.status import ClientEvent
+from ordinal.gateway.clock import instant
 from ordinal.gateway.fix.reject_reasons import Reason, SessionRejectReason
 from ordinal.gateway.messages.news import data_lost_news, reset_news
 from ordinal.gateway.messages.rejects import GatewayRejectReason
@@ -24,6 +25,8 @@ from ordinal.gateway.transport.intake import Intake
 from ordinal.runtime.tasks import log_failure, spawn
 from ordinal.runtime.times import SECOND_NS, Instant
 
+RESET_WAIT_S = 60
+"""The longest time for which a sequence reset waits until a session's queue has been processed."""
 log = logger()
 
 
@@ -155,13 +158,18 @@ class SessionRegistry:
         """Log out clients whose sequence reset is due. Their messages are processed until they disconnect.
 
         A disconnected session is reset when it is next acquired. One that is logging on is handled by a later call.
+        So is one with a queue, which could not be resent after the reset.
         """
+        now = instant().monotonic
         for session in self.sessions.values():
             owned = session.owned
             if owned is None or not owned.fix.established:
                 continue
             resets = self._resets_of(session.entry)
-            if not owned.journal.has_applied_resets(resets):
+            if owned.journal.has_applied_resets(resets):
+                continue
+            owned.reset_due_at = owned.reset_due_at or now
+            if owned.connection.held_since is None or now - owned.reset_due_at >= RESET_WAIT_S * SECOND_NS:
                 owned.announce_resets(resets)
                 session.log_out(SessionRejectReason.SESSION_RESET.format(), ConnectionEnd.RESET)
 

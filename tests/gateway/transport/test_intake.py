@@ -5,6 +5,11 @@ import socket
 
 import pytest
 
+from ordinal.exchange.records.codec import encode
+from ordinal.exchange.records.trading.operator_commands import SessionReset
+from ordinal.gateway.clock import instant
+from ordinal.gateway.order_entry.admission import CutOffDetector
+from ordinal.gateway.sessions.handler import ConnectionEnd
 from ordinal.gateway.transport.intake import Intake
 from ordinal.gateway.transport.turns import Turns
 from tests.kit.fix_client import FixClient, utc_now, values
@@ -98,11 +103,13 @@ async def test_quiet_member_and_second_session_pass_the_queues_and_every_order_i
     await colleague.send(colleague.frame("q", f"11=ALL|530=7|60={utc_now()}|"))
     await until(lambda: count_in_flight(running, "CRUX-1", "ACME-2") == 3)
     await running.logged_on("CRUX-2")
+    await until(lambda: running.gateway.status().input_wait_ms > 0)
     assert count_in_flight(running, "ACME-1", "BOLT-1", "BOLT-2") < 1_500
     running.start_matcher()
     assert values(await quiet.frames(1), 150) == ["4"]
     for client in flooders:
         assert values(await client.frames(1_500), 11) == [f"{client.comp_id}-{n}" for n in range(1_500)]
+    assert running.gateway.status().input_wait_ms == 0
 
 
 async def test_member_that_is_sent_no_answers_does_not_occupy_the_window() -> None:
@@ -160,3 +167,52 @@ async def test_member_whose_heartbeats_wait_in_its_queue_stays_connected() -> No
             await acme.send(acme.frame("0"))
         running.start_matcher()
         assert len(values(await acme.until("|11=ACME-1-499|"), 11)) == 500
+
+
+async def test_silence_counts_from_the_arrival_of_a_queue_and_not_from_its_end() -> None:
+    async with venue(in_flight_orders=1) as running:
+        acme = await running.logged_on()
+        await running.stop_client("matcher")
+        await acme.order("FIRST", "buy 1 ALFA 9.90")
+        await until(lambda: running.connection().is_paused)
+        await acme.order("HELD", "buy 1 ALFA 9.90")
+        await until(lambda: running.connection().held_since)
+        arrived_at = running.connection().held_since
+        running.start_matcher()
+        await acme.frames(2)
+        assert running.fix()._state.last_received == arrived_at
+
+
+async def test_long_and_old_queue_ends_the_session(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("ordinal.gateway.order_entry.application.LONGEST_QUEUE_S", 0)
+    async with venue(messages_per_s=50) as running:
+        acme = await running.logged_on()
+        await flood(acme, 3_000)
+        await until(lambda: running.connection().is_socket_paused)
+        running.gateway.order_entry.check_stalls(CutOffDetector(6_000), instant())
+        assert values(await acme.until("35=5|"), 58)[-1].startswith("QUEUE_TOO_LONG: ")
+
+
+@pytest.mark.parametrize("wait_s", [60, 0], ids=["in time", "too late"])
+async def test_reset_waits_for_a_queue_or_else_cancels_on_disconnect(
+    wait_s: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("ordinal.gateway.sessions.ports.registry.RESET_WAIT_S", wait_s)
+    async with venue(in_flight_orders=1) as running:
+        acme = await running.logged_on()
+        owned = running.session().owned
+        await running.stop_client("matcher")
+        await acme.order("FIRST", "buy 1 ALFA 9.90")
+        await until(lambda: running.connection().is_paused)
+        await acme.cancel("CANCEL", "FIRST")
+        await until(lambda: running.connection().held_since)
+        await running.command("sym-1", "operator", [encode(SessionReset("ACME-1", "ops", "test"))])
+        await until(lambda: owned.reset_due_at)
+        if wait_s:
+            running.start_matcher()
+            assert values(await acme.frames(2), 150) == ["0", "4"]
+            running.gateway.reset_sessions()
+        await acme.until("35=5|")
+        acme.vanish()
+        await running.released()
+        assert owned.end is (ConnectionEnd.RESET if wait_s else ConnectionEnd.LOST)

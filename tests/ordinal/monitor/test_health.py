@@ -318,6 +318,17 @@ def test_drop_copy_that_cannot_be_measured_is_degraded() -> None:
     ]
 
 
+def test_a_long_wait_for_turns_is_degraded() -> None:
+    def overload(results: Round, now: float) -> None:
+        status = results["gateway-1"].status
+        assert status is not None
+        status.input_wait_ms = 12_500
+
+    health = evaluate_with(overload)
+    reasons = [check.reason for check in unhealthy(health)]
+    assert (health.status, reasons) == ("degraded", ["order entry is overloaded: orders wait 12 s for their turn"])
+
+
 def test_a_full_port_is_degraded() -> None:
     def fill_port(results: Round, now: float) -> None:
         status = results["gateway-1"].status

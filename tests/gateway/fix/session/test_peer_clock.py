@@ -63,3 +63,11 @@ def test_peer_has_time_to_answer_a_test_request_that_the_venue_sends_late() -> N
     assert not venue.session.close_expected
     venue.on_time(136)
     assert venue.session.close_expected
+
+
+def test_neither_a_step_nor_an_answer_to_no_request_hides_the_delay_of_a_queue() -> None:
+    venue = logged_on()
+    sent_and_received = (10.5, 20.5), (8.5, 20.5), (9.5, 22.5)
+    assert [measure(venue, *times) for times in sent_and_received] == [10, 12, 11]
+    receive(venue, "0", 2, "112=CLOCK-22000|", sent_s=9.5, now_s=22.5)
+    assert measure(venue, 9.5, 22.5) == 11
