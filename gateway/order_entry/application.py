@@ -309,6 +309,8 @@ class OrderEntryHandler(SessionHandler):
         owned = self._owned
         if not owned.active or not owned.fix.established:
             return
+        if owned.connection.held_since is not None:
+            self._gate.on_input_delayed(owned.connection.held_since)
         if news := self._gate.check(owned.is_input_delayed, now.monotonic):
             for message in news:
                 owned.fix.send_transient(*message, now)
