@@ -100,7 +100,7 @@ class DecoderDriver:
         self._longest_pause_ns = 0
         self._rewinds = 0
         self._stopped = ""
-        self._is_interrupted = False
+        self._interrupted_at: int | None = None
 
     def _create_decoder(self) -> Decoder:
         self.decoder = self._make_decoder()
@@ -140,7 +140,7 @@ class DecoderDriver:
         self._runner.resume(cut, decompress_parts(parts))
         if had_state and not gc.isenabled():
             gc.collect()  # the former state has reference cycles, such as the orders of a price level
-        self._stopped, self._is_interrupted = "", False
+        self._stopped, self._interrupted_at = "", None
         self._schedule = CutSchedule(self._limits.checkpoint_records, self._limits.checkpoint_s)
         self._resumed_at = Position(cut.end)
         log.info("decoder resumed", partition=self.partition, decoder=self.decoder.kind, position=cut.end)
@@ -261,7 +261,7 @@ class DecoderDriver:
     def _stop_interrupted(self, record: RecordInProgress) -> None:
         log.warning("decoder interrupted", decoder=record.kind, tag=self._tag, record=str(record))
         self._stop_before(record, f"was interrupted in {record}, and tries it again unless it is quarantined")
-        self._is_interrupted = True
+        self._interrupted_at = time.monotonic_ns()
         self.on_interrupted()
 
     def _stop_before(self, record: RecordInProgress, reason: str) -> None:
@@ -311,7 +311,7 @@ class DecoderDriver:
             emitted=sum(self._runner.emitted.values()),
             rewinds=self._rewinds,
             stopped=self._stopped,
-            is_interrupted=self._is_interrupted,
+            interrupted_ns=None if self._interrupted_at is None else time.monotonic_ns() - self._interrupted_at,
             checkpoint=self._checkpointer.status(self._longest_pause_ns),
             age_ns=time.monotonic_ns() - self._received_ns,
         )

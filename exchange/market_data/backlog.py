@@ -58,7 +58,8 @@ class Backlog(Generic[_Message]):
 
     def add(self, messages: Iterator[_Message], size: int) -> None:
         """Append the messages of an update, which have about `size` bytes. Count them in the shared output first."""
-        self._output.end += _ENTRY_BYTES
+        if self._entries:  # or the many subscribers that keep up would push out one that is still reading a burst
+            self._output.end += _ENTRY_BYTES
         self._entries.append(_Entry(messages, size, self._output.end))
         self.unsent_bytes += size
 

@@ -268,8 +268,8 @@ class DecoderStatus(Struct, kw_only=True):
     rewinds: int = 0
     stopped: str = ""
     """The reason that the role has stopped applying input. Empty while it runs."""
-    is_interrupted: bool = False
-    """Whether it has stopped in a record that it might have finished."""
+    interrupted_ns: int | None = None
+    """The time since it was stopped in a record that it might have finished, or None if it was not."""
     checkpoint: CheckpointStatus | None = None
     """None for clocks and auditors."""
     start: int = 0

@@ -124,7 +124,7 @@ class SessionContext:
             self.connection.charge(REJECT_COST)
 
     def check_in_flight(self) -> None:
-        """Pause reading at the limit of unanswered requests, and resume once half are answered."""
+        """Pause the input at the limit of unanswered requests, and resume once half are answered."""
         connection, intake = self.connection, self.intake
         if connection is None or intake is None:
             return

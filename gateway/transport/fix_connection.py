@@ -204,12 +204,16 @@ class FixConnection(asyncio.Protocol):
     # --- closing
 
     def eof_received(self) -> bool:
-        if self.handler is not None and self._session_name is not None and (self._held_input or self.is_paused):
-            # The last messages may be cancels. The time is bounded, because cancel on disconnect waits for it.
-            self._eof_timer = self._eof_timer or self._loop.call_later(LINGER_S, self._handle_delayed_eof)
-        elif not self._handle_eof():
+        if self._held_input or self.is_paused:
+            self._delay_eof()
+        if self._eof_timer is None and not self._handle_eof():
             return False
         return self.transport is not None and self.transport.can_write_eof()  # TLS ends both ways at once
+
+    def _delay_eof(self) -> None:
+        """Go on with the held input, which may end with cancels. Cancel on disconnect waits, so the time is bounded."""
+        if self._eof_timer is None and self.handler is not None and self._session_name is not None:
+            self._eof_timer = self._loop.call_later(LINGER_S, self._handle_delayed_eof)
 
     def _handle_eof(self) -> bool:
         """Return whether the handler still has output, after which it closes the connection."""
@@ -231,8 +235,10 @@ class FixConnection(asyncio.Protocol):
 
     def connection_lost(self, error: Exception | None) -> None:
         self.transport = self.tls_socket = None
-        if self._eof_timer is not None and error is None:
-            return  # TLS has closed the socket at the end of its input
+        if self._held_input:
+            self._delay_eof()
+        if self._eof_timer is not None:
+            return
         self._detach("by peer" if error is None else reason_of(error))
         if self._linger_timer is not None:
             self._linger_timer.cancel()
@@ -242,7 +248,8 @@ class FixConnection(asyncio.Protocol):
         """Half-close the socket and discard further input, so that the final messages reach the peer."""
         transport = self.transport
         if self._eof_timer is not None and (transport is None or transport.is_closing()):
-            self.abort()
+            self.abort()  # only the held input was left
+            return
         if transport is None or transport.is_closing() or self.handler is None:
             return
         self._detach(reason)
@@ -396,7 +403,7 @@ class FixConnection(asyncio.Protocol):
         self.resume_reading(PauseReason.ALLOWANCE)
 
     def is_paused_for(self, reason: PauseReason) -> bool:
-        """Return whether `reason` is one of the reasons for which reading is paused."""
+        """Return whether `reason` is one of the reasons for which processing is paused."""
         return reason in self._pause_reasons
 
     def pause_reading(self, reason: PauseReason) -> None:

@@ -55,10 +55,13 @@ class UnidentifiedConnection:
         self.framing.on_garbled = self._faults.append
         self.next_deadline: DeadlineNs = now.monotonic + limits.logon_timeout_s * SECOND_NS
         """The logon deadline."""
+        self.received_at = now
+        """When input last arrived, which ends with the Logon."""
         self._logon_timeout_s = limits.logon_timeout_s
 
     def receive(self, data: bytes, now: Instant) -> LogonReceived | None:
         """Process received bytes and return the Logon; None if it is incomplete or `close_reason` is set."""
+        self.received_at = now
         if self.close_reason:
             return None
         self.framing.receive(data)

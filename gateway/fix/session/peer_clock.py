@@ -8,11 +8,11 @@ A clock that is stepped back looks like a delay, and a question tells them apart
 after the request, so its SendingTime gives a lower bound for the offset, however late the answer arrives.
 
 A peer may not answer. But messages keep their order, so a SendingTime that goes back also suggests a step. It is
-believed after a second, unless a prompt message has shown that the engine had only kept back an old one.
+believed if it is still back a second later. Otherwise only one old message was out of place.
 """
 
 import re
-from dataclasses import dataclass
+from typing import NamedTuple
 
 from ordinal.gateway.fix.codec.fields import encode_fields
 from ordinal.gateway.fix.dictionary.tags import TEST_REQUEST, Tag
@@ -27,13 +27,12 @@ _TEST_REQ_ID = re.compile(rb"CLOCK-([0-9]{1,15})")
 """The number is the time of the request, in milliseconds since the Logon."""
 
 
-@dataclass(slots=True)
-class _Step:
-    """A SendingTime that has gone back: the offset of the message before it, and the smallest offset since."""
+class _Step(NamedTuple):
+    """A SendingTime that has gone back from `from_time`, and by how much that has raised the offset."""
 
     believed_at: DeadlineNs
-    before_ns: int
-    after_ns: int
+    from_time: UtcNs
+    size_ns: int
 
 
 class PeerClock:
@@ -62,11 +61,11 @@ class PeerClock:
         if sending_time > self._latest:
             self._latest = sending_time
         elif sending_time < self._latest - _RESOLUTION_NS:
+            self._step = _Step(now.monotonic + _BELIEVE_STEP_NS, self._latest, offset_ns - self._last_offset_ns)
             self._latest = sending_time
-            self._step = _Step(now.monotonic + _BELIEVE_STEP_NS, self._last_offset_ns, offset_ns)
         self._last_offset_ns = offset_ns
         if self._step is not None:
-            self._follow_step(self._step, offset_ns, now)
+            self._follow_step(self._step, sending_time, now)
         if self._offset_ns is None or offset_ns <= self._offset_ns:
             self._offset_ns = offset_ns
             return 0
@@ -75,11 +74,12 @@ class PeerClock:
             delay_ns = max(0, delay_ns - _RESOLUTION_NS)
         return delay_ns
 
-    def _follow_step(self, step: _Step, offset_ns: int, now: Instant) -> None:
+    def _follow_step(self, step: _Step, sending_time: UtcNs, now: Instant) -> None:
         """Add only the step to the offset, and not the delay that the messages before it already had."""
-        step.after_ns = min(step.after_ns, offset_ns)
-        if now.monotonic >= step.believed_at and self._offset_ns is not None:
-            self._offset_ns += max(0, step.after_ns - step.before_ns)
+        if sending_time >= step.from_time - _RESOLUTION_NS:
+            self._step = None
+        elif now.monotonic >= step.believed_at and self._offset_ns is not None:
+            self._offset_ns += step.size_ns
             self._step = None
 
     def ask_if_late(self, delay_ns: int, now: Instant) -> None:

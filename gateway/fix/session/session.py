@@ -246,7 +246,7 @@ class Session:
         Raises IllegalTriggerError if the session is already connected.
         """
         self._attach(connection.framing, now)
-        self._clock.measure_delay(parse_timestamp(logon.fields[Tag.SENDING_TIME]), now)
+        self._clock.measure_delay(parse_timestamp(logon.fields[Tag.SENDING_TIME]), connection.received_at)
         frame = connection.framing.last_frame if self.settings.report_messages else b""
         self._handshake.on_first_logon(InboundMessage(logon.fields, frame=frame), connection.next_deadline)
 

@@ -19,6 +19,7 @@ from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError, UnreachableError, UsageError
 from ordinal.exchange.decoding.decisions import decisions_about
 from ordinal.exchange.hosting.polling import StatusPoller, list_statuses
+from ordinal.exchange.hosting.run_decoders import INTERRUPTION_S
 from ordinal.exchange.hosting.status_client import StatusClient
 from ordinal.exchange.record_text import payload_text
 from ordinal.exchange.records.codec import encode
@@ -29,6 +30,7 @@ from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.telemetry.status import DecoderHostStatus, RecordInProgress
 from ordinal.history.venue_log import explain_silence, fetch_settled_ends
 from ordinal.runtime.remedies import format_command
+from ordinal.runtime.times import SECOND_NS
 
 
 class QuarantineTarget(NamedTuple):
@@ -147,13 +149,16 @@ async def _check_replicas_paused(venue: Venue, client: StatusClient, target: Qua
     """
     replicas = await fetch_replica_status(venue, client, target.kind, target.partition)
     # A replica that has crashed shows that one on a lost node cannot pass either. An interrupted one does not.
-    if not any(replicas.values()) or any(it.status.is_interrupted for it in replicas.values() if it):
+    if not any(replicas.values()) or any(it.status.interrupted_ns is not None for it in replicas.values() if it):
         replicas = await fetch_replica_status(venue, client, target.kind, target.partition, needs_all_nodes=True)
     running = {role: replica for role, replica in replicas.items() if replica is not None}
     for role, replica in running.items():
         if replica.status.position != target.position or not replica.status.stopped:
             state = "is paused" if replica.status.stopped else "is running"
             raise _usage_error(target, f"{role} {state} at position {replica.status.position}")
+        # It must not try the record again before the decision has settled, or the replicas could differ.
+        if (replica.status.interrupted_ns or 0) > INTERRUPTION_S * SECOND_NS * 3 // 4:
+            raise UsageError(f"{target}: {role} is about to try it again; repeat the command in half a minute")
     return list(running)
 
 

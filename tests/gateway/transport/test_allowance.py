@@ -45,14 +45,16 @@ async def test_flood_waits_while_others_trade_and_cancel(session: str) -> None:
         assert running.fix(session).next_in < 1_000
 
 
-async def test_held_input_is_processed_when_tls_reports_its_end() -> None:
+@pytest.mark.parametrize("has_eof", [True, False], ids=["TLS", "a reset, or a tunnel"])
+async def test_held_input_is_processed_after_the_socket_has_closed(has_eof: bool) -> None:
     async with venue(messages_per_s=1_000) as running:
         client = await running.logged_on()
         connection, fix = running.connection(), running.fix()
         connection.data_received(b"".join(client.order_frame(f"A{n}", "buy 1 ALFA 9.90") for n in range(50)))
         assert connection.held_since is not None
-        connection.eof_received()
-        connection.transport.close()  # as TLS does
+        if has_eof:
+            connection.eof_received()
+        connection.transport.abort()
         await running.released()
         assert (fix.next_in, list(running.fix_port().acceptor.connections)) == (52, [])
 

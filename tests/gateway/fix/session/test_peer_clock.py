@@ -67,7 +67,13 @@ def test_peer_has_time_to_answer_a_test_request_that_the_venue_sends_late() -> N
 
 def test_neither_a_step_nor_an_answer_to_no_request_hides_the_delay_of_a_queue() -> None:
     venue = logged_on()
-    sent_and_received = (10.5, 20.5), (8.5, 20.5), (9.5, 22.5)
-    assert [measure(venue, *times) for times in sent_and_received] == [10, 12, 11]
-    receive(venue, "0", 2, "112=CLOCK-22000|", sent_s=9.5, now_s=22.5)
-    assert measure(venue, 9.5, 22.5) == 11
+    sent_and_received = (10.5, 20.5), (5.5, 20.5), (6.5, 22.5)
+    assert [measure(venue, *times) for times in sent_and_received] == [10, 15, 11]
+    receive(venue, "0", 2, "112=CLOCK-22000|", sent_s=6.5, now_s=22.5)
+    assert measure(venue, 6.5, 22.5) == 11
+
+
+def test_heartbeat_that_is_measured_before_an_earlier_order_is_no_step() -> None:
+    venue = logged_on()
+    receive(venue, "0", 2, "", sent_s=20.5, now_s=25.5)
+    assert [measure(venue, 0.5, 25.5), measure(venue, 21.5, 60.5)] == [25, 39]
