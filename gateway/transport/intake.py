@@ -33,10 +33,10 @@ _HORIZONS_PER_TIMEOUT = 8
 _TRICKLE_NS = 50 * MILLISECOND_NS
 """A full window still admits a few requests this often, so that a cancel is sequenced even while nothing finishes."""
 
-_SLICE_BYTES = 16_384
-"""The most input of one connection to process at once."""
+_SLICE_BYTES_PER_REQUEST = 64
+"""A connection processes about a third of a window at once, if its allowance permits. Small batches cost much more."""
 FEW_REQUESTS_BYTES = 1_024
-"""The same while there is no room. A member that has no more input than this counts as quiet."""
+"""What a connection processes at once while there is no room. A member with no more input counts as quiet."""
 
 RequestKey = tuple[str, int, int]
 """The session, sequence index and MsgSeqNum of a request."""
@@ -89,7 +89,8 @@ class Intake:
         self.lane = Lane(turns, None, self._wait_ns)
         """Where connections wait while `is_full`, and afterwards until none is left."""
         self.is_full = False
-        self.slice_bytes = _SLICE_BYTES
+        self.slice_bytes = MIN_WINDOW * _SLICE_BYTES_PER_REQUEST
+        """The most input of one connection to process at once."""
         self.session_limit = in_flight_orders
         """The number of unanswered requests at which a session's input must wait."""
         self.awaited: defaultdict[str, dict[RequestKey, int]] = defaultdict(dict)
@@ -145,7 +146,8 @@ class Intake:
         was_full = self.is_full
         self.is_full = any(window.in_flight >= window.size and not window.has_stopped for window in windows)
         is_crowded = any(window.has_stopped and window.in_flight >= self._in_flight_orders for window in windows)
-        self.slice_bytes = FEW_REQUESTS_BYTES if self.is_full or is_crowded else _SLICE_BYTES
+        largest = max((window.size for window in windows), default=MIN_WINDOW)
+        self.slice_bytes = FEW_REQUESTS_BYTES if self.is_full or is_crowded else largest * _SLICE_BYTES_PER_REQUEST
         self.session_limit = self._in_flight_orders
         if is_crowded:
             self.session_limit = min(CROWDED_IN_FLIGHT_ORDERS, self._in_flight_orders)
