@@ -36,7 +36,7 @@ class _Step(NamedTuple):
 
 
 class PeerClock:
-    """What one connection has shown of the peer's clock. A step of our own wall clock has no effect on it."""
+    """What one connection has shown of the peer's clock."""
 
     def __init__(self, writer: MessageWriter) -> None:
         self.ask_above_ns: int | None = None
@@ -44,6 +44,8 @@ class PeerClock:
         self._writer = writer
         self._offset_ns: int | None = None
         """Monotonic time minus the peer's time."""
+        self._own_offset_ns = 0
+        """Monotonic time minus our own wall time."""
         self._latest: UtcNs = 0
         self._last_offset_ns = 0
         self._step: _Step | None = None
@@ -58,6 +60,11 @@ class PeerClock:
     def measure_delay(self, sending_time: UtcNs, now: Instant) -> int:
         """Return the nanoseconds by which a message that is processed now is later than the promptest one."""
         offset_ns = now.monotonic - sending_time
+        before_ns, self._own_offset_ns = self._own_offset_ns, now.monotonic - now.wall
+        if (own_step_ns := self._own_offset_ns - before_ns) > _RESOLUTION_NS and self._offset_ns is not None:
+            # Our clock has gone back, and the peer may share it. If not, its next prompt message undoes this.
+            self._offset_ns += own_step_ns
+            self._latest -= own_step_ns
         if sending_time > self._latest:
             self._latest = sending_time
         elif sending_time < self._latest - _RESOLUTION_NS:

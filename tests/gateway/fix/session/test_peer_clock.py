@@ -1,5 +1,6 @@
 """The delay of messages, by a clock that may be wrong or stepped."""
 
+from ordinal.runtime.times import Instant
 from tests.kit.wire import Venue, at, from_client, stamp
 
 SECOND = 1_000_000_000
@@ -77,3 +78,10 @@ def test_heartbeat_that_is_measured_before_an_earlier_order_is_no_step() -> None
     venue = logged_on()
     receive(venue, "0", 2, "", sent_s=20.5, now_s=25.5)
     assert [measure(venue, 0.5, 25.5), measure(venue, 21.5, 60.5)] == [25, 39]
+
+
+def test_step_of_a_clock_that_both_sides_share_is_no_delay() -> None:
+    venue = logged_on()
+    assert measure(venue, 100.5, 100.5) == 0
+    stepped = Instant(at(101.5).monotonic, at(11.5).wall)
+    assert venue.session.measure_delay(stamp(11.5).encode(), stepped) == 0
