@@ -6,7 +6,9 @@ from pathlib import Path
 
 import pytest
 
+from ordinal.exchange.operating_system import read_activity
 from tests.kit.own_data import copy_folder, create_venue, list_fills, start_venue, trade
+from tests.kit.waiting import wait_until
 from tests.soak import soak_except
 
 pytestmark = pytest.mark.long
@@ -30,7 +32,9 @@ async def build_venue(root: Path, disks: int, settle_level: int) -> list[str]:
     copy_folder(folder, root / EARLIER_RUN)
     with start_venue(folder) as venue:
         fills += await trade(venue, 3)
-        with venue.paused(*venue.pids()):
+        pids = venue.pids()
+        with venue.paused(*pids):
+            wait_until(lambda: all(read_activity(pid)[0] for pid in pids.values()))  # a rename may still be under way
             copy_folder(folder, root / SAME_RUN)
         fills += await trade(venue, 6)
     assert len(list(folder.glob("data/log/segment-*.log"))) >= 3
