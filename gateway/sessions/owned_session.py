@@ -168,7 +168,7 @@ class OwnedSession:
         self.fix.disconnected()
         if self.end is ConnectionEnd.RESET and self.connection.has_dropped_input and not self.has_received_logout:
             log.warning("sequence reset has dropped queued messages", session=self.name, first=self.fix.next_in)
-            self.end = ConnectionEnd.LOST  # they may be cancels, and nobody can ask for them again
+            self.end = ConnectionEnd.LOST  # they may be cancels, and no ResendRequest reaches past a reset
         self.handler.on_logout(self.end or ConnectionEnd.LOST)
 
     def close(self) -> None:
