@@ -30,6 +30,9 @@ from ordinal.runtime.files import sync_file
 
 USES_LINUX_CALLS = sys.platform == "linux" and os.environ.get("ORDINAL_PORTABLE") != "1"
 
+UNSENT_BYTES = 16_384
+"""See `limit_unsent_bytes`. This is half a second at 0.25 Mbit/s."""
+
 _POLL_S = 0.05
 """How often a fallback checks whether a process has exited."""
 _PR_SET_PDEATHSIG = 1
@@ -206,6 +209,16 @@ def count_unsent_bytes(connected: socket.socket) -> int:
         with suppress(OSError, ValueError):  # the socket has just closed
             return int.from_bytes(fcntl.ioctl(connected.fileno(), termios.TIOCOUTQ, bytes(4)), sys.byteorder)
     return 0
+
+
+def limit_unsent_bytes(connected: socket.socket) -> None:
+    """Have the kernel accept no more output of a TCP socket while UNSENT_BYTES of it wait for the network.
+
+    The kernel would otherwise queue megabytes, which take minutes on a slow link, and which the sender can no longer
+    replace or overtake. Bytes in transit do not count, so a fast link keeps its speed however long it is.
+    """
+    with suppress(OSError, AttributeError):  # it is not a TCP socket, it has just closed, or the option is missing
+        connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, UNSENT_BYTES)
 
 
 def set_send_timeout(listener: socket.socket, timeout_ms: int) -> None:

@@ -12,7 +12,7 @@ from contextlib import suppress
 from enum import IntEnum, auto
 from typing import Protocol, cast
 
-from ordinal.exchange.operating_system import count_unsent_bytes
+from ordinal.exchange.operating_system import count_unsent_bytes, limit_unsent_bytes
 from ordinal.exchange.telemetry.log import logger
 from ordinal.gateway.clock import instant
 from ordinal.gateway.limits import GatewayLimits
@@ -173,6 +173,8 @@ class FixConnection(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast(asyncio.Transport, transport)  # uvloop's transports do not inherit from it
         self.transport.set_write_buffer_limits(high=self._outbound_bytes)
+        if (connected := transport.get_extra_info("socket")) is not None:
+            limit_unsent_bytes(connected)
         if (self.tls_socket is not None or self._owner.admit(self, transport)) and self.handler is not None:
             if self._message_logs is not None:
                 self.message_log = self._message_logs.open_connection(self.peer)

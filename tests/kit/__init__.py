@@ -27,6 +27,8 @@ FIX clients:
 A running venue gets its instruments and sessions from `configs` or `load.layout`. Later changes and operator commands
 go through `operations`. An in-process venue has its own methods for both, chiefly `command`.
 
+`narrow_link` puts a slow network between a client and any port.
+
 `own_data` has a small venue with an ID, whose files a test can replace.
 
 `records` and `reports` have sample data, `dictionaries` validates FIX messages, `disks` injects storage faults,
