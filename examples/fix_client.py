@@ -53,7 +53,7 @@ class Session:
 
     def log_out(self) -> None:
         """Send a Logout, and wait for the reply. Reports that arrive meanwhile come again after the next Logon."""
-        self.send(LOGOUT, {})
+        self.send(LOGOUT, {369: str(self.next_in - 1)})  # acknowledges the messages that have been processed
         while self.read()[35] != LOGOUT:
             pass
 

@@ -31,7 +31,7 @@ class GatewayLimits(Limits):
     """Maximum sessions undergoing or awaiting a password check. Further ones are closed and logged, and may retry."""
 
     outbound_bytes: int = 4_194_304
-    """Maximum bytes buffered for a slow peer. Above it, sending pauses until the peer reads."""
+    """Maximum bytes buffered for a slow peer. Above it, its input waits until it reads."""
 
     mass_timeout_s: int = 5
     """Time that a mass cancel or mass status request waits for all partitions before a partial reply is sent."""

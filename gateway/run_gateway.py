@@ -553,4 +553,5 @@ def _session_status(
         journal_end=session.journal_end,
         unread=unread,
         events=_name_events(session.events),
+        rejected_logons=session.count_rejected_logons(instant().monotonic) if session.logons_rejected_at else 0,
     )

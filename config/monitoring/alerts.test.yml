@@ -506,6 +506,27 @@ tests:
               runbook: docs/venue/monitoring.md#ordinalreportsrejected
       - {alertname: OrdinalReportsRejected, eval_time: 27m, exp_alerts: []}
 
+  - name: the third rejected Logon names its session, if the scrape has a token
+    interval: 1m
+    input_series:
+      - {series: 'ordinal_session_recent_rejected_logons{job="ordinal",instance="m",session="ACME-1"}', values: '2 3 stale'}
+      - {series: 'ordinal_recent_rejected_logons{job="ordinal",instance="m"}', values: '2 3 0'}
+      - {series: 'ordinal_recent_rejected_logons{job="ordinal-anonymous",instance="m"}', values: '2 3 0'}
+    alert_rule_test:
+      - {alertname: OrdinalLogonsRejected, eval_time: 0m, exp_alerts: []}
+      - alertname: OrdinalLogonsRejected
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {job: ordinal, session: ACME-1, severity: critical}
+            exp_annotations:
+              summary: "The Logons of ACME-1 keep being rejected, while its orders can still trade."
+              runbook: docs/venue/monitoring.md#ordinallogonsrejected
+          - exp_labels: {job: ordinal-anonymous, severity: critical}
+            exp_annotations:
+              summary: "The Logons of a FIX client keep being rejected, while its orders can still trade."
+              runbook: docs/venue/monitoring.md#ordinallogonsrejected
+      - {alertname: OrdinalLogonsRejected, eval_time: 2m, exp_alerts: []}
+
   - name: only a new clearing alert counts
     interval: 1m
     input_series:

@@ -198,6 +198,16 @@ groups:
           summary: "{{ or $labels.session \"A FIX client\" }} has rejected a report, and so may lack a fill."
           runbook: docs/venue/monitoring.md#ordinalreportsrejected
 
+      # Only Logons with valid credentials count, so a stranger cannot raise this alert.
+      - alert: OrdinalLogonsRejected
+        expr: |
+          max by (job, session) (ordinal_session_recent_rejected_logons) >= 3
+          or on (job) max by (job) (ordinal_recent_rejected_logons) >= 3
+        labels: {severity: critical}
+        annotations:
+          summary: "The Logons of {{ or $labels.session \"a FIX client\" }} keep being rejected, while its orders can still trade."
+          runbook: docs/venue/monitoring.md#ordinallogonsrejected
+
       # The second part finds what was raised while the ledger service or the monitor was down for longer than 15m.
       - alert: OrdinalClearingAlert
         expr: |

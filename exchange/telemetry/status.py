@@ -385,6 +385,8 @@ class SessionStatus(Struct):
     """None unless it is a drop copy of which this gateway has a current measurement."""
     events: dict[str, int] = {}
     """The count of each ClientEvent on this gateway."""
+    rejected_logons: int = 0
+    """The Logons with valid credentials that this gateway has rejected in the last 15 minutes, up to 100."""
 
 
 def count_rejected_reports(rows: Iterable[SessionStatus]) -> Counter[str]:

@@ -26,7 +26,7 @@ from ordinal.gateway.drop_copy.encoder import (
     resolve_participant,
     restrict_to_scope,
 )
-from ordinal.gateway.drop_copy.feed_state import MAX_UNPROVED_LOGOUTS, DropCopyFeedState
+from ordinal.gateway.drop_copy.feed_state import DropCopyFeedState
 from ordinal.gateway.drop_copy.renderer import DropCopyRenderer
 from ordinal.gateway.drop_copy.trade_replay import Amendments
 from ordinal.gateway.fix.codec.messages import ApplicationMessage
@@ -54,15 +54,13 @@ from ordinal.gateway.sessions.journal_reader import read_records
 from ordinal.gateway.sessions.owned_session import OwnedSession
 from ordinal.gateway.transport.allowance import BULK_COST
 from ordinal.gateway.transport.fix_connection import PauseReason
-from ordinal.runtime.times import MILLISECOND_NS, SECOND_NS, DeadlineNs, Instant, LogTimeNs
+from ordinal.runtime.times import SECOND_NS, DeadlineNs, Instant, LogTimeNs
 
 RECEIVED_TYPES = APPLICATION_MSG_TYPES[Version.FIX_4_4] - {BUSINESS_MESSAGE_REJECT}
 """Types passed up by the session layer. Most then get a drop-copy reject instead of a generic "unsupported"."""
 
 ACK_INTERVAL_S = 20
 """The longest wait before a drop copy is asked to acknowledge a report, whatever its HeartBtInt(108)."""
-_EARLY_ACK_NS = 200 * MILLISECOND_NS
-"""That wait after a Logon, for a client whose connections have been too short for it. Some backlog is sent by then."""
 
 _REQUEST_IDS = {TRADE_CAPTURE_REPORT_REQUEST: Tag.TRADE_REQUEST_ID, APPLICATION_MESSAGE_REQUEST: Tag.APPL_REQ_ID}
 """The request ID tag of each replay request type. Responses echo the ID."""
@@ -124,7 +122,6 @@ class DropCopyApplication:
         )
         feed_state.client.has_logged_on |= not owned.is_fresh  # the last owner may have failed before saving the flag
         owned.set_state_encoder(feed_state.state)
-        owned.journals_acks = True  # for UnreadMeter, on every gateway
         self.handlers[session] = DropCopyHandler(self, session, owned, self.create_reader(session), feed_state)
         return self.handlers[session]
 
@@ -179,8 +176,6 @@ class DropCopyHandler(SessionHandler):
         if client.has_logged_out:
             client.has_logged_out = False
             self._owned.request_state()  # the client and this gateway may fail together
-        if client.unproved_logouts >= MAX_UNPROVED_LOGOUTS:
-            self._owned.fix.request_ack_at(now.monotonic + _EARLY_ACK_NS)
         self._renderer.on_logon(self.reports, now)
         self._session.check_in_flight()
         self._schedule_feed_heartbeat(now)
@@ -208,7 +203,7 @@ class DropCopyHandler(SessionHandler):
         """Send a feed heartbeat unless the client is not reading: a missing heartbeat signals a delayed feed."""
         if self._feed_heartbeat_at is not None and self._feed_heartbeat_at <= now.monotonic:
             self._schedule_feed_heartbeat(now)
-            if not self._connection.is_paused:
+            if self._connection.writable.is_set() and not self._connection.is_paused:
                 self._renderer.send_feed_heartbeat(self.reports, now)
 
     def _schedule_feed_heartbeat(self, now: Instant) -> None:

@@ -110,6 +110,12 @@ class GatewayRejectReason(RejectCode):
         LOGOUT, NO_REASON, "the session's messages have waited for more than {} s in a busy or stalled venue",
         "Log on again, and keep fewer orders unanswered. Cancel on disconnect applies.",
     )  # fmt: skip
+    OUTPUT_UNREAD = (
+        NO_REPLY,
+        NO_REASON,
+        "the client has read none of its waiting messages for {} s",
+        "Read the connection all the time, and log on again. Cancel on disconnect applies.",
+    )
     REPORTS_UNREADABLE = (
         LOGOUT, NO_REASON, "reports cannot be read from the venue's history any more",
         "Contact the operator, who must restore a damaged file or accept its loss. Then log on again.",

@@ -48,6 +48,7 @@ def create_session(
         time_decimals=wire_format.decimals,
         ignored_tags=ignored,
         allow_sequence_reset=allow_sequence_reset,
+        repeats_unacked=True,
         ack_interval_s=ack_interval_s,
         send_last_processed=wire_format.dialect == Dialect.EXTENDED,
         translate=None if translation is None else translation.translate,

@@ -145,6 +145,8 @@ class OrderReports:
 
     def send_partial_responses(self, delivery: ReportDelivery, now: Instant) -> None:
         """Send one partial response for each mass request that has timed out."""
+        if delivery.is_catching_up():  # the partitions' responses may be in the backlog
+            self._mass_requests.restart_timeouts(now.monotonic)
         for response in self._mass_requests.overdue(now.monotonic):
             self._owned.fix.send_stored(*response, now)
             delivery.save_state(self._orders.save_mass_requests)

@@ -185,6 +185,8 @@ class SessionAcquirer:
             new_state.acked_position, new_state.applied_resets = writer.next, state.applied_resets
             new_state.old_logons_from = FIRST_OLD_LOGON
             return new_state, StateChangeReason.RESET
+        if state.is_delivery_in_doubt:  # the previous owner has failed before it could do this
+            state.requeue_unacked(writer.next)
         if self._is_journal_complete(last_state, is_last):
             return state, StateChangeReason.OPENED
         state.next_out += self._limits.unsettled_seq_nums + 1
@@ -237,6 +239,8 @@ class SessionAcquirer:
         try:
             await owned.handler.wait_settled()
             store.update_settled_inbound()
+            if journal.state.is_delivery_in_doubt:
+                journal.state.requeue_unacked(journal.position)
             reset = journal.apply_resets(resets)
             if reset:
                 log.info("session reset", session=owned.name, sequence_index=journal.state.sequence_index)

@@ -1,6 +1,7 @@
 """The state of a configured FIX session that a gateway keeps between connections."""
 
 import asyncio
+from bisect import bisect_right
 from collections import Counter
 from dataclasses import dataclass, field
 
@@ -16,7 +17,11 @@ from ordinal.gateway.sessions.owned_session import OwnedSession
 from ordinal.gateway.transport.allowance import REJECT_COST
 from ordinal.gateway.transport.fix_connection import FixConnection, PauseReason
 from ordinal.gateway.transport.intake import Intake
-from ordinal.runtime.times import DeadlineNs, MonotonicNs, UtcSeconds
+from ordinal.runtime.times import SECOND_NS, DeadlineNs, MonotonicNs, UtcSeconds
+
+_REJECTED_LOGONS = 100
+_REJECTED_LOGON_NS = 15 * 60 * SECOND_NS
+"""How long a rejected Logon counts, even after a successful one: an engine can get in by skipping its queued orders."""
 
 
 @dataclass(slots=True, weakref_slot=True, eq=False)
@@ -41,6 +46,7 @@ class SessionContext:
     `next_order_list_at`: the earliest time for the next Logon's list of open orders.
     `announced_reset`: the last reset announced to the client in advance.
     `authentication_failed`: set by a Logon with invalid credentials and cleared by a successful Logon.
+    `logons_rejected_at`: the times of the latest Logons that were rejected despite valid credentials.
     `logon_lock`: serializes Logons, because a rejected one also owns the session while its Logout is journalled.
     `is_of_token`: whether a monitor uses it for a member token.
     """
@@ -65,6 +71,7 @@ class SessionContext:
     next_order_list_at: DeadlineNs = 0
     announced_reset: UtcSeconds = 0
     authentication_failed: bool = False
+    logons_rejected_at: tuple[MonotonicNs, ...] = ()
     logon_lock: asyncio.Lock = field(default_factory=asyncio.Lock)
     is_of_token: bool = field(init=False)
 
@@ -105,6 +112,15 @@ class SessionContext:
         was_disabled, self.disabled = self.disabled, disabled
         if disabled and not was_disabled:
             self.log_out(GatewayRejectReason.SESSION_DISABLED.format(), ConnectionEnd.LOST)
+
+    def on_logon_rejected(self, now: MonotonicNs) -> None:
+        """Count a Logon with valid credentials that was rejected, unless the operator has disabled the session."""
+        if not self.disabled:
+            self.logons_rejected_at = (*self.logons_rejected_at, now)[-_REJECTED_LOGONS:]
+
+    def count_rejected_logons(self, now: MonotonicNs) -> int:
+        """Return how many Logons with valid credentials have been rejected recently."""
+        return len(self.logons_rejected_at) - bisect_right(self.logons_rejected_at, now - _REJECTED_LOGON_NS)
 
     def on_response(self) -> None:
         """Record that one in-flight request has been answered."""

@@ -7,7 +7,6 @@ FIX session uses to user stream names.
 from array import array
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from copy import deepcopy
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
@@ -47,6 +46,8 @@ SCHEDULE = "schedule"
 LOSS = "loss"
 LOSS_NOTICE = "loss notice"
 """The key of `applied_resets` that tracks the losses for which the session was sent a News(B). It causes no reset."""
+_IN_DOUBT = "delivery in doubt"
+"""The key of `applied_resets` that stores `is_delivery_in_doubt`, because a released record cannot gain a field."""
 MAX_UNACKED_RECORDS = 8_192
 """At this many records, the older half is merged into the next. A reset may then resend more than necessary."""
 
@@ -116,6 +117,8 @@ class JournalState:
     application_state: bytes = b""
     announced_resets: dict[str, int] = field(default_factory=dict)
     old_logons_from: int = 0
+    is_delivery_in_doubt: bool = False
+    """Whether the unacknowledged messages must be requeued if the connection ends now, or has ended (decision 28)."""
 
     @classmethod
     def of(cls, state: SessionState) -> "JournalState":
@@ -132,7 +135,8 @@ class JournalState:
             poss_resend_below_position=state.poss_resend_below_position,
             poss_resend_below_cause=state.poss_resend_below_cause,
             requeued_range=state.requeued_range,
-            applied_resets=state.applied_resets,
+            applied_resets={cause: end for cause, end in state.applied_resets.items() if cause != _IN_DOUBT},
+            is_delivery_in_doubt=_IN_DOUBT in state.applied_resets,
             announced_resets=state.announced_resets,
             old_logons_from=state.old_logons_from,
             wire_format=WireFormat(state.begin_string, state.dialect, state.time_decimals),
@@ -157,7 +161,7 @@ class JournalState:
             poss_resend_below_position=self.poss_resend_below_position,
             poss_resend_below_cause=self.poss_resend_below_cause,
             requeued_range=self.requeued_range,
-            applied_resets=self.applied_resets,
+            applied_resets=self.applied_resets | ({_IN_DOUBT: 1} if self.is_delivery_in_doubt else {}),
             announced_resets=self.announced_resets,
             old_logons_from=self.old_logons_from,
             begin_string=self.wire_format.begin_string,
@@ -194,6 +198,7 @@ class JournalState:
             self.requeued_range = JournalRange(first, position)
             self.read.rewind(self.acked_read)
         self.acked_position = position  # or a second requeue would send each message twice
+        self.is_delivery_in_doubt = False
 
     def mark_resets_applied(self, resets: Resets) -> None:
         """Mark resets as applied, including those that predate the session."""
@@ -304,11 +309,6 @@ class SessionJournal:
         self.partition_epoch = partition_epoch
         self.encode_application_state: Callable[[], bytes] | None = None
         """Set by an application whose state changes too often to keep `state.application_state` up to date."""
-        self.requeues_for_next_owner = False
-        """While this is set, state records have the unacknowledged messages requeued, but `state` does not.
-
-        The requeue then survives a crash, and a later record can still withdraw it (decision 28).
-        """
         self._unacked = UnackedRecords()
         if state.next_out - 1 > state.acked_seq_num:
             self._unacked.append(state.next_out - 1, position, state.read.to_dict())
@@ -336,9 +336,6 @@ class SessionJournal:
         state = self.state
         if self.encode_application_state is not None:
             state.application_state = self.encode_application_state()
-        if self.requeues_for_next_owner:
-            state = deepcopy(state)
-            state.requeue_unacked(self.position)
         self.position += 1
         return encode(state.to_record(reason, self.partition_epoch))
 

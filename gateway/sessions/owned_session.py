@@ -9,7 +9,6 @@ from collections.abc import Callable
 from functools import partial
 
 from ordinal.exchange.pacer import Pacer
-from ordinal.exchange.records.platform.session_journal import StateChangeReason
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.status import ClientEvent
 from ordinal.gateway.clock import instant
@@ -27,8 +26,10 @@ from ordinal.gateway.fix.session.events import (
     ResendRequested,
     ResetReceived,
 )
+from ordinal.gateway.fix.session.handshake import LOGOUT_TIMEOUT_S
 from ordinal.gateway.fix.session.session import Session
 from ordinal.gateway.limits import GatewayLimits
+from ordinal.gateway.messages.rejects import GatewayRejectReason
 from ordinal.gateway.messages.venue_session import wire_format_of
 from ordinal.gateway.sessions.handler import ConnectionEnd, SessionHandler
 from ordinal.gateway.sessions.journal import Receipts, Resets
@@ -37,11 +38,16 @@ from ordinal.gateway.sessions.order_latency import LatencyTracker
 from ordinal.gateway.sessions.rejected_reports import RejectClassifier
 from ordinal.gateway.sessions.replayer import Replayer, batch_size
 from ordinal.gateway.transport.allowance import BULK_COST, REJECT_COST
-from ordinal.gateway.transport.fix_connection import FixConnection, PauseReason
-from ordinal.runtime.times import Instant, MonotonicNs
+from ordinal.gateway.transport.fix_connection import SEND_WINDOW_BYTES, FixConnection, PauseReason
+from ordinal.runtime.times import SECOND_NS, DeadlineNs, Instant, MonotonicNs
 
 _JOURNAL_WINDOW_BYTES = 512 * 1024
 """Output that a replay may queue ahead of the journal. Without a window, every batch would wait for a round trip."""
+UNREAD_OUTPUT_S = 30
+"""How long a client may take none of its waiting output, unless _UNREAD_HEARTBEATS heartbeat intervals are longer."""
+_UNREAD_HEARTBEATS = 3
+RESET_LOGOUT_S = 10
+"""The time to answer the Logout of a sequence reset. A slow handler must first get through the reports before it."""
 log = logger()
 
 
@@ -76,13 +82,9 @@ class OwnedSession:
         """The maximum number of backlog messages to send between two calls of `drained`."""
         self.latency: LatencyTracker | None = None
         """Set by the order-entry application."""
-        self.journals_acks = False
-        """Set this to journal each acknowledgement of reports at once, and not with the next state record."""
         self.event_counters: tuple[Counter[ClientEvent], ...] = ()
         """Each of these counts the client's events."""
         self.rejects = RejectClassifier(fix, store, pacer)
-        self.find_received: Callable[[], int] | None = None
-        """Returns the MsgSeqNum up to which a client that has left counts as having all messages. A sandbox sets it."""
         self.on_published = store.on_published
         """See MessageStore. It is bound here, to save a call on the order path."""
         self._limits = limits
@@ -96,7 +98,10 @@ class OwnedSession:
         self._replay: asyncio.Task[None] | None = None
         self._logon_seq_num = 0
         self._charged_rejects = 0
-        self._last_ack = fix.sequence_index, fix.acked_seq_num
+        self._acked_seq_num = fix.acked_seq_num
+        self._acked_at = MonotonicNs(0)
+        self._timed_prompt_at: DeadlineNs = 0
+        """The time of the request for an acknowledgement, when the timer was last set."""
         self._journalled_acked_ends = dict(self.journal.state.acked_read)
         self._unsettled_changes = 0
         """The journalled resets, announcements and requeues that are not settled. All output waits for them."""
@@ -129,19 +134,29 @@ class OwnedSession:
         has_backlog = self.journal.state.requeued_range is not None or (reports is not None and reports.has_backlog())
         self.fix.reject_logon(reason, instant(), has_backlog)
         if logout := self.fix.data_to_send():
-            self._journal_logout()
+            self._journal_doubt()
             await self.store.writer.wait_settled()
             self.connection.write(logout)
 
-    def _journal_logout(self) -> None:
-        """Journal a Logout. If the client may count it in place of a report, have the next owner repeat the reports."""
+    def _journal_doubt(self) -> bool:
+        """Journal any change of whether the client may count a Logout or a Reject in place of a report (decision 28).
+
+        Return whether that has just become possible. Output must then wait until the record is settled, so that the
+        reports are repeated even if the gateway fails.
+        """
         self.store.record_sent()
-        if self.fix.is_delivery_in_doubt:
-            self.journal.requeues_for_next_owner = True
-            self.store.write_state(StateChangeReason.UPDATED)
+        is_in_doubt = self.fix.is_delivery_in_doubt
+        if is_in_doubt == self.journal.state.is_delivery_in_doubt:
+            return False
+        self.journal.state.is_delivery_in_doubt = is_in_doubt
+        self.store.request_state()
+        self.store.record_sent()
+        return is_in_doubt
 
     def requeue_unacked(self) -> None:
-        """Send the unacknowledged messages again after the next Logon, with new sequence numbers."""
+        """Have the unacknowledged messages sent again, with new sequence numbers, when the session next catches up."""
+        self.suspend()
+        self.store.record_sent()
         self.store.writer.stage([self.journal.requeue_unacked()])
 
     def start(self, logon_seq_num: int, logon_events: list[Event], now: Instant) -> None:
@@ -161,10 +176,6 @@ class OwnedSession:
         self.active, self._replay = False, None
         writer = self.store.writer
         writer.on_appended = writer.on_lost = writer.on_wanted = None
-        if self.find_received is not None:
-            self.journal.acknowledge(self.find_received())
-            self.find_received = None
-        self.journal.requeues_for_next_owner = self.fix.is_delivery_in_doubt
         self.fix.disconnected()
         if self.end is ConnectionEnd.RESET and self.connection.has_dropped_input and not self.has_received_logout:
             log.warning("sequence reset has dropped queued messages", session=self.name, first=self.fix.next_in)
@@ -260,6 +271,7 @@ class OwnedSession:
         if is_lower:
             self.journal.acknowledge(fix.next_out - 1)
         fix.renumber(next_in, next_out, starts_sequence=is_lower)
+        self._acked_seq_num = fix.acked_seq_num
 
         def update_state() -> None:
             changed = fix.numbers
@@ -286,26 +298,44 @@ class OwnedSession:
             self.connection.charge(rejects * REJECT_COST)
         if fix.has_inbound_gap:
             self.handler.on_input_delayed(now.monotonic)
-        if self.journals_acks:
-            self._journal_ack()
+        if fix.progress.acks.acked_seq_num > self._acked_seq_num:
+            self._journal_ack(now)
         self.flush()
 
-    def _journal_ack(self) -> None:
-        previous, self._last_ack = self._last_ack, (self.fix.sequence_index, self.fix.acked_seq_num)
-        if self._last_ack != previous and self.fix.acked_seq_num and self._journalled_acked_ends != self.sent_ends:
+    def _journal_ack(self, now: Instant) -> None:
+        """Journal an acknowledgement of reports at once, for the next owner and for every gateway's UnreadMeter."""
+        state, previous = self.journal.state, self._acked_seq_num
+        self._acked_seq_num, self._acked_at = self.fix.acked_seq_num, now.monotonic
+        if previous < state.last_application or self._journalled_acked_ends != self.sent_ends:
             self.store.request_state()
             self.store.record_sent()
-            self._journalled_acked_ends = dict(self.journal.state.acked_read)
+            self._journalled_acked_ends = dict(state.acked_read)
 
     def on_time(self, now: Instant) -> None:
         """See ConnectionHandler."""
         if self.connection.has_peer_worked is not None and self.connection.has_peer_worked():
             self.fix.on_input_held(now.monotonic, now)  # the supervisor ends a monitor that only spins
-        elif self.connection.is_paused or self.connection.held_since is not None:
-            self.fix.on_input_held(self.connection.find_last_sign_of_life(now.monotonic), now)
+        else:
+            self._watch_output(now)
+            if self.connection.is_paused or self.connection.held_since is not None:
+                self.fix.on_input_held(self.connection.find_last_sign_of_life(now.monotonic), now)
         self.handler.on_time(now)
         self.fix.on_time(now)
         self.flush()
+
+    def _watch_output(self, now: Instant) -> None:
+        """Wait for a client that is taking its output, and disconnect one that has stopped, even if it still sends."""
+        fix, connection = self.fix, self.connection
+        if not fix.established:
+            # Any other Logout is meant to stop the client, which must not gain time by reading slowly.
+            if self.end in (ConnectionEnd.LOGOUT, ConnectionEnd.RESET) and connection.is_taking_output(now.monotonic):
+                fix.extend_logout(now)
+        elif not connection.writable.is_set():
+            # A kernel reports free space only in large steps, so an acknowledgement can show progress sooner.
+            progress_at = max(connection.find_output_progress(now.monotonic), self._acked_at)
+            limit_s = max(UNREAD_OUTPUT_S, _UNREAD_HEARTBEATS * fix.heart_bt_int)
+            if now.monotonic - progress_at >= limit_s * SECOND_NS:
+                fix.close(GatewayRejectReason.OUTPUT_UNREAD.format(limit_s))
 
     def on_eof(self) -> bool:
         """See ConnectionHandler."""
@@ -352,6 +382,7 @@ class OwnedSession:
                     sequence_index=event.sequence_index,
                 )
                 if event.reset:
+                    self._acked_seq_num = 0
                     self._count(ClientEvent.SEQUENCE_RESET)
                 self.catch_up()
                 self.handler.on_logon(event, now)
@@ -366,6 +397,8 @@ class OwnedSession:
                 self._count(ClientEvent.RESEND_REQUEST)
                 self.connection.charge(BULK_COST)
                 self.handler.on_resend_request()
+                if event.has_crossed_reject:
+                    self.requeue_unacked()
                 self.catch_up()
             case ExpectedSeqNumAdvanced():
                 self.connection.charge(REJECT_COST)  # for the log line
@@ -422,10 +455,8 @@ class OwnedSession:
     def log_out(self, reason: Reason) -> None:
         """Stop live delivery and send a Logout."""
         self.suspend()
-        self.fix.logout(reason, instant())
-        if self.active and self.fix.is_delivery_in_doubt:
-            self._journal_logout()
-            self._hold_output_until_settled()
+        would_repeat = self.end is ConnectionEnd.RESET and self.fix.has_unacked_messages
+        self.fix.logout(reason, instant(), timeout_s=RESET_LOGOUT_S if would_repeat else LOGOUT_TIMEOUT_S)
         self.flush()
 
     def probe(self) -> None:
@@ -437,11 +468,13 @@ class OwnedSession:
     def flush(self, has_only_reports: bool = False) -> None:
         """Journal the session's output and send it once those records are sequenced. This may close the connection.
 
-        Pass `has_only_reports` if nothing but sending reports has happened, which brings no deadline forward.
+        Pass `has_only_reports` if nothing but sending reports has happened, which seldom brings a deadline forward.
         """
         if not self.active:
             return
         fix, store, connection, limits = self.fix, self.store, self.connection, self._limits
+        if fix.progress.outbound_gap.may_be_miscounted and self._journal_doubt():
+            self._hold_output_until_settled()
         is_sendable = store.store_output()
         if self.must_abort:
             connection.abort()
@@ -455,7 +488,8 @@ class OwnedSession:
                 connection.pause_reading(PauseReason.UNSETTLED_SEQ_NUMS)  # each reply consumes a MsgSeqNum
         if fix.progress.is_closing:
             self._pending_close_reason = fix.close_reason
-        elif not has_only_reports:
+        elif not has_only_reports or fix.progress.acks.prompt_at != self._timed_prompt_at:
+            self._timed_prompt_at = fix.progress.acks.prompt_at
             fix_deadline, handler_deadline = fix.next_deadline, self.handler.next_deadline()
             if fix_deadline is not None:
                 connection.set_timer(fix_deadline)
@@ -513,18 +547,18 @@ class OwnedSession:
             self._replay = self.connection.run(replayer.run())
 
     def on_writable(self, is_writable: bool) -> None:
-        """See ConnectionHandler. Reading stops too: unlike reports, replies would accumulate in memory."""
+        """See ConnectionHandler."""
         if is_writable:
-            self.connection.resume_reading(PauseReason.OUTBOUND_BYTES)
+            self.fix.on_output_taken(instant())
             self.catch_up()
-            return
-        log.warning("client reads too slowly", session=self.name, limit="outbound_bytes")
-        self.suspend()
-        self.connection.pause_reading(PauseReason.OUTBOUND_BYTES)
+        else:
+            self.suspend()
 
     async def drained(self) -> None:
         """Wait until the journal and the socket can accept more output."""
-        if self.store.held_bytes >= min(_JOURNAL_WINDOW_BYTES, self._limits.outbound_bytes // 2):
+        # If the client is slower than the journal, running ahead would only lengthen the socket's queue.
+        window_bytes = SEND_WINDOW_BYTES if self.connection.has_waiting_output else _JOURNAL_WINDOW_BYTES
+        if self.store.held_bytes >= min(window_bytes, self._limits.outbound_bytes // 2):
             await self.store.wait_empty()
         await self.connection.writable.wait()
         if self.active and self._is_journal_lagging():

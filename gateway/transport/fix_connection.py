@@ -3,6 +3,10 @@
 Input that may not be processed yet is *held*: during a pause, and while it waits for a turn at the gateway's `Intake`.
 The socket is still read up to READ_AHEAD_BYTES. That shows when the peer falls silent or closes the connection, which
 would otherwise be noticed only after its whole queue had been processed.
+
+Output has two limits. At SEND_WINDOW_BYTES, the connection is no longer `writable`, and reports wait in the log, where
+they cost no memory and delay no Heartbeat. Input is still processed, so a cancel acts at once on a slow link. Only if
+the replies to that input fill `outbound_bytes` is it held too.
 """
 
 import asyncio
@@ -32,6 +36,8 @@ Also how long the held input of a peer that has closed the connection may still 
 """
 READ_AHEAD_BYTES = 262_144
 """The held input at which the socket is no longer read. One read may add as much again."""
+SEND_WINDOW_BYTES = 65_536
+"""The waiting output at which a connection is no longer writable, until a quarter of it is left."""
 _SUSPENDED_AFTER_NS = 500_000_000
 _READ_FIRST_NS = 5_000_000
 _ANONYMOUS_READ_COST = 400
@@ -54,7 +60,7 @@ class PauseReason(IntEnum):  # a plain Enum is hashed in Python, and a saturated
     UNSETTLED_SEQ_NUMS = auto()
     """The session is close to the limit `unsettled_seq_nums`."""
     OUTBOUND_BYTES = auto()
-    """The client does not read its output."""
+    """More than `outbound_bytes` of output waits for the client."""
     IN_FLIGHT_ORDERS = auto()
     """The session has too many unanswered requests."""
     STATUS_REQUESTS = auto()
@@ -71,7 +77,7 @@ class ConnectionHandler(Protocol):
         """Handle the deadlines that have passed, and set the timer. Also called when the connection opens."""
 
     def on_writable(self, is_writable: bool) -> None:
-        """Handle a write buffer that has reached `outbound_bytes` or has drained again."""
+        """Handle a write buffer that has reached SEND_WINDOW_BYTES or has drained again."""
 
     def on_eof(self) -> bool:
         """Handle the end of input. Return True to send more output first, and then call `FixConnection.close`."""
@@ -95,15 +101,15 @@ class _OutputProgress:
 
     def __init__(self) -> None:
         self.written = 0
-        self._taken = self._unsent = 0
+        self._taken = self.unsent = 0
         self._taken_at = MonotonicNs(0)
 
     def observe(self, unsent: int, now: MonotonicNs) -> MonotonicNs:
         """Return `now`, or else the earliest observation since which output has waited and none was taken."""
         taken = self.written - unsent
-        if not unsent or not self._unsent or taken > self._taken:
+        if not unsent or not self.unsent or taken > self._taken:
             self._taken_at = now
-        self._taken, self._unsent = taken, unsent
+        self._taken, self.unsent = taken, unsent
         return self._taken_at
 
 
@@ -132,6 +138,8 @@ class FixConnection(asyncio.Protocol):
         """When input last arrived, or the socket was last resumed."""
         self.writable = asyncio.Event()
         self.writable.set()
+        self._is_writable = True
+        """The same as a plain value, because every write tests it."""
         self._pause_reasons: set[PauseReason] = set()
         self._owner = owner
         self._message_logs = message_log
@@ -172,7 +180,7 @@ class FixConnection(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast(asyncio.Transport, transport)  # uvloop's transports do not inherit from it
-        self.transport.set_write_buffer_limits(high=self._outbound_bytes)
+        self.transport.set_write_buffer_limits(high=min(SEND_WINDOW_BYTES, self._outbound_bytes))
         if (connected := transport.get_extra_info("socket")) is not None:
             limit_unsent_bytes(connected)
         if (self.tls_socket is not None or self._owner.admit(self, transport)) and self.handler is not None:
@@ -202,6 +210,13 @@ class FixConnection(asyncio.Protocol):
                 self.message_log.add_output(data)
             self._output.written += len(data)
             self.transport.write(data)
+            if not self._is_writable:
+                self._limit_output(self.transport.get_write_buffer_size())
+
+    def _limit_output(self, waiting_bytes: int) -> None:
+        if waiting_bytes > self._outbound_bytes and not self.is_paused_for(PauseReason.OUTBOUND_BYTES):
+            log.warning("client reads too slowly", session=self._session_name, limit="outbound_bytes")
+            self.pause_reading(PauseReason.OUTBOUND_BYTES)
 
     # --- closing
 
@@ -328,10 +343,27 @@ class FixConnection(asyncio.Protocol):
         """
         if self.transport is None:
             return self.arrived_at
-        unsent = self.transport.get_write_buffer_size()
-        if (connected := self.transport.get_extra_info("socket")) is not None:
-            unsent += count_unsent_bytes(connected)
-        return min(now if self.is_socket_paused else self.arrived_at, self._output.observe(unsent, now))
+        return min(now if self.is_socket_paused else self.arrived_at, self.find_output_progress(now))
+
+    def find_output_progress(self, now: MonotonicNs) -> MonotonicNs:
+        """Return `now`, or else the earliest call since which output has waited and the peer has taken none."""
+        return self._output.observe(self._count_unsent(), now)
+
+    def is_taking_output(self, now: MonotonicNs) -> bool:
+        """Return whether output was on its way at this observation or the previous one, and is not stuck."""
+        had_unsent = self._output.unsent > 0
+        return self.find_output_progress(now) == now and (had_unsent or self._output.unsent > 0)
+
+    @property
+    def has_waiting_output(self) -> bool:
+        """Whether there is output that the kernel has not accepted yet."""
+        return self.transport is not None and self.transport.get_write_buffer_size() > 0
+
+    def _count_unsent(self) -> int:
+        if self.transport is None:
+            return 0
+        connected = self.transport.get_extra_info("socket")
+        return self.transport.get_write_buffer_size() + (0 if connected is None else count_unsent_bytes(connected))
 
     def charge(self, messages: int) -> None:
         """Charge the participant's allowance for work that is worth this many messages."""
@@ -440,12 +472,15 @@ class FixConnection(asyncio.Protocol):
             self.transport.resume_reading()
 
     def pause_writing(self) -> None:
+        self._is_writable = False
         self.writable.clear()
         if self.handler is not None:
             self.handler.on_writable(is_writable=False)
 
     def resume_writing(self) -> None:
+        self._is_writable = True
         self.writable.set()
+        self.resume_reading(PauseReason.OUTBOUND_BYTES)
         if self.handler is not None:
             self.handler.on_writable(is_writable=True)
 

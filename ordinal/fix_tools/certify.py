@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from ordinal.errors import CheckFailedError, UnreachableError, UsageError, connection_error
+from ordinal.fix_tools.skipped_requests import SkippedRequests
 from ordinal.fix_tools.transcript import (
     Action,
     Placeholders,
@@ -87,6 +88,7 @@ class _Connection:
     reader: asyncio.StreamReader | None = None
     writer: asyncio.StreamWriter | None = None
     framing: Framing = field(init=False)
+    skipped: SkippedRequests = field(default_factory=SkippedRequests)
     next_out: int = 1
     next_in: int | None = None
     last_mismatch: str = ""
@@ -105,8 +107,17 @@ class _Connection:
             self.writer.close()
         self.reader = self.writer = None
 
-    async def next_message(self) -> str | None:
-        """Return the next message with `|` for SOH, or None if the peer closed the connection."""
+    async def next_message(self, expects_request: bool = False) -> str | None:
+        """Return the next message with `|` for SOH, or None if the peer closed the connection.
+
+        A TestRequest that asks for an acknowledgement is skipped, unless the step `expects_request`.
+        """
+        while (message := await self._read_message()) is not None:
+            if translated := self.skipped.translate_received(message, expects_request):
+                return translated
+        return None
+
+    async def _read_message(self) -> str | None:
         if self.reader is None:
             raise _StepFailed("not connected")
         while True:
@@ -372,7 +383,7 @@ async def _connect(certification: Certification) -> tuple[asyncio.StreamReader, 
 async def _send(step: Step, connection: _Connection) -> None:
     if connection.writer is None:
         raise _StepFailed("not connected")
-    frame = frame_to_send(step.message, connection.placeholders, time.time_ns())
+    frame = frame_to_send(step.message, connection.placeholders, time.time_ns(), connection.skipped.translate_sent)
     connection.writer.write(frame)
     await connection.writer.drain()
     connection.next_out = _next_seq_num(_text(frame), connection.next_out)
@@ -380,7 +391,7 @@ async def _send(step: Step, connection: _Connection) -> None:
 
 async def _next_difference(certification: Certification, step: Step, connection: _Connection) -> str:
     """Compare the next message with a step. Return the differences and the message, or "" if it matches."""
-    message = await connection.next_message()
+    message = await connection.next_message(expects_request=values_by_tag(step.message).get(Tag.MSG_TYPE) == "1")
     if message is None:
         raise _StepFailed("the peer closed the connection")
     mismatch = compare_messages(step.message, message, connection.placeholders, certification.any_text)

@@ -17,7 +17,7 @@ placeholders.
 
 import re
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from enum import StrEnum
 from typing import NamedTuple
 
@@ -113,8 +113,11 @@ def _steps(text: str) -> Iterator[Step]:
         yield Step(number, _MESSAGES[letter], connection, message)
 
 
-def frame_to_send(message: str, placeholders: Placeholders, now: UtcNs) -> bytes:
-    """Encode a message. Raises TranscriptError for an unknown placeholder."""
+def frame_to_send(message: str, placeholders: Placeholders, now: UtcNs, translate: Callable[[str], str] = str) -> bytes:
+    """Encode a message. `translate` gets it with its placeholders filled in.
+
+    Raises TranscriptError for an unknown placeholder.
+    """
 
     def substitute(match: re.Match[str]) -> str:
         name, shift = match[1], int(match[2] or 0)
@@ -123,7 +126,8 @@ def frame_to_send(message: str, placeholders: Placeholders, now: UtcNs) -> bytes
             return timestamp_text(now + shift * SECOND_NS)[:_WHOLE_SECONDS].decode()
         return _resolve_placeholder(match[0], name, shift, placeholders) or "<NONE>"
 
-    fields = _PLACEHOLDER.sub(substitute, _with_header(message, "SENDER", "TARGET", "<OUT>")).split("|")[:-1]
+    filled_in = _PLACEHOLDER.sub(substitute, _with_header(message, "SENDER", "TARGET", "<OUT>"))
+    fields = translate(filled_in).split("|")[:-1]
     return _frame([field for field in fields if not field.endswith("=<NONE>")])
 
 

@@ -558,6 +558,25 @@ def _client_metrics(gateways: Mapping[str, GatewayStatus]) -> Iterator[Metric]:
             for event in ClientEvent
         ),
     )  # fmt: skip
+    yield from _rejected_logon_metrics(gateways)
+
+
+def _rejected_logon_metrics(gateways: Mapping[str, GatewayStatus]) -> Iterator[Metric]:
+    counts: Counter[str] = Counter()
+    for status in gateways.values():
+        counts.update({row.name: row.rejected_logons for row in status.sessions if row.rejected_logons})
+    yield _gauge(
+        "recent_rejected_logons",
+        "The most Logons with valid credentials that one session has had rejected in the last 15 minutes.",
+        (),
+        [((), max(counts.values(), default=0))] if gateways else [],
+    )
+    yield _gauge(
+        "session_recent_rejected_logons",
+        "A session's Logons with valid credentials that were rejected in the last 15 minutes.",
+        ("session",),
+        (((name,), count) for name, count in counts.most_common(NAMED_SESSIONS)),
+    )
 
 
 def _select_sessions(gateways: Mapping[str, GatewayStatus]) -> list[tuple[tuple[str, str], SessionStatus]]:

@@ -78,7 +78,7 @@ async def test_removed_session_is_logged_out_and_keeps_its_seq_nums_when_added_a
     await dune.order("D1", "sell 10 ALFA 1.05")
     await dune.frames(1)
     await running.command("sym-1", "refdata", [REMOVAL])
-    assert await dune.frames(1) == [REMOVED.format(3)]
+    assert await dune.frames(1) == [REMOVED.format(4)]
     await dune.send(dune.frame("5"))
     assert await dune.until_closed() == []
     stranger = await running.logging_on("DUNE-1", dune.number)
@@ -91,7 +91,7 @@ async def test_removed_session_is_logged_out_and_keeps_its_seq_nums_when_added_a
     old = await running.logging_on("DUNE-1", dune.number)
     assert await old.until_closed() == []
     dune = await running.logging_on("DUNE-1", dune.number, body="98=0|108=30|554=new|")
-    assert await dune.frames(1) == ["35=A|49=ORDINAL|56=DUNE-1|34=4|52=T|98=0|108=30|"]
+    assert await dune.frames(1) == ["35=A|49=ORDINAL|56=DUNE-1|34=5|52=T|98=0|108=30|"]
 
 
 async def test_restarted_gateway_applies_removals_and_the_latest_password(running: Venue) -> None:
@@ -128,7 +128,7 @@ async def test_reset_logs_out_the_client_and_restarts_both_seq_nums(running: Ven
     await client.order("A1", "buy 10 ALFA 9.90")
     await client.frames(1)
     await reset(running)
-    assert await client.frames(1) == [RESET.format(3)]
+    assert await client.frames(1) == [RESET.format(4)]
     # An order sent before the Logout reply is processed, and its report joins the backlog.
     await client.order("A2", "buy 10 ALFA 9.91")
     await client.send(client.frame("5"))
@@ -180,7 +180,7 @@ async def test_logon_with_old_seq_nums_gets_the_reset_flag_and_the_backlog(runni
     assert "|34=3|52=T|37=" in report and "|150=0|39=0|11=A2|" in report
     assert await client.log_off() == []
     await running.restart_gateway()
-    await running.reconnect(client, expected=5)
+    await running.reconnect(client, expected=6)
 
 
 async def test_confirmed_reset_is_not_announced_again_after_failover(running: Venue) -> None:
@@ -244,11 +244,11 @@ async def test_logon_with_the_new_password_evicts_a_client_that_ignores_its_logo
     await running.command("sym-1", "refdata", [REMOVAL, dune_1("new")])
     await until(lambda: "DUNE-1" in running.fix_port().registry.sessions)
     dune = await running.logging_on("DUNE-1", old.number, body="98=0|108=30|554=new|")
-    assert await dune.frames(1) == ["35=A|49=ORDINAL|56=DUNE-1|34=4|52=T|98=0|108=30|"]
+    assert await dune.frames(1) == ["35=A|49=ORDINAL|56=DUNE-1|34=5|52=T|98=0|108=30|"]
     assert len(running.fix_port().acceptor.connections) == 1  # two would write the same journal
-    assert await old.until_closed() == [REMOVED.format(3)]
+    assert await old.until_closed() == [REMOVED.format(4)]
     await dune.order("D2", "sell 10 ALFA 1.07")
-    assert "|34=5|" in (await dune.frames(1))[0]
+    assert "|34=6|" in (await dune.frames(1))[0]
 
 
 async def test_reset_issued_while_no_gateway_runs_applies_once_at_the_next_logon(running: Venue) -> None:
@@ -268,13 +268,13 @@ async def test_changed_settings_apply_from_the_next_logon(running: Venue) -> Non
     await acme.order("A1", "buy 1 ALFA 1.00")
     assert "|1=HOUSE|" not in (await acme.frames(1))[0]
     await acme.log_off()
-    acme = await running.reconnect(acme, 4)
+    acme = await running.reconnect(acme, 5)
     await acme.order("A2", "buy 1 ALFA 1.00")
     assert values(await acme.frames(1), 1) == ["HOUSE"]
     assert running.session() in running.gateway.order_entry.throttles
     await running.configure("ACME-1", default_account=None, throttle=False)
     await acme.log_off()
-    await running.reconnect(acme, 7)
+    await running.reconnect(acme, 9)
     assert running.session() not in running.gateway.order_entry.throttles
 
 

@@ -378,6 +378,7 @@ def test_every_reject_reason_is_tested() -> None:
         "REPORTS_UNREADABLE",
         "TOO_MANY_BREACHES",
         "QUEUE_TOO_LONG",
+        "OUTPUT_UNREAD",
         "BANNED_FOR_BREACHES",
         "NOT_ON_A_DROP_COPY",
         "NOT_IN_SCOPE",

@@ -14,7 +14,7 @@ async def test_gateway_accesses_only_the_streams_that_a_session_needs(running: V
     await client.frames(1)
     assert await client.log_off() == []
     await running.released()
-    client = await running.reconnect(client, expected=4)
+    client = await running.reconnect(client, expected=5)
     await client.send(client.frame("2", "7=1|16=0|"))
     await client.frames(3)
     asked = {entry[1:] for entry in running.access.asked if entry[0] == "gateway-1"}

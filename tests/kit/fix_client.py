@@ -14,6 +14,7 @@ _FRAME = re.compile(rb"8=(?:FIX\.4\.2|FIX\.4\.4|FIXT\.1\.1)\x019=(\d+)\x01(35=.*
 _VARYING = re.compile(r"\|(52|60|122)=\d{8}-\d\d:\d\d:\d\d\.\d{3}(?:\d{3})?(?=\|)")
 _UTC_TRADE_DATE = re.compile(r"\|75=(\d{8})(?=\|60=\1)")
 """A fill's TradeDate varies like its TransactTime, so frames show it only if the two dates differ."""
+_ACK_REQUEST = re.compile(r"35=1\|.*\|112=(TEST-\d+)\|")
 _NUMBER = re.compile(r"\|34=(\d+)\|")
 
 
@@ -49,6 +50,10 @@ class FixClient:
         self.target = "ORDINAL"
         self.received = b""
         """All bytes received. `frames` returns the complete messages."""
+        self.ack_requests: list[str] = []
+        """The TestReqID(112) of each TestRequest that has asked for an acknowledgement of reports."""
+        self.shows_ack_requests = False
+        """Whether `frames` returns those TestRequests. Their place depends on the machine's speed."""
         self._looked_at = 0
         self._found: list[str] = []
 
@@ -125,7 +130,10 @@ class FixClient:
             assert int(match[3]) == sum(data[: -len(b"10=000|")]) % 256
             text = match[2].decode("latin-1").replace("\x01", "|")
             assert f"|49={self.target}|56={self.comp_id}|" in text, "frame for another session"
-            found.append(_VARYING.sub(r"|\1=T", _UTC_TRADE_DATE.sub("", text)))
+            if ack_request := _ACK_REQUEST.match(text):
+                self.ack_requests.append(ack_request[1])
+            if self.shows_ack_requests or not ack_request:
+                found.append(_VARYING.sub(r"|\1=T", _UTC_TRADE_DATE.sub("", text)))
         return found
 
     def last_received(self) -> int:
@@ -172,10 +180,16 @@ class FixClient:
         await self.send(self.frame("1", f"112={reference}|"))
         return await self.until(f"|112={reference}|")
 
-    async def log_off(self) -> list[str]:
+    async def acknowledge(self) -> None:
+        """Answer the latest request for an acknowledgement that has been read."""
+        await self.send(self.frame("0", f"112={self.ack_requests[-1]}|"))
+
+    async def log_off(self, acknowledges: bool = False) -> list[str]:
         """Log out and close. Return the frames received before the Logout reply."""
         await self.send(self.frame("5"))
         found = await self.until("35=5|")
+        if acknowledges and self.ack_requests:
+            await self.acknowledge()
         self.close()
         return found[:-1]
 

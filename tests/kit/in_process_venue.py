@@ -119,7 +119,8 @@ class Venue:
 
     def __init__(self, directory: Path, limits: dict[str, int], market_data: bool = False) -> None:
         self.directory = directory
-        self.limits = {"messages_per_s": 10**9} | limits  # many tests reach another limit with a flood
+        # Many tests reach another limit with a flood, or expect sequence numbers that a timer must not change.
+        self.limits = {"messages_per_s": 10**9, "ack_delay_ms": 0} | limits
         self.access = RecordedAccess(access(market_data))
         self.disk = HeldDisk()
         self.port = 0

@@ -1,4 +1,4 @@
-"""Interrupts real QuickFIX sessions at chosen moments, and checks that their applications still get every report.
+"""Interrupts real FIX engines at chosen moments, and checks that their applications still get every report.
 
 The venue runs in the test's process, so that a gateway restarts in milliseconds. ACME-1 has one large order, which
 BOLT-1 fills a lot at a time. ACME-1 and its drop copy reach their gateway through proxies. A proxy holds a recovery at
@@ -7,17 +7,20 @@ never disturbed, and shows which reports exist.
 """
 
 import asyncio
+import os
 import sys
 import time
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack, asynccontextmanager
 from enum import Enum, auto
 from pathlib import Path
+from unittest.mock import patch
 
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.trading.operator_commands import SessionReset
 from ordinal.exchange.records.trading.reference_data import SessionDisabled
 from ordinal.gateway.fix.dictionary.tags import Version
+from ordinal.gateway.limits import DEFAULT_GATEWAY_LIMITS
 from ordinal.gateway.messages.dictionary.message_table import Port
 from ordinal.gateway.messages.dictionary.wire_format import Dialect
 from ordinal.gateway.run_gateway import Gateway
@@ -25,15 +28,19 @@ from ordinal.gateway.sessions.context import SessionContext
 from tests.kit.dictionaries import SPECS, own_dictionaries
 from tests.kit.fix_client import FixClient
 from tests.kit.in_process_venue import COPIES, OTHER_GATEWAYS, Venue, venue
+from tests.kit.narrow_link import NarrowLink, narrow_link
 from tests.kit.stock_quickfix import settings
 from tests.kit.waiting import DEADLINE_S, POLL_S, until
 from tests.kit.wire import split_tags
 from tests.processes.cut_line import Proxy
 from tests.processes.quickfix_member import CHUNK_MESSAGES, Command
+from tests.processes.stock_jspurefix import NODE_ENVIRONMENT, read_settings, require_jspurefix
 
 _ROOT = Path(__file__).parents[2]
 _RESEND_REQUEST = b"\x0135=2\x01"
 _NUDGE_S = 0.2
+_BUSY_LOGOUT_S = 8
+"""The time for an orderly Logout, in place of two seconds, which a busy machine may exceed."""
 
 
 class Moment(Enum):
@@ -55,6 +62,8 @@ class Engine:
         self.name = name
         self.purpose = "drop_copy" if name in COPIES else "order_entry"
         self.proxy = proxy
+        self.link: NarrowLink | None = None
+        """If there is one, it is between the proxy and the gateway."""
         self.is_running = self.is_logged_on = False
         self.reports: dict[str, dict[str, str]] = {}
         """The first copy of each report, by ExecID."""
@@ -62,6 +71,7 @@ class Engine:
         """The highest CumQty(14) received, which numbers the fills."""
         self.flagged = 0
         """The number of reports with PossDupFlag(43) or PossResend(97)."""
+        self.repeats = 0
         self.unflagged_repeats: list[str] = []
         self.session_messages: list[str] = []
         """The direction and MsgType of each, such as `sent 5`."""
@@ -79,11 +89,17 @@ class Engine:
                 is_flagged = "Y" in (tags.get("43"), tags.get("97"))
                 self.flagged += is_flagged
                 self.cum_qty = max(self.cum_qty, int(tags["14"]))
+                self.repeats += tags["17"] in self.reports
                 if self.reports.setdefault(tags["17"], tags) is not tags and not is_flagged:
                     self.unflagged_repeats.append(message)
             else:
                 print(self.name, event, message)  # pytest shows these after a failure
                 self.session_messages.append(f"{event} {tags['35']}")
+
+    def route_to(self, port: int) -> None:
+        if self.link is not None:
+            self.link.target_port, port = port, self.link.port
+        self.proxy.move_to(port)
 
     def send(self, command: Command) -> None:
         assert self._process.stdin is not None
@@ -129,7 +145,7 @@ class Trial:
 
     def _route_members(self) -> None:
         for engine in self.order_entry, self.drop_copy:
-            engine.proxy.move_to(self._gateways[0].ports[engine.purpose].acceptor.port)
+            engine.route_to(self._gateways[0].ports[engine.purpose].acceptor.port)
 
     def _session(self, engine: Engine) -> SessionContext:
         return self._gateways[0].ports[engine.purpose].registry.sessions[engine.name]
@@ -249,6 +265,26 @@ class Trial:
         await self._check_engine(self.drop_copy)
         assert (self._witness.flagged, self._witness.unflagged_repeats) == (0, [])
 
+    async def check_orderly_end(self, engine: Engine, end: "Interruption", fills: int) -> None:
+        """End a connection in order while reports and a Reject are on their way, and check that none comes twice."""
+        await self.check()
+        repeats, earlier = engine.repeats, len(engine.session_messages)
+        with (
+            patch("ordinal.gateway.fix.session.handshake.LOGOUT_TIMEOUT_S", _BUSY_LOGOUT_S),
+            patch("ordinal.gateway.sessions.owned_session.LOGOUT_TIMEOUT_S", _BUSY_LOGOUT_S),
+            patch("ordinal.gateway.sessions.ports.port._LOGOUT_S", _BUSY_LOGOUT_S),
+        ):
+            session = self._session(engine)
+            connection = session.connection
+            await self.trade(fills)
+            engine.send(Command.INVALID_ORDER)
+            await end(self, engine)
+            await until(lambda: session.connection is not connection or connection is None, POLL_S)
+        await self.check()
+        # An engine that has given up waiting for the Logout has not answered the request before it.
+        if "received 5" in engine.session_messages[earlier:]:
+            assert engine.repeats == repeats, f"{engine.name} has {engine.repeats - repeats} repeats"
+
     async def _check_engine(self, engine: Engine) -> None:
         """Wait until the engine has every report, including a new one, which shows that it is connected."""
         engine.send(Command.SPEED_UP)
@@ -262,36 +298,62 @@ class Trial:
         assert not {"sent 3", "sent j"} & set(engine.session_messages), f"{engine.name} has rejected a message"
 
 
+Interruption = Callable[[Trial, Engine], Awaitable[None]]
+ORDERLY_ENDS = Trial.stop_client, Trial.reset_session, Trial.disable_session, Trial.stop_gateway
 INTERRUPTIONS = (
     Trial.stop_client, Trial.kill_client, Trial.cut_connection, Trial.slow_handler, Trial.send_invalid_order,
     Trial.disable_session, Trial.reset_session, Trial.stop_gateway, Trial.kill_gateway, Trial.fail_over,
 )  # fmt: skip
 
 
-async def _open_engine(scratch: Path, name: str, version: Version, extra_settings: str) -> Engine:
-    proxy, path = Proxy("127.0.0.1", 0), scratch / f"{name}.cfg"
-    overrides = {"SocketConnectPort": await proxy.open(), "SenderCompID": name, "FileStorePath": scratch / name}
-    proxy.start_forwarding()
-    dictionaries = SPECS
+def _write_quickfix_settings(scratch: Path, name: str, port: int, version: Version, extra_settings: str) -> Path:
+    path, dictionaries = scratch / f"{name}.cfg", SPECS
+    overrides = {"SocketConnectPort": port, "SenderCompID": name, "FileStorePath": scratch / name}
     if version is Version.FIX_5_0_SP2:  # QuickFIX takes seconds to load the standard one, at every start
         own_dictionaries(version, Dialect.STRICT, scratch)
         dictionaries = scratch / (Port.DROP_COPY if name in COPIES else Port.ORDER_ENTRY)
     path.write_text(settings(version, None, dictionaries, overrides) + extra_settings)
+    return path
+
+
+async def _open_engine(scratch: Path, name: str, version: Version, extra_settings: str, is_jspurefix: bool) -> Engine:
+    proxy = Proxy("127.0.0.1", 0)
+    port = await proxy.open()
+    proxy.start_forwarding()
+    if is_jspurefix:
+        path = scratch / f"{name}.json"
+        path.write_text(read_settings(port, name))
+    else:
+        path = _write_quickfix_settings(scratch, name, port, version, extra_settings)
     command, pipe = (sys.executable, "-m", "tests.processes.quickfix_member", path), asyncio.subprocess.PIPE
-    return Engine(name, await asyncio.create_subprocess_exec(*command, stdin=pipe, stdout=pipe, cwd=_ROOT), proxy)
+    environment = os.environ | NODE_ENVIRONMENT
+    process = await asyncio.create_subprocess_exec(*command, stdin=pipe, stdout=pipe, cwd=_ROOT, env=environment)
+    return Engine(name, process, proxy)
 
 
 @asynccontextmanager
 async def open_trial(
-    scratch: Path, version: Version = Version.FIX_4_4, extra_settings: str = ""
+    scratch: Path,
+    version: Version = Version.FIX_4_4,
+    extra_settings: str = "",
+    uses_jspurefix: bool = False,
+    bits_per_s: int | None = None,
 ) -> AsyncIterator[Trial]:
-    """Run a venue whose engines are logged on with the guide's settings, followed by the lines `extra_settings`."""
-    async with venue() as running, AsyncExitStack() as stack:
+    """Run a venue whose engines are logged on with the guide's settings, followed by the lines `extra_settings`.
+
+    The last two arguments apply to the two engines that are interrupted. `bits_per_s` puts them behind a narrow link.
+    """
+    if uses_jspurefix:
+        require_jspurefix()
+    async with venue(ack_delay_ms=DEFAULT_GATEWAY_LIMITS.ack_delay_ms) as running, AsyncExitStack() as stack:
         await running.configure("ALL-DC", scope_participants=("ACME",))
         engines = []
         for name in "ACME-1", "ACME-DC", "ALL-DC":
-            engines.append(await _open_engine(scratch, name, version, extra_settings))
+            is_member = name != "ALL-DC"
+            engines.append(await _open_engine(scratch, name, version, extra_settings, uses_jspurefix and is_member))
             stack.push_async_callback(engines[-1].close)
+            if bits_per_s and is_member:
+                engines[-1].link = await stack.enter_async_context(narrow_link(0, bits_per_s))
         gateways = [await running.open_other_gateway(name) for name in OTHER_GATEWAYS]
         trial = Trial(running, gateways, await running.logged_on("BOLT-1", heart_bt_int=300), engines)
         for engine in engines:

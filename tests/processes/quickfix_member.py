@@ -2,6 +2,7 @@
 
 Run as `python -m tests.processes.quickfix_member SETTINGS`. It reads one `Command` per byte from standard input, and
 prints one line per event. Each run of the engine is a forked process, so that a restart costs no imports.
+With settings in a `.json` file, each run is jspurefix/interrupted.js instead.
 
     received MESSAGE     The application has processed a message. `|` stands for SOH.
     sent MESSAGE         The engine is about to send a session-level message.
@@ -14,6 +15,7 @@ import signal
 import sys
 import time
 from enum import Enum
+from pathlib import Path
 
 import quickfix
 
@@ -132,8 +134,11 @@ def main() -> None:
     while command := _read_command():
         if command in (Command.START, Command.START_WITH_CHUNKS):
             if os.fork() == 0:
+                if sys.argv[1].endswith(".json"):
+                    os.execlp("node", "node", Path(__file__).with_name("jspurefix") / "interrupted.js", sys.argv[1])
                 _run_engine(sys.argv[1], command == Command.START_WITH_CHUNKS)
             os.wait()
+            os.set_blocking(sys.stdin.fileno(), True)  # Node.js changes that
             _print("ended")
 
 

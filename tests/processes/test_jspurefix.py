@@ -4,7 +4,6 @@ import asyncio
 import json
 import os
 import random
-import shutil
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from datetime import UTC, datetime
@@ -19,10 +18,9 @@ from ordinal.testing.messages import ReceivedMessage
 from tests.kit.configs import write_demo
 from tests.kit.running_venue import running_venue
 from tests.kit.waiting import DEADLINE_S
-from tests.tidy.sources import ROOT
+from tests.processes.stock_jspurefix import NODE_ENVIRONMENT, read_settings, require_jspurefix
 
 Json = dict[str, Any]
-INSTALLED = ROOT / "build" / "jspurefix"
 
 
 class NodeMember:
@@ -51,15 +49,13 @@ class NodeMember:
 
 
 @asynccontextmanager
-async def log_on(directory: Path, port: int, session: str) -> AsyncIterator[NodeMember]:
-    page = (ROOT / "docs" / "testing" / "engines.md").read_text()
-    text = page.partition("## jspurefix")[2].partition("```json")[2].partition("```")[0]
+async def log_on(directory: Path, port: int, session: str, **changes: object) -> AsyncIterator[NodeMember]:
     settings = directory / f"{session}.json"
-    settings.write_text(text.replace("9001", str(port)).replace("ACME-2", session))
+    settings.write_text(json.dumps(json.loads(read_settings(port, session)) | changes))
     process = await asyncio.create_subprocess_exec(
         "node", Path(__file__).with_name("jspurefix") / "member.js", settings,
         stdin=asyncio.subprocess.PIPE, stdout=asyncio.subprocess.PIPE, limit=2**20, cwd=directory,
-        env=os.environ | {"NODE_PATH": str(INSTALLED / "node_modules")},
+        env=os.environ | NODE_ENVIRONMENT,
     )  # fmt: skip
     try:
         member = NodeMember(process)
@@ -108,18 +104,13 @@ async def rebuild_book(subscriber: NodeMember, snapshot: Json, last_price: float
     return {"bids": bids[::-1], "asks": asks}, traded
 
 
-def require_jspurefix() -> None:
-    if shutil.which("node") is None or not (INSTALLED / ".installed").exists():
-        report = pytest.fail if os.environ.get("CI") == "true" else pytest.skip
-        report("jspurefix is not installed (install npm; `make test-long` then installs it)")
-
-
 @pytest.mark.long
 async def test_jspurefix_keeps_its_store_across_resets_and_sandboxes(tmp_path: Path) -> None:
     require_jspurefix()
 
     async def trade(venue: TemporaryVenue) -> None:
-        async with log_on(tmp_path, venue.order_entry_port, "OMS") as trader:
+        store = {"type": "file", "directory": "store"}
+        async with log_on(tmp_path, venue.order_entry_port, "OMS", store=store, ResetSeqNumFlag=False) as trader:
             await trader.request("D", "SAME", "1", 10, OrdType="2", Price=2.5)
 
     def list_replies(venue: TemporaryVenue) -> list[str]:
@@ -130,7 +121,7 @@ async def test_jspurefix_keeps_its_store_across_resets_and_sandboxes(tmp_path: P
         await trade(venue)
         venue.reset()
         await trade(venue)
-        assert (list_replies(venue), venue.list_received("2")) == (["4"], [])
+        assert (list_replies(venue), venue.list_received("2")) == (["5"], [])
         venue.set_sequence_numbers("OMS", next_out=500)
         await trade(venue)
     with TemporaryVenue() as venue:

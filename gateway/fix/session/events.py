@@ -50,10 +50,15 @@ class LoggedOut(NamedTuple):
 
 
 class ResendRequested(NamedTuple):
-    """The peer requested a resend. Serve the ranges from `next_resend` until it returns None."""
+    """The peer requested a resend. Serve the ranges from `next_resend` until it returns None.
+
+    If it `has_crossed_reject`, the peer reads a Reject(3) during its gap, and may count it in place of a message. The
+    driver must then also send the unacknowledged messages again, with PossResend(97)=Y (decision 28).
+    """
 
     begin: int
     end: int
+    has_crossed_reject: bool = False
 
 
 class ResendRange(NamedTuple):

@@ -272,6 +272,7 @@ class Handshake:
         state.transition(SessionTrigger.LOGON_SENT)
         if state.has_unacked_messages:
             state.schedule_ack_request(now)
+            state.schedule_prompt(now)
         state.events.append(LoggedOn(state.sequence_index, reset, state.heart_bt_int, acked_seq_num))
         if peer_expects > 0 and not reset:  # each side's tag 789 acts as its ResendRequest
             if peer_expects < reply_seq_num:
@@ -342,11 +343,13 @@ class Handshake:
             state.is_established and not state.gap.highest and self._writer.send_logout(b"", now, reason, acknowledge)
         )
 
-    def logout(self, reason: Reason | None, acknowledge: bool, now: Instant) -> None:
+    def logout(self, reason: Reason | None, acknowledge: bool, timeout_s: int, now: Instant) -> None:
         """Send a Logout and wait for the reply, or close at once if the peer could not process a Logout."""
         state = self._state
+        if not state.gap.highest:
+            self._request_last_ack(now)
         if self.begin_logout(reason, now, acknowledge):
-            self._wait(SessionTrigger.LOGOUT_SENT, LOGOUT_TIMEOUT_S, now)
+            self._wait(SessionTrigger.LOGOUT_SENT, timeout_s, now)
         elif state.is_established:
             state.close_silently(reason or SessionRejectReason.LOGOUT_DURING_RESEND.format())
         elif state.phase in (SessionPhase.CONNECTED, SessionPhase.LOGON_SENT, SessionPhase.LOGON_RECEIVED):
@@ -363,17 +366,34 @@ class Handshake:
         """Handle the peer's Logout. The side that initiated the exchange closes the connection."""
         state = self._state
         state.events.append(LoggedOut(fields.get(Tag.TEXT, b"")))
+        state.outbound_gap.has_peer_logged_out = True
+        # A peer that leaves over a sequence fault has not accepted our messages. Only Text(58) reveals that, for
+        # which the standard suggests "MsgSeqNum too low, expecting X but received Y".
+        is_in_order = b"MsgSeqNum" not in fields.get(Tag.TEXT, b"")
+        if is_in_order:
+            self._request_last_ack(now)
         if state.phase is SessionPhase.LOGON_SENT:
             state.close("logon rejected", SessionTrigger.LOGOUT_RECEIVED)
         elif state.phase is SessionPhase.LOGOUT_SENT:
             state.close("Logouts exchanged", SessionTrigger.LOGOUT_RECEIVED)
         elif self._writer.send_logout(b"", now):
-            # A peer that leaves over a sequence fault has not accepted our messages. Only Text(58) reveals that, for
-            # which the standard suggests "MsgSeqNum too low, expecting X but received Y".
-            state.has_peer_left_in_order = b"MsgSeqNum" not in fields.get(Tag.TEXT, b"")
+            state.has_peer_left_in_order = is_in_order
             self._wait(SessionTrigger.LOGOUT_ANSWERED, LOGOUT_TIMEOUT_S, now)
         else:
             state.close_silently(SessionRejectReason.LOGOUT_DURING_RESEND.format())
+
+    def _request_last_ack(self, now: Instant) -> None:
+        """Ask for an acknowledgement directly before our Logout, which does not wait for the answer (decision 261)."""
+        state = self._state
+        is_recovering = state.outbound_gap.position is PeerPosition.BEHIND
+        if state.is_established and state.has_unacked_reports and not is_recovering:
+            self._writer.request_ack(now)
+
+    def extend_logout(self, now: Instant) -> None:
+        """Give the peer its whole time to answer a Logout from now on, if it has yet to acknowledge reports."""
+        state = self._state
+        if state.phase in (SessionPhase.LOGOUT_SENT, SessionPhase.LOGOUT_EXCHANGED) and state.acks.awaits_answer:
+            state.handshake_deadline = max(state.handshake_deadline, now.monotonic + LOGOUT_TIMEOUT_S * SECOND_NS)
 
     # Both roles.
 

@@ -1,5 +1,6 @@
 """Queues out-of-sequence messages and tracks our ResendRequest (FIX 4.4 vol. 2, message recovery)."""
 
+from collections import deque
 from typing import NamedTuple
 
 from ordinal.gateway.fix.codec.fields import Fields, FieldViolation
@@ -10,6 +11,7 @@ _TRANSMISSION_TAGS = frozenset(
     (Tag.BODY_LENGTH, Tag.CHECK_SUM, Tag.POSS_DUP_FLAG, Tag.SENDING_TIME, Tag.POSS_RESEND, Tag.ORIG_SENDING_TIME)
 )
 """Tags that may differ between two transmissions of the same message."""
+_RECENT_REQUESTS = 16
 
 
 class InboundMessage(NamedTuple):
@@ -49,6 +51,7 @@ class InboundGap:
         "highest",
         "is_request_deferred",
         "progress_at",
+        "recent_requests",
         "request_seq_num",
         "requested_until",
     )
@@ -66,6 +69,8 @@ class InboundGap:
         """The last missing MsgSeqNum of the outstanding ResendRequest; 0 if none is outstanding."""
         self.request_seq_num = 0
         """MsgSeqNum(34) of that request; 0 if it was not sent, or the peer may have skipped it."""
+        self.recent_requests: deque[int] = deque(maxlen=_RECENT_REQUESTS)
+        """MsgSeqNum(34) of the latest ResendRequests that were sent."""
         self.highest = 0
         """The highest MsgSeqNum received out of sequence; 0 if there is no gap."""
         self.is_request_deferred = False

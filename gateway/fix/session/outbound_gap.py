@@ -6,7 +6,8 @@ waiting for a report, they never ask for that report again (decision 28).
 
 from enum import Enum, auto
 
-from ordinal.gateway.fix.session.sent_messages import AckTracker, Resends
+from ordinal.gateway.fix.session.acknowledgements import AckTracker
+from ordinal.gateway.fix.session.sent_messages import Resends
 
 
 class PeerPosition(Enum):
@@ -28,11 +29,16 @@ class OutboundGap:
     """
 
     def __init__(self, acks: AckTracker, resends: Resends, first_seq_num: int, last_application: int) -> None:
-        self.has_peer_spoken = False
-        """Whether a message has followed the peer's Logon. An engine that finds a gap begins with its ResendRequest."""
+        self.has_peer_logged_out = False
+        """Whether the peer has sent a Logout. If it had found a gap at its Logon, it would have asked before that.
+
+        No other message shows this, because another thread of its program can send an order before the ResendRequest.
+        """
         self.has_unserved_request = False
-        """Whether a ResendRequest was rejected for its header, which ends the connection."""
-        self.is_logout_sent = False
+        """Whether a ResendRequest came after the Logouts, or was rejected for its header. Both end the connection."""
+        self.may_be_miscounted = False
+        """Whether a Logout or a Reject has been written. Until then, delivery cannot be in doubt."""
+        self._is_logout_written = False
         self._acks = acks
         self._resends = resends
         self._first_seq_num = first_seq_num
@@ -61,7 +67,7 @@ class OutboundGap:
             # Most engines queue the messages that arrive during a gap, but some discard them and ask again.
             may_ask = max(acked, self._requested_until) < self._last_before_request
         else:
-            may_ask = not self.has_peer_spoken and acked < self._last_before_logon
+            may_ask = not self.has_peer_logged_out and acked < self._last_before_logon
         return PeerPosition.UNKNOWN if may_ask else PeerPosition.IN_SEQUENCE
 
     @property
@@ -70,7 +76,7 @@ class OutboundGap:
         if self._acks.acked_seq_num < self._last_before_reject:
             return True
         is_in_sequence = self.position is PeerPosition.IN_SEQUENCE and not self._has_request_crossed_logout
-        return self.is_logout_sent and not is_in_sequence
+        return self._is_logout_written and not is_in_sequence
 
     def on_reset_requested(self) -> None:
         """Note that the peer has restarted its count, so that it waits for no earlier message."""
@@ -80,10 +86,20 @@ class OutboundGap:
         """Note a request for the messages up to MsgSeqNum `end`."""
         self._requested_until = max(self._requested_until, end)
         self._last_before_request = last_application
-        self._has_request_crossed_logout = self.is_logout_sent
+        self._has_request_crossed_logout = self._is_logout_written
+
+    def has_crossed_reject(self, begin: int) -> bool:
+        """Return whether a new request from MsgSeqNum `begin` shows that a Reject was written into the peer's gap."""
+        is_gap_at_logon = not self._requested_until and self._acks.acked_seq_num < self._last_before_logon
+        return is_gap_at_logon and begin <= self._last_before_logon and self._last_before_reject > 0
+
+    def on_logout_written(self) -> None:
+        """Note a Logout."""
+        self.may_be_miscounted = self._is_logout_written = True
 
     def on_reject_written(self, msg_seq_num: int, last_application: int) -> None:
         """Note a Reject. When QuickFIX disconnects, it discards its unprocessed input, but counts the Rejects in it."""
+        self.may_be_miscounted = True
         self._last_before_reject = max(self._last_before_reject, min(last_application, msg_seq_num - 1))
 
     def withhold(self, msg_seq_num: int) -> None:

@@ -111,7 +111,6 @@ class MessageReceiver:
                 break
             # Any complete frame, in sequence or not, shows that the peer is alive (FIX 4.4 vol. 2, Heartbeat).
             state.last_received = now.monotonic
-            state.outbound_gap.has_peer_spoken |= state.is_receiving
             if isinstance(body, bytes):
                 self._on_frame(framing, body, now)
             else:
@@ -185,6 +184,8 @@ class MessageReceiver:
         if state.phase is SessionPhase.LOGON_SENT:
             self._handshake.on_logon_reply(message, now)
             self.process_gap(now)
+        elif state.phase is SessionPhase.LOGOUT_EXCHANGED:
+            self._on_message_after_logout(msg_seq_num, message, now)
         elif not state.is_receiving:
             state.report(message)
         elif msg_seq_num < 0:
@@ -202,6 +203,21 @@ class MessageReceiver:
             self.process_gap(now)
             if state.next_in > expected and not state.gap.highest:
                 self._garbled_before = self.garbled  # any garbled message has been recovered
+
+    def _on_message_after_logout(self, msg_seq_num: int, message: InboundMessage, now: Instant) -> None:
+        """Process only Heartbeats, which may answer the TestRequest before our Logout. The next Logon gets the rest."""
+        state, fields = self._state, message.fields
+        is_valid = not self._validator.validate_origin(fields, now) and not self._validator.validate(message)
+        is_heartbeat = is_valid and fields[Tag.MSG_TYPE] == HEARTBEAT
+        if is_heartbeat and msg_seq_num == state.next_in:
+            state.consume(message)
+        else:
+            state.report(message)
+        if is_heartbeat:
+            self._read_acknowledgement(HEARTBEAT, fields, now)
+        elif fields.get(Tag.MSG_TYPE) == RESEND_REQUEST:
+            state.acks.discard_requests()
+            state.outbound_gap.has_unserved_request = True
 
     def _sequence(self, msg_seq_num: int, message: InboundMessage, now: Instant) -> None:
         """Act on a message's MsgSeqNum. The two kinds of reset are exempt from the comparison."""
@@ -311,6 +327,7 @@ class MessageReceiver:
         gap.is_request_deferred = False
         state.resends.on_resend_request_sent(state.next_out)
         gap.request_seq_num = state.next_out
+        gap.recent_requests.append(state.next_out)
         gap.progress_at = now.monotonic
         end = gap.requested_until if self._settings.resend_request_messages else 0
         self._writer.send(RESEND_REQUEST, encode_fields((Tag.BEGIN_SEQ_NO, state.next_in), (Tag.END_SEQ_NO, end)), now)
@@ -335,13 +352,11 @@ class MessageReceiver:
         if violation := self._validator.validate(message):
             self._reject(msg_seq_num, violation, now)
             return
-        # The fast path ignores tag 369; the next Heartbeat supplies the acknowledgement.
-        state.acknowledge(parse_seq_num(fields, Tag.LAST_MSG_SEQ_NUM_PROCESSED))
+        self._read_acknowledgement(msg_type, fields, now)
         if msg_type not in ADMIN_MSG_TYPES:
             self._deliver(msg_seq_num, fields)
         elif msg_type == HEARTBEAT:
             test_req_id = fields.get(Tag.TEST_REQ_ID, b"")
-            state.acks.on_heartbeat(test_req_id, state.last_application)
             self._clock.on_heartbeat(test_req_id, parse_timestamp(fields[Tag.SENDING_TIME]))
             self.measure_delay(fields[Tag.SENDING_TIME], now)  # so that a step is corrected before the next order
         elif msg_type == TEST_REQUEST:
@@ -359,6 +374,21 @@ class MessageReceiver:
             state.events.append(RejectReceived(msg_seq_num, fields))
         elif msg_type == LOGON:
             self._reject(msg_seq_num, FieldViolation(SessionRejectReason.LOGON_IN_SESSION, b"", "", fields), now)
+
+    def _read_acknowledgement(self, msg_type: bytes, fields: Fields, now: Instant) -> None:
+        """Record what a valid message proves that the peer has processed.
+
+        LastMsgSeqNumProcessed(369) counts only in a Heartbeat or Logout that the peer sends of its own accord. In any
+        reply, such as a gap fill, engines give the MsgSeqNum that they reply to, even if they lack earlier messages.
+        """
+        state = self._state
+        if fields.get(Tag.POSS_DUP_FLAG) == b"Y" or state.resends.active:
+            return
+        if msg_type == HEARTBEAT and Tag.TEST_REQ_ID in fields:
+            state.acks.on_answer(fields[Tag.TEST_REQ_ID], state.last_application)
+            state.schedule_prompt(now)
+        elif msg_type in (HEARTBEAT, LOGOUT) and state.is_established:
+            state.acknowledge(parse_seq_num(fields, Tag.LAST_MSG_SEQ_NUM_PROCESSED))
 
     def measure_delay(self, sending_time: bytes, now: Instant) -> int:
         """Return the nanoseconds for which a message with a valid SendingTime(52) has waited. See PeerClock."""

@@ -1,4 +1,4 @@
-"""What a session has sent: the use of each MsgSeqNum, and which ones the peer has acknowledged or requested again.
+"""What a session has sent: the use of each MsgSeqNum, and which ones the peer has requested again.
 
 The driver stores each SentEntry, so that it can serve resends (architecture, sessions).
 """
@@ -9,10 +9,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from ordinal.runtime.times import DeadlineNs, UtcNs
-
-_MAX_OPEN_REQUESTS = 128
-"""Maximum unanswered TestRequests that are remembered. A slow peer's reply still counts after newer requests."""
+from ordinal.runtime.times import UtcNs
 
 
 class ReportsSent(msgspec.Struct, frozen=True, gc=False):
@@ -54,71 +51,6 @@ class SeqNumsReset(NamedTuple):
 
 
 SentEntry = ReportsSent | StoredMessageSent | AdministrativeSent | SeqNumsReset
-
-
-class AckTracker:
-    """Tracks which outbound messages the peer has acknowledged.
-
-    A reply to our TestRequest acknowledges all earlier messages, unless the peer requested a resend in between. The
-    peer's first ResendRequest acknowledges all messages before its range. LastMsgSeqNumProcessed(369), and
-    NextExpectedMsgSeqNum(789) in a Logon, are explicit acknowledgements. Neither a socket write nor a Logout is an
-    acknowledgement: the peer may never have read the messages.
-
-    `acked_seq_num` is the last acknowledged MsgSeqNum. `request_at` is when to request an acknowledgement, in monotonic
-    nanoseconds, or 0 for never. TestReqIDs keep counting across sequence resets, so that a late reply cannot
-    acknowledge messages sent after a reset.
-    """
-
-    __slots__ = ("_request_count", "_requests", "_resend_requested", "acked_seq_num", "request_at")
-
-    def __init__(self, acked_seq_num: int = 0) -> None:
-        self._request_count = 0
-        self.clear()
-        self.acked_seq_num = acked_seq_num
-
-    def clear(self) -> None:
-        """Clear the state after a sequence reset."""
-        self.acked_seq_num = 0
-        self.on_connected()
-
-    def on_connected(self) -> None:
-        """Discard the previous connection's outstanding TestRequests."""
-        self.request_at: DeadlineNs = 0
-        self._requests: dict[bytes, int] = {}
-        """The MsgSeqNum of each unanswered TestRequest, by TestReqID, oldest first."""
-        self._resend_requested = False
-
-    def start_request(self, msg_seq_num: int) -> bytes:
-        """Register a TestRequest with this MsgSeqNum and return its TestReqID(112)."""
-        self._request_count += 1
-        if len(self._requests) == _MAX_OPEN_REQUESTS:
-            del self._requests[next(iter(self._requests))]
-        test_req_id = b"TEST-%d" % self._request_count
-        self._requests[test_req_id] = msg_seq_num
-        self.request_at = 0
-        return test_req_id
-
-    def on_heartbeat(self, test_req_id: bytes, last_application: int) -> None:
-        """Handle a Heartbeat. `test_req_id` is empty if it had no TestReqID."""
-        if msg_seq_num := self._requests.pop(test_req_id, 0):
-            self.acknowledge(msg_seq_num)
-            self._resend_requested = False
-            if self.acked_seq_num >= last_application:
-                self.request_at = 0
-
-    def acknowledge(self, msg_seq_num: int) -> None:
-        """Acknowledge all messages up to and including `msg_seq_num`."""
-        self.acked_seq_num = max(self.acked_seq_num, msg_seq_num)
-
-    def on_resend_request(self, msg_seq_num: int) -> None:
-        """Handle a request to resend from `msg_seq_num`.
-
-        Only the first request is an acknowledgement, because the peer may request each gap separately.
-        """
-        if not self._resend_requested:
-            self.acknowledge(msg_seq_num - 1)
-        self._resend_requested = True
-        self._requests.clear()
 
 
 class GapFill(NamedTuple):

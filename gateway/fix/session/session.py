@@ -26,7 +26,7 @@ from ordinal.gateway.fix.codec.messages import Message
 from ordinal.gateway.fix.dictionary.tags import HEARTBEAT, TEST_REQUEST, Tag
 from ordinal.gateway.fix.reject_reasons import Reason, SessionRejectReason
 from ordinal.gateway.fix.session.events import Event, LogonReceived, MessageRejected, ResendRange
-from ordinal.gateway.fix.session.handshake import Handshake, UnidentifiedConnection
+from ordinal.gateway.fix.session.handshake import LOGOUT_TIMEOUT_S, Handshake, UnidentifiedConnection
 from ordinal.gateway.fix.session.inbound_gap import InboundMessage
 from ordinal.gateway.fix.session.peer_clock import PeerClock
 from ordinal.gateway.fix.session.receiver import MessageReceiver
@@ -72,6 +72,8 @@ class HeartbeatTimer:
             deadline = silent_at if silent_at < heartbeat_at else heartbeat_at
         if 0 < state.acks.request_at < deadline:
             deadline = state.acks.request_at
+        if 0 < state.acks.prompt_at < deadline:
+            deadline = state.acks.prompt_at
         return self._probe_deadline if 0 < self._probe_deadline < deadline else deadline
 
     def _find_reply_deadline(self) -> DeadlineNs:
@@ -95,10 +97,17 @@ class HeartbeatTimer:
     def send_due(self, now: Instant) -> None:
         """Send a TestRequest or a Heartbeat if one is due."""
         state = self._state
+        if not state.has_unacked_messages:
+            state.acks.request_at = 0
         awaits_reply = self._test_request_at > state.last_received
         is_silent = now.monotonic - state.last_received >= state.heart_bt_int * _GRACE_NS
         if (is_silent and not awaits_reply) or 0 < state.acks.request_at <= now.monotonic:
             self._send_test_request(now)
+        elif 0 < state.acks.prompt_at <= now.monotonic:
+            # This request does not test whether the peer is alive, so ignoring it has no effect on the timers.
+            state.acks.cancel_prompt()
+            if state.has_unacked_reports:
+                self._writer.request_ack(now)
         elif now.monotonic - state.last_sent >= state.heart_bt_int * SECOND_NS and not awaits_reply:
             self._writer.send(HEARTBEAT, b"", now)
 
@@ -110,13 +119,13 @@ class HeartbeatTimer:
             self._send_test_request(now)
 
     def _send_test_request(self, now: Instant) -> None:
-        """Send a TestRequest. The reply also acknowledges any unacknowledged messages."""
+        """Send a TestRequest. Except during a resend, the reply also acknowledges any unacknowledged messages."""
         if self._test_request_at <= self._state.last_received:
             self._test_request_at = now.monotonic
-        test_req_id = self._state.acks.start_request(self._state.next_out)
-        body = encode_fields((Tag.TEST_REQ_ID, test_req_id if self._state.has_unacked_messages else b"TEST"))
-        self._writer.send(TEST_REQUEST, body, now)
-        self._state.repeat_ack_request(now)
+        if self._state.has_unacked_messages and not self._state.resends.active:
+            self._writer.request_ack(now)
+        else:
+            self._writer.send(TEST_REQUEST, encode_fields((Tag.TEST_REQ_ID, b"TEST")), now)
 
 
 class Session:
@@ -303,13 +312,23 @@ class Session:
         self._heartbeats.on_connected(now)
         self._clock.on_connected(now)
 
-    def logout(self, reason: Reason | None, now: Instant, acknowledge: bool = False) -> None:
-        """Send a Logout. `close_expected` is set when the reply arrives or times out.
+    def logout(
+        self, reason: Reason | None, now: Instant, acknowledge: bool = False, timeout_s: int = LOGOUT_TIMEOUT_S
+    ) -> None:
+        """Send a Logout. `close_expected` is set when the reply arrives, or after `timeout_s`.
 
         With `acknowledge`, the Logout carries LastMsgSeqNumProcessed(369). Before the session is established, and
         during a resend, the connection closes immediately without a Logout.
         """
-        self._handshake.logout(reason, acknowledge, now)
+        self._handshake.logout(reason, acknowledge, timeout_s, now)
+
+    def extend_logout(self, now: Instant) -> None:
+        """Wait longer for the end of a Logout exchange, because the peer is still taking the output before it."""
+        self._handshake.extend_logout(now)
+
+    def close(self, reason: Reason) -> None:
+        """Have the driver close the connection without a Logout."""
+        self._state.close_silently(reason)
 
     def disconnected(self) -> None:
         """Clear the connection state after either side has closed the socket. Sequence numbers are kept."""
@@ -432,9 +451,9 @@ class Session:
         """Send a TestRequest if the peer is idle. Call this when another connection tries to log on to the session."""
         self._heartbeats.probe(now)
 
-    def request_ack_at(self, deadline: DeadlineNs) -> None:
-        """Set the time of the next TestRequest that asks for an acknowledgement."""
-        self._state.acks.request_at = deadline
+    def on_output_taken(self, now: Instant) -> None:
+        """Note that the peer has read output that had to wait. It is alive, and a TestRequest may still be waiting."""
+        self._state.last_received = now.monotonic
 
     def on_input_held(self, alive_at: MonotonicNs, now: Instant) -> None:
         """Note that the driver holds back input, and when it last had a sign that the peer is alive.

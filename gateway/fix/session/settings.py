@@ -38,6 +38,9 @@ class Limits:
     probe_after_s: int = 5
     """Idle time after which a connection gets a TestRequest if another connection tries to log on to its session."""
 
+    ack_delay_ms: int = 1_000
+    """Time from a report to the TestRequest that asks for its acknowledgement. With 0, see `ack_interval_s`."""
+
     sending_time_skew_s: int = 120
     """Maximum offset of SendingTime(52) from the local clock. More causes Reject 373=10 and a Logout."""
 
@@ -115,6 +118,11 @@ class SessionSettings:
     """Whether the peer may send a SequenceReset in reset mode."""
     allow_late_messages: bool = False
     """Whether a message other than a Logon may be older than `sending_time_skew_s`, as one in a backlog can be."""
+    repeats_unacked: bool = False
+    """Whether the driver repeats unacknowledged reports after a sequence reset.
+
+    The peer is then asked to acknowledge them after `ack_delay_ms`, and before an orderly Logout.
+    """
     ack_interval_s: int = 0
     """The longest wait before a TestRequest asks the peer to acknowledge a message, and before it is repeated.
 

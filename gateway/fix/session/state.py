@@ -16,12 +16,13 @@ from typing import Final, NamedTuple, Protocol
 from ordinal.gateway.fix.codec.fields import parse_seq_num
 from ordinal.gateway.fix.dictionary.tags import Tag
 from ordinal.gateway.fix.reject_reasons import Reason
+from ordinal.gateway.fix.session.acknowledgements import AckTracker
 from ordinal.gateway.fix.session.events import Event, MessageQueued, MessageReceived, ResendRequested
 from ordinal.gateway.fix.session.inbound_gap import InboundGap, InboundMessage
 from ordinal.gateway.fix.session.outbound_gap import OutboundGap
-from ordinal.gateway.fix.session.sent_messages import AckTracker, Resends, SentEntry, SeqNumsReset
+from ordinal.gateway.fix.session.sent_messages import Resends, SentEntry, SeqNumsReset
 from ordinal.gateway.fix.session.settings import SessionSettings
-from ordinal.runtime.times import SECOND_NS, DeadlineNs, Instant, MonotonicNs
+from ordinal.runtime.times import MILLISECOND_NS, SECOND_NS, DeadlineNs, Instant, MonotonicNs
 
 
 class SessionPhase(Enum):
@@ -155,6 +156,14 @@ class SessionProgress(Protocol):
     def sent(self) -> Sequence[SentEntry]:
         """The entries that `Session.drain_sent` has yet to return."""
 
+    @property
+    def acks(self) -> AckTracker:
+        """What the peer has acknowledged, and when it is asked next."""
+
+    @property
+    def outbound_gap(self) -> OutboundGap:
+        """The messages that the peer may lack."""
+
 
 class ProtocolState:
     """A session's sequence numbers and its phase in the state machine."""
@@ -163,9 +172,12 @@ class ProtocolState:
         self._settings = settings
         self.sequence_index, self.next_in, self.next_out = numbers.sequence_index, numbers.next_in, numbers.next_out
         self.last_application = numbers.last_application
+        self.last_report = numbers.last_application
+        """Like `last_application`, but without the transient messages, which are never sent again."""
         self.old_logons_from = numbers.old_logons_from
         """See SequenceState. It applies only while `is_reset_unconfirmed`."""
-        self.acks = AckTracker(numbers.acked_seq_num)
+        prompt_delay_ms = settings.limits.ack_delay_ms if settings.repeats_unacked else 0
+        self.acks = AckTracker(numbers.acked_seq_num, prompt_delay_ms * MILLISECOND_NS)
         self.resends = Resends()
         self.gap = self._create_gap()
         self.outbound_gap = self._create_outbound_gap()
@@ -188,6 +200,11 @@ class ProtocolState:
     def has_unacked_messages(self) -> bool:
         """Whether any application message sent since the last reset is unacknowledged."""
         return self.last_application > self.acks.acked_seq_num
+
+    @property
+    def has_unacked_reports(self) -> bool:
+        """Whether the driver would repeat any message after a sequence reset."""
+        return self._settings.repeats_unacked and self.last_report > self.acks.acked_seq_num
 
     @property
     def is_reset_unconfirmed(self) -> bool:
@@ -237,7 +254,7 @@ class ProtocolState:
         """Reset both sequence numbers to 1. Return the last MsgSeqNum that the peer acknowledged."""
         acked_seq_num = self.acks.acked_seq_num
         self.next_in = self.next_out = 1
-        self.last_application = self.old_logons_from = 0
+        self.last_application = self.last_report = self.old_logons_from = 0
         self.sequence_index += 1
         self.acks.clear()
         self.abandon_resends()
@@ -253,7 +270,7 @@ class ProtocolState:
         self.next_in, self.next_out = next_in, next_out
         if starts_sequence:
             self.sequence_index += 1
-            self.last_application = 0
+            self.last_application = self.last_report = 0
             self.acks.clear()
             self.acks.acknowledge(next_out - 1)
             self.abandon_resends()
@@ -283,10 +300,11 @@ class ProtocolState:
 
     def queue_resend(self, begin: int, end: int, open_ended: bool = False) -> None:
         """Ask the driver to resend an inclusive range."""
+        has_crossed_reject = self.outbound_gap.has_crossed_reject(begin)
         self.acks.on_resend_request(begin)
         self.resends.add(begin, end, open_ended)
         self.outbound_gap.on_resend_request(end, self.last_application)
-        self.events.append(ResendRequested(begin, end))
+        self.events.append(ResendRequested(begin, end, has_crossed_reject))
 
     def acknowledge(self, processed: int) -> None:
         """Record an acknowledgement up to `processed`. Values below 1 or above the last MsgSeqNum sent are ignored."""
@@ -297,6 +315,11 @@ class ProtocolState:
         """Schedule a TestRequest at most one heartbeat interval from now, to obtain an acknowledgement."""
         wait_s = min(self.heart_bt_int, self._settings.ack_interval_s or self.heart_bt_int)
         self.acks.request_at = now.monotonic + wait_s * SECOND_NS
+
+    def schedule_prompt(self, now: Instant) -> None:
+        """Schedule a prompt request for an acknowledgement, if the peer has reports to acknowledge and can do so."""
+        if self.has_unacked_reports and not self.resends.active:
+            self.acks.schedule_prompt(now.monotonic)
 
     def repeat_ack_request(self, now: Instant) -> None:
         """Schedule the next TestRequest if the settings ask for one, in case a gap fill replaces the peer's reply."""

@@ -39,6 +39,8 @@ class MessageWriter:
         self.chunks: list[bytes] = []
         self._settings = settings
         self._state = state
+        self._last_resent = -1
+        """The MsgSeqNum of the latest message that was resent."""
         self._frames = FrameEncoder(
             settings.dictionary.begin_string,
             settings.sender_comp_id,
@@ -67,6 +69,10 @@ class MessageWriter:
         state.sent.append(entry)
         state.next_out = first + len(messages)
         state.last_application = state.next_out - 1
+        if type(entry) is not AdministrativeSent:
+            state.last_report = state.last_application
+            if state.acks.may_prompt:
+                state.schedule_prompt(now)
         if state.is_established:
             if translate is not None:
                 messages = [translate(*message) for message in messages]
@@ -100,12 +106,18 @@ class MessageWriter:
                 state.outbound_gap.on_reject_written(state.next_out, state.last_application)
         state.next_out += 1
 
+    def request_ack(self, now: Instant) -> None:
+        """Send a TestRequest whose answer acknowledges all messages so far."""
+        test_req_id = self._state.acks.start_request(self._state.next_out, now.monotonic)
+        self.send(TEST_REQUEST, encode_fields((Tag.TEST_REQ_ID, test_req_id)), now)
+        self._state.repeat_ack_request(now)
+
     def send_logout(self, body: bytes, now: Instant, reason: Reason | None = None, acknowledge: bool = False) -> bool:
         """Send a Logout, unless the peer would count it in place of a message. Return whether it was sent."""
         gap = self._state.outbound_gap
         if gap.position is PeerPosition.BEHIND:
             return False
-        gap.is_logout_sent = True
+        gap.on_logout_written()
         self.send(LOGOUT, body, now, reason, acknowledge)
         return True
 
@@ -140,6 +152,7 @@ class MessageWriter:
         """Resend a message of the current range, and gap-fill the sequence numbers before it."""
         self._write_gap_fill(self._state.resends.advance_past(msg_seq_num), now)
         self.chunks.append(self._frames.encode_resend(msg_type, msg_seq_num, now.wall, body, sending_time))
+        self._last_resent = msg_seq_num
         self._state.last_sent = now.monotonic
         if msg_type == REJECT:
             self._state.outbound_gap.on_reject_written(msg_seq_num, self._state.last_application)
@@ -148,16 +161,26 @@ class MessageWriter:
         """Gap-fill the remainder of the current range."""
         self._write_gap_fill(self._state.resends.finish(), now)
         self._state.outbound_gap.on_resend_ended()
+        self._state.schedule_prompt(now)
 
     def _encode_routing(self, fields: Fields) -> bytes:
         return b"" if self._settings.header_fields else encode_reply_routing(fields)  # a tag may not repeat
 
     def _write_gap_fill(self, gap_fill: GapFill | None, now: Instant) -> None:
-        if gap_fill is not None:
-            if gap_fill.begin <= self._state.gap.request_seq_num < gap_fill.new_seq_no:
-                self._state.gap.request_seq_num = 0  # the peer may now skip our own ResendRequest
-            self.chunks.append(self._frames.gap_fill(gap_fill.begin, gap_fill.new_seq_no, now.wall))
-            self._state.last_sent = now.monotonic
+        if gap_fill is None:
+            return
+        begin, gap = gap_fill.begin, self._state.gap
+        if begin <= gap.request_seq_num < gap_fill.new_seq_no:
+            gap.request_seq_num = 0  # the peer may now skip our own ResendRequest
+        if begin == self._last_resent + 1:
+            # After a resent message, QuickFIX goes on with those that it has queued, such as our Logon. It stops at a
+            # ResendRequest, which it does not queue, and then ignores a gap fill that begins before that.
+            for own_request in gap.recent_requests:
+                if begin < own_request < gap_fill.new_seq_no:
+                    self.chunks.append(self._frames.gap_fill(begin, own_request, now.wall))
+                    begin = own_request
+        self.chunks.append(self._frames.gap_fill(begin, gap_fill.new_seq_no, now.wall))
+        self._state.last_sent = now.monotonic
 
 
 def encode_business_reject(msg_seq_num: int, fields: Fields, reason: int) -> bytes:

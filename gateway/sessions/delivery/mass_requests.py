@@ -199,6 +199,12 @@ class MassRequests:
         times = [request.requested_at for request in self._unanswered() if request.requested_at is not None]
         return min(times) + self._timeout_ns if times else None
 
+    def restart_timeouts(self, now: MonotonicNs) -> None:
+        """Give each request that has not timed out its whole time again."""
+        for request in self._unanswered():
+            if request.requested_at is not None:
+                request.requested_at = now
+
     def overdue(self, now: MonotonicNs) -> list[Message]:
         """Return one partial response for each request that has timed out. The final response still follows."""
         messages = []

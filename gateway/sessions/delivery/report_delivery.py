@@ -131,6 +131,10 @@ class ReportDelivery:
             return True
         return self._may_send() and self._state.requeued_range is None and not self.has_backlog()
 
+    def is_catching_up(self) -> bool:
+        """Return whether a resend or a backlog is being sent, or waits only for the client to read."""
+        return not self._owned.live and (self._fix.resending or any(map(self._has_sendable, self.feeds())))
+
     def count_backlog(self) -> int:
         """Return the number of user stream records that the session has not processed or sent yet."""
         if self._owned.live:

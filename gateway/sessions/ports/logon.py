@@ -166,6 +166,7 @@ class LogonHandler:
         elif fault:
             await self._reject_credentials(session, logon, fault)
         elif reason := self._validate(session, logon):
+            session.on_logon_rejected(instant().monotonic)
             await self._reject_by_logout(session, logon, reason)
             self._reject(session.name, reason)
         else:
@@ -232,6 +233,7 @@ class LogonHandler:
         now = instant()
         owned.fix.connect(self._unidentified, logon, now)
         if reason:
+            session.on_logon_rejected(now.monotonic)
             await owned.reject_logon(reason)
             self._reject(session.name, reason)
             return

@@ -26,7 +26,7 @@ from ordinal.runtime.tasks import log_failure, spawn
 from ordinal.runtime.times import SECOND_NS, Instant
 
 RESET_WAIT_S = 60
-"""The longest time for which a sequence reset waits until a session's queue has been processed."""
+"""The longest time for which a sequence reset waits until a session's queue has been processed, or its resend sent."""
 log = logger()
 
 
@@ -158,7 +158,8 @@ class SessionRegistry:
         """Log out clients whose sequence reset is due. Their messages are processed until they disconnect.
 
         A disconnected session is reset when it is next acquired. One that is logging on is handled by a later call.
-        So is one with a queue, which could not be resent after the reset.
+        So is one with a queue, which could not be resent after the reset, and one that is taking a resend, which
+        could not acknowledge it.
         """
         now = instant().monotonic
         for session in self.sessions.values():
@@ -171,7 +172,7 @@ class SessionRegistry:
             owned.reset_due_at = owned.reset_due_at or now
             connection = owned.connection
             has_queue = connection.held_since is not None or connection.is_paused_for(PauseReason.IN_FLIGHT_ORDERS)
-            if not has_queue or now - owned.reset_due_at >= RESET_WAIT_S * SECOND_NS:
+            if not (has_queue or owned.fix.resending) or now - owned.reset_due_at >= RESET_WAIT_S * SECOND_NS:
                 owned.announce_resets(resets)
                 session.log_out(SessionRejectReason.SESSION_RESET.format(), ConnectionEnd.RESET)
 

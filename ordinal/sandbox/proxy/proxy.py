@@ -16,7 +16,6 @@ import time
 from collections import OrderedDict, defaultdict
 from collections.abc import AsyncIterator, Sequence
 from contextlib import ExitStack, suppress
-from functools import partial
 from itertools import chain
 from typing import NamedTuple, Protocol
 
@@ -47,7 +46,6 @@ from ordinal.gateway.fix.dictionary.tags import (
     Tag,
 )
 from ordinal.gateway.fix.reject_reasons import Reason, RejectCode, SessionRejectReason
-from ordinal.gateway.fix.session.session import Session
 from ordinal.gateway.market_data.requests import REQUEST_ID_TAGS
 from ordinal.gateway.message_log.files import UNIDENTIFIED, ChunkKind
 from ordinal.gateway.messages.execution_report import render
@@ -657,8 +655,6 @@ class Relay:
                 batch = []
                 for fault in faults:
                     self._proxy.add_event(self.session, f"fault {fault}: MsgSeqNum {read_number(frame)}")
-                if not any(map(parse_frame, frames)):
-                    self.outbox.omitted.add(read_number(frame))
                 for each in frames:
                     self.outbox.put([each], delay_s, is_garbled=parse_frame(each) is None)
                 if "disconnect" in faults:
@@ -677,7 +673,7 @@ class Relay:
             self._is_logon_answered.set()
             is_first, is_repeated = not self._is_accepted, self._is_logon_repeated
             if frame.msg_type == LOGON:
-                self._on_logon(frame)
+                self._on_logon()
                 if is_repeated:
                     return None
             if is_first and self._attempt is not None:
@@ -686,13 +682,9 @@ class Relay:
         self.client.on_sent(adapted)
         return adapted
 
-    def _on_logon(self, reply: Frame) -> None:
+    def _on_logon(self) -> None:
         self._proxy.relays[self.session] = self
         self.is_logging_on = self._is_logon_repeated = False
-        if is_reset_logon(reply):
-            self.outbox.omitted.clear()
-        if (session := self._proxy.find_session(self.session)) and session.owned is not None:
-            session.owned.find_received = partial(self._find_received, session.owned.fix)
 
     def _complete_reply(self, attempt: Attempt, reply: Frame) -> Frame:
         """Return the reply to the client's Logon with the tags of its rule, and start the rule's later steps."""
@@ -711,18 +703,6 @@ class Relay:
         if answer.later:
             proxy.driver.run_steps(sender, attempt.logon, answer.later)
         return Frame(reply.begin_string, apply_patch(list(reply.fields), patch))
-
-    def _find_received(self, fix: Session) -> int:
-        """Return the MsgSeqNum up to which the client has all messages if it has logged out in order, and else 0.
-
-        A venue waits for an acknowledgement, and repeats the rest after a Logon with 141=Y. A test seldom lasts until
-        the TestRequest that asks for one, so it would get all its earlier fills again.
-        """
-        is_in_order = (
-            fix.has_peer_left_in_order or self.client.has_answered_logout
-        ) and not self.client.misses_messages
-        is_in_doubt = self._attempt is not None and self._proxy.next_logons.is_in_doubt(self._attempt.client)
-        return self.outbox.delivered_until if is_in_order and not is_in_doubt else 0
 
     def _adapt_outbound(self, frame: Frame) -> Frame:
         source = frame.find(Tag.ON_BEHALF_OF_COMP_ID) if self._purpose == "drop_copy" else b""

@@ -226,6 +226,7 @@ async def test_slow_subscriber_uses_bounded_memory_and_misses_nothing() -> None:
         for start in range(0, 1_000, 50):
             await bolt.send(b"".join(bolt.order_frame(f"B{n}", "sell 1 ALFA 9.90") for n in range(start, start + 50)))
             await acme.frames(50)
+            await bolt.frames(100)
         assert not running.is_live("ACME-DC")
         frames: list[str] = []
         while len(frames) < 3_000:

@@ -12,7 +12,7 @@ from ordinal.exchange.records.trading.reference_data import CalendarSet, Session
 from ordinal.exchange.streams.api import LogError
 from ordinal.exchange.telemetry.status import UnreadReports
 from ordinal.gateway.clock import instant
-from ordinal.gateway.drop_copy import application, unread
+from ordinal.gateway.drop_copy import unread
 from ordinal.runtime.times import DAY_NS, SECOND_NS, Instant
 from tests.gateway.drop_copy.copies import trade
 from tests.gateway.sessions.delivery.segments import remove, report_only_segments, reports_in_closed_segments
@@ -55,7 +55,7 @@ async def enter_orders(running: Venue, count: int, session: str = "ACME-1") -> N
 async def pass_time(running: Venue, copy: FixClient, seconds: int) -> str:
     """Let time pass for the session, and return the ID of the TestRequest that is then due."""
     now, owned = instant(), running.session("ACME-DC").owned
-    next_out = owned.fix.next_out
+    next_out, copy.shows_ack_requests = owned.fix.next_out, True
     owned.on_time(Instant(now.monotonic + seconds * SECOND_NS, now.wall))
     assert owned.fix.next_out == next_out + 1
     (test_req_id,) = values((await copy.until("35=1|"))[-1:], 112)
@@ -285,20 +285,14 @@ async def test_loop_of_logons_and_logouts_proves_nothing(running: Venue) -> None
     assert counts == [0, 0, 0, 2, 2]
 
 
-async def test_reader_with_short_connections_is_asked_early(running: Venue, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(application, "_EARLY_ACK_NS", 10 * SECOND_NS)
-    await enter_orders(running, 1)
-    for _ in range(2):
-        for _ in range(3):
-            copy = await running.logged_on("ACME-DC", heart_bt_int=300)
-            await copy.frames(1)
-            await log_out(running, copy)
-        assert await count_unread(running) == 0
-        copy = await running.logged_on("ACME-DC", heart_bt_int=300)
-        await copy.frames(1)
-        await answer_test_request(running, copy, after_s=10)
-        await log_out(running, copy)
+async def test_reader_with_short_connections_acknowledges_at_each_logout(running: Venue) -> None:
+    for _ in range(5):
         await enter_orders(running, 1)
+        copy = await running.logged_on("ACME-DC", heart_bt_int=300)
+        assert values(await copy.frames(1), 97) == []
+        await copy.log_off(acknowledges=True)
+        await running.released("ACME-DC")
+        assert await count_unread(running) == 0
 
 
 async def test_reader_is_asked_again_if_its_answer_is_lost(running: Venue) -> None:

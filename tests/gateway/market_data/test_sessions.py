@@ -95,6 +95,7 @@ async def test_slow_subscriber_is_conflated_and_does_not_delay_others(monkeypatc
         while rounds < 30 or not running.gateway.market_data.conflations:
             prices = [f"{rounds + 1}.{cents:02}" for cents in range(40)]
             await trader.send(b"".join(trader.order_frame(f"A{it}", f"buy 1 ALFA {it}") for it in prices))
+            await trader.until(f"|11=A{prices[-1]}|")
             assert all(frame.startswith("35=X|") for frame in await fast.until(f"|270={prices[-1]}|"))
             assert running.connection("ACME-MD").transport.get_write_buffer_size() < 2 * 8192
             rounds += 1
@@ -113,7 +114,9 @@ async def test_subscriber_gets_the_trades_that_follow_a_burst_larger_than_its_bu
     async with subscribed(outbound_bytes=8192) as (running, trader, subscriber):
         await trader.send(b"".join(trader.order_frame(f"A{it}", "buy 1 ALFA 1") for it in range(601)))
         summary = running.gateway.market_data.market.instruments["ALFA"].summary
+        await trader.frames(601)
         await trader.order("S1", "sell 600 ALFA 1")
+        await trader.frames(1_201)
         await until(lambda: summary.statistics)
         await trader.order("S2", "sell 1 ALFA 1")
         await until(lambda: summary.statistics.trades == 601)

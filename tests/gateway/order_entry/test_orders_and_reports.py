@@ -134,13 +134,12 @@ async def test_order_read_together_with_a_reset_keeps_the_old_sequence_index(run
     assert (type(request), request.sequence_index, request.msg_seq_num, request.cl_ord_id) == (NewOrder, 2, 2, "A1")
 
 
-async def sell(running: Venue, bolt: FixClient, first: int, last: int) -> None:
-    """Send one-lot sell orders `first` to `last` in batches, yielding to the venue in between."""
+async def sell(bolt: FixClient, first: int, last: int) -> None:
+    """Send one-lot sell orders `first` to `last` in batches, and read the fills of each."""
     for start in range(first, last + 1, 250):
         frames = [bolt.order_frame(f"B{n}", "sell 1 ALFA 9.90") for n in range(start, min(start + 250, last + 1))]
         await bolt.send(b"".join(frames))
-        await until(lambda: running.session("BOLT-1").in_flight < 1_000)
-        await asyncio.sleep(0)
+        await bolt.until(f"|150=F|39=2|11=B{min(start + 249, last)}|")
 
 
 def fills_in_order(frames: list[str]) -> list[int]:
@@ -154,14 +153,14 @@ async def test_backlog_is_sent_at_the_next_logon_before_live_reports(running: Ve
     await acme.order("A1", "buy 9000 ALFA 9.90")
     await acme.frames(1)
     assert await acme.log_off() == []
-    await sell(running, bolt, 1, 1_500)
+    await sell(bolt, 1, 1_500)
     await until(lambda: running.session("BOLT-1").in_flight == 0)
-    acme = await running.reconnect(acme, expected=4)
+    acme = await running.reconnect(acme, expected=5)
     await bolt.order("B1501", "sell 1 ALFA 9.90")
     await bolt.order("B1502", "sell 1 ALFA 9.90")
     frames = await acme.frames(1_502)
     assert fills_in_order(frames) == list(range(1, 1_503))
-    assert numbers(frames) == list(range(5, 1_507))
+    assert numbers(frames) == list(range(6, 1_508))
     await until(running.is_live)
 
 
@@ -170,13 +169,13 @@ async def test_session_catches_up_under_load(running: Venue) -> None:
     await acme.order("A1", "buy 9000 ALFA 9.90")
     await acme.frames(1)
     assert await acme.log_off() == []
-    selling = asyncio.create_task(sell(running, bolt, 1, 5_000))
+    selling = asyncio.create_task(sell(bolt, 1, 5_000))
     await until(lambda: running.next_out("BOLT-1") > 2_000)
-    acme = await running.reconnect(acme, expected=4)
+    acme = await running.reconnect(acme, expected=5)
     frames = await acme.frames(5_000)
     await selling
     assert fills_in_order(frames) == list(range(1, 5_001))
-    assert numbers(frames) == list(range(5, 5_005))
+    assert numbers(frames) == list(range(6, 5_006))
 
 
 async def test_interrupted_catch_up_resumes_and_lost_reports_are_resent() -> None:
@@ -185,8 +184,8 @@ async def test_interrupted_catch_up_resumes_and_lost_reports_are_resent() -> Non
         await acme.order("A1", "buy 9000 ALFA 9.90")
         await acme.frames(1)
         assert await acme.log_off() == []
-        await sell(running, bolt, 1, 4_000)
-        selling = asyncio.create_task(sell(running, bolt, 4_001, 6_000))
+        await sell(bolt, 1, 4_000)
+        selling = asyncio.create_task(sell(bolt, 4_001, 6_000))
         held: dict[int, int] = {}
         # With small buffers, three connections cannot take the whole backlog, however fast the gateway is.
         (listener,) = running.fix_port().acceptor._server.sockets
@@ -205,7 +204,7 @@ async def test_interrupted_catch_up_resumes_and_lost_reports_are_resent() -> Non
         acme = await running.logging_on(number=acme.number)
         keep(held, await acme.until("|14=6000|"))
         await until(running.is_live)
-        missing = next(number for number in range(5, 10_000) if number not in held)
+        missing = next(number for number in range(6, 10_000) if number not in held)
         await acme.send(acme.frame("2", f"7={missing}|16=0|"))
         keep(held, await acme.until("|14=6000|"))
         fills = [held[number] for number in sorted(held)]
@@ -225,8 +224,7 @@ async def test_backlog_survives_a_sequence_reset(running: Venue) -> None:
     await acme.order("A1", "buy 9000 ALFA 9.90")
     await acme.frames(1)
     assert await acme.log_off() == []
-    await sell(running, bolt, 1, 3)
-    await bolt.frames(6)
+    await sell(bolt, 1, 3)
     await running.released()
     acme = await running.logged_on()
     frames = await acme.frames(4)
@@ -238,11 +236,12 @@ async def test_backlog_survives_a_sequence_reset(running: Venue) -> None:
 async def test_unread_reports_are_sent_again_after_a_client_reset(running: Venue) -> None:
     """A dropped connection loses the client's socket buffer, and after a reset the client cannot request a resend."""
     acme, bolt = await running.logged_on(heart_bt_int=1), await running.logged_on("BOLT-1")
+    acme.shows_ack_requests = True
     await acme.order("A1", "buy 9000 ALFA 9.90")
     asked = (await acme.until("35=1|"))[-1]
     await acme.send(acme.frame("0", asked[asked.index("112=") :]))  # acknowledges the first report
     await acme.heartbeat("acked")
-    await sell(running, bolt, 1, 3)
+    await sell(bolt, 1, 3)
     await until(lambda: running.session().in_flight == 0 and running.next_out() > 6)
     acme.vanish()
     await running.released()
@@ -266,8 +265,7 @@ async def test_records_replayed_ahead_of_the_subscription_are_sent_once(
         await acme.order("A1", "buy 9000 ALFA 9.90")
         await acme.frames(1)
         await acme.log_off()
-        await sell(running, bolt, 1, 10)
-        await bolt.frames(20)
+        await sell(bolt, 1, 10)
         # Pause the gateway's subscription, so that it lags while direct stream reads do not.
         (client,) = running.gateway_clients
         client._transport.pause_reading()

@@ -25,17 +25,17 @@ async def test_a_wrong_password_uses_one_sequence_number_and_resets_nothing(runn
     await running.released()
     for credentials in ("554=WRONG|", "", "553=ACME-2|554=demo|", "553=ACME-1|554=demo1|"):
         intruder = await running.logging_on(number=1, body=f"98=0|108=30|141=Y|{credentials}")
-        assert numbers(await intruder.until_closed()) == ([4] if credentials == "554=WRONG|" else [])
+        assert numbers(await intruder.until_closed()) == ([5] if credentials == "554=WRONG|" else [])
     session = running.session()
-    assert (session.numbers, session.connection) == ((4, 5), None)
+    assert (session.numbers, session.connection) == ((4, 6), None)
     assert running.gateway.status().rejections == {"LOGON_REJECTED": 4}
-    client = await running.reconnect(client, expected=5)
+    client = await running.reconnect(client, expected=6)
     await client.send(client.frame("2", "7=1|16=0|"))
     assert await client.frames(3) == [
         "35=4|49=ORDINAL|56=ACME-1|34=1|52=T|43=Y|122=T|123=Y|36=2|",
         "35=8|49=ORDINAL|56=ACME-1|34=2|52=T|43=Y|122=T|37=sym-1-18|17=sym-1-18-0|150=0|39=0|11=A1|55=ALFA|54=1|"
         "40=2|59=1|38=10|44=9.90|151=10|14=0|6=0|60=T|",
-        "35=4|49=ORDINAL|56=ACME-1|34=3|52=T|43=Y|122=T|123=Y|36=6|",
+        "35=4|49=ORDINAL|56=ACME-1|34=3|52=T|43=Y|122=T|123=Y|36=7|",
     ]
 
 

@@ -38,7 +38,7 @@ async def test_reset_logs_out_clients_and_requeues_unacked_reports(days: Days, r
         running.gateway.reset_sessions()
     again = []
     for client in (acme, copy):
-        assert await client.frames(1) == [RESET.format(client.comp_id, 3)]
+        assert await client.frames(1) == [RESET.format(client.comp_id, 4)]
         await client.send(client.frame("5"))
         assert await client.until_closed() == []
         again.append(await reconnect(running, client, 1, 1))
@@ -57,7 +57,7 @@ async def test_reset_does_not_trigger_cancel_on_disconnect(days: Days, running: 
     await client.frames(1)
     days.passed = 1
     running.gateway.reset_sessions()
-    assert await client.frames(1) == [RESET.format("ACME-1", 3)]
+    assert await client.frames(1) == [RESET.format("ACME-1", 4)]
     await client.send(client.frame("5"))
     await client.until_closed()
     await tick(running, 20)
@@ -168,4 +168,4 @@ async def test_clock_that_the_venue_does_not_follow_causes_no_reset(days: Days, 
     assert values(await acme.heartbeat("still here"), 58) == []
     days.passed = 1
     running.gateway.reset_sessions()
-    assert await acme.frames(1) == [RESET.format("ACME-1", 4)]
+    assert await acme.frames(1) == [RESET.format("ACME-1", 5)]

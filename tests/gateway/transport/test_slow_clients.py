@@ -4,9 +4,11 @@ import asyncio
 
 import pytest
 
+from ordinal.gateway.clock import instant
 from ordinal.gateway.messages.rejects import GatewayRejectReason
 from ordinal.gateway.sessions.handler import ConnectionEnd
 from ordinal.gateway.transport.fix_connection import FixConnection, PauseReason
+from ordinal.runtime.times import SECOND_NS, Instant
 from tests.kit.fix_client import FixClient, numbers, utc_now, values
 from tests.kit.in_process_venue import Venue, venue
 from tests.kit.waiting import until
@@ -163,12 +165,12 @@ async def test_replay_respects_unsettled_seq_nums_on_a_slow_disk() -> None:
         journal = running.sequencer.appenders["session"].stream("ACME-1")
         logged_on = journal.end + 2  # the state record and the record of the Logon reply
         running.disk.hold(lambda: journal.end > logged_on)
-        acme = await running.reconnect(acme, expected=4)
+        acme = await running.reconnect(acme, expected=5)
         await until(lambda: running.fix().next_out > 50)
         fills = await acme.frames(50)
         for _ in range(100):
             await asyncio.sleep(0)
-        assert running.fix().next_out <= 4 + 100
+        assert running.fix().next_out <= 5 + 100
         running.disk.release()
         assert values(fills + await acme.frames(950), 14) == [str(filled) for filled in range(1, 1_001)]
 
@@ -260,3 +262,69 @@ async def test_slow_reader_times_out_even_with_orders_in_flight() -> None:
         await bolt.send(b"".join(bolt.order_frame(f"B{n}", "sell 1 ALFA 9.90") for n in range(2_000)))
         await until(lambda: list_pause_reasons(running) == ["OUTBOUND_BYTES", "IN_FLIGHT_ORDERS"])
         await running.released()
+
+
+async def fall_behind(running: Venue) -> FixClient:
+    """Return a client that has 2,000 fills of its order A1 to read, most of which are still in the log."""
+    acme = await running.logged_on(receive_buffer=4_096)
+    bolt = await running.logged_on("BOLT-1")
+    await acme.order("A1", "buy 9000 ALFA 9.90")
+    await acme.frames(1)
+    for first in range(0, 2_000, 100):
+        await bolt.send(b"".join(bolt.order_frame(f"B{n}", "sell 1 ALFA 9.90") for n in range(first, first + 100)))
+        await bolt.frames(200)
+    assert LIMIT < unsent(running) < 2 * LIMIT
+    return acme
+
+
+def pass_time(running: Venue, seconds: int, received: bytes = b"") -> None:
+    """Run the session's timers as if it were this much later, directly after it has `received` something."""
+    now, owned = instant(), running.session().owned
+    later = Instant(now.monotonic + seconds * SECOND_NS, now.wall)
+    owned.on_data(received, later)
+    owned.on_time(later)
+
+
+@pytest.mark.parametrize("is_resend", [False, True])
+async def test_mass_cancel_acts_during_a_backlog_and_has_one_response(running: Venue, is_resend: bool) -> None:
+    acme, copy = await fall_behind(running), await running.logged_on("ACME-DC")
+    if is_resend:
+        await acme.frames(2_000)
+        await acme.send(acme.frame("2", "7=2|16=0|"))
+        await until(lambda: unsent(running) > LIMIT)
+    await acme.send(acme.frame("q", f"11=M1|530=7|60={utc_now()}|"))
+    await copy.until("|150=4|")
+    pass_time(running, 10)
+    *_, canceled, response = await acme.until("35=r|")
+    assert (values([canceled], 150), values([response], 533), values([response], 58)) == (["4"], ["1"], [])
+
+
+async def test_client_that_sends_heartbeats_but_reads_nothing_is_disconnected(
+    running: Venue, capsys: pytest.CaptureFixture[str]
+) -> None:
+    acme = await fall_behind(running)
+    for seconds in (0, 100):
+        await acme.frames(80)
+        pass_time(running, seconds, acme.frame("0"))
+    fix = running.fix()
+    assert fix.established
+    while fix.established and seconds < 1_000:  # the kernel may still be taking the last bytes
+        seconds += 100
+        pass_time(running, seconds, acme.frame("0"))
+    assert fix.rejections == {"OUTPUT_UNREAD": 1}
+    await running.released()
+    assert "OUTPUT_UNREAD: the client has read none of its waiting messages for 90 s" in capsys.readouterr().out
+
+
+@pytest.mark.parametrize(("end", "is_awaited"), [(ConnectionEnd.RESET, True), (ConnectionEnd.LOST, False)])
+async def test_only_an_orderly_logout_waits_for_a_client_that_is_reading(
+    running: Venue, end: ConnectionEnd, is_awaited: bool
+) -> None:
+    await fall_behind(running)
+    running.session().log_out(GatewayRejectReason.VENUE_STOPS.format(), end)
+    fix = running.fix()
+    pass_time(running, 20)
+    assert fix.close_expected is not is_awaited
+    for seconds in (40, 60):
+        pass_time(running, seconds)
+    assert fix.close_expected

@@ -220,6 +220,15 @@ def test_client_events_start_at_zero() -> None:
     }
 
 
+def test_only_sessions_with_rejected_logons_are_named() -> None:
+    results = round_at(1.0)
+    results["gateway-1"].status.sessions = [ACME_SESSION, replace(ACME_SESSION, name="ACME-2", rejected_logons=4)]
+    assert {name: value for name, value in scrape(results).items() if "recent_rejected_logons" in name} == {
+        "ordinal_recent_rejected_logons": 4,
+        'ordinal_session_recent_rejected_logons{session="ACME-2"}': 4,
+    }
+
+
 def test_rejects_are_counted_only_for_known_codes() -> None:
     results = round_at(1.0)
     gateway = results["gateway-1"].status

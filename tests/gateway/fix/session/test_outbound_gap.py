@@ -63,7 +63,8 @@ def test_logout_is_sent_after_a_complete_resend(venue: Venue, ending: str, end: 
     resend(venue, 3, 2, end)
     ENDINGS[ending](venue)
     sent = take(venue)
-    assert (sent, venue.session.is_delivery_in_doubt) in ((["5 7"], False), (["3 7", "5 8"], True))
+    orderly = ["1 7", "5 8"] if "Logout" in ending else ["5 7"]
+    assert (sent, venue.session.is_delivery_in_doubt) in ((orderly, False), (["3 7", "5 8"], True))
 
 
 def test_unanswered_logout_is_reported_and_counted(venue: Venue) -> None:
@@ -75,7 +76,7 @@ def test_unanswered_logout_is_reported_and_counted(venue: Venue) -> None:
 
 def test_logout_of_a_peer_that_asked_for_nothing_is_answered(venue: Venue) -> None:
     assert venue.feed(from_client("5", 3)) == [LoggedOut(b"")]
-    assert (take(venue), venue.session.is_delivery_in_doubt) == (["5 7"], False)
+    assert (take(venue), venue.session.is_delivery_in_doubt) == (["1 7", "5 8"], False)
 
 
 def test_acknowledgement_shows_that_a_partial_request_was_not_a_chunk(venue: Venue) -> None:
@@ -88,7 +89,7 @@ def test_logout_is_in_doubt_if_the_peer_may_have_discarded_later_reports(venue: 
     venue.session.send_stored(b"8", soh("17=E7|"), at(0))
     resend(venue, 3, 2, 5)
     venue.feed(from_client("5", 4))
-    assert (take(venue), venue.session.is_delivery_in_doubt) == (["5 8"], True)
+    assert (take(venue), venue.session.is_delivery_in_doubt) == (["1 8", "5 9"], True)
 
 
 def test_resend_request_with_a_wrong_time_closes_the_connection_silently(venue: Venue) -> None:

@@ -61,14 +61,14 @@ def test_logon_order_report_logout(venue: Venue) -> None:
     assert venue.session.send_stored(b"8", REPORT, at(0)) == 2
     assert venue.take() == [sent("8", 2, text(REPORT))]
     assert venue.feed(from_client("5", 4, "58=bye|", 1), 1) == [LoggedOut(b"bye")]
-    assert venue.take() == [sent("5", 3, "", 1)]
+    assert venue.take() == [sent("1", 3, "112=TEST-1|", 1), sent("5", 4, "", 1)]
     assert not venue.session.close_expected
     venue.on_time(2.9)
     assert not venue.session.close_expected
     venue.on_time(3)
     assert venue.session.close_expected
     venue.session.disconnected()
-    assert venue.numbers() == (5, 4)
+    assert venue.numbers() == (5, 5)
 
 
 def test_new_session_starts_at_1_with_or_without_reset() -> None:
@@ -921,7 +921,7 @@ def test_mid_session_reset_reports_sent_messages_as_unacked(venue: Venue) -> Non
 def test_periodic_test_request_obtains_acknowledgement(venue: Venue) -> None:
     venue.log_on(10)
     for second in range(0, 9, 2):
-        venue.session.send_stored(b"8", REPORT, at(second))
+        venue.session.send_transient(b"8", REPORT, at(second))
         venue.feed(from_client("0", 2 + second // 2, "", second), second)
     venue.take()
     assert venue.session.next_deadline == at(10).monotonic

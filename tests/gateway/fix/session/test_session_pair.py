@@ -90,7 +90,7 @@ def test_logon_message_exchange_and_logout() -> None:
     pair.disconnect()
     pair.connect(seconds=2)
     assert pair.at_member[-1] == pair.at_venue[-1] == LoggedOn(1, False, 10, 0)
-    assert (pair.member.next_in, pair.venue.next_in) == (pair.venue.next_out, pair.member.next_out) == (5, 5)
+    assert (pair.member.next_in, pair.venue.next_in) == (pair.venue.next_out, pair.member.next_out) == (6, 6)
 
 
 def test_rejected_logon_produces_logged_out_event() -> None:

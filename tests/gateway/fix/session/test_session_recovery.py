@@ -53,7 +53,8 @@ def test_gaps_on_both_sides_do_not_deadlock(venue: Venue) -> None:
         sent("A", 20, "98=0|108=30|"),
         sent("2", 21, "7=10|16=0|"),
         *(sent("8", number, f"{DUP}17=E{number - 2}|") for number in range(12, 20)),
-        sent("4", 20, f"{DUP}123=Y|36=22|"),
+        sent("4", 20, f"{DUP}123=Y|36=21|"),
+        sent("4", 21, f"{DUP}123=Y|36=22|"),  # QuickFIX has queued the Logon, and ignores the first gap fill
     ]
     assert venue.feed(from_client("4", 10, "43=Y|122=20260105-09:00:00|123=Y|36=17|")) == []
     assert (venue.take(), venue.numbers()) == ([], (17, 22))
@@ -73,7 +74,7 @@ def test_open_ended_resend_gap_fills_a_second_resend_request(venue: Venue, end_s
     assert venue.take() == [
         sent("2", 5, "7=4|16=0|"),
         sent("8", 2, f"{DUP}17=E0|"),
-        sent("4", 3, f"{DUP}123=Y|36={new_seq_no}|"),
+        *(sent("4", number, f"{DUP}123=Y|36={number + 1}|") for number in range(3, new_seq_no)),
     ]
 
 
@@ -166,7 +167,7 @@ def test_gap_filled_resend_request_is_repeated(venue: Venue) -> None:
     assert venue.take() == [sent("2", 4, "7=2|16=0|", 1)]
     venue.on_time(20)
     assert orders(venue.feed(from_client("4", 2, "43=Y|123=Y|36=4|", 20), 20)) == [4]
-    assert (venue.take(), venue.numbers()) == ([], (6, 5))
+    assert (venue.take(), venue.numbers()) == ([sent("1", 5, "112=TEST-1|", 20)], (6, 6))
 
 
 def test_out_of_sequence_resend_request_is_served_once(venue: Venue) -> None:

@@ -94,9 +94,9 @@ async def test_logon_during_a_sequencer_outage_is_answered_with_the_backlog(runn
     await until(lambda: [*running.fix_port().acceptor.connections][-1]._tasks)  # the Logon is being checked
     await running.start_sequencer()
     answer, *reports = await acme.frames(3)
-    assert answer == "35=A|49=ORDINAL|56=ACME-1|34=4|52=T|98=0|108=30|"
-    assert (numbers(reports), values(reports, 11)) == ([5, 6], ["A1", "A2"])
-    assert numbers(await acme.heartbeat("NOTHING ELSE")) == [7]
+    assert answer == "35=A|49=ORDINAL|56=ACME-1|34=5|52=T|98=0|108=30|"
+    assert (numbers(reports), values(reports, 11)) == ([6, 7], ["A1", "A2"])
+    assert numbers(await acme.heartbeat("NOTHING ELSE")) == [8]
 
 
 async def test_mid_session_reset_is_answered_once_it_is_durable(running: Venue) -> None:

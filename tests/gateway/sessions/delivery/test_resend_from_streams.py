@@ -62,6 +62,7 @@ async def test_live_reports_wait_for_the_resend() -> None:
         await acme.order("A1", "buy 9000 ALFA 9.90")
         sales = b"".join(bolt.order_frame(f"B{n}", "sell 1 ALFA 9.90") for n in range(2_000))
         await bolt.send(sales)
+        await bolt.frames(4_000)
         reports = await acme.frames(2_001)
         await until(running.is_live)
         await acme.send(acme.frame("2", "7=2|16=0|"))

@@ -1,0 +1,108 @@
+"""Finds out which of our messages the peer has processed, so that a sequence reset need not repeat them.
+
+FIX has no acknowledgement, and neither a socket write nor a Logout shows that a message was read. But an engine
+processes messages in order, so its answer to a TestRequest proves that it has processed all earlier ones. A session
+that delivers reports asks that question soon after a report, and once more directly before a Logout (decision 261).
+
+A wrong acknowledgement loses reports, and a missing one only repeats them. An answer therefore proves nothing if the
+peer was recovering messages at the time, because some engines answer before their gap is filled.
+"""
+
+from ordinal.runtime.times import SECOND_NS, DeadlineNs, MonotonicNs
+
+ACK_REQUEST_PREFIX = b"TEST-"
+"""The start of the TestReqID(112) of each TestRequest that asks for an acknowledgement."""
+_MAX_OPEN_REQUESTS = 128
+"""Maximum unanswered TestRequests that are remembered. A slow peer's reply still counts after newer requests."""
+_PROMPT_INTERVAL_NS = 5 * SECOND_NS
+"""The least time from one request to the next prompt one. Each costs the driver two journal records."""
+
+
+class AckTracker:
+    """Tracks which outbound messages the peer has acknowledged, and when to ask it.
+
+    TestReqIDs keep counting across sequence resets, so that a late reply cannot acknowledge messages sent after a
+    reset. `prompt_delay_ns` is the time from a report to the request that follows it, or 0 for no such requests.
+    """
+
+    def __init__(self, acked_seq_num: int = 0, prompt_delay_ns: int = 0) -> None:
+        self._prompt_delay_ns = prompt_delay_ns
+        self._request_count = 0
+        self.acked_seq_num = acked_seq_num
+        """The last acknowledged MsgSeqNum."""
+        self.on_connected()
+
+    def clear(self) -> None:
+        """Clear the state after a sequence reset."""
+        self.acked_seq_num = 0
+        self.on_connected()
+
+    def on_connected(self) -> None:
+        """Discard the previous connection's outstanding TestRequests."""
+        self.request_at: DeadlineNs = 0
+        """When the next regular request is due, or 0 for never."""
+        self.prompt_at: DeadlineNs = 0
+        """When a prompt request is due, or 0 for never."""
+        self.may_prompt = self._prompt_delay_ns > 0
+        """False while a prompt request is scheduled, and while the peer has yet to answer the latest request."""
+        self._earliest_prompt_at: DeadlineNs = 0
+        self._requests: dict[bytes, int] = {}
+        """The MsgSeqNum of each unanswered TestRequest, by TestReqID, oldest first."""
+        self._resend_requested = False
+
+    @property
+    def awaits_answer(self) -> bool:
+        """Whether an answer could still acknowledge anything."""
+        return bool(self._requests)
+
+    def schedule_prompt(self, now: MonotonicNs) -> None:
+        """Schedule a prompt request, because a report is unacknowledged."""
+        if self.may_prompt:
+            self.may_prompt = False
+            self.prompt_at = max(now + self._prompt_delay_ns, self._earliest_prompt_at)
+
+    def cancel_prompt(self) -> None:
+        """Drop the prompt request, if one is scheduled."""
+        self.prompt_at = 0
+        self.may_prompt = self._prompt_delay_ns > 0 and not self._requests
+
+    def start_request(self, msg_seq_num: int, now: MonotonicNs) -> bytes:
+        """Register a TestRequest with this MsgSeqNum and return its TestReqID(112)."""
+        self._request_count += 1
+        if len(self._requests) == _MAX_OPEN_REQUESTS:
+            del self._requests[next(iter(self._requests))]
+        test_req_id = ACK_REQUEST_PREFIX + b"%d" % self._request_count
+        self._requests[test_req_id] = msg_seq_num
+        self.request_at = 0
+        self._earliest_prompt_at = now + _PROMPT_INTERVAL_NS
+        self.cancel_prompt()
+        return test_req_id
+
+    def on_answer(self, test_req_id: bytes, last_application: int) -> None:
+        """Handle the TestReqID(112) of a Heartbeat. An answer also stands for those to all earlier requests."""
+        if answered := self._requests.get(test_req_id):
+            self._requests = {name: number for name, number in self._requests.items() if number > answered}
+            self.acknowledge(answered)
+            self._resend_requested = False
+            self.cancel_prompt()
+            if self.acked_seq_num >= last_application:
+                self.request_at = 0
+
+    def acknowledge(self, msg_seq_num: int) -> None:
+        """Acknowledge all messages up to and including `msg_seq_num`."""
+        self.acked_seq_num = max(self.acked_seq_num, msg_seq_num)
+
+    def on_resend_request(self, msg_seq_num: int) -> None:
+        """Handle a request to resend from `msg_seq_num`, which acknowledges the messages before that.
+
+        Only the first request is an acknowledgement, because the peer may request each gap separately.
+        """
+        if not self._resend_requested:
+            self.acknowledge(msg_seq_num - 1)
+        self._resend_requested = True
+        self.discard_requests()
+
+    def discard_requests(self) -> None:
+        """Ignore the answers to the requests so far, which the peer will read during a gap."""
+        self._requests.clear()
+        self.cancel_prompt()
