@@ -16,6 +16,8 @@ _MAX_OPEN_REQUESTS = 128
 """Maximum unanswered TestRequests that are remembered. A slow peer's reply still counts after newer requests."""
 _PROMPT_INTERVAL_NS = 5 * SECOND_NS
 """The least time from one request to the next prompt one. Each costs the driver two journal records."""
+_USUAL_HEART_BT_INT_S = 30
+"""A peer with a multiple of this interval wants fewer session messages, as a test script does, and is asked later."""
 
 
 class AckTracker:
@@ -55,11 +57,12 @@ class AckTracker:
         """Whether an answer could still acknowledge anything."""
         return bool(self._requests)
 
-    def schedule_prompt(self, now: MonotonicNs) -> None:
-        """Schedule a prompt request, because a report is unacknowledged."""
+    def schedule_prompt(self, heart_bt_int: int, now: MonotonicNs) -> None:
+        """Schedule a prompt request, because a report is unacknowledged. `heart_bt_int` is in seconds."""
         if self.may_prompt:
             self.may_prompt = False
-            self.prompt_at = max(now + self._prompt_delay_ns, self._earliest_prompt_at)
+            delay_ns = self._prompt_delay_ns * max(1, heart_bt_int // _USUAL_HEART_BT_INT_S)
+            self.prompt_at = max(now + delay_ns, self._earliest_prompt_at)
 
     def cancel_prompt(self) -> None:
         """Drop the prompt request, if one is scheduled."""

@@ -319,7 +319,7 @@ class ProtocolState:
     def schedule_prompt(self, now: Instant) -> None:
         """Schedule a prompt request for an acknowledgement, if the peer has reports to acknowledge and can do so."""
         if self.has_unacked_reports and not self.resends.active:
-            self.acks.schedule_prompt(now.monotonic)
+            self.acks.schedule_prompt(self.heart_bt_int, now.monotonic)
 
     def repeat_ack_request(self, now: Instant) -> None:
         """Schedule the next TestRequest if the settings ask for one, in case a gap fill replaces the peer's reply."""
