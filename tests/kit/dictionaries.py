@@ -50,6 +50,8 @@ def _load(directory: Path, version: Version) -> Dictionaries:
 
 def validate_frame(frame: bytes, *dictionaries: quickfix.DataDictionary) -> quickfix.Message:
     """Parse and validate a frame with one dictionary or with `Dictionaries`. Fail if QuickFIX drops a field."""
+    if b"\x0135=1\x01" in frame:  # a TestRequest can follow any report, and is not in an application's dictionary
+        dictionaries = dictionaries[:1]
     message = quickfix.Message(frame.decode(), *dictionaries, True)  # the binding encodes it as UTF-8 again
     quickfix.DataDictionary.validate(message, dictionaries[0], dictionaries[-1])
     assert message.toString().count("\x01") == frame.count(b"\x01")
