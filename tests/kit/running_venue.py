@@ -246,10 +246,15 @@ class RunningVenue:
 
     # --- members
 
-    async def logged_on(self, comp_id: str, password: str = "demo", fields: str = "", port: int = 0) -> FixClient:
-        """Log on with a sequence reset, by default for order entry. Any pending reports follow."""
+    async def logged_on(
+        self, comp_id: str, password: str = "demo", fields: str = "", port: int = 0, heart_bt_int: int = 30
+    ) -> FixClient:
+        """Log on with a sequence reset, by default for order entry. Any pending reports follow.
+
+        With a `heart_bt_int` of 300, no TestRequest takes a sequence number for ten seconds after a report.
+        """
         client = await FixClient.connect(port or self.order_entry_port, comp_id)
-        await client.log_on(f"98=0|108=30|141=Y|554={password}|{fields}")
+        await client.log_on(f"98=0|108={heart_bt_int}|141=Y|554={password}|{fields}")
         assert "35=A|" in (await client.frames(1))[0]
         return client
 

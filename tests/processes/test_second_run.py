@@ -25,7 +25,6 @@ async def test_resting_order_survives_restart(scratch: Path) -> None:
         StockClient(scratch, venue.order_entry_port, "ACME-1") as acme,
         StockClient(scratch, venue.order_entry_port, "BOLT-1") as bolt,
     ):
-        repeated = acme.report()  # resent after the reset, because a Logout acknowledges nothing
         bolt.send("D", {11: "hit", 55: "GAMA", 54: "2", 38: "3", 40: "2", 44: "9.99", 59: "3"})
         filled = acme.report()
         acme.send("D", RESTING)
@@ -34,7 +33,6 @@ async def test_resting_order_survives_restart(scratch: Path) -> None:
         canceled = acme.report()
     assert_audit_passes(DEMO, data)
     assert (accepted[150], accepted[151], accepted[11]) == ("0", "7", "rest")
-    assert (repeated[17], repeated[150]) == (accepted[17], "0")
     assert (filled[37], filled[150], filled[39], filled[14], filled[151]) == (accepted[37], "F", "1", "3", "4")
     assert (duplicate[150], duplicate[103], duplicate[58].split(":")[0]) == ("8", "6", "DUPLICATE_CL_ORD_ID")
     assert (canceled[37], canceled[150], canceled[39], canceled[14], canceled[151]) == (

@@ -1,6 +1,7 @@
 """Gateway failover: another gateway takes over a session without any of the failed gateway's local state."""
 
 import os
+import re
 import select
 import signal
 from pathlib import Path
@@ -9,7 +10,7 @@ import pytest
 
 from ordinal.exchange.operating_system import open_pidfd
 from tests.kit.configs import write_demo
-from tests.kit.fix_client import FixClient, framed, numbers, values
+from tests.kit.fix_client import FixClient, framed, values
 from tests.kit.macos import needs_linux
 from tests.kit.running_venue import RunningVenue, running_venue
 from tests.kit.waiting import DEADLINE_S, wait_until
@@ -74,15 +75,17 @@ async def test_failover_keeps_seq_nums_and_reports(scratch: Path) -> None:
         dying = gateway_of(venue, "ACME-1")
         bolt = await log_on_elsewhere(venue, "BOLT-1", dying)
         await acme.order("A1", "buy 100 ALFA 9.90")
-        reports = (await acme.frames(2))[1:]
+        await acme.frames(2)
         kill(venue, dying)
         await acme.until_closed()
+        before = acme.received
         for fill in (1, 2):
             await bolt.order(f"B{fill}", "sell 1 ALFA 9.90")
             await bolt.until(f"|11=B{fill}|")
         acme = await log_on(venue, "ACME-1", acme.number)
         answer, *missed = await acme.until("|14=2|")
-        assert numbers([*reports, answer, *missed]) == list(range(2, 4 + len(missed)))
+        received = [int(number) for number in re.findall(rb"\x0134=(\d+)", before + acme.received)]
+        assert received == list(range(1, len(received) + 1))
         if missed[0].endswith("|7=2|16=0|"):
             # The journal does not show the order as settled yet. Resending it must not create a second order.
             order, logon = acme.order_frame("A1", "buy 100 ALFA 9.90"), acme.frame("A", "98=0|108=30|")

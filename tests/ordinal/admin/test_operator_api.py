@@ -109,7 +109,7 @@ async def test_member_is_onboarded_trades_and_is_killed(venue: RunningVenue) -> 
     ]  # fmt: skip
     assert commands[0]["details"] == {"scope": "participant", "name": "DUNE", "active": True}
     stored = (await send(venue, "GET sessions"))[1]["sessions"][-1]
-    assert (stored["comp_id"], stored["next_out"]) == ("DUNE-1", 7)
+    assert (stored["comp_id"], stored["next_out"]) == ("DUNE-1", 7 + len(dune.ack_requests))
     for path in ("config", "sessions", "tokens", "commands?limit=1000"):
         assert not re.search(
             r"argon2|[0-9a-f]{64}\"",

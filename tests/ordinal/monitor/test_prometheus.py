@@ -18,7 +18,7 @@ import pytest
 
 from ordinal.exchange.telemetry.status import OVERDUE_MS
 from tests.kit.configs import MONITORING, replace_once, write_demo
-from tests.kit.fix_client import utc_now
+from tests.kit.fix_client import FixClient, utc_now
 from tests.kit.operations import administer, edit_config
 from tests.kit.postgres import BINARIES, PostgresServer
 from tests.kit.program import ORDINAL
@@ -191,6 +191,10 @@ async def check_faulty_readers(prometheus: Prometheus, venue: RunningVenue) -> N
     await reader.log_off()
     wait_for(lambda: "OrdinalReportsRejected BOLT-DC" in prometheus.list_past_alerts(), True)
     prometheus.wait_for_alerts()
+    forgetful = await FixClient.connect(venue.drop_copy_port, "BOLT-DC")
+    await forgetful.log_on()  # with MsgSeqNum 1, but only once: the alert would last for 15 minutes
+    await forgetful.until("MSG_SEQ_NUM_TOO_LOW")
+    prometheus.wait_for_data('ordinal_session_recent_rejected_logons{session="BOLT-DC"} == 1')
     # BOLT gets more fills, and a disabled session raises nothing.
     administer(venue, "session", "disable", "BOLT-DC")
 

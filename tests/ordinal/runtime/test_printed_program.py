@@ -33,10 +33,10 @@ def test_documented_settings_trade_in_every_version_and_survive_a_reset(tmp_path
                 client.wait_for("logout")
                 client.wait_for("logon")
                 client.send("F", {11: f"{session}-C", 41: session, 55: "ALFA", 54: "1", 38: "10"})
-                reports += [client.report(), client.report()]
+                reports.append(client.report())
                 assert client.rejected == []
             assert [(report[11], report[150], report.get(97)) for report in reports] == [
-                (session, "0", None), (session, "0", "Y"), (f"{session}-C", "4", None),
+                (session, "0", None), (f"{session}-C", "4", None),
             ]  # fmt: skip
 
 

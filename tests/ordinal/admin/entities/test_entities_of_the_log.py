@@ -47,7 +47,7 @@ volatility = "0.1"
 
 
 async def send_one_order(venue: RunningVenue) -> None:
-    client = await venue.logged_on("DUNE-1")
+    client = await venue.logged_on("DUNE-1", heart_bt_int=300)
     await client.order("A", "buy 1 ALFA 9.90")
     await client.until("|150=0|")
     await client.send(client.frame("5", ""))

@@ -192,7 +192,7 @@ async def test_sessions_page_explains_a_garbled_message(page: Page, traded: Trad
 
 async def test_text_from_members_is_inert(page: Page, traded: TradedVenue) -> None:
     await page.goto(f"{traded.url}/#/sessions")
-    await expect_rows(page, ".session-list tr:has-text('BOLT-1')", "BOLT-1 *Not connected BOLT Order entry * 5 6 0")
+    await expect_rows(page, ".session-list tr:has-text('BOLT-1')", "BOLT-1 *Not connected BOLT Order entry * 5 7 0")
     await expect(page.locator(".logons td.text")).to_contain_text("(<img/src...)")
     await expect(page.locator("main img")).to_have_count(0)
     await page.get_by_role("link", name="ACME-1").click()

@@ -47,7 +47,7 @@ def test_sessions_have_sequence_numbers_and_rejected_logons_are_grouped(traded: 
     body = get(traded, "sessions", lambda body: [row["count"] for row in body["rejected_logons"]] == [2])
     assert body["sessions"][0] == {
         "name": "ACME-1", "participant": "ACME", "purpose": "order_entry", "gateway": None,
-        "next_in": 6, "next_out": 7, "in_flight": 0, "disabled": False, "unread_ms": None, "is_overdue": False,
+        "next_in": 6, "next_out": 8, "in_flight": 0, "disabled": False, "unread_ms": None, "is_overdue": False,
         "rejected_reports": 0,
     }  # fmt: skip
     assert body["rejected_logons"][0]["reason"].endswith("(<img/src...)")

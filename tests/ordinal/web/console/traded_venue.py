@@ -32,7 +32,7 @@ def traded_venue(directory: Path) -> Iterator[TradedVenue]:
 
 
 async def trade(venue: RunningVenue) -> list[str]:
-    acme, bolt = await venue.logged_on("ACME-1"), await venue.logged_on("BOLT-1")
+    acme, bolt = [await venue.logged_on(name, heart_bt_int=300) for name in ("ACME-1", "BOLT-1")]
     order_ids = []
     for member, cl_ord_id, terms in (
         (acme, HOSTILE, "buy 100 BETA 9.90"),
