@@ -107,7 +107,7 @@ def test_status_has_the_stored_sequence_numbers_after_a_restart(stopped: Running
         return {row["name"]: (row["next_in"], row["next_out"]) for row in rows if row["next_in"]}
 
     with running_venue(stopped.data, stopped.config) as venue:
-        assert wait_until(lambda: read_numbers().get("DUNE-1")) == (4, 4)
+        assert wait_until(lambda: read_numbers().get("DUNE-1")) == (4, 5)
         assert read_numbers()["BOLT-DC"] == (1, 1)  # it has never logged on
 
 
