@@ -164,6 +164,7 @@ class OrderEntryHandler(SessionHandler):
         levels: CommitLevels,
     ) -> None:
         self.orders = orders
+        self.cancels_on_logout = session.entry.cancel_on_logout or session.is_of_token
         self._renderer = OrderReports(session, owned, orders, dispatcher.dates)
         reader = FeedReader(dispatcher, lambda _: dispatcher, session.level, levels)
         self.reports = ReportDelivery(session, owned, reader, self._renderer)

@@ -34,6 +34,8 @@ class SessionHandler:
     """The source of messages rendered from user streams, or None if the application sends no such messages."""
     sends_order_reports = True
     """Whether a message that the client rejects may have reported an order or a trade."""
+    cancels_on_logout = False
+    """Whether even an orderly end of the connection cancels orders, so that it must not wait for a slow link."""
 
     async def prepare_logon(self, logon: LogonReceived) -> None:
         """Do the work that must precede the reply to a valid Logon."""

@@ -35,6 +35,10 @@ class LatencyTracker:
             reads = self._reads[partition] = deque(maxlen=self._max_reads + 1)
         reads.append((first, received))
 
+    def skip_unreported(self) -> None:
+        """Do not time the orders that have no report yet, because they wait for the client and not for the venue."""
+        self._reads.clear()
+
     def on_reported(self, partition: str, orders: Sequence[MessageKey], journal_position: int) -> None:
         """Record that the first reports of one or more `orders` will be journalled at `journal_position`."""
         reads = self._reads.get(partition)

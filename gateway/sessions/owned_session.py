@@ -100,7 +100,7 @@ class OwnedSession:
         self._charged_rejects = 0
         self._acked_seq_num = fix.acked_seq_num
         self._acked_at = MonotonicNs(0)
-        self._timed_prompt_at: DeadlineNs = 0
+        self._timed_early_request_at: DeadlineNs = 0
         """The time of the request for an acknowledgement, when the timer was last set."""
         self._journalled_acked_ends = dict(self.journal.state.acked_read)
         self._unsettled_changes = 0
@@ -328,7 +328,8 @@ class OwnedSession:
         fix, connection = self.fix, self.connection
         if not fix.established:
             # Any other Logout is meant to stop the client, which must not gain time by reading slowly.
-            if self.end in (ConnectionEnd.LOGOUT, ConnectionEnd.RESET) and connection.is_taking_output(now.monotonic):
+            is_orderly = self.end in (ConnectionEnd.LOGOUT, ConnectionEnd.RESET)
+            if is_orderly and not self.handler.cancels_on_logout and connection.poll_output(now.monotonic):
                 fix.extend_logout(now)
         elif not connection.writable.is_set():
             # A kernel reports free space only in large steps, so an acknowledgement can show progress sooner.
@@ -488,8 +489,8 @@ class OwnedSession:
                 connection.pause_reading(PauseReason.UNSETTLED_SEQ_NUMS)  # each reply consumes a MsgSeqNum
         if fix.progress.is_closing:
             self._pending_close_reason = fix.close_reason
-        elif not has_only_reports or fix.progress.acks.prompt_at != self._timed_prompt_at:
-            self._timed_prompt_at = fix.progress.acks.prompt_at
+        elif not has_only_reports or fix.progress.acks.early_request_at != self._timed_early_request_at:
+            self._timed_early_request_at = fix.progress.acks.early_request_at
             fix_deadline, handler_deadline = fix.next_deadline, self.handler.next_deadline()
             if fix_deadline is not None:
                 connection.set_timer(fix_deadline)
@@ -548,10 +549,13 @@ class OwnedSession:
 
     def on_writable(self, is_writable: bool) -> None:
         """See ConnectionHandler."""
+        if self.latency is not None:
+            self.latency.skip_unreported()
         if is_writable:
             self.fix.on_output_taken(instant())
             self.catch_up()
         else:
+            self.connection.find_output_progress(instant().monotonic)  # starts the time for OUTPUT_UNREAD
             self.suspend()
 
     async def drained(self) -> None:

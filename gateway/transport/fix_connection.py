@@ -349,8 +349,8 @@ class FixConnection(asyncio.Protocol):
         """Return `now`, or else the earliest call since which output has waited and the peer has taken none."""
         return self._output.observe(self._count_unsent(), now)
 
-    def is_taking_output(self, now: MonotonicNs) -> bool:
-        """Return whether output was on its way at this observation or the previous one, and is not stuck."""
+    def poll_output(self, now: MonotonicNs) -> bool:
+        """Observe the output. Return whether any is on its way, or was at the last observation, and is not stuck."""
         had_unsent = self._output.unsent > 0
         return self.find_output_progress(now) == now and (had_unsent or self._output.unsent > 0)
 

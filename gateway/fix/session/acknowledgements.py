@@ -14,8 +14,8 @@ ACK_REQUEST_PREFIX = b"TEST-"
 """The start of the TestReqID(112) of each TestRequest that asks for an acknowledgement."""
 _MAX_OPEN_REQUESTS = 128
 """Maximum unanswered TestRequests that are remembered. A slow peer's reply still counts after newer requests."""
-_PROMPT_INTERVAL_NS = 5 * SECOND_NS
-"""The least time from one request to the next prompt one. Each costs the driver two journal records."""
+_EARLY_INTERVAL_NS = 5 * SECOND_NS
+"""The least time from one request to the next early one. Each costs the driver two journal records."""
 _USUAL_HEART_BT_INT_S = 30
 """A peer with a multiple of this interval wants fewer session messages, as a test script does, and is asked later."""
 
@@ -23,12 +23,15 @@ _USUAL_HEART_BT_INT_S = 30
 class AckTracker:
     """Tracks which outbound messages the peer has acknowledged, and when to ask it.
 
+    An *early* request follows a report within seconds. A *regular* one follows any application message after a
+    heartbeat interval, and so also reaches a peer that has left an earlier request unanswered.
+
     TestReqIDs keep counting across sequence resets, so that a late reply cannot acknowledge messages sent after a
-    reset. `prompt_delay_ns` is the time from a report to the request that follows it, or 0 for no such requests.
+    reset. `early_delay_ns` is the time from a report to the request that follows it, or 0 for no such requests.
     """
 
-    def __init__(self, acked_seq_num: int = 0, prompt_delay_ns: int = 0) -> None:
-        self._prompt_delay_ns = prompt_delay_ns
+    def __init__(self, acked_seq_num: int = 0, early_delay_ns: int = 0) -> None:
+        self._early_delay_ns = early_delay_ns
         self._request_count = 0
         self.acked_seq_num = acked_seq_num
         """The last acknowledged MsgSeqNum."""
@@ -43,11 +46,11 @@ class AckTracker:
         """Discard the previous connection's outstanding TestRequests."""
         self.request_at: DeadlineNs = 0
         """When the next regular request is due, or 0 for never."""
-        self.prompt_at: DeadlineNs = 0
-        """When a prompt request is due, or 0 for never."""
-        self.may_prompt = self._prompt_delay_ns > 0
-        """False while a prompt request is scheduled, and while the peer has yet to answer the latest request."""
-        self._earliest_prompt_at: DeadlineNs = 0
+        self.early_request_at: DeadlineNs = 0
+        """When an early request is due, or 0 for never."""
+        self.may_ask_early = self._early_delay_ns > 0
+        """False while an early request is scheduled, and while the peer has yet to answer the latest request."""
+        self._pause_until: DeadlineNs = 0
         self._requests: dict[bytes, int] = {}
         """The MsgSeqNum of each unanswered TestRequest, by TestReqID, oldest first."""
         self._resend_requested = False
@@ -57,17 +60,17 @@ class AckTracker:
         """Whether an answer could still acknowledge anything."""
         return bool(self._requests)
 
-    def schedule_prompt(self, heart_bt_int: int, now: MonotonicNs) -> None:
-        """Schedule a prompt request, because a report is unacknowledged. `heart_bt_int` is in seconds."""
-        if self.may_prompt:
-            self.may_prompt = False
-            delay_ns = self._prompt_delay_ns * max(1, heart_bt_int // _USUAL_HEART_BT_INT_S)
-            self.prompt_at = max(now + delay_ns, self._earliest_prompt_at)
+    def schedule_early_request(self, heart_bt_int: int, now: MonotonicNs) -> None:
+        """Schedule an early request, because a report is unacknowledged. `heart_bt_int` is in seconds."""
+        if self.may_ask_early:
+            self.may_ask_early = False
+            delay_ns = self._early_delay_ns * max(1, heart_bt_int // _USUAL_HEART_BT_INT_S)
+            self.early_request_at = max(now + delay_ns, self._pause_until)
 
-    def cancel_prompt(self) -> None:
-        """Drop the prompt request, if one is scheduled."""
-        self.prompt_at = 0
-        self.may_prompt = self._prompt_delay_ns > 0 and not self._requests
+    def reset_early_request(self) -> None:
+        """Drop any scheduled early request. The next one may be scheduled once no request is unanswered."""
+        self.early_request_at = 0
+        self.may_ask_early = self._early_delay_ns > 0 and not self._requests
 
     def start_request(self, msg_seq_num: int, now: MonotonicNs) -> bytes:
         """Register a TestRequest with this MsgSeqNum and return its TestReqID(112)."""
@@ -77,8 +80,8 @@ class AckTracker:
         test_req_id = ACK_REQUEST_PREFIX + b"%d" % self._request_count
         self._requests[test_req_id] = msg_seq_num
         self.request_at = 0
-        self._earliest_prompt_at = now + _PROMPT_INTERVAL_NS
-        self.cancel_prompt()
+        self._pause_until = now + _EARLY_INTERVAL_NS
+        self.reset_early_request()
         return test_req_id
 
     def on_answer(self, test_req_id: bytes, last_application: int) -> None:
@@ -87,7 +90,7 @@ class AckTracker:
             self._requests = {name: number for name, number in self._requests.items() if number > answered}
             self.acknowledge(answered)
             self._resend_requested = False
-            self.cancel_prompt()
+            self.reset_early_request()
             if self.acked_seq_num >= last_application:
                 self.request_at = 0
 
@@ -108,4 +111,4 @@ class AckTracker:
     def discard_requests(self) -> None:
         """Ignore the answers to the requests so far, which the peer will read during a gap."""
         self._requests.clear()
-        self.cancel_prompt()
+        self.reset_early_request()

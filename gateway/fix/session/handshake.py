@@ -32,6 +32,8 @@ HEART_BT_INT_MIN_S = 1
 """Minimum HeartBtInt(108). A Logon with a lower value is rejected with a Logout."""
 LOGOUT_TIMEOUT_S = 2
 """Time to wait for a Logout reply, or for the peer to disconnect after ours, before the connection is closed."""
+_LONGEST_LOGOUT_S = 60
+"""The time after a Logout up to which a peer that is still reading can extend that wait."""
 _LOGON_HEADER = {
     Tag.SENDER_COMP_ID: "SenderCompID(49)",
     Tag.TARGET_COMP_ID: "TargetCompID(56)",
@@ -149,6 +151,7 @@ class Handshake:
         """The peer's Logon, until it is accepted."""
         self._first_logon: Fields = {}
         self._reset_requested = False
+        self._waiting_since: DeadlineNs = 0
 
     def on_disconnected(self) -> None:
         """Forget the connection's Logons, which may hold a password."""
@@ -272,7 +275,7 @@ class Handshake:
         state.transition(SessionTrigger.LOGON_SENT)
         if state.has_unacked_messages:
             state.schedule_ack_request(now)
-            state.schedule_prompt(now)
+            state.schedule_early_request(now)
         state.events.append(LoggedOn(state.sequence_index, reset, state.heart_bt_int, acked_seq_num))
         if peer_expects > 0 and not reset:  # each side's tag 789 acts as its ResendRequest
             if peer_expects < reply_seq_num:
@@ -392,13 +395,16 @@ class Handshake:
     def extend_logout(self, now: Instant) -> None:
         """Give the peer its whole time to answer a Logout from now on, if it has yet to acknowledge reports."""
         state = self._state
-        if state.phase in (SessionPhase.LOGOUT_SENT, SessionPhase.LOGOUT_EXCHANGED) and state.acks.awaits_answer:
+        is_logging_out = state.phase in (SessionPhase.LOGOUT_SENT, SessionPhase.LOGOUT_EXCHANGED)
+        may_extend = now.monotonic - self._waiting_since < _LONGEST_LOGOUT_S * SECOND_NS
+        if is_logging_out and may_extend and state.acks.awaits_answer:
             state.handshake_deadline = max(state.handshake_deadline, now.monotonic + LOGOUT_TIMEOUT_S * SECOND_NS)
 
     # Both roles.
 
     def _wait(self, trigger: SessionTrigger, timeout_s: int, now: Instant) -> None:
         self._state.transition(trigger)
+        self._waiting_since = now.monotonic
         self._state.handshake_deadline = now.monotonic + timeout_s * SECOND_NS
 
     @property

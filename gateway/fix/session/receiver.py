@@ -386,7 +386,7 @@ class MessageReceiver:
             return
         if msg_type == HEARTBEAT and Tag.TEST_REQ_ID in fields:
             state.acks.on_answer(fields[Tag.TEST_REQ_ID], state.last_application)
-            state.schedule_prompt(now)
+            state.schedule_early_request(now)
         elif msg_type in (HEARTBEAT, LOGOUT) and state.is_established:
             state.acknowledge(parse_seq_num(fields, Tag.LAST_MSG_SEQ_NUM_PROCESSED))
 

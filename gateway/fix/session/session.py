@@ -72,8 +72,8 @@ class HeartbeatTimer:
             deadline = silent_at if silent_at < heartbeat_at else heartbeat_at
         if 0 < state.acks.request_at < deadline:
             deadline = state.acks.request_at
-        if 0 < state.acks.prompt_at < deadline:
-            deadline = state.acks.prompt_at
+        if 0 < state.acks.early_request_at < deadline:
+            deadline = state.acks.early_request_at
         return self._probe_deadline if 0 < self._probe_deadline < deadline else deadline
 
     def _find_reply_deadline(self) -> DeadlineNs:
@@ -103,9 +103,9 @@ class HeartbeatTimer:
         is_silent = now.monotonic - state.last_received >= state.heart_bt_int * _GRACE_NS
         if (is_silent and not awaits_reply) or 0 < state.acks.request_at <= now.monotonic:
             self._send_test_request(now)
-        elif 0 < state.acks.prompt_at <= now.monotonic:
+        elif 0 < state.acks.early_request_at <= now.monotonic:
             # This request does not test whether the peer is alive, so ignoring it has no effect on the timers.
-            state.acks.cancel_prompt()
+            state.acks.reset_early_request()
             if state.has_unacked_reports:
                 self._writer.request_ack(now)
         elif now.monotonic - state.last_sent >= state.heart_bt_int * SECOND_NS and not awaits_reply:

@@ -19,7 +19,7 @@ from ordinal.gateway.fix.reject_reasons import Reason
 from ordinal.gateway.fix.session.acknowledgements import AckTracker
 from ordinal.gateway.fix.session.events import Event, MessageQueued, MessageReceived, ResendRequested
 from ordinal.gateway.fix.session.inbound_gap import InboundGap, InboundMessage
-from ordinal.gateway.fix.session.outbound_gap import OutboundGap
+from ordinal.gateway.fix.session.outbound_gap import OutboundGap, PeerPosition
 from ordinal.gateway.fix.session.sent_messages import Resends, SentEntry, SeqNumsReset
 from ordinal.gateway.fix.session.settings import SessionSettings
 from ordinal.runtime.times import MILLISECOND_NS, SECOND_NS, DeadlineNs, Instant, MonotonicNs
@@ -176,8 +176,8 @@ class ProtocolState:
         """Like `last_application`, but without the transient messages, which are never sent again."""
         self.old_logons_from = numbers.old_logons_from
         """See SequenceState. It applies only while `is_reset_unconfirmed`."""
-        prompt_delay_ms = settings.limits.ack_delay_ms if settings.repeats_unacked else 0
-        self.acks = AckTracker(numbers.acked_seq_num, prompt_delay_ms * MILLISECOND_NS)
+        early_delay_ms = settings.limits.ack_delay_ms if settings.repeats_unacked else 0
+        self.acks = AckTracker(numbers.acked_seq_num, early_delay_ms * MILLISECOND_NS)
         self.resends = Resends()
         self.gap = self._create_gap()
         self.outbound_gap = self._create_outbound_gap()
@@ -316,10 +316,10 @@ class ProtocolState:
         wait_s = min(self.heart_bt_int, self._settings.ack_interval_s or self.heart_bt_int)
         self.acks.request_at = now.monotonic + wait_s * SECOND_NS
 
-    def schedule_prompt(self, now: Instant) -> None:
-        """Schedule a prompt request for an acknowledgement, if the peer has reports to acknowledge and can do so."""
-        if self.has_unacked_reports and not self.resends.active:
-            self.acks.schedule_prompt(self.heart_bt_int, now.monotonic)
+    def schedule_early_request(self, now: Instant) -> None:
+        """Schedule an early request for an acknowledgement, if the peer has reports to acknowledge and can do so."""
+        if self.has_unacked_reports and self.outbound_gap.position is not PeerPosition.BEHIND:
+            self.acks.schedule_early_request(self.heart_bt_int, now.monotonic)
 
     def repeat_ack_request(self, now: Instant) -> None:
         """Schedule the next TestRequest if the settings ask for one, in case a gap fill replaces the peer's reply."""

@@ -71,8 +71,8 @@ class MessageWriter:
         state.last_application = state.next_out - 1
         if type(entry) is not AdministrativeSent:
             state.last_report = state.last_application
-            if state.acks.may_prompt:
-                state.schedule_prompt(now)
+            if state.acks.may_ask_early:
+                state.schedule_early_request(now)
         if state.is_established:
             if translate is not None:
                 messages = [translate(*message) for message in messages]
@@ -161,7 +161,7 @@ class MessageWriter:
         """Gap-fill the remainder of the current range."""
         self._write_gap_fill(self._state.resends.finish(), now)
         self._state.outbound_gap.on_resend_ended()
-        self._state.schedule_prompt(now)
+        self._state.schedule_early_request(now)
 
     def _encode_routing(self, fields: Fields) -> bytes:
         return b"" if self._settings.header_fields else encode_reply_routing(fields)  # a tag may not repeat

@@ -316,11 +316,16 @@ async def test_client_that_sends_heartbeats_but_reads_nothing_is_disconnected(
     assert "OUTPUT_UNREAD: the client has read none of its waiting messages for 90 s" in capsys.readouterr().out
 
 
-@pytest.mark.parametrize(("end", "is_awaited"), [(ConnectionEnd.RESET, True), (ConnectionEnd.LOST, False)])
+@pytest.mark.parametrize(
+    ("end", "cancels", "is_awaited"),
+    [(ConnectionEnd.RESET, False, True), (ConnectionEnd.RESET, True, False), (ConnectionEnd.LOST, False, False)],
+)
 async def test_only_an_orderly_logout_waits_for_a_client_that_is_reading(
-    running: Venue, end: ConnectionEnd, is_awaited: bool
+    running: Venue, end: ConnectionEnd, cancels: bool, is_awaited: bool
 ) -> None:
-    await fall_behind(running)
+    await running.configure("ACME-1", cancel_on_logout=cancels)
+    acme = await fall_behind(running)
+    await acme.frames(80)
     running.session().log_out(GatewayRejectReason.VENUE_STOPS.format(), end)
     fix = running.fix()
     pass_time(running, 20)

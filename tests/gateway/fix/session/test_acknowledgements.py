@@ -131,3 +131,21 @@ def test_only_the_request_for_a_gap_at_logon_can_cross_a_reject(venue: Venue) ->
     venue.feed(from_client("Z9", 3))
     events = venue.feed(from_client("2", 4, "7=2|16=0|") + from_client("2", 5, "7=2|16=0|"))
     assert events == [ResendRequested(2, 5, has_crossed_reject=True), ResendRequested(2, 5)]
+
+
+def test_client_is_not_asked_early_between_the_chunks_of_a_resend(venue: Venue) -> None:
+    reconnect(venue)
+    venue.feed(from_client("2", 3, "7=2|16=2|"))
+    venue.store.serve_resends(at(0))
+    venue.on_time(10)
+    assert take(venue) == ["8"]
+
+
+def test_slow_reading_extends_a_logout_by_at_most_a_minute(venue: Venue) -> None:
+    venue.feed(from_client("5", 2))
+    closed = []
+    for second in (30, 59, 61):
+        venue.session.extend_logout(at(second))
+        venue.on_time(second)
+        closed.append(venue.session.close_expected)
+    assert closed == [False, False, True]
