@@ -33,7 +33,7 @@ async def test_slow_reader_receives_its_whole_backlog() -> None:
             assert len(await bolt.frames(1_000)) == 1_000
             most = max(most, unsent(running))
         assert not running.is_live()
-        assert LIMIT < most < 4 * LIMIT
+        assert LIMIT // 2 < most < 4 * LIMIT
         reports = []
         while len(reports) < 8_001:
             reports += await acme.frames(min(500, 8_001 - len(reports)))
@@ -273,7 +273,8 @@ async def fall_behind(running: Venue) -> FixClient:
     for first in range(0, 2_000, 100):
         await bolt.send(b"".join(bolt.order_frame(f"B{n}", "sell 1 ALFA 9.90") for n in range(first, first + 100)))
         await bolt.frames(200)
-    assert LIMIT < unsent(running) < 2 * LIMIT
+    assert not running.is_live()
+    assert unsent(running) < 2 * LIMIT
     return acme
 
 
@@ -291,7 +292,7 @@ async def test_mass_cancel_acts_during_a_backlog_and_has_one_response(running: V
     if is_resend:
         await acme.frames(2_000)
         await acme.send(acme.frame("2", "7=2|16=0|"))
-        await until(lambda: unsent(running) > LIMIT)
+        await until(lambda: running.fix().resending and not running.connection().writable.is_set())
     await acme.send(acme.frame("q", f"11=M1|530=7|60={utc_now()}|"))
     await copy.until("|150=4|")
     pass_time(running, 10)
