@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Any, cast
 
-from ordinal.exchange.operating_system import has_hung_up
+from ordinal.exchange.operating_system import count_unsent_bytes, has_hung_up
 from ordinal.exchange.telemetry.log import logger
 from ordinal.gateway.transport.turns import Peer, Share
 from ordinal.runtime.reasons import kind_and_reason, location_of, reason_of
@@ -41,6 +41,8 @@ class MeteredSocket(asyncio.BufferedProtocol, asyncio.Transport):
     def __init__(self, accepted: socket.socket, peer: Peer, tls: ssl.SSLContext | None) -> None:
         asyncio.Transport.__init__(self)
         self.share = Share(peer)
+        self.written_bytes = 0
+        """All output so far, after encryption."""
         self._socket = accepted
         self._context = tls
         self._tls: ssl.SSLObject | None = None
@@ -295,6 +297,7 @@ class MeteredSocket(asyncio.BufferedProtocol, asyncio.Transport):
         if self._raw is None or self._is_lingering or self.is_closing():
             return
         if self._tls is None:
+            self.written_bytes += len(data)
             self._raw.write(data)
         elif data:
             try:
@@ -308,7 +311,14 @@ class MeteredSocket(asyncio.BufferedProtocol, asyncio.Transport):
 
     def _flush(self) -> None:
         if self._raw is not None and self._outgoing.pending and not (self._is_lingering or self.is_closing()):
+            self.written_bytes += self._outgoing.pending
             self._raw.write(self._outgoing.read())
+
+    def count_taken_bytes(self) -> int:
+        """Return how many of `written_bytes` the peer has taken."""
+        if self._raw is None:
+            return self.written_bytes
+        return self.written_bytes - self.get_write_buffer_size() - count_unsent_bytes(self.get_extra_info("socket"))
 
     def pause_writing(self) -> None:
         if self._protocol is not None:

@@ -15,8 +15,8 @@ from ordinal.api.errors import ApiError
 from ordinal.exchange.operating_system import find_peer_uid, name_unix_user
 from ordinal.exchange.records.trading.entities import Token
 from ordinal.exchange.telemetry.log import logger
-from ordinal.http.connections import error_response, renew_connection
-from ordinal.http.limits import RequestLimits
+from ordinal.http.connections import error_response, get_connection, renew_connection
+from ordinal.http.limits import HTTP_PROGRESS_BYTES, RequestLimits
 from ordinal.http.listener import PROXIES
 from ordinal.http.proxies import NO_PROXIES, Proxies
 from ordinal.http.routes import ANYONE, CsvFile, Route
@@ -150,7 +150,7 @@ def list_parameters(request: web.Request) -> list[tuple[str, str]]:
 
 
 async def read_body(request: web.Request, max_bytes: int, timeout_ms: int) -> bytes:
-    """Return a request's body. Raise ApiError if it is too large, late or malformed."""
+    """Return a request's body. Raise ApiError if it is too large or malformed, or stalls for `timeout_ms`."""
     body = bytearray()
     timeout_s = timeout_ms / 1000
     try:
@@ -158,14 +158,14 @@ async def read_body(request: web.Request, max_bytes: int, timeout_ms: int) -> by
             body += request.content.read_nowait()
             _check_size(len(body), max_bytes)
             return bytes(body)
-        async with limit_time(timeout_s):
+        async with limit_time(timeout_s, lambda: len(body) // HTTP_PROGRESS_BYTES):
             if request.version == HttpVersion11 and request.headers.get("Expect", "").lower() == "100-continue":
                 await request.writer.write(b"HTTP/1.1 100 Continue\r\n\r\n")
             while chunk := await request.content.readany():
                 body += chunk
                 _check_size(len(body), max_bytes)
     except TimeoutError as error:
-        raise ApiError("request_timeout", f"the body did not arrive within {timeout_s:g} s") from error
+        raise ApiError("request_timeout", f"the body has stalled for {timeout_s:g} s; send it again") from error
     except (OSError, HttpProcessingError, web.RequestPayloadError) as error:
         raise ApiError("malformed_http", "the request body is incomplete or wrongly framed") from error
     return bytes(body)
@@ -205,14 +205,13 @@ async def send_result(request: web.Request, result: bytes | CsvFile, timeout_ms:
 async def send_response(
     request: web.Request, response: web.StreamResponse, timeout_ms: int, chunks: Iterable[bytes] = ()
 ) -> web.StreamResponse:
-    """Write a response. Disconnect a client that keeps one write waiting for `timeout_ms`."""
-    timeout_s = timeout_ms / 1000
+    """Write a response, however long that takes. Disconnect a client that makes no progress for `timeout_ms`."""
+    connection = get_connection(request)
     try:
         await response.prepare(request)
-        for chunk in chunks:
-            async with limit_time(timeout_s):
+        async with limit_time(timeout_ms / 1000, lambda: connection.count_taken_bytes() // HTTP_PROGRESS_BYTES):
+            for chunk in chunks:
                 await response.write(chunk)
-        async with limit_time(timeout_s):
             await response.write_eof()
     except OSError:  # includes TimeoutError
         if request.transport is not None:
@@ -262,7 +261,9 @@ class TokenGuard:
         self._call = call
         self._create_context = create_context
         self._limits = limits
-        self._buffered_bytes: Counter[str] = Counter()
+        self._read_bytes: Counter[str] = Counter()
+        self._change_bytes: Counter[str] = Counter()
+        """By token: the size of the unfinished requests and responses, of reads and of all others."""
 
     def add_routes(
         self, application: web.Application, routes: Sequence[Route], identify: Identify, allow_head: bool = True
@@ -276,29 +277,34 @@ class TokenGuard:
         async with attempt_secret(request, read_secret(request.headers.get("Authorization", ""))):
             token = authorize(route, request, identify)
         renew_connection(request, is_protected=True, token=token)
-        if self._buffered_bytes[token.name] >= self._limits.token_bytes:
+        # A long list can take minutes on a slow link, and must not keep a cancel or a halt out meanwhile.
+        counter, buffered_bytes = self._change_bytes, self._change_bytes[token.name]
+        if route.method == "GET":
+            counter, buffered_bytes = self._read_bytes, buffered_bytes + self._read_bytes[token.name]
+        if buffered_bytes >= self._limits.token_bytes:
             raise ApiError("overloaded", f"token {token.name} has too many unfinished requests; retry later")
         size = 0
         if request.body_exists:
             size = request.content_length or self._limits.body_bytes  # a chunked body may be as large as the limit
         self.check_size(size)
-        with self._count_bytes(token, size):
+        with _count_bytes(counter, token, size):
             body = await read_body(request, self._limits.body_bytes, self._limits.timeout_ms)
             # A client can hold back the body until its token has been revoked.
             context = self._create_context(authorize(route, request, identify), request)
             result = await self._call(route, context, list_parameters(request), body)
             del body  # it is no longer counted
-        with self._count_bytes(token, len(result) if isinstance(result, bytes) else result.size):
+        with _count_bytes(counter, token, len(result) if isinstance(result, bytes) else result.size):
             return await send_result(request, result, self._limits.timeout_ms)
 
     def check_size(self, size: int) -> None:
         """Raise ApiError if a body of this many bytes is too large."""
         _check_size(size, self._limits.body_bytes)
 
-    @contextmanager
-    def _count_bytes(self, token: Token, size: int) -> Iterator[None]:
-        self._buffered_bytes[token.name] += size
-        try:
-            yield
-        finally:
-            self._buffered_bytes[token.name] -= size
+
+@contextmanager
+def _count_bytes(counter: Counter[str], token: Token, size: int) -> Iterator[None]:
+    counter[token.name] += size
+    try:
+        yield
+    finally:
+        counter[token.name] -= size

@@ -14,6 +14,7 @@ from aiohttp import web
 from aiohttp.log import ws_logger
 
 from ordinal.api.errors import ApiError
+from ordinal.exchange.operating_system import limit_unsent_bytes
 from ordinal.exchange.records.trading.entities import Token
 from ordinal.gateway.transport.eviction import ConnectionsByAddress, lacks_descriptors, site_of
 from ordinal.gateway.transport.metered_socket import MeteredSocket
@@ -76,6 +77,7 @@ class HttpConnection(MeteredSocket):
         super().__init__(accepted, self.origin, tls)
 
     def create_protocol(self) -> asyncio.Protocol:
+        limit_unsent_bytes(self.get_extra_info("socket"))
         return _HttpProtocol(self._server, self)
 
     def buffer_updated(self, nbytes: int) -> None:

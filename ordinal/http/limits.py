@@ -3,6 +3,9 @@
 from dataclasses import dataclass
 from typing import NamedTuple
 
+HTTP_PROGRESS_BYTES = 8_192
+"""What a client must send of a body, or read of a response, in each timeout. A trickle would hold memory for days."""
+
 
 class ListenerLimits(NamedTuple):
     """The number of open connections, the time that a client may keep one waiting, and the size of one header."""
@@ -15,7 +18,7 @@ class ListenerLimits(NamedTuple):
 
 
 class RequestLimits(NamedTuple):
-    """The size of one body, that of a token's unfinished requests and responses, and the time to transfer a body."""
+    """The size of one body, that of a token's unfinished requests and responses, and the time without progress."""
 
     body_bytes: int
     token_bytes: int
@@ -29,7 +32,7 @@ class HttpLimits:
     http_connections: int = 2_048
     """Open connections, including WebSockets, of each port. One more evicts another."""
     http_client_timeout_ms: int = 10_000
-    """Time for a client to complete a TLS handshake, send its next headers, or resume reading."""
+    """Time for a client to complete a TLS handshake, send its next headers, or transfer HTTP_PROGRESS_BYTES."""
     websocket_connections: int = 768
     """Open WebSockets. A further one evicts one without a token or of a client that has more, or is rejected."""
     websocket_subscriptions: int = 50

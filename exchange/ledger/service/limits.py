@@ -32,4 +32,4 @@ class LedgerApiLimits:
     ledger_token_bytes: int = 16 * 1024 * 1024
     """Size of one token's unfinished requests and responses, at which its further requests are rejected."""
     ledger_client_timeout_ms: int = 10_000
-    """Time for a client to complete a TLS handshake, send its next headers, send a body, or read a response."""
+    """Time for a client to complete a TLS handshake, send its next headers, or transfer the next part of a body."""

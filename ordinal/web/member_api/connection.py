@@ -43,9 +43,9 @@ HEARTBEAT_S = 5
 MEMBER_SILENCE_S = 5
 """Time without a message or a pong after which a WebSocket with cancel on disconnect counts as lost."""
 _PING_INTERVAL_S = 1
-_EVENTS_PER_PING = 128
-"""Socket buffers can hold a burst of thousands of events. With pings among them, a client answers while it reads."""
-_KEPT_PINGS = 1_024
+_BYTES_PER_PING = 8_192
+"""A burst can take minutes on a slow link. With pings among its messages, a client answers while it reads."""
+_KEPT_PINGS = 4_096
 _CURSOR_WAIT_S = 3
 """How long a cursor may be ahead, as one from another monitor can be, before the matcher is asked."""
 _CONNECT_COST = 20
@@ -103,7 +103,7 @@ class MemberConnection:
         self._pings: deque[MonotonicSeconds] = deque(maxlen=_KEPT_PINGS)
         """When the latest unanswered pings were sent."""
         self._ping_count = 0
-        self._events_since_ping = 0
+        self._bytes_since_ping = 0
         self._arrived_s = self._connection.arrived_s
         """The next request has arrived after this time."""
         self._ended: asyncio.Future[ApiError | None] = asyncio.get_running_loop().create_future()
@@ -166,7 +166,13 @@ class MemberConnection:
             self._end(to_api_error(error, messages.STREAM_PATH))
 
     async def _send(self, message: messages.VenueMessage) -> None:
-        await self._socket.send_frame(_encode(message), WSMsgType.TEXT)
+        await self._send_frame(_encode(message))
+
+    async def _send_frame(self, frame: bytes) -> None:
+        await self._socket.send_frame(frame, WSMsgType.TEXT)
+        self._bytes_since_ping += len(frame)
+        if self._is_watched and self._bytes_since_ping >= _BYTES_PER_PING:
+            await self._ping()
 
     # --- requests
 
@@ -275,7 +281,7 @@ class MemberConnection:
 
     async def _ping(self) -> None:
         self._ping_count += 1
-        self._events_since_ping = 0
+        self._bytes_since_ping = 0
         self._pings.append(time.monotonic())
         await self._socket.ping(self._ping_count.to_bytes(8))
 
@@ -355,10 +361,7 @@ class MemberConnection:
             for frame in frames:
                 self._positions[partition] += 1
                 if frame is not None:
-                    await self._socket.send_frame(frame, WSMsgType.TEXT)
-            self._events_since_ping += len(frames)
-            if self._is_watched and self._events_since_ping >= _EVENTS_PER_PING:
-                await self._ping()
+                    await self._send_frame(frame)
 
 
 async def _find_start(desk: OrderDesk, cursor: str | None) -> Positions:

@@ -199,15 +199,16 @@ async def test_member_cannot_keep_statements_from_the_operator(api: Api, monkeyp
     assert await asyncio.gather(*requests) == [""] * 8
 
 
-async def test_unread_statements_count_against_their_token(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_unread_statements_keep_out_only_further_reads(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     async def write_much(_runner: object, _holder: str, write: Any, _job: StatementJob) -> None:
         os.truncate(write.args[0], 64 * 1024 * 1024)
 
     monkeypatch.setattr(child_query.QueryRunner, "run", write_much)
-    request = b"GET /v1/statements/2026-01-01 HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer read\r\n\r\n"
+    request = b"GET /v1/statements/2026-01-01 HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer write\r\n\r\n"
     reader, _ = await api.send(request)
     await reader.readuntil(b"200 OK")
-    assert await api.fail("/v1/status", token="read") == (429, "overloaded")
+    assert await api.fail("/v1/status", token="write") == (429, "overloaded")
+    assert await (await api.connect("write")).submit(DEPOSIT) == Outcome(5, "ok")
 
 
 async def test_tls_handshake_is_evicted(api: Api, tmp_path: Path) -> None:

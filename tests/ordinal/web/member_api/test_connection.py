@@ -82,12 +82,13 @@ async def connect(access: Mock, **hello: bool) -> AsyncIterator[ClientWebSocketR
 
 async def test_burst_of_events_has_pings_so_that_its_reader_is_not_silent(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("ordinal.web.member_api.connection._PING_INTERVAL_S", DEADLINE_S)
+    monkeypatch.setattr("ordinal.web.member_api.connection._BYTES_PER_PING", 1_000)
     access = create_access("acme")
     access.session.cancel_on_disconnect = nullcontext
     async with connect(access, cancel_on_disconnect=True) as socket:
         access.reports.extend(access.reports.streams["acme"], 0, [encode(NotDelivered(0))] * EVENTS)
         types = [(await socket.receive()).type for _ in range(EVENTS)]
-    assert types.index(WSMsgType.PING) == 128
+    assert types.count(WSMsgType.PING) == 7
 
 
 async def test_request_in_a_queue_is_as_old_as_the_queue_unless_a_pong_precedes_it(
