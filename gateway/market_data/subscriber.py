@@ -1,9 +1,10 @@
 """The subscriptions of one session, and the messages to send for them. Sans-I/O.
 
 Updates that cannot be sent at once wait in a backlog. If the client is too slow for that, its subscriptions are marked
-for new snapshots (decision 58).
+for new snapshots (decision 58). While its updates are late, it has a notice that its books are stale (decision 263).
 """
 
+from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Final
@@ -126,8 +127,15 @@ class FixSubscriber:
         self._limits = limits
         self._active: dict[tuple[bytes, bytes], _Subscription] = {}
         """By MsgType and request ID."""
-        self._pending: dict[tuple[_Subscription, str], None] = {}
-        """The snapshots to send, in order."""
+        self._pending: dict[tuple[_Subscription, str], int] = {}
+        """The snapshots to send, in order, each with the end of the backlog that precedes it."""
+        self._staleness_after: int | None = None
+        """The end of the backlog that precedes the next notices about partitions."""
+        self._late: set[str] = set()
+        """The symbols whose updates reach this client late."""
+        self._late_changes: set[str] = set()
+        """The symbols that need a notice because they have entered or left `_late`."""
+        self._ever_late: set[str] = set()
         self._continuation: _Continuation | None = None
         self._announced_stale: dict[str, bool | None] = {}
         """By partition: the last staleness sent to the client, or None if a gap fill may have replaced that News."""
@@ -144,8 +152,12 @@ class FixSubscriber:
         self._active.clear()
         self._pending.clear()
         self._announced_stale.clear()
-        self._clear_backlog()
-        self.notice = self._continuation = None
+        self._waiting.clear()
+        self.backlog = Backlog(self._encoder.output, _measure)  # the next socket counts its bytes from 0
+        self._late.clear()
+        self._late_changes.clear()
+        self._ever_late.clear()
+        self.notice = self._continuation = self._staleness_after = None
 
     def on_request(self, message: ApplicationMessage, now_ns: UtcNs) -> list[Message]:
         """Start or end a subscription, and return any immediate reply. Raises RequestRejectedError."""
@@ -182,7 +194,8 @@ class FixSubscriber:
             raise RequestRejectedError(GatewayRejectReason.MD_TOO_MANY_SUBSCRIPTIONS.format(limit))
         subscription = _Subscription(*key, route, request_type is RequestType.SUBSCRIBE, book, dict.fromkeys(symbols))
         self._active[key] = subscription
-        self._pending |= dict.fromkeys((subscription, symbol) for symbol in symbols)
+        for symbol in symbols:
+            self._schedule_snapshot(subscription, symbol)
         return []
 
     def _validate_list_request(self, fields: Fields) -> ListResult:
@@ -214,13 +227,13 @@ class FixSubscriber:
             for symbol, sequence in subscription.sequences.items():
                 if sequence is None:
                     if symbol in updates or symbol == _ALL_SYMBOLS:  # the feed may not have had the instrument before
-                        self._pending[subscription, symbol] = None
+                        self._schedule_snapshot(subscription, symbol)
                 elif not self._is_affected(subscription, symbol, updates):
                     continue
                 elif subscription.book is not None and (
                     not subscription.book.is_incremental or updates[symbol].is_new_instrument
                 ):
-                    subscription.sequences[symbol] = self._pending[subscription, symbol] = None
+                    self._schedule_snapshot(subscription, symbol)
                 else:
                     rendered = self._render_update(subscription, symbol, updates, now_ns)
                     completed = self._prepare_update(subscription, symbol, rendered)
@@ -306,6 +319,7 @@ class FixSubscriber:
     def on_gap_fill(self) -> None:
         """Schedule new snapshots and notices, because the client may have missed any message."""
         self._announced_stale = dict.fromkeys(self._announced_stale)
+        self._late_changes |= self._ever_late
         self._clear_backlog()
         for subscription in self._active.values():
             for symbol, sequence in subscription.sequences.items():
@@ -313,37 +327,55 @@ class FixSubscriber:
                     self._invalidate(subscription, symbol, _GAP_FILLED_NEWS)
 
     def _invalidate(self, subscription: _Subscription, symbol: str, notice: Message) -> None:
-        subscription.sequences[symbol] = self._pending[subscription, symbol] = None
+        self._schedule_snapshot(subscription, symbol)
         self.notice = notice
 
     # --- snapshots and notices
 
+    def _schedule_snapshot(self, subscription: _Subscription, symbol: str) -> None:
+        subscription.sequences[symbol] = None
+        self._pending.setdefault((subscription, symbol), self.backlog.end)
+
+    def check_lateness(self) -> None:
+        """Schedule notices after `backlog.count_second`. A book stays late until any new snapshot has been sent."""
+        if self.backlog.is_late:
+            subscribed = {symbol for it in self._active.values() if it.has_updates for symbol in it.sequences}
+            late = self._late | (subscribed - {_ALL_SYMBOLS})
+        elif self._late and self._continuation is None:
+            late = self._late & {symbol for _, symbol in self._pending}
+        else:
+            return
+        self._late_changes |= late ^ self._late
+        self._ever_late |= late
+        self._late = late
+
     @property
     def has_pending(self) -> bool:
         """Whether an update, a snapshot or a notice is waiting to be sent."""
-        return bool(
-            self._continuation or self.backlog or self._pending or self.notice or self._find_staleness_changes()
-        )
+        has_notice = self.notice or self._late_changes or self._find_staleness_changes()
+        return bool(self._continuation or self.backlog or self._pending or has_notice)
 
     @property
     def is_update_next(self) -> bool:
-        """Whether `pop_pending` continues with the backlog."""
-        return self._continuation is None and bool(self.backlog)
+        """Whether the backlog is ahead of any snapshot. A snapshot waits only for the updates that were before it."""
+        return self._continuation is None and self.backlog.start < next(iter(self._pending.values()), self.backlog.end)
 
     def pop_pending(self, now_ns: UtcNs) -> list[Message]:
-        """Continue a snapshot, or else the backlog, or else return the notices, or else begin a snapshot."""
+        """Return the notices that are due, or else the next message of a snapshot or of the backlog."""
+        if self._late_changes:
+            return self._announce_lateness()
         if self._continuation is not None:
             return self._continue_snapshot(self._continuation)
-        if self.backlog:
+        if self.notice is not None:
+            notice, self.notice = self.notice, None
+            return [notice]
+        if partitions := self._take_due_staleness_changes():
+            return [message for partition in partitions for message in self._announce_staleness(partition)]
+        if self.is_update_next:
             update = self.backlog.pop()
             if not self.backlog:
                 self._clear_backlog()
             return [] if update is None else [update]
-        if self.notice is not None:
-            notice, self.notice = self.notice, None
-            return [notice]
-        if partitions := self._find_staleness_changes():
-            return [message for partition in partitions for message in self._announce_staleness(partition)]
         subscription, symbol = key = next(iter(self._pending))
         del self._pending[key]
         if symbol != _ALL_SYMBOLS and symbol not in self._market.instruments:
@@ -391,11 +423,36 @@ class FixSubscriber:
             return []
         return sorted(name for name in {*stale, *announced} if announced.get(name, False) != (name in stale))
 
+    def _take_due_staleness_changes(self) -> list[str]:
+        """Return those partitions once the updates before the change have been sent, because CURRENT implies that."""
+        if partitions := self._find_staleness_changes():
+            if self._staleness_after is None:
+                self._staleness_after = self.backlog.end
+            if self.backlog.start < self._staleness_after:
+                return []
+        self._staleness_after = None
+        return partitions
+
     def _announce_staleness(self, partition: str) -> list[Message]:
-        is_stale = self._announced_stale[partition] = partition in self._market.stale
-        symbols = (f"{join_symbols([symbol])} " for symbol, name in self._market.listed.items() if name == partition)
-        headline = "MARKET_DATA_STALE" if is_stale else "MARKET_DATA_CURRENT"
-        return [news(headline, ("".join(it).rstrip(),)) for it in split_by_size(symbols, self._encoder.entries_bytes)]
+        self._announced_stale[partition] = partition in self._market.stale
+        return self._render_staleness(symbol for symbol, name in self._market.listed.items() if name == partition)
+
+    def _announce_lateness(self) -> list[Message]:
+        symbols, self._late_changes = self._late_changes, set()
+        return self._render_staleness(sorted(symbols))
+
+    def _render_staleness(self, symbols: Iterable[str]) -> list[Message]:
+        """Return the notices for some symbols. One is current only if its partition is, and it is not late either."""
+        stale_partitions = {name for name, is_stale in self._announced_stale.items() if is_stale is not False}
+        texts: dict[str, list[str]] = defaultdict(list)
+        for symbol in symbols:
+            is_stale = symbol in self._late or self._market.listed.get(symbol) in stale_partitions
+            texts["MARKET_DATA_STALE" if is_stale else "MARKET_DATA_CURRENT"].append(f"{join_symbols([symbol])} ")
+        return [
+            news(headline, ("".join(part).rstrip(),))
+            for headline, words in texts.items()
+            for part in split_by_size(words, self._encoder.entries_bytes)
+        ]
 
 
 def _select_definitions(symbol: str, updates: Mapping[str, InstrumentUpdate]) -> list[InstrumentState]:

@@ -328,10 +328,20 @@ class FixConnection(asyncio.Protocol):
         """
         if self.transport is None:
             return self.arrived_at
-        unsent = self.transport.get_write_buffer_size()
-        if (connected := self.transport.get_extra_info("socket")) is not None:
-            unsent += count_unsent_bytes(connected)
+        unsent = self._count_unsent_bytes()
         return min(now if self.is_socket_paused else self.arrived_at, self._output.observe(unsent, now))
+
+    def count_output(self) -> tuple[int, int]:
+        """Return the number of bytes that have been written, and how many of them the peer has taken."""
+        if self.tls_socket is not None:
+            return self.tls_socket.written_bytes, self.tls_socket.count_taken_bytes()
+        return self._output.written, self._output.written - self._count_unsent_bytes()
+
+    def _count_unsent_bytes(self) -> int:
+        if self.transport is None:
+            return 0
+        connected = self.transport.get_extra_info("socket")
+        return self.transport.get_write_buffer_size() + (0 if connected is None else count_unsent_bytes(connected))
 
     def charge(self, messages: int) -> None:
         """Charge the participant's allowance for work that is worth this many messages."""

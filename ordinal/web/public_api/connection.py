@@ -17,7 +17,7 @@ from ordinal.exchange.records.trading.entities import Token
 from ordinal.exchange.telemetry.log import logger
 from ordinal.http.connections import MeteredWebSocket, get_connection, get_share, renew_connection
 from ordinal.http.disconnects import Disconnect, Disconnects
-from ordinal.http.limits import HttpLimits
+from ordinal.http.limits import HTTP_PROGRESS_BYTES, HttpLimits
 from ordinal.http.tokens import SUBPROTOCOL, name_holder
 from ordinal.runtime.tasks import start_awaited
 from ordinal.web.public_api.subscriptions import Frame, WebSocketSubscriber, parse_message
@@ -36,7 +36,7 @@ _SLOW_CLOSE_S = 300
 """Time for such a client to reach the close frame, which is behind the data that it has not read."""
 
 _SOCKET_BUFFER_BYTES = 64 * 1024
-"""The kernel would otherwise buffer megabytes of updates for a slow client, ahead of the close frame."""
+"""Bounds the bytes in transit too, which a router or a client that stops acknowledging them would otherwise hold."""
 _UNPACED_BYTES = 16 * 1024
 """A larger backlog is a burst. All connections together send theirs in a share of the time."""
 
@@ -70,8 +70,6 @@ class WebSocketConnection:
         )
         self._is_building_reply = False
         """Whether the backlog has a snapshot that lacks levels. Nothing is sent meanwhile."""
-        self._has_written = False
-        """Whether the socket has taken a message since the last `check_progress`."""
         self._has_messages = asyncio.Event()
         self._reply_sent = asyncio.Event()
         self._closing: asyncio.Future[tuple[int, str]] = asyncio.get_running_loop().create_future()
@@ -94,6 +92,7 @@ class WebSocketConnection:
             with suppress(OSError):  # includes TimeoutError
                 accepted = transport.get_extra_info("socket")
                 accepted.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, _SOCKET_BUFFER_BYTES)
+                transport.set_write_buffer_limits(high=1)  # updates wait in the backlog, where a heartbeat passes them
                 set_send_timeout(accepted, 0)  # the kernel would drop a slow client without a close code
                 await self._socket.prepare(self._request)
                 code, reason = await self._exchange_messages()
@@ -187,9 +186,12 @@ class WebSocketConnection:
     def check_progress(self) -> None:
         """Close the connection if the client has been losing ground for too long. Call this every second."""
         backlog, limit = self.subscriber.backlog, self._limits.websocket_buffer_bytes
-        is_stuck, self._has_written = not self._has_written, False
+        connection = get_connection(self._request)
+        taken_bytes = connection.count_taken_bytes()
+        is_stuck = taken_bytes - backlog.taken_bytes < HTTP_PROGRESS_BYTES / self._timeout_s
         is_far_behind = backlog.unsent_bytes > limit
-        backlog.count_second((is_stuck or is_far_behind) and get_connection(self._request).is_output_blocked())
+        is_blocked = (is_stuck or is_far_behind) and connection.is_output_blocked()
+        backlog.count_second(is_blocked, connection.written_bytes, taken_bytes)
         if backlog.lost_s > self._timeout_s and not self._closing.done():
             waited = f"a message has waited for {self._timeout_s:g} s"
             self._close_as_slow(f"more than {limit} bytes unsent" if is_far_behind else waited)
@@ -202,7 +204,7 @@ class WebSocketConnection:
         backlog = self.subscriber.backlog
         while await self._has_messages.wait():
             self._has_messages.clear()
-            while backlog and not self._is_building_reply:
+            while self.subscriber.has_pending and not self._is_building_reply:
                 if backlog.unsent_bytes > _UNPACED_BYTES:
                     await self._pacer.meter(self._write_paced())
                 else:
@@ -216,16 +218,11 @@ class WebSocketConnection:
             await self._write_next()
 
     async def _write_next(self) -> None:
-        if (frame := self.subscriber.backlog.pop()) is None:
-            return
-        if frame.is_first and frame.is_last:
-            await self._socket.send_frame(frame.data, WSMsgType.TEXT)
-        else:
-            await self._write_fragment(frame)
-        self._has_written = True
+        if (frame := self.subscriber.pop()) is not None:
+            await self._write_frame(frame)
 
-    async def _write_fragment(self, frame: Frame) -> None:
-        """Write a part of a message (RFC 6455, section 5.4), which aiohttp cannot do."""
+    async def _write_frame(self, frame: Frame) -> None:
+        """Write a frame, and wait until the kernel has it. aiohttp cannot write fragments (RFC 6455, section 5.4)."""
         transport, size = self._request.transport, len(frame.data)
         if transport is None or self._socket.closed:
             raise ConnectionResetError

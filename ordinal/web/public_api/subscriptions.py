@@ -5,6 +5,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cache, partial
+from itertools import count
 from operator import attrgetter
 from typing import NamedTuple
 
@@ -59,7 +60,7 @@ class _BookSubscription:
 
 
 class WebSocketSubscriber:
-    """The state of one connection. `on_queued` is called when its `backlog` has grown, and must not block."""
+    """The state of one connection. `on_queued` is called when `pop` has more to return, and must not block."""
 
     def __init__(
         self, output: SharedOutput, on_queued: Callable[[], None], max_subscriptions: int, client: str = ""
@@ -71,36 +72,53 @@ class WebSocketSubscriber:
         """Grows with the number and the depths of the subscriptions."""
         self._on_queued = on_queued
         self._max_subscriptions = max_subscriptions
-        self._sequence = 0
+        self._sequences = count(1)
+        """A message gets its number when it is sent, so that a heartbeat can overtake the backlog."""
+        self._heartbeat: bytes | None = None
+        self._is_between_messages = True
         self.subscriptions: dict[str, _BookSubscription] = {}
 
     def handle(self, request: messages.ClientMessage | messages.Reject, market: MarketPresenter) -> Callable[[], bytes]:
         """Execute the result of `parse_message`, and queue the reply. Return what encodes it, once it is complete."""
         encode = cache(partial(_encode_fields, self._execute(request, market)))
         self.demand = sum(_DEPTH_WORK + each.depth for each in self.subscriptions.values())
-        self.backlog.add(_frame_later(self._take_sequence(), [encode], b""), 0)
+        self.backlog.add(_frame_later(self._sequences, [encode], b""), 0)
         return encode
 
     def send(self, fields: bytes, own_fields: bytes = b"") -> None:
         """Queue the output of `_encode_fields` as the connection's next message. `own_fields` begins with a comma."""
-        self.backlog.add(_frame(self._take_sequence(), fields, own_fields), len(fields))
+        self.backlog.add(_frame(self._sequences, fields, own_fields), len(fields))
         self._on_queued()
 
     def send_later(self, encoders: Sequence[Callable[[], bytes]], own_fields: bytes) -> None:
         """Queue messages full of trades like `send`, without encoding them yet."""
-        frames = _frame_later(self._sequence + 1, encoders, own_fields)
-        self._sequence += len(encoders)
+        frames = _frame_later(self._sequences, encoders, own_fields)
         self.backlog.add(frames, len(encoders) * TRADES_PER_MESSAGE * TRADE_BYTES)
         self._on_queued()
 
+    def send_heartbeat(self, fields: bytes) -> None:
+        """Queue a heartbeat ahead of the backlog, in place of any that has not been sent."""
+        self._heartbeat = fields
+        self._on_queued()
+
+    @property
+    def has_pending(self) -> bool:
+        """Whether `pop` may have a frame."""
+        return self._heartbeat is not None or bool(self.backlog)
+
+    def pop(self) -> Frame | None:
+        """Remove and return the next frame, if there is one."""
+        if self._heartbeat is not None and self._is_between_messages:
+            fields, self._heartbeat = self._heartbeat, None
+            return Frame(b'{"sequence":%d,%b}' % (next(self._sequences), fields))
+        frame = self.backlog.pop()
+        self._is_between_messages = frame is None or frame.is_last
+        return frame
+
     def clear(self) -> None:
         """End all subscriptions, and discard the backlog. `on_queued` may call this."""
-        self.subscriptions, self.demand = {}, 0
+        self.subscriptions, self.demand, self._heartbeat = {}, 0, None
         self.backlog.clear()
-
-    def _take_sequence(self) -> int:
-        self._sequence += 1
-        return self._sequence
 
     def _execute(
         self, request: messages.ClientMessage | messages.Reject, market: MarketPresenter
@@ -203,14 +221,19 @@ class _Distribution:
 
 
 def send_heartbeats(subscribers: Iterable[WebSocketSubscriber], market: MarketPresenter, now_ns: UtcNs) -> None:
-    """Send a heartbeat to every subscriber."""
-    fields = _encode_fields(messages.Heartbeat(time_text(now_ns), market.list_stale_symbols()))
+    """Send a heartbeat to every subscriber. For one that gets its updates late, all its books are stale."""
+    time, stale = time_text(now_ns), market.list_stale_symbols()
+    shared = _encode_fields(messages.Heartbeat(time, stale))
     for subscriber in subscribers:
-        subscriber.send(fields)
+        fields = shared
+        if subscriber.backlog.is_late:
+            fields = _encode_fields(messages.Heartbeat(time, list(dict.fromkeys([*stale, *subscriber.subscriptions]))))
+        subscriber.send_heartbeat(fields)
 
 
-def _frame(sequence: int, fields: bytes, own_fields: bytes) -> Iterator[Frame]:
+def _frame(sequences: Iterator[int], fields: bytes, own_fields: bytes) -> Iterator[Frame]:
     """Yield a message. A long one comes in fragments, so that no connection has a copy of all of it."""
+    sequence = next(sequences)
     if len(fields) <= FRAGMENT_BYTES:
         yield Frame(b'{"sequence":%d,%b%b}' % (sequence, fields, own_fields))
         return
@@ -220,9 +243,11 @@ def _frame(sequence: int, fields: bytes, own_fields: bytes) -> Iterator[Frame]:
     yield Frame(own_fields + b"}", is_first=False)
 
 
-def _frame_later(first_sequence: int, encoders: Iterable[Callable[[], bytes]], own_fields: bytes) -> Iterator[Frame]:
-    for sequence, encode in enumerate(encoders, first_sequence):
-        yield from _frame(sequence, encode(), own_fields)
+def _frame_later(
+    sequences: Iterator[int], encoders: Iterable[Callable[[], bytes]], own_fields: bytes
+) -> Iterator[Frame]:
+    for encode in encoders:
+        yield from _frame(sequences, encode(), own_fields)
 
 
 def _measure(frame: Frame) -> int:

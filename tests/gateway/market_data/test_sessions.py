@@ -15,10 +15,10 @@ from ordinal.gateway.market_data import application
 from ordinal.gateway.run_gateway import Gateway
 from ordinal.runtime.times import SECOND_NS, Instant
 from tests.gateway.market_data.books import BID, RebuiltBook, parse_refresh
-from tests.kit.fix_client import FixClient, numbers
+from tests.kit.fix_client import FixClient, numbers, values
 from tests.kit.in_process_venue import NEVER_STALE_MS, PASSWORD_HASH, Venue, venue
 from tests.kit.records import UNITS, instrument_set, session_set
-from tests.kit.waiting import until
+from tests.kit.waiting import DEADLINE_S, until
 
 SUBSCRIBE = "262=M1|263=1|264=0|265=1|267=3|269=0|269=1|269=2|146=1|55=ALFA|"
 
@@ -31,6 +31,11 @@ async def subscribed(**limits: int) -> AsyncIterator[tuple[Venue, FixClient, Fix
         await subscriber.send(subscriber.frame("V", SUBSCRIBE))
         assert await read_bodies(subscriber, 1) == ["35=W|262=M1|55=ALFA|268=0|"]
         yield running, trader, subscriber
+
+
+def find_handler(running: Venue) -> application.MarketDataHandler:
+    """Return the handler of the first subscriber."""
+    return next(iter(running.gateway.market_data.handlers.values()))
 
 
 async def read_bodies(client: FixClient, count: int) -> list[str]:
@@ -87,7 +92,7 @@ async def test_subscriptions_end_with_a_sequence_reset() -> None:
 
 async def test_slow_subscriber_is_conflated_and_does_not_delay_others(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(application, "MARKET_DATA_BEHIND_S", 0)
-    async with subscribed(outbound_bytes=8192) as (running, trader, slow):
+    async with subscribed() as (running, trader, slow):
         fast = await running.logged_on("BOLT-MD")
         await fast.send(fast.frame("V", SUBSCRIBE))
         await fast.frames(1)
@@ -99,14 +104,28 @@ async def test_slow_subscriber_is_conflated_and_does_not_delay_others(monkeypatc
             assert running.connection("ACME-MD").transport.get_write_buffer_size() < 2 * 8192
             rounds += 1
             if rounds >= 30:
-                for handler in running.gateway.market_data.handlers.values():
-                    handler.check_progress()
+                find_handler(running).check_progress()
         book = RebuiltBook(0)
         book.apply({35: "W"}, [])
-        for frame in (await slow.until("|148=MARKET_DATA_CONFLATED|"))[:-1] + await slow.until(f"|270={rounds}.39|"):
-            book.apply(*parse_refresh(frame))
+        frames = await slow.until("|148=MARKET_DATA_CONFLATED|") + await slow.until(f"|270={rounds}.39|")
+        assert values(frames, 148) == ["MARKET_DATA_STALE", "MARKET_DATA_CONFLATED"]
+        for frame in frames:
+            if not frame.startswith("35=B|"):
+                book.apply(*parse_refresh(frame))
         assert book.levels(BID)[0] == (f"{rounds}.39", "1", 1)
         assert len(book.levels(BID)) == rounds * 40
+
+
+async def test_subscriber_that_sends_but_does_not_read_is_disconnected() -> None:
+    async with subscribed() as (running, trader, deaf):
+        await deaf.send(b"".join(deaf.frame("V", SUBSCRIBE.replace("M1", f"N{it}")) for it in range(100)))
+        await trader.send(b"".join(trader.order_frame(f"A{it}", f"buy 1 ALFA {it}") for it in range(1, 301)))
+        await until(running.connection("ACME-MD").transport.get_write_buffer_size)
+        async with asyncio.timeout(DEADLINE_S):
+            while running.gateway.market_data.handlers:
+                await deaf.send(deaf.frame("0"))
+                find_handler(running).check_progress()
+                await asyncio.sleep(0.001)
 
 
 async def test_subscriber_gets_the_trades_that_follow_a_burst_larger_than_its_buffer() -> None:
@@ -121,6 +140,8 @@ async def test_subscriber_gets_the_trades_that_follow_a_burst_larger_than_its_bu
         book.apply({35: "W"}, [])
         while len(book.trade_ids) < 601:
             (frame,) = await subscriber.frames(1)
+            if values([frame], 148) in (["MARKET_DATA_STALE"], ["MARKET_DATA_CURRENT"]):  # on a loaded host
+                continue
             assert frame.startswith("35=X|")
             book.apply(*parse_refresh(frame))
         assert (len(set(book.trade_ids)), book.levels(BID)) == (601, [])

@@ -631,3 +631,50 @@ def test_each_version_has_the_terms_of_a_contract() -> None:
     client = Client(Version.FIX_4_2)
     client.request("e", "324=S1|55=ALFA|263=1|")
     assert client.publish(changed) == ["35=f|324=S1|55=ALFA|200=202601|205=05|107=Rain at noon|325=Y|326=17|"]
+
+
+def queue_trade(client: Client) -> None:
+    client.encoder.clear()
+    assert client.subscriber.on_updates(apply_records(client.state, [trade(100, 1)]), 0, NOW) == []
+
+
+def pass_seconds(client: Client, count: int) -> None:
+    for _ in range(count):
+        client.subscriber.backlog.count_second(True, 0, 0)
+        client.subscriber.check_lateness()
+
+
+def read_notices(client: Client) -> list[str]:
+    """Return the MsgType of each pending message or, for a notice, its kind and first line."""
+    return [" ".join(re.findall(r"(?:^35=(?!B)|148=MARKET_DATA_|\|33=.\|58=)([^|]*)", it)) for it in client.read_due()]
+
+
+def test_subscriber_that_stays_slightly_behind_gets_snapshots_and_notices() -> None:
+    client = Client()
+    client.request("V", f"262=A|263=1|264=0|265=1|267=1|269=2|{ALFA}")
+    client.request("V", f"262=B|263=1|264=0|265=0|{BOOK}146=1|55=BETA|")
+    queue_trade(client)
+    client.subscriber.on_updates(apply_records(client.state, [level(Side.BUY, 1, 1, "BETA")]), 0, NOW)
+    client.market.stale = ["sym-1"]
+    sent = []
+    for _ in range(6):
+        queue_trade(client)
+        sent += [msg_type for msg_type, _ in client.subscriber.pop_pending(NOW)]
+    assert sent == [b"X", b"X", b"W", b"X", b"B", b"X"]
+
+
+def test_book_is_stale_until_neither_its_link_nor_its_partition_is_behind() -> None:
+    client = Client()
+    client.request("V", f"262=A|263=1|264=0|265=1|267=1|269=2|{ALFA}")
+    queue_trade(client)
+    pass_seconds(client, 3)
+    assert read_notices(client) == ["STALE ALFA", "X"]
+    client.market.stale = ["sym-1"]
+    assert read_notices(client) == ["STALE ALFA BETA"]
+    client.market.stale = []
+    assert read_notices(client) == ["STALE ALFA", "CURRENT BETA"]
+    client.subscriber.on_gap_fill()
+    pass_seconds(client, 1)
+    assert "CURRENT ALFA" not in read_notices(client), "the new snapshot must come first"
+    pass_seconds(client, 1)
+    assert read_notices(client) == ["CURRENT ALFA"]

@@ -31,7 +31,7 @@ from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.gateway.transport.turns import Share, get_turns
 from ordinal.web.public_api.presenter import MarketPresenter, present_phase
 from ordinal.web.public_api.ranges import PageQuery, Place, present_latest_candles
-from ordinal.web.public_api.subscriptions import WebSocketSubscriber, send_updates
+from ordinal.web.public_api.subscriptions import FRAGMENT_BYTES, WebSocketSubscriber, send_heartbeats, send_updates
 from ordinal.web.public_api.whole_books import WholeBooks
 from tests.kit.records import instrument_set
 
@@ -46,12 +46,12 @@ class Session(WebSocketSubscriber):
 
     def handle(self, request: Any, market: MarketPresenter) -> Callable[[], bytes]:
         encode = super().handle(request, market)
-        self.backlog.clear()
+        list(self.read())
         return lambda: b"{%b}" % encode()
 
     def read(self) -> Iterator[bytes]:
         message = b""
-        for frame in iter(self.backlog.pop, None):
+        for frame in iter(self.pop, None):
             message = frame.data if frame.is_first else message + frame.data
             if frame.is_last:
                 yield message
@@ -221,4 +221,30 @@ def test_many_trades_continue_in_further_updates_and_amendments_come_last() -> N
         (2, 0, 1_001, 500, 0),
         (3, 1_001, 1_001, 500, 0),
         (4, 1_001, 1_001, 0, 1),
+    ]
+
+
+def test_heartbeat_overtakes_whole_messages_and_calls_late_books_stale() -> None:
+    market, subscriber = build_market(), WebSocketSubscriber(SharedOutput(), lambda: None, 1)
+
+    def pass_seconds(count: int) -> None:
+        for _ in range(count):
+            subscriber.backlog.count_second(True, 0, 0)
+            send_heartbeats([subscriber], market, 0)
+
+    subscriber.handle(Subscribe("ALFA"), market)
+    subscriber.send(b'"type":"long","text":"%b"' % (b"x" * FRAGMENT_BYTES))
+    subscriber.send(b'"type":"short"')
+    frames = [subscriber.pop(), subscriber.pop()]
+    pass_seconds(3)
+    frames += iter(subscriber.pop, None)
+    pass_seconds(1)
+    frames += iter(subscriber.pop, None)
+    lines = b"".join(frame.data + b"\n" * frame.is_last for frame in frames).splitlines()
+    assert [(it["sequence"], it["type"], it.get("stale_symbols")) for it in map(json.loads, lines)] == [
+        (1, "snapshot", None),
+        (2, "long", None),
+        (3, "heartbeat", ["ALFA"]),
+        (4, "short", None),
+        (5, "heartbeat", []),
     ]
