@@ -1,7 +1,7 @@
 """An asynchronous client for the operator API."""
 
 import asyncio
-import io
+import math
 import ssl
 import time
 from collections import deque
@@ -65,7 +65,7 @@ from ordinal.api.admin_messages import (
 )
 from ordinal.api.errors import TEMPORARY_CODES, ApiError, Error
 from ordinal.api.time_limits import PAGE_TIMEOUT_S, QUERY_TIMEOUT_S
-from ordinal.client.http import MisconfiguredError, NotSentError, convert_client_errors, format_target
+from ordinal.client.http import HttpRequest, MisconfiguredError, NotSentError, format_target
 from ordinal.client.operator_http import open_http
 from ordinal.exchange.records.tables import Table
 from ordinal.exchange.records.trading.entities import (
@@ -77,11 +77,13 @@ from ordinal.exchange.records.trading.entities import (
     Token,
 )
 from ordinal.runtime.reasons import reason_of
+from ordinal.runtime.tasks import limit_time
 from ordinal.runtime.times import UtcNs
 
 _ORDERS_PER_PAGE = 10_000
 _WAIT_S = 10
 """How long the venue may wait for a record."""
+_PAGE_PATH = "/streams/{partition}/records"
 _PAGE_TIMEOUT_S = _WAIT_S + PAGE_TIMEOUT_S + 5
 _TIMEOUT_S = QUERY_TIMEOUT_S + 60
 """After its queries, a command must still be published and applied."""
@@ -480,10 +482,7 @@ class AdminClient:
         give_up_at, pause_s = time.monotonic() + patience_s, _FIRST_RETRY_S
         while True:
             try:
-                async with asyncio.timeout(_PAGE_TIMEOUT_S):
-                    return await self._get(RecordPage, "/streams/{partition}/records", **parameters)
-            except TimeoutError:
-                failure = ApiError("unreachable", f"the venue has not responded for {_PAGE_TIMEOUT_S} s")
+                return await self._get(RecordPage, _PAGE_PATH, **parameters)
             except ApiError as error:
                 failure = error
             can_pass = failure.code in TEMPORARY_CODES and not isinstance(failure.__cause__, MisconfiguredError)
@@ -546,6 +545,7 @@ async def connect_admin(
 
     With the URLs of several nodes, the client turns to the next one after a request that a node could not serve.
     `tls` replaces the system's certificate authorities. The default `timeout_s` outlasts the venue's own time limits.
+    It counts only the time in which a request makes no progress.
     """
     addresses: deque[str | Path] = deque([address] if isinstance(address, str | Path) else address)
     if not addresses:
@@ -562,16 +562,15 @@ async def connect_admin(
 
     async def send_to(address: str | Path, call: AdminCall) -> bytes:
         url = socket_url if isinstance(address, Path) else address.rstrip("/")
-        target, data = url + format_target(call.path, call.parameters), io.BytesIO(call.body) if call.body else None
         headers = {KEY_HEADER: call.idempotency_key} if call.idempotency_key else {}
+        request = HttpRequest(call.method, url + format_target(call.path, call.parameters), call.body, None, headers)
+        limit_s = timeout_s
+        if call.path == PREFIX + _PAGE_PATH:  # a consumer keeps its connection, and `follow` retries
+            request.repeat_after_s, limit_s = math.inf, min(timeout_s, _PAGE_TIMEOUT_S)
         try:
-            with convert_client_errors():
-                async with (
-                    asyncio.timeout(timeout_s),
-                    http.request(call.method, target, data=data, headers=headers) as it,
-                ):
-                    content = await it.read()
-            if it.status == 200:
+            async with limit_time(limit_s, request.get_progress):
+                status, content = await http.send(request)
+            if status == 200:
                 return content
             failure = msgspec.json.decode(content, type=Error)
         except NotSentError as error:

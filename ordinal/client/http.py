@@ -1,18 +1,35 @@
-"""The HTTP connection that the clients of the member API, the ledger API and the operator API share."""
+"""The HTTP connections that the clients of the member API, the ledger API and the operator API share."""
 
+import asyncio
+import socket
 import ssl
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
-from typing import TYPE_CHECKING
+import struct
+import sys
+import time
+from collections.abc import AsyncIterator, Iterator, Mapping
+from contextlib import asynccontextmanager, contextmanager, suppress
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import quote, urlencode
 
 from ordinal.runtime.reasons import reason_of
+from ordinal.runtime.tasks import limit_time, start_awaited
 
 if TYPE_CHECKING:
     import aiohttp  # every command loads this package, and importing aiohttp would slow them all
 
 USER_AGENT = "ordinal-client/1.3"
 """Names the release, so that a later venue can leave out what this client cannot read."""
+REPEAT_AFTER_S = 3
+"""Time without a response after which a request is repeated on a new connection, if that is safe (decision 264)."""
+_SILENCE_S = 12
+"""Time after which the repeat, or a response that has begun, counts as lost. The venue lets a request wait for 10 s."""
+_FIRST_RESPONSE_S = 0.25
+"""How long the first response is awaited after that of the repeat, in which `cancel_all` would count no orders."""
+_PART_BYTES = 8_192
+"""The part of a body that counts as progress."""
+_CONCURRENT_REQUESTS = 100
+_RESET_ON_CLOSE = struct.pack("HH" if sys.platform == "win32" else "ii", 1, 0)
 _KEEPALIVE_S = 5
 """Below the servers' default timeouts, so that the client closes an idle connection first."""
 _CERTIFICATE_ALERTS = (
@@ -36,7 +53,7 @@ class MisconfiguredError(NotSentError):
 
 
 @contextmanager
-def convert_client_errors() -> Iterator[None]:
+def _convert_client_errors() -> Iterator[None]:
     """Raise NotSentError if a request was not sent, and ConnectionError for any other error of aiohttp."""
     import aiohttp
 
@@ -55,15 +72,170 @@ def convert_client_errors() -> Iterator[None]:
         raise ConnectionError(reason_of(error)) from error
 
 
-def create_session(token: str, tls: ssl.SSLContext | None, socket_path: str | None = None) -> "aiohttp.ClientSession":
-    """Return a session that sends the token, if any, over TCP or over the Unix socket at `socket_path`."""
+@dataclass(slots=True)
+class HttpRequest:
+    """A request, and how far it has got in any of its attempts.
+
+    `repeat_after_s` is None unless the request may be executed twice, even at the same time.
+    """
+
+    method: str
+    url: str
+    body: bytes
+    repeat_after_s: float | None
+    headers: Mapping[str, str] = field(default_factory=dict)
+    sent_bytes: int = 0
+    received_bytes: int = 0
+
+    def get_progress(self) -> int:
+        """Return a number for `limit_time`. A retry changes it only by getting further than the earlier attempts."""
+        return self.sent_bytes // _PART_BYTES + self.received_bytes // _PART_BYTES
+
+
+class HttpResponse(NamedTuple):
+    """A whole response."""
+
+    status: int
+    content: bytes
+
+
+class HttpClient:
+    """Sends requests. `unpooled` opens a new connection for each. For a Unix socket, it is the same as `pooled`."""
+
+    def __init__(self, pooled: "aiohttp.ClientSession", unpooled: "aiohttp.ClientSession") -> None:
+        self.unpooled = unpooled
+        self._pooled = pooled
+        self._slots = asyncio.Semaphore(_CONCURRENT_REQUESTS)
+        """In place of the pool's own limit, because a wait for that would look like silence."""
+        self._pool_suspect_until = 0.0
+        """After one silent connection, the other idle ones are avoided until they have expired."""
+
+    async def send(self, request: HttpRequest) -> HttpResponse:
+        """Return the response. Raises NotSentError, or ConnectionError if the request may have been executed."""
+        async with self._slots:
+            if self.unpooled is self._pooled:  # a Unix socket cannot fall silent
+                return await _read(await _begin(self._pooled, request), request, None)
+            if request.repeat_after_s is None or len(request.body) > _PART_BYTES:
+                # A copy would be unsafe, or would halve the link. So avoid a connection that may have fallen silent.
+                return await _read(await _begin(self.unpooled, request), request, None)
+            return await self._send_and_repeat(request)
+
+    async def _send_and_repeat(self, request: HttpRequest) -> HttpResponse:
+        session = self.unpooled if time.monotonic() < self._pool_suspect_until else self._pooled
+        attempts = [start_awaited(_begin(session, request))]
+        try:
+            await asyncio.wait(attempts, timeout=request.repeat_after_s)
+            if attempts[0].done():
+                return await _read(attempts.pop().result(), request, _SILENCE_S)
+            self._pool_suspect_until = time.monotonic() + _KEEPALIVE_S
+            attempts.append(start_awaited(_begin(self.unpooled, request)))
+            return await _choose_response(request, attempts)
+        finally:
+            for attempt in attempts:
+                _abandon(attempt)
+
+
+async def _choose_response(
+    request: HttpRequest, attempts: "list[asyncio.Future[aiohttp.ClientResponse]]"
+) -> HttpResponse:
+    """Return the outcome of a request and its repeat. Raises ConnectionError if they leave it open.
+
+    The first attempt goes on, because the venue may only be busy.
+    """
+    first, repeat = attempts
+    if request.method == "GET":
+        await asyncio.wait(attempts, timeout=_SILENCE_S, return_when=asyncio.FIRST_COMPLETED)
+    else:
+        # The repeat must not be on its way when the call returns, or that of `cancel_all` could hit the next order.
+        await asyncio.wait([repeat], timeout=_SILENCE_S)
+        await asyncio.wait([first], timeout=_FIRST_RESPONSE_S)
+    responses = [it.result() for it in attempts if it.done() and it.exception() is None]
+    is_conclusive = request.method == "GET" or (len(responses) == 2 and responses[0].status == responses[1].status)
+    for response in responses:
+        if response.status == 200 or is_conclusive:
+            for attempt in attempts:
+                _abandon(attempt, keep=response)
+            return await _read(response, request, _SILENCE_S)
+    raise ConnectionError("no response")
+
+
+def _abandon(attempt: "asyncio.Future[aiohttp.ClientResponse]", keep: object = None) -> None:
+    """Close an attempt's connection, unless its response is `keep`."""
+    if not attempt.done():
+        attempt.cancel()
+    elif not attempt.cancelled() and attempt.exception() is None and attempt.result() is not keep:
+        attempt.result().close()
+
+
+async def _begin(session: "aiohttp.ClientSession", request: HttpRequest) -> "aiohttp.ClientResponse":
+    """Send a request, and return once its response has begun."""
+    data: object = request.body or None
+    headers = request.headers
+    if len(request.body) > _PART_BYTES:
+        data, headers = _split_body(request), {**headers, "Content-Length": str(len(request.body))}
+    with _convert_client_errors():
+        return await session.request(request.method, request.url, data=data, headers=headers)
+
+
+async def _split_body(request: HttpRequest) -> AsyncIterator[bytes]:
+    for start in range(0, len(request.body), _PART_BYTES):
+        request.sent_bytes = max(request.sent_bytes, start)
+        yield request.body[start : start + _PART_BYTES]
+
+
+async def _read(response: "aiohttp.ClientResponse", request: HttpRequest, silence_s: float | None) -> HttpResponse:
+    content = bytearray()
+    try:
+        with _convert_client_errors():
+            async with response, limit_time(silence_s, lambda: len(content)):
+                while part := await response.content.readany():
+                    content += part
+                    request.received_bytes = max(request.received_bytes, len(content))
+    except TimeoutError as error:
+        raise ConnectionError("the response has stalled") from error
+    return HttpResponse(response.status, bytes(content))
+
+
+@asynccontextmanager
+async def open_client(
+    token: str, tls: ssl.SSLContext | None, socket_path: str | None = None
+) -> AsyncIterator[HttpClient]:
+    """Yield a client that sends the token, if any, over TCP or over the Unix socket at `socket_path`."""
+    async with create_session(token, tls, socket_path) as pooled:
+        if socket_path is not None:
+            yield HttpClient(pooled, pooled)
+            return
+        async with create_session(token, tls, is_pooled=False) as unpooled:
+            yield HttpClient(pooled, unpooled)
+
+
+def _create_socket(address: "aiohttp.AddrInfoType") -> socket.socket:
+    created = socket.socket(*address[:3])
+    # Otherwise the kernel would still deliver an abandoned request if the network came back minutes later.
+    created.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
+    # Otherwise it would take a long body at once, whose progress would then be invisible. Windows lacks the option.
+    with suppress(OSError, AttributeError):
+        created.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, 2 * _PART_BYTES)
+    return created
+
+
+def create_session(
+    token: str, tls: ssl.SSLContext | None, socket_path: str | None = None, is_pooled: bool = True
+) -> "aiohttp.ClientSession":
+    """Return one of the sessions of `open_client`."""
     import aiohttp
 
     connector: aiohttp.BaseConnector
     if socket_path is None:
-        # If aiodns is installed, aiohttp would use that, which does not know local names such as `laptop.local`.
-        resolver = aiohttp.ThreadedResolver()
-        connector = aiohttp.TCPConnector(ssl=tls or True, keepalive_timeout=_KEEPALIVE_S, resolver=resolver)
+        connector = aiohttp.TCPConnector(
+            ssl=tls or True,
+            limit=0,
+            force_close=not is_pooled,
+            keepalive_timeout=_KEEPALIVE_S if is_pooled else None,
+            socket_factory=_create_socket,
+            # If aiodns is installed, aiohttp would use that, which does not know local names such as `laptop.local`.
+            resolver=aiohttp.ThreadedResolver(),
+        )
     else:
         connector = aiohttp.UnixConnector(socket_path, keepalive_timeout=_KEEPALIVE_S)
     headers = {"Content-Type": "application/json", "User-Agent": USER_AGENT}

@@ -1,7 +1,6 @@
 """An asynchronous client for the ledger API. The operations are in `ordinal.client`."""
 
 import asyncio
-import io
 import ssl
 import time
 from abc import ABC, abstractmethod
@@ -9,7 +8,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import asynccontextmanager
 from datetime import UTC, date, datetime
 from pathlib import Path
-from typing import TYPE_CHECKING, Literal, TypeVar
+from typing import Literal, TypeVar
 
 import msgspec
 
@@ -39,13 +38,11 @@ from ordinal.api.ledger.responses import (
     Transaction,
 )
 from ordinal.api.time_limits import QUERY_TIMEOUT_S
-from ordinal.client.http import NotSentError, convert_client_errors, format_target
+from ordinal.client.http import REPEAT_AFTER_S, HttpClient, HttpRequest, NotSentError, format_target
 from ordinal.client.operator_http import open_http
 from ordinal.exchange.ledger.service.limits import LedgerServiceLimits
 from ordinal.runtime.reasons import reason_of
-
-if TYPE_CHECKING:
-    import aiohttp
+from ordinal.runtime.tasks import limit_time
 
 Transport = Callable[[LedgerCall], Awaitable[bytes]]
 """Returns the response to a call, or raises ApiError."""
@@ -198,7 +195,7 @@ async def connect(
 
     `tls` replaces the system's certificate authorities. A request is retried for up to `timeout_s` seconds while the
     service is restarting or overloaded. If the very first connection fails, the request fails at once. A statement or a
-    history also gets the time for which the service may read its log.
+    history also gets the time for which the service may read its log. A long transfer takes as long as it progresses.
     """
     async with open_http(address, token, tls) as (http, url):
         yield LedgerClient(HttpTransport(http, url, timeout_s).send)
@@ -235,22 +232,21 @@ class RetryingTransport(ABC):
 
 
 class HttpTransport(RetryingTransport):
-    """Sends requests on the connections of a session."""
+    """Sends requests over HTTP."""
 
-    def __init__(self, http: "aiohttp.ClientSession", url: str, timeout_s: float) -> None:
+    def __init__(self, http: HttpClient, url: str, timeout_s: float) -> None:
         super().__init__(timeout_s)
         self._http = http
         self._url = url
 
     async def _send_once(self, call: LedgerCall, timeout_s: float) -> bytes:
         url = self._url + format_target(call.path, call.parameters)
-        data = io.BytesIO(call.body) if call.body else None
+        request = HttpRequest(call.method, url, call.body, REPEAT_AFTER_S + _READING_S.get(call.path, 0))
         try:
-            with convert_client_errors():
-                async with asyncio.timeout(timeout_s), self._http.request(call.method, url, data=data) as response:
-                    self._has_connected = True
-                    content = await response.read()
-            if response.status == 200:
+            async with limit_time(timeout_s, request.get_progress):
+                status, content = await self._http.send(request)
+            self._has_connected = True
+            if status == 200:
                 return content
             failure = msgspec.json.decode(content, type=Error)
         except NotSentError as error:

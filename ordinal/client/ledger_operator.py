@@ -5,22 +5,20 @@ import os
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import AsyncExitStack
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeVar
+from typing import TypeVar
 
 import msgspec
 
 from ordinal.api.errors import ApiError
 from ordinal.api.ledger.calls import LedgerCall, RelayedReply
 from ordinal.api.ledger.responses import Balances
+from ordinal.client.http import HttpClient
 from ordinal.client.ledger import HttpTransport, LedgerClient, RetryingTransport
 from ordinal.client.operator_http import open_http
 from ordinal.exchange.hosting.engine import MessageTooLargeError, Relay, select_engine
 from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.operating_system import name_unix_user
 from ordinal.runtime.reasons import reason_of
-
-if TYPE_CHECKING:
-    import aiohttp
 
 _Result = TypeVar("_Result")
 _PROBE_TIMEOUT_S = 2
@@ -61,7 +59,7 @@ class LedgerConnections:
         self._stack = AsyncExitStack()
         self._opening = asyncio.Lock()
         self._relay: Relay | None = None
-        self._sessions: dict[str, tuple[aiohttp.ClientSession, str]] = {}
+        self._sessions: dict[str, tuple[HttpClient, str]] = {}
 
     async def call(self, request: Callable[[LedgerClient], Awaitable[_Result]]) -> _Result:
         """Run `request` against the first service that responds. Raises ApiError, `unreachable` if none does."""

@@ -18,6 +18,11 @@ from ordinal.runtime.tasks import log_failure, spawn
 
 Connect = Callable[[], Awaitable[aiohttp.ClientWebSocketResponse]]
 RECONNECT_S = 0.25
+_STALE_S = 5
+"""The age of the latest heartbeat, including its extra time in transit, at which all books are stale."""
+_HEARTBEAT_S = 1
+_CLOCK_RATIO = 1.001
+"""How much faster than the venue's clock the client's may run."""
 
 _decode = msgspec.json.Decoder(messages.ServerMessage).decode
 
@@ -69,7 +74,7 @@ class _LocalBook:
             else:
                 self._sides[change.side][Decimal(change.price)] = Decimal(change.quantity)
 
-    def present(self) -> Book:
+    def present(self, is_late: bool) -> Book:
         latest = self._latest
         bids, asks = ([Level(*level) for level in sorted(levels.items())] for levels in self._sides.values())
         return Book(
@@ -79,7 +84,7 @@ class _LocalBook:
             last=None if latest.statistics is None else Decimal(latest.statistics.last),
             status=latest.status,
             status_reason=latest.status_reason,
-            stale=self.is_stale,
+            stale=self.is_stale or is_late,
             closes_at=_read_time(latest.closes_at),
             open_interest=_read_number(latest.open_interest),
             announced_price=_read_number(latest.announced_price),
@@ -95,6 +100,23 @@ def _read_number(text: str | None) -> Decimal | None:
 
 def _read_time(text: str | None) -> datetime | None:
     return None if text is None else datetime.fromisoformat(text)
+
+
+class HeartbeatClock:
+    """Measures a connection's queue. It compares only intervals, because the two clocks may differ."""
+
+    def __init__(self) -> None:
+        self._previous: tuple[datetime, float] | None = None
+        self._delay_s = 0.0
+
+    def measure_delay(self, sent: datetime, arrived: float) -> float:
+        """Return how many seconds longer the next heartbeat has taken than the quickest one before it."""
+        if self._previous is not None:
+            previous_sent, previous_arrived = self._previous
+            interval_s = max((sent - previous_sent).total_seconds(), _HEARTBEAT_S)  # a clock can step back
+            self._delay_s = max(0, self._delay_s + arrived - previous_arrived - interval_s * _CLOCK_RATIO)
+        self._previous = sent, arrived
+        return self._delay_s
 
 
 class BookFeed:
@@ -113,6 +135,10 @@ class BookFeed:
         self._socket: aiohttp.ClientWebSocketResponse | None = None
         self._task: asyncio.Task[None] | None = None
         self._failure: ApiError | None = None
+        self._heartbeats = HeartbeatClock()
+        self._is_late = False
+        """Whether heartbeats are missing or delayed. The venue cannot see a dead link, or a queue in a proxy."""
+        self._late_timer: asyncio.TimerHandle | None = None
 
     def __contains__(self, symbol: str) -> bool:
         return symbol in self._books
@@ -128,7 +154,7 @@ class BookFeed:
         book = await asyncio.shield(future)
         if isinstance(book, ApiError):
             raise book
-        return book.present()
+        return book.present(self._is_late)
 
     async def follow(self, symbol: str, timeout_s: float | None) -> AsyncGenerator[Book, None]:
         """Yield the book of a subscribed symbol, and then its changes until the timeout. Raises as `get_book` does."""
@@ -165,6 +191,8 @@ class BookFeed:
 
     async def close(self) -> None:
         """Disconnect."""
+        if self._late_timer is not None:
+            self._late_timer.cancel()
         if self._task is not None:
             self._task.cancel()
             await asyncio.wait([self._task])
@@ -191,7 +219,8 @@ class BookFeed:
         while True:
             with suppress(OSError, aiohttp.ClientError):
                 async with await self._open_socket() as socket:
-                    self._socket = socket
+                    self._socket, self._heartbeats = socket, HeartbeatClock()
+                    self._note_delay(0)
                     await self._subscribe(list(self._books))
                     async for message in socket:
                         if message.type is aiohttp.WSMsgType.TEXT:
@@ -199,10 +228,25 @@ class BookFeed:
                                 self._apply(_decode(message.data))
             self._socket = None
             for symbol in [symbol for symbol, future in self._books.items() if future.done()]:
-                self._lost_books[symbol] = self._get_local_book(symbol).present()._replace(stale=True)
+                self._lost_books[symbol] = self._get_local_book(symbol).present(is_late=True)
                 self._books[symbol] = asyncio.get_running_loop().create_future()
                 self._announce_change(symbol)
             await asyncio.sleep(RECONNECT_S)
+
+    def _note_delay(self, delay_s: float) -> None:
+        """Note how far the connection is behind. Without another call, that grows until the books are stale."""
+        if self._late_timer is not None:
+            self._late_timer.cancel()
+        self._set_late(delay_s >= _STALE_S)
+        self._late_timer = asyncio.get_running_loop().call_later(
+            _STALE_S - delay_s, lambda: self._set_late(is_late=True)
+        )
+
+    def _set_late(self, is_late: bool) -> None:
+        if is_late != self._is_late:
+            self._is_late = is_late
+            for symbol in (symbol for symbol, future in self._books.items() if future.done()):
+                self._announce_change(symbol)
 
     def _apply(self, message: messages.ServerMessage) -> None:
         if isinstance(message, messages.Snapshot):
@@ -214,6 +258,8 @@ class BookFeed:
             self._get_local_book(message.symbol).apply(message)
             self._announce_change(message.symbol)
         elif isinstance(message, messages.Heartbeat):
+            now = asyncio.get_running_loop().time()
+            self._note_delay(self._heartbeats.measure_delay(datetime.fromisoformat(message.time), now))
             for symbol in (symbol for symbol, future in self._books.items() if future.done()):
                 if (book := self._get_local_book(symbol)).is_stale != (symbol in message.stale_symbols):
                     book.is_stale = not book.is_stale

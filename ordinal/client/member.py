@@ -42,13 +42,15 @@ from ordinal.api.member_messages import (
 )
 from ordinal.api.public_messages import PAGE_ROWS, Interval, Settled, Side
 from ordinal.api.schemas import Response
+from ordinal.api.time_limits import MEMBER_QUERY_TIMEOUT_S
 from ordinal.client.disconnect_watch import DisconnectWatch
 from ordinal.client.frames import make_rows, to_frame
-from ordinal.client.http import NotSentError, convert_client_errors, create_session, format_target
+from ordinal.client.http import REPEAT_AFTER_S, HttpClient, HttpRequest, NotSentError, format_target, open_client
 from ordinal.client.local_book import RECONNECT_S, Book, BookFeed, Level
 from ordinal.client.market_data import Candle, Instrument, Moment, Number, Trade, format_bound, read_number
 from ordinal.client.timed_streams import TimedStream
 from ordinal.runtime.reasons import reason_of
+from ordinal.runtime.tasks import limit_time
 
 __all__ = [
     "ApiError", "AsyncClient", "Balance", "Book", "Candle", "Client", "Fill", "Instrument", "Level", "MemberIdentity",
@@ -60,6 +62,10 @@ _Result = TypeVar("_Result")
 _Arguments = ParamSpec("_Arguments")
 _SILENCE_S = 15
 """Time without a message after which a WebSocket counts as lost. The venue's heartbeats come more often."""
+_PING_AFTER_S = 6
+"""Time without a byte after which the WebSocket of the books is pinged. After half as long again, it counts as lost."""
+_LOG_QUERIES = ("statement", "trades", "candles")
+"""The paths that may take long on an ordinary day, so that an early repeat would only double the venue's work."""
 _DEFAULT_FILLS = 100
 _FILLS_PER_PAGE = 1_000
 _DEFAULT_ROWS = 100
@@ -195,14 +201,15 @@ class AsyncClient:
         self._tls = tls
         self._timeout_s = timeout_s
         self._stack = AsyncExitStack()
-        self._http: aiohttp.ClientSession | None = None
+        self._http: HttpClient | None = None
         self._has_connected = False
         self._identity: MemberIdentity | None = None
         self._warnings: set[str] = set()
         self._watch = (
             DisconnectWatch(lambda: self._open_socket(messages.STREAM_PATH), token) if cancel_on_disconnect else None
         )
-        self._books = BookFeed(lambda: self._open_socket("/api/v1/stream"))
+        # Silence is measured in bytes here, because one snapshot can take minutes on a slow link.
+        self._books = BookFeed(lambda: self._open_socket("/api/v1/stream", _PING_AFTER_S))
         self._timed_events = TimedStream(partial(self._follow, OrderEvent), self.get_cursor)
         self._timed_news = TimedStream(partial(self._follow, NewsEvent), self.get_cursor)
 
@@ -533,15 +540,16 @@ class AsyncClient:
         request = messages.NewOrder(symbol=symbol, side=side, **terms)
         return await self._call("POST", "orders", Order, request)
 
-    async def _open_http(self) -> aiohttp.ClientSession:
+    async def _open_http(self) -> HttpClient:
         if self._http is None:
-            self._http = await self._stack.enter_async_context(create_session(self._token, self._tls))
+            self._http = await self._stack.enter_async_context(open_client(self._token, self._tls))
         return self._http
 
-    async def _open_socket(self, path: str) -> aiohttp.ClientWebSocketResponse:
-        timeouts = aiohttp.ClientWSTimeout(ws_receive=_SILENCE_S, ws_close=1)
+    async def _open_socket(self, path: str, ping_after_s: float | None = None) -> aiohttp.ClientWebSocketResponse:
+        timeouts = aiohttp.ClientWSTimeout(ws_receive=None if ping_after_s else _SILENCE_S, ws_close=1)
+        session = (await self._open_http()).unpooled
         async with asyncio.timeout(_SILENCE_S):
-            return await (await self._open_http()).ws_connect(self._url + path, timeout=timeouts, max_msg_size=0)
+            return await session.ws_connect(self._url + path, timeout=timeouts, heartbeat=ping_after_s, max_msg_size=0)
 
     async def _call(
         self, method: str, path: str, schema: type[_Result], body: object = None, **parameters: str | None
@@ -550,11 +558,13 @@ class AsyncClient:
         if not isinstance(order_id := parameters.get("order_id", ""), str):
             raise ApiError("invalid_request", f"order_id: {order_id!r:.40} is not text; pass the order's order_id")
         target = format_target(f"/api/v1/{path}", {key: it for key, it in parameters.items() if it is not None})
-        data = None if body is None else msgspec.json.encode(body, enc_hook=_convert_scalar)
+        data = b"" if body is None else msgspec.json.encode(body, enc_hook=_convert_scalar)
+        repeat_after_s = REPEAT_AFTER_S + (MEMBER_QUERY_TIMEOUT_S if path in _LOG_QUERIES else 0)
+        request = HttpRequest(method, self._url + target, data, repeat_after_s)
         failure = ApiError("unreachable", f"{self._url}: no response")
         is_in_doubt = False  # whether any attempt, including one in progress, may have changed something
         with suppress(TimeoutError):
-            async with asyncio.timeout(self._timeout_s):
+            async with limit_time(self._timeout_s, request.get_progress):
                 while True:
                     is_earlier_in_doubt = is_in_doubt
                     try:
@@ -562,7 +572,7 @@ class AsyncClient:
                             await self._watch.connect()
                             self._has_connected = True
                         is_in_doubt = method != "GET"
-                        return msgspec.json.decode(await self._send(method, target, data), type=schema)
+                        return msgspec.json.decode(await self._send(request), type=schema)
                     except NotSentError as error:
                         failure, is_in_doubt = ApiError("unreachable", f"{self._url}: {error}"), is_earlier_in_doubt
                         if not self._has_connected and not is_earlier_in_doubt:
@@ -586,15 +596,13 @@ class AsyncClient:
         remedy = "repeat the call" + (f" with client_order_id={request_id!r}" if request_id else "")
         raise ApiError("outcome_unknown", f"no outcome yet ({failure}); {remedy}", request_id) from failure
 
-    async def _send(self, method: str, target: str, data: bytes | None) -> bytes:
-        with convert_client_errors():
-            async with (await self._open_http()).request(method, self._url + target, data=data) as response:
-                content = await response.read()
+    async def _send(self, request: HttpRequest) -> bytes:
+        response = await (await self._open_http()).send(request)
         self._has_connected = True
         if response.status == 200:
-            return content
+            return response.content
         try:
-            error = msgspec.json.decode(content, type=Error)
+            error = msgspec.json.decode(response.content, type=Error)
         except msgspec.DecodeError:
             if response.status >= 500:  # from a proxy, which may have passed the request on
                 raise ConnectionError(f"HTTP status {response.status}") from None

@@ -4,22 +4,18 @@ import ssl
 from collections.abc import AsyncIterator
 from contextlib import ExitStack, asynccontextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from ordinal.api.errors import ApiError
-from ordinal.client.http import create_session
+from ordinal.client.http import HttpClient, open_client
 from ordinal.exchange.operating_system import unix_address
 from ordinal.runtime.reasons import reason_of
-
-if TYPE_CHECKING:
-    import aiohttp
 
 
 @asynccontextmanager
 async def open_http(
     address: str | Path, token: str, tls: ssl.SSLContext | None
-) -> AsyncIterator[tuple["aiohttp.ClientSession", str]]:
-    """Yield a session and the base URL, for a URL or the path of a Unix socket. Raises ApiError."""
+) -> AsyncIterator[tuple[HttpClient, str]]:
+    """Yield a client and the base URL, for a URL or the path of a Unix socket. Raises ApiError."""
     with ExitStack() as stack:
         if isinstance(address, Path):
             try:
@@ -28,5 +24,5 @@ async def open_http(
                 raise ApiError("unreachable", reason_of(error)) from error
         else:
             url, socket_path = address.rstrip("/"), None
-        async with create_session(token, tls, socket_path) as http:
+        async with open_client(token, tls, socket_path) as http:
             yield http, url

@@ -39,15 +39,20 @@ class NarrowLink:
         self.round_trip_s = round_trip_s
         self.connections = 0
         """How many have been accepted."""
+        self._silent_connections = 0
+
+    def change_network(self) -> None:
+        """Let the connections so far deliver nothing more, without closing them. New ones work."""
+        self._silent_connections = self.connections
 
     async def serve(self, listener: socket.socket) -> None:
         async with asyncio.TaskGroup() as tasks:
             while True:
                 client, _ = await asyncio.get_running_loop().sock_accept(listener)
                 self.connections += 1
-                tasks.create_task(self._connect(client))
+                tasks.create_task(self._connect(client, self.connections))
 
-    async def _connect(self, client: socket.socket) -> None:
+    async def _connect(self, client: socket.socket, number: int) -> None:
         with client, _create_socket() as server:
             try:
                 await asyncio.get_running_loop().sock_connect(server, ("127.0.0.1", self.target_port))
@@ -55,7 +60,7 @@ class NarrowLink:
                     for source, target in (client, server), (server, client):
                         in_transit: asyncio.Queue[tuple[float, bytes]] = asyncio.Queue(_CHUNKS_IN_TRANSIT)
                         tasks.create_task(self._take(source, in_transit))
-                        tasks.create_task(self._deliver(in_transit, target))
+                        tasks.create_task(self._deliver(in_transit, target, number))
             except* OSError:
                 pass  # one side has reset the connection, which also ends it for the other
 
@@ -67,11 +72,15 @@ class NarrowLink:
             await in_transit.put((loop.time() + self.round_trip_s / 2, data))
         await in_transit.put((loop.time() + self.round_trip_s / 2, b""))
 
-    async def _deliver(self, in_transit: asyncio.Queue[tuple[float, bytes]], target: socket.socket) -> None:
+    async def _deliver(
+        self, in_transit: asyncio.Queue[tuple[float, bytes]], target: socket.socket, number: int
+    ) -> None:
         loop = asyncio.get_running_loop()
         while True:
             arrives_at, data = await in_transit.get()
             await asyncio.sleep(arrives_at - loop.time())
+            if number <= self._silent_connections:
+                continue
             if not data:
                 target.shutdown(socket.SHUT_WR)
                 return

@@ -53,8 +53,9 @@ def test_client_gets_the_answer_that_comes_at_the_time_limit(
     loop = SkippingLoop()
 
     async def answer_late(request: web.BaseRequest) -> web.Response:
-        loop.skipped_s += limit_s + float(request.query.get("wait_s", 0))
-        await asyncio.sleep(0)
+        for _ in range(100):  # the clients would take one long step for a pause of their own
+            loop.skipped_s += (limit_s + float(request.query.get("wait_s", 0))) / 100
+            await asyncio.sleep(0)
         return web.json_response({"code": "query_timeout", "message": "from the venue"}, status=504)
 
     async def ask() -> None:

@@ -105,13 +105,42 @@ async function request(path, options, read = (response) => response.json()) {
   return body;
 }
 
+/** GET JSON, and give up once nothing has arrived for `timeoutMs`. A long list can take minutes on a slow link. */
+async function requestUntilSilent(target, signal, timeoutMs) {
+  const silence = new AbortController();
+  let timer;
+
+  function restartTimer() {
+    clearTimeout(timer);
+    timer = setTimeout(() => silence.abort(), timeoutMs);
+  }
+
+  async function read(response) {
+    const [reader, decoder] = [response.body.getReader(), new TextDecoder()];
+    let text = "";
+    for (;;) {
+      restartTimer();
+      const { done, value } = await reader.read();
+      if (done) return JSON.parse(text);
+      text += decoder.decode(value, { stream: true });
+    }
+  }
+
+  restartTimer();
+  try {
+    return await request(target, { signal: AbortSignal.any([signal, silence.signal]) }, read);
+  } finally {
+    clearTimeout(timer);
+  }
+}
+
 /** GET a path below /api/v1/ and return its JSON. Throws ApiError, or the signal's reason once it is aborted. */
 export async function get(path, query, signal, timeoutMs = TIMEOUT_MS) {
   const isOperators = OPERATOR_PATH.test(path);
-  // The monitor limits the time of operator queries, some of which are slow.
-  const limit = () => (isOperators ? signal : AbortSignal.any([signal, AbortSignal.timeout(timeoutMs)]));
+  const target = `${path}?${new URLSearchParams(query)}`;
   try {
-    return await inTurn(() => request(`${path}?${new URLSearchParams(query)}`, { signal: limit() }));
+    // The monitor limits the time of operator queries, some of which are slow.
+    return await inTurn(() => (isOperators ? request(target, { signal }) : requestUntilSilent(target, signal, timeoutMs)));
   } catch (error) {
     signal.throwIfAborted();
     if (error.code === "overloaded") return sleep(RETRY_MS).then(() => get(path, query, signal, timeoutMs));

@@ -5,6 +5,9 @@ import { listSubprotocols } from "./api.js";
 const KEPT_TRADES = 50;
 const CONTRACT_KEYS = ["closes_at", "open_interest", "announced_price", "settles_at", "settlement_price"];
 const SILENCE_MS = 5000; // the server sends a heartbeat every second
+const HEARTBEAT_MS = 1000;
+const LATE_MS = 4000; // with the time until the next heartbeat, the book is then 5 s old
+const CLOCK_RATIO = 1.001; // how much faster than the venue's clock the browser's may run
 const FIRST_RETRY_MS = 250;
 const MAX_RETRY_MS = 5000;
 
@@ -14,13 +17,14 @@ const MAX_RETRY_MS = 5000;
  */
 export function subscribe(symbol, depth, onChange, signal) {
   const state = { connected: false, error: null, book: null };
-  let socket, timer, sequence;
+  let socket, timer, sequence, measureDelay;
   let retryMs = FIRST_RETRY_MS;
 
   function connect() {
     const url = new URL("api/v1/stream", document.baseURI);
     socket = new WebSocket(url.href.replace(/^http/, "ws"), listSubprotocols());
     sequence = 0;
+    measureDelay = createDelayMeter();
     socket.onopen = () => socket.send(JSON.stringify({ type: "subscribe", symbol, depth }));
     socket.onmessage = ({ data }) => receive(JSON.parse(data));
     socket.onclose = reconnect;
@@ -56,14 +60,32 @@ export function subscribe(symbol, depth, onChange, signal) {
     } else if (message.type === "update") {
       if (message.previous_book_sequence !== state.book?.book_sequence) return reconnect();
       applyUpdate(state.book, message);
-    } else if (message.type === "heartbeat" && state.book) {
-      state.book.stale = message.stale_symbols.includes(symbol);
+    } else if (message.type === "heartbeat") {
+      const isLate = measureDelay(Date.parse(message.time), performance.now()) >= LATE_MS;
+      if (state.book) state.book.stale = isLate || message.stale_symbols.includes(symbol);
     }
     onChange(state);
   }
 
   signal.addEventListener("abort", close);
   connect();
+}
+
+/**
+ * Return a function that gives how many milliseconds longer a heartbeat has taken than the quickest one before it.
+ * The venue cannot see a queue in a proxy. Only intervals are compared, because the two clocks may differ.
+ */
+function createDelayMeter() {
+  let previous;
+  let delayMs = 0;
+  return (sent, arrived) => {
+    if (previous) {
+      const intervalMs = Math.max(sent - previous.sent, HEARTBEAT_MS); // a clock can step back
+      delayMs = Math.max(0, delayMs + arrived - previous.arrived - intervalMs * CLOCK_RATIO);
+    }
+    previous = { sent, arrived };
+    return delayMs;
+  };
 }
 
 function applyUpdate(book, update) {

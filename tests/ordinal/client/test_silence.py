@@ -1,0 +1,108 @@
+"""The clients on connections that fall silent or lag, and with a venue that is only busy."""
+
+import asyncio
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
+from datetime import UTC, datetime
+
+import pytest
+from aiohttp import web
+from aiohttp.test_utils import RawTestServer
+
+from ordinal import ApiError, AsyncClient
+from ordinal.client import Deposit, connect, connect_admin
+from ordinal.client.local_book import HeartbeatClock
+from ordinal.http.connections import error_response
+from tests.kit.narrow_link import NarrowLink, narrow_link
+from tests.kit.waiting import DEADLINE_S
+
+SUCCESS = {"canceled": 7, "transaction": 1, "status": "ok", "instruments": [], "tokens": []}
+
+
+@pytest.fixture(autouse=True)
+def repeat_soon(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("ordinal.client.member.REPEAT_AFTER_S", 0.05)
+    monkeypatch.setattr("ordinal.client.ledger.REPEAT_AFTER_S", 0.05)
+
+
+@asynccontextmanager
+async def serve(
+    handle: Callable[[web.BaseRequest], Awaitable[web.StreamResponse]],
+) -> AsyncIterator[tuple[str, NarrowLink]]:
+    async with asyncio.timeout(DEADLINE_S), RawTestServer(handle) as server, narrow_link(server.port, 1e9, 0) as link:
+        yield f"http://127.0.0.1:{link.port}", link
+
+
+async def test_requests_get_through_after_the_network_has_changed() -> None:
+    async def succeed(_: web.BaseRequest) -> web.Response:
+        return web.json_response(SUCCESS)
+
+    async with (
+        serve(succeed) as (url, link),
+        AsyncClient(url) as member,
+        connect(url) as ledger,
+        connect_admin(url) as admin,
+    ):
+        for _ in range(2):
+            assert await asyncio.gather(member.cancel_all(), member.list_instruments()) == [7, []]
+            assert (await ledger.submit(Deposit("ACME", "1", "USD"))).status == "ok"
+            assert not (await admin.list_tokens()).tokens
+            link.change_network()
+
+
+async def test_response_that_stalls_is_requested_again(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("ordinal.client.http._SILENCE_S", 0.2)
+    responses = [web.Response(body=b"{", headers={"Content-Length": "9"})]
+
+    async def stall_once(_: web.BaseRequest) -> web.Response:
+        return responses.pop() if responses else web.json_response(SUCCESS)
+
+    async with serve(stall_once) as (url, _), AsyncClient(url) as client:
+        assert await client.list_instruments() == []
+
+
+@pytest.mark.parametrize(
+    ("first", "repeat", "expected"),
+    [
+        (7, 0, 7),
+        (7, "forbidden", 7),
+        ("overloaded", 7, 7),
+        ("forbidden", "forbidden", "forbidden"),
+        ("outcome_unknown", "forbidden", "outcome_unknown"),
+        ("not_ready", "outcome_unknown", "outcome_unknown"),
+    ],
+)
+async def test_busy_venue_answers_both_attempts(
+    first: int | str, repeat: int | str, expected: int | str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A number is that of the canceled orders. Any further attempt finds the token revoked."""
+    monkeypatch.setattr("ordinal.client.http._FIRST_RESPONSE_S", DEADLINE_S)
+    has_repeat, answers = asyncio.Event(), {True: first, False: repeat}
+
+    async def answer_late(request: web.BaseRequest) -> web.Response:
+        answer = answers.pop(request.keep_alive, "forbidden")
+        if not answers:
+            has_repeat.set()
+        await has_repeat.wait()
+        return (
+            error_response(ApiError(answer, "")) if isinstance(answer, str) else web.json_response({"canceled": answer})
+        )
+
+    async with serve(answer_late) as (url, _), AsyncClient(url) as client:
+        (outcome,) = await asyncio.gather(client.cancel_all(), return_exceptions=True)
+    assert getattr(outcome, "code", outcome) == expected
+
+
+@pytest.mark.parametrize(
+    ("sent", "arrived", "delays"),
+    [
+        ((0, 1, 2, 3), (50, 53, 56, 56), [0, 2, 4, 3]),
+        ((0, 9, 10), (50, 59, 60), [0, 0, 0]),
+        ((3_600, 1, 2, 7_200), (50, 51, 52, 53), [0, 0, 0, 0]),
+        ((0, 100_000), (0, 100_020), [0, 0]),
+    ],
+    ids=["a queue", "a pause of the venue", "steps of its clock", "drift"],
+)
+def test_only_a_queue_delays_heartbeats(sent: tuple[int, ...], arrived: tuple[int, ...], delays: list[int]) -> None:
+    times = [datetime.fromtimestamp(each, UTC) for each in sent]
+    assert [round(delay) for delay in map(HeartbeatClock().measure_delay, times, arrived)] == delays
