@@ -30,8 +30,6 @@ from ordinal.runtime.times import MILLISECOND_NS, SECOND_NS, Instant
 
 MARKET_DATA_BEHIND_S = 5
 """Time for which a session whose socket is full may lose ground. If it is late, it then gets snapshots instead."""
-MARKET_DATA_UNREAD_S = 30
-"""Time for which a session whose socket is full may read nothing. It is then disconnected."""
 _LOAD_WAIT_S = 2.0
 """How long a gateway waits for a current feed before it opens. Until a partition is loaded, it is reported as stale."""
 _LOAD_POLL_S = 0.01
@@ -40,7 +38,7 @@ _ENVELOPE_BYTES = 512
 _BATCH_BYTES = 65_536
 """Size of the updates or snapshots that one session is sent at a time. The rest are paced like any backlog."""
 _MIN_WINDOW_BYTES = 4_096
-_FULL_POLL_S = 0.02
+_JOURNAL_POLL_S = 0.005
 
 log = logger()
 
@@ -122,7 +120,7 @@ class MarketDataApplication:
         """Notify the clients of partitions that are stale or current, and conflate slow ones. Call this often."""
         if now.monotonic >= self._next_count_ns:
             self._next_count_ns = now.monotonic + SECOND_NS
-            for handler in list(self.handlers.values()):
+            for handler in self.handlers.values():
                 handler.check_progress()
         self._clear_caches()  # in a quiet market, snapshots of many views would accumulate
         self.update_listed()
@@ -172,20 +170,23 @@ class MarketDataHandler(SessionHandler):
         encoder: MarketDataEncoder,
     ) -> None:
         self.subscriber = FixSubscriber(application.market, encoder, application.limits)
-        self.reports = self._backlog = _SnapshotBacklog(self.subscriber, owned)
+        self.reports = self._backlog = _SnapshotBacklog(self.subscriber, owned, application.limits.outbound_bytes)
         self._application = application
         self._session = session
         self._owned = owned
-        self._unread_s = 0
 
     def on_logon(self, event: LoggedOn, now: Instant) -> None:
         self.subscriber.clear()
-        self._unread_s = 0
+        connection = self._owned.connection
+        _, self.subscriber.backlog.taken_bytes = connection.count_output()  # not 0 after a reset in mid-session
+        if connection.transport is not None:
+            # As soon as the kernel takes no more, updates must wait in the backlog (decision 263).
+            connection.transport.set_write_buffer_limits(high=1)
         self._application.handlers[self._session] = self
 
     def on_messages(self, messages: Sequence[ApplicationMessage], now: Instant) -> None:
         self._application.update_listed()
-        room_bytes = self._backlog.find_live_room()
+        room_bytes = min(_BATCH_BYTES, self._owned.room_bytes)
         for message in messages:
             _send(self._owned, self._answer(message, now), now)
             room_bytes = self._backlog.send(room_bytes, now)
@@ -212,7 +213,7 @@ class MarketDataHandler(SessionHandler):
         if not owned.fix.established:
             return
         try:
-            messages = subscriber.on_updates(updates, self._backlog.find_live_room(), now.wall)
+            messages = subscriber.on_updates(updates, min(owned.room_bytes, _BATCH_BYTES), now.wall)
             if subscriber.backlog.is_overrun:
                 self._conflate("market_data_backlog_bytes")
             if messages:
@@ -223,9 +224,9 @@ class MarketDataHandler(SessionHandler):
             owned.connection.failed(error)
 
     def check_progress(self) -> None:
-        """Notify a late client, conflate a slow one, and disconnect one that does not read. Call this every second."""
+        """Notify a late client, and conflate the updates of a slow one. Call this every second."""
         subscriber, backlog, connection = self.subscriber, self.subscriber.backlog, self._owned.connection
-        is_full = _count_buffered_bytes(self._owned) > 0
+        is_full = not connection.writable.is_set()
         # Updates pile up behind a long snapshot even if the link is fast enough for them.
         backlog.count_second(is_full and subscriber.is_update_next, *connection.count_output())
         if backlog.is_overrun:
@@ -234,10 +235,6 @@ class MarketDataHandler(SessionHandler):
             self._conflate("market_data_behind_s")
         subscriber.check_lateness()
         self.schedule_pending()
-        self._unread_s = self._unread_s + 1 if is_full and not backlog.bytes_per_s else 0
-        if self._unread_s >= MARKET_DATA_UNREAD_S:
-            log.warning("client reads too slowly", session=self._owned.name, limit="market_data_unread_s")
-            connection.abort()
 
     def _conflate(self, limit: str) -> None:
         if self.subscriber.notice is None:
@@ -259,24 +256,22 @@ class MarketDataHandler(SessionHandler):
 class _SnapshotBacklog:
     """The ReportSource of a market data session. Its backlog is the pending updates, snapshots and notices."""
 
-    def __init__(self, subscriber: FixSubscriber, owned: OwnedSession) -> None:
+    def __init__(self, subscriber: FixSubscriber, owned: OwnedSession, outbound_bytes: int) -> None:
         self._subscriber = subscriber
+        self._outbound_bytes = outbound_bytes
         self._owned = owned
-
-    def find_live_room(self) -> int:
-        """Return how many bytes of new updates or replies may be sent at once, without joining the backlog."""
-        return 0 if _count_buffered_bytes(self._owned) else min(self._owned.room_bytes, _BATCH_BYTES)
 
     def _find_backlog_room(self) -> int:
         """Return how many bytes of the backlog may be sent now.
 
         What has been sent can no longer be conflated, or overtaken by a notice. So only a part of what the client has
-        lately read in a second may wait for the journal and the socket. For a fast client, that grows within a burst.
+        lately read in a second may wait for the journal. For a fast client, that grows within a burst.
         """
         owned, backlog = self._owned, self._subscriber.backlog
         _, taken_bytes = owned.connection.count_output()
         window_bytes = _MIN_WINDOW_BYTES + max(backlog.bytes_per_s, taken_bytes - backlog.taken_bytes) // 2
-        return min(window_bytes - owned.store.held_bytes - _count_buffered_bytes(owned), _BATCH_BYTES)
+        held_bytes = self._outbound_bytes - owned.room_bytes
+        return min(window_bytes - held_bytes, _BATCH_BYTES)
 
     def send(self, room_bytes: int, now: Instant) -> int:
         """Send pending messages until they fill `room_bytes`. Return the room that is left."""
@@ -303,11 +298,7 @@ class _SnapshotBacklog:
     async def go_live(self) -> bool:
         if not self._subscriber.has_pending:
             return True
-        if self._owned.is_awaiting_journal:
-            self._owned.flush()
-            await self._owned.store.wait_empty()
-        else:
-            await asyncio.sleep(_FULL_POLL_S)
+        await asyncio.sleep(_JOURNAL_POLL_S)  # until the window has room
         return False
 
     def suspend(self) -> None:
@@ -315,12 +306,6 @@ class _SnapshotBacklog:
 
     async def render_resend(self, run: ReportRun, position: int, dialect: str) -> None:
         """Return None: the journal of a market data session has no reports."""
-
-
-def _count_buffered_bytes(owned: OwnedSession) -> int:
-    """Return the size of the output that the kernel has not accepted, because the socket is full."""
-    transport = owned.connection.transport
-    return 0 if transport is None else transport.get_write_buffer_size()
 
 
 def _send(owned: OwnedSession, messages: Iterable[Message], now: Instant) -> None:

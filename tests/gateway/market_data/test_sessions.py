@@ -18,7 +18,7 @@ from tests.gateway.market_data.books import BID, RebuiltBook, parse_refresh
 from tests.kit.fix_client import FixClient, numbers, values
 from tests.kit.in_process_venue import NEVER_STALE_MS, PASSWORD_HASH, Venue, venue
 from tests.kit.records import UNITS, instrument_set, session_set
-from tests.kit.waiting import DEADLINE_S, until
+from tests.kit.waiting import until
 
 SUBSCRIBE = "262=M1|263=1|264=0|265=1|267=3|269=0|269=1|269=2|146=1|55=ALFA|"
 
@@ -105,6 +105,7 @@ async def test_slow_subscriber_is_conflated_and_does_not_delay_others(monkeypatc
             rounds += 1
             if rounds >= 30:
                 find_handler(running).check_progress()
+        assert not running.connection("ACME-MD").writable.is_set()
         book = RebuiltBook(0)
         book.apply({35: "W"}, [])
         frames = await slow.until("|148=MARKET_DATA_CONFLATED|") + await slow.until(f"|270={rounds}.39|")
@@ -114,18 +115,6 @@ async def test_slow_subscriber_is_conflated_and_does_not_delay_others(monkeypatc
                 book.apply(*parse_refresh(frame))
         assert book.levels(BID)[0] == (f"{rounds}.39", "1", 1)
         assert len(book.levels(BID)) == rounds * 40
-
-
-async def test_subscriber_that_sends_but_does_not_read_is_disconnected() -> None:
-    async with subscribed() as (running, trader, deaf):
-        await deaf.send(b"".join(deaf.frame("V", SUBSCRIBE.replace("M1", f"N{it}")) for it in range(100)))
-        await trader.send(b"".join(trader.order_frame(f"A{it}", f"buy 1 ALFA {it}") for it in range(1, 301)))
-        await until(running.connection("ACME-MD").transport.get_write_buffer_size)
-        async with asyncio.timeout(DEADLINE_S):
-            while running.gateway.market_data.handlers:
-                await deaf.send(deaf.frame("0"))
-                find_handler(running).check_progress()
-                await asyncio.sleep(0.001)
 
 
 async def test_subscriber_gets_the_trades_that_follow_a_burst_larger_than_its_buffer() -> None:
