@@ -46,7 +46,8 @@ class Session(WebSocketSubscriber):
 
     def handle(self, request: Any, market: MarketPresenter) -> Callable[[], bytes]:
         encode = super().handle(request, market)
-        list(self.read())
+        self.backlog.clear()
+        next(self._sequences)  # that of the reply
         return lambda: b"{%b}" % encode()
 
     def read(self) -> Iterator[bytes]:
