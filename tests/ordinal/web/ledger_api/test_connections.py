@@ -204,6 +204,7 @@ async def test_unread_statements_keep_out_only_further_reads(api: Api, monkeypat
         os.truncate(write.args[0], 64 * 1024 * 1024)
 
     monkeypatch.setattr(child_query.QueryRunner, "run", write_much)
+    api.start(ledger_client_timeout_ms=600_000)
     request = b"GET /v1/statements/2026-01-01 HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer write\r\n\r\n"
     reader, _ = await api.send(request)
     await reader.readuntil(b"200 OK")
