@@ -29,7 +29,7 @@ from ordinal.runtime.tasks import spawn
 from ordinal.runtime.times import MILLISECOND_NS, SECOND_NS, Instant
 
 MARKET_DATA_BEHIND_S = 5
-"""Time for which a session with `outbound_bytes` unread may lose ground. It then gets snapshots in place of updates."""
+"""Time for which a session whose socket is full may lose ground. If it is late, it then gets snapshots instead."""
 _LOAD_WAIT_S = 2.0
 """How long a gateway waits for a current feed before it opens. Until a partition is loaded, it is reported as stale."""
 _LOAD_POLL_S = 0.01
@@ -37,6 +37,8 @@ _ENVELOPE_BYTES = 512
 """The part of `message_bytes` reserved for the header, the trailer and the fields outside the entries."""
 _BATCH_BYTES = 65_536
 """Size of the updates or snapshots that one session is sent at a time. The rest are paced like any backlog."""
+_MIN_WINDOW_BYTES = 4_096
+_JOURNAL_POLL_S = 0.005
 
 log = logger()
 
@@ -168,13 +170,18 @@ class MarketDataHandler(SessionHandler):
         encoder: MarketDataEncoder,
     ) -> None:
         self.subscriber = FixSubscriber(application.market, encoder, application.limits)
-        self.reports = self._backlog = _SnapshotBacklog(self.subscriber, owned)
+        self.reports = self._backlog = _SnapshotBacklog(self.subscriber, owned, application.limits.outbound_bytes)
         self._application = application
         self._session = session
         self._owned = owned
 
     def on_logon(self, event: LoggedOn, now: Instant) -> None:
         self.subscriber.clear()
+        connection = self._owned.connection
+        _, self.subscriber.backlog.taken_bytes = connection.count_output()  # not 0 after a reset in mid-session
+        if connection.transport is not None:
+            # As soon as the kernel takes no more, updates must wait in the backlog (decision 263).
+            connection.transport.set_write_buffer_limits(high=1)
         self._application.handlers[self._session] = self
 
     def on_messages(self, messages: Sequence[ApplicationMessage], now: Instant) -> None:
@@ -217,13 +224,17 @@ class MarketDataHandler(SessionHandler):
             owned.connection.failed(error)
 
     def check_progress(self) -> None:
-        """Conflate the updates of a client that has been losing ground for too long. Call this every second."""
-        backlog = self.subscriber.backlog
-        backlog.count_second(bool(backlog) and not self._owned.connection.writable.is_set())
+        """Notify a late client, and conflate the updates of a slow one. Call this every second."""
+        subscriber, backlog, connection = self.subscriber, self.subscriber.backlog, self._owned.connection
+        is_full = not connection.writable.is_set()
+        # Updates pile up behind a long snapshot even if the link is fast enough for them.
+        backlog.count_second(is_full and subscriber.is_update_next, *connection.count_output())
         if backlog.is_overrun:
             self._conflate("market_data_backlog_bytes")
-        elif backlog.lost_s > MARKET_DATA_BEHIND_S:
-            self._conflate("outbound_bytes")
+        elif backlog.is_late and backlog.lost_s > MARKET_DATA_BEHIND_S:
+            self._conflate("market_data_behind_s")
+        subscriber.check_lateness()
+        self.schedule_pending()
 
     def _conflate(self, limit: str) -> None:
         if self.subscriber.notice is None:
@@ -245,9 +256,22 @@ class MarketDataHandler(SessionHandler):
 class _SnapshotBacklog:
     """The ReportSource of a market data session. Its backlog is the pending updates, snapshots and notices."""
 
-    def __init__(self, subscriber: FixSubscriber, owned: OwnedSession) -> None:
+    def __init__(self, subscriber: FixSubscriber, owned: OwnedSession, outbound_bytes: int) -> None:
         self._subscriber = subscriber
+        self._outbound_bytes = outbound_bytes
         self._owned = owned
+
+    def _find_backlog_room(self) -> int:
+        """Return how many bytes of the backlog may be sent now.
+
+        What has been sent can no longer be conflated, or overtaken by a notice. So only a part of what the client has
+        lately read in a second may wait for the journal. For a fast client, that grows within a burst.
+        """
+        owned, backlog = self._owned, self._subscriber.backlog
+        _, taken_bytes = owned.connection.count_output()
+        window_bytes = _MIN_WINDOW_BYTES + max(backlog.bytes_per_s, taken_bytes - backlog.taken_bytes) // 2
+        held_bytes = self._outbound_bytes - owned.room_bytes
+        return min(window_bytes - held_bytes, _BATCH_BYTES)
 
     def send(self, room_bytes: int, now: Instant) -> int:
         """Send pending messages until they fill `room_bytes`. Return the room that is left."""
@@ -268,10 +292,14 @@ class _SnapshotBacklog:
         return False
 
     async def send_backlog(self) -> bool:
-        return self.send(_BATCH_BYTES, instant()) < _BATCH_BYTES
+        room_bytes = self._find_backlog_room()
+        return self.send(room_bytes, instant()) < room_bytes
 
     async def go_live(self) -> bool:
-        return True
+        if not self._subscriber.has_pending:
+            return True
+        await asyncio.sleep(_JOURNAL_POLL_S)  # until the window has room
+        return False
 
     def suspend(self) -> None:
         """Do nothing: updates continue, even if snapshots are pending."""

@@ -365,6 +365,12 @@ class FixConnection(asyncio.Protocol):
         connected = self.transport.get_extra_info("socket")
         return self.transport.get_write_buffer_size() + (0 if connected is None else count_unsent_bytes(connected))
 
+    def count_output(self) -> tuple[int, int]:
+        """Return the number of bytes that have been written, and how many of them the peer has taken."""
+        if self.tls_socket is not None:
+            return self.tls_socket.written_bytes, self.tls_socket.count_taken_bytes()
+        return self._output.written, self._output.written - self._count_unsent()
+
     def charge(self, messages: int) -> None:
         """Charge the participant's allowance for work that is worth this many messages."""
         self._allowance.charge(messages, instant().monotonic)
