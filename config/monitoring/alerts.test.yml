@@ -205,6 +205,20 @@ tests:
               summary: "The disk of small has under 2 GiB free, or will be full within 4 hours."
               runbook: docs/venue/monitoring.md#ordinaldiskfilling
 
+  - name: a backup from the future alerts
+    interval: 5m
+    input_series:
+      - series: 'ordinal_last_backup_time_seconds{job="ordinal",instance="m"}'
+        values: '1000000x3'
+    alert_rule_test:
+      - alertname: OrdinalBackupMissing
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {job: ordinal, severity: warning}
+            exp_annotations:
+              summary: "No backup of ordinal has been completed for 26 hours."
+              runbook: docs/venue/monitoring.md#ordinalbackupmissing
+
   - name: only the damaged store alerts
     interval: 1m
     input_series:

@@ -70,6 +70,20 @@ groups:
           summary: "The disk of {{ $labels.sequencer }} has under 2 GiB free, or will be full within 4 hours."
           runbook: docs/venue/monitoring.md#ordinaldiskfilling
 
+      # A time in the future comes from a wrong clock. A venue without any backup has the same 26 hours for its first.
+      - alert: OrdinalBackupMissing
+        expr: |
+          min by (job) (abs(time() - (ordinal_last_backup_time_seconds > 0))) > 26 * 3600
+          or (
+            max by (job) (ordinal_last_backup_time_seconds) == 0
+            and max by (job) (last_over_time(ordinal_last_backup_time_seconds[3d] offset 26h)) == 0
+          )
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "No backup of {{ $labels.job }} has been completed for 26 hours."
+          runbook: docs/venue/monitoring.md#ordinalbackupmissing
+
       - alert: OrdinalServerStoreFault
         expr: max by (job, server, fault) (ordinal_server_store_fault) == 1
         for: 30s

@@ -4,15 +4,17 @@ A backup copies the logs while their sequencers may be running (decision 85).
 """
 
 import hashlib
+import io
 import os
 import shutil
-from collections.abc import Callable, Container, Iterator, Sequence
+from collections.abc import Callable, Collection, Container, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from itertools import pairwise
 from pathlib import Path
 from typing import BinaryIO
 
+from ordinal.exchange.hosting.free_space import LimitedFile
 from ordinal.exchange.records.platform.venue_time import MAX_CLOCK_STEP_NS
 from ordinal.exchange.streams.api import HistoryRemovedError, LogError, LogNotFoundError, Progress, ignore_progress
 from ordinal.exchange.streams.local.protocol.block import DamagedBlockError
@@ -37,6 +39,7 @@ from ordinal.exchange.streams.local.storage.log_reader import (
     log_directory,
 )
 from ordinal.exchange.streams.local.storage.log_table import LogState, LogTable, SegmentIndex, TableError
+from ordinal.exchange.streams.local.storage.scrubber import save_suspects
 from ordinal.exchange.streams.local.storage.segment import (
     SEGMENT_HEADER_SIZE,
     Segment,
@@ -201,6 +204,32 @@ def find_unaccepted_damage(data_dir: Path, file: Path) -> DamagedSegment:
     )
 
 
+def salvage_log_file(file: Path) -> bool:
+    """Make a damaged file of a log that is not in use fit for a start. Raises LogError if it cannot be, or OSError.
+
+    Returns True for an index, which is rebuilt, and False for a sealed segment, whose damage can then be accepted.
+    """
+    for segment, following in pairwise(list_segments(DISK, file.parent)):
+        if file == segment.index_path:
+            file.unlink()
+            LogReader(load_log(file.parent)).restore_index(segment.number - 1)
+            return True
+        if file in (segment.path, segment.archive_path):
+            if file == segment.path:  # a start refuses any other size
+                os.truncate(file, SEGMENT_HEADER_SIZE + following.base - segment.base)
+            if not any(isinstance(it, Damage) for it in verify_segment(DISK, segment, segment.base, following.base)):
+                raise LogError(f"{file}: its blocks are valid, so it has been rewritten or is of another log")
+            return False
+    raise LogError(f"{file}: only the damage of a finished segment can be accepted")
+
+
+def mark_damaged_segments(files: Collection[Path]) -> None:
+    """Make the next start scan these segments first, so that health reports them. Raises LogError or OSError."""
+    for directory in {file.parent for file in files}:
+        segments = list_segments(DISK, directory)
+        save_suspects(DISK, directory, [it.number for it in segments if it.path in files or it.archive_path in files])
+
+
 def copy_logs(
     data_dir: Path,
     target: Path,
@@ -314,8 +343,8 @@ def _copy_prefix(segment: Segment, end: int, destination: Path) -> None:
 
 @contextmanager
 def create_file(path: Path) -> Iterator[BinaryIO]:
-    """Create a file with mode 0600, and sync its contents on exit. Raises FileExistsError or another OSError."""
-    with os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
+    """Create a file with mode 0600, and sync its contents on exit. It observes `keep_free`. Raises OSError."""
+    with io.BufferedWriter(LimitedFile(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb")) as file:
         yield file
         file.flush()
         DISK.sync(file.fileno())

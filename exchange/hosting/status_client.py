@@ -1,7 +1,8 @@
 """Fetches the status of a venue's processes by name, on either engine.
 
 A process on the same node is read from its status socket. For any other, the supervisor of its node does that.
-A matcher's book socket and a process's record socket are reached in the same way.
+A matcher's book socket and a process's record socket are reached in the same way, and so is the file with the time of
+the last backup.
 """
 
 import asyncio
@@ -12,9 +13,11 @@ from pathlib import Path
 import msgspec
 
 from ordinal.exchange.hosting.engine import Relay, select_engine
+from ordinal.exchange.hosting.last_backup import save_backup_time
 from ordinal.exchange.hosting.process_config import NodeEntry, ProcessConfig
 from ordinal.exchange.telemetry.status import RecordInProgress, StatusDocument
 from ordinal.exchange.telemetry.status_socket import RECORD_TIMEOUT_S, decode_status, fetch_record, read_status
+from ordinal.runtime.times import UtcNs
 
 NODE = "node"
 """The name of a supervisor's status socket."""
@@ -22,6 +25,7 @@ TIMEOUT_S = 2.0
 _PROMPT_S = 0.25
 """How long a request for several processes waits for each. A slower one must not delay the others for long."""
 _BOOK_TIMEOUT_S = 10.0
+_SAVE_TIMEOUT_S = 10.0
 _NETWORK_S = 0.5
 """The additional time for a request to another node, so that a hung process is not mistaken for a lost node."""
 _TIMED_OUT, _NOT_RUNNING = b"timed out", b"not running"
@@ -55,7 +59,13 @@ class _RecordRequest(msgspec.Struct, array_like=True, tag=4):
     interrupt: RecordInProgress | None
 
 
-_Request = _StatusRequest | _PromptRequest | _BookRequest | _RecordRequest
+class _BackupRequest(msgspec.Struct, array_like=True, tag=5):
+    """Asks a supervisor to store the time of a backup."""
+
+    completed: UtcNs
+
+
+_Request = _StatusRequest | _PromptRequest | _BookRequest | _RecordRequest | _BackupRequest
 _decode_request = msgspec.msgpack.Decoder(_Request).decode
 
 
@@ -137,6 +147,14 @@ class StatusClient:
             return await _read_book(self._run_dir, request)
         return await self._request(node, request, _BOOK_TIMEOUT_S)
 
+    async def report_backup(self, node: str, completed: UtcNs) -> bool:
+        """Ask a cluster's node to store the time of a backup. Return whether it has."""
+        try:
+            await self._request(node, _BackupRequest(completed), _SAVE_TIMEOUT_S)
+        except OSError:
+            return False
+        return True
+
     async def _request(self, node: str, request: _Request, timeout_s: float) -> bytes:
         assert self.relay is not None
         subject, payload = self.relay.subjects.status(node), msgspec.msgpack.encode(request)
@@ -182,8 +200,11 @@ async def relay_statuses(operator: ProcessConfig, node: str | None, processes: C
     """Answer other hosts' requests for the status of this node's supervisor and of its `processes`, if in a cluster."""
     run_dir, partitions = Path(operator.run_dir), {home.name for home in operator.partitions}
 
-    async def read(request: _StatusRequest | _BookRequest | _RecordRequest, timeout_s: float) -> bytes:
+    async def read(request: _StatusRequest | _BookRequest | _RecordRequest | _BackupRequest, timeout_s: float) -> bytes:
         try:
+            if isinstance(request, _BackupRequest):  # in a thread, because the disk may have stalled
+                await asyncio.to_thread(save_backup_time, Path(operator.data_dir), request.completed)
+                return b"saved"
             if isinstance(request, _StatusRequest) and (request.socket == NODE or request.socket in processes):
                 return await read_status(run_dir / f"{request.socket}.sock", timeout_s)
             if isinstance(request, _BookRequest) and request.process in processes and request.partition in partitions:

@@ -20,6 +20,8 @@ from typing import NamedTuple
 
 import msgspec
 
+from ordinal.backup.manifest import find_damaged_files
+from ordinal.backup.parity import is_parity, name_parity
 from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError
 from ordinal.exchange.hosting.engine import open_backup_history
@@ -27,6 +29,7 @@ from ordinal.exchange.hosting.local_storage import copy_file, hash_file
 from ordinal.exchange.hosting.process_config import STARTUP_STREAMS
 from ordinal.exchange.records.partitions import COMMAND, STATE
 from ordinal.exchange.records.positions import End, Position, Record
+from ordinal.exchange.records.trading import plans
 from ordinal.exchange.streams.api import History, HistoryRemovedError, LogError, Progress, ignore_progress
 from ordinal.exchange.streams.retention import REMOVE, matches_any
 from ordinal.history.audit.continuation import AuditedState, PreviousAudit
@@ -34,8 +37,7 @@ from ordinal.history.audit.digests import Digest, begin_digest, extend_digest
 from ordinal.history.audit.replay import AuditReport, audit_venue, count_progress
 from ordinal.supervisor.data_directory import BACKUP_MARKER
 
-AUDIT_FILE = "audit.json"
-PREVIOUS_REMEDY = "name another backup, or omit --previous"
+PREVIOUS_REMEDY = "name the folder of backups, or omit --previous"
 _SINCE_CHECKPOINTS = " since the latest checkpoints"
 CHECK_EVERY = 30
 """A linked file is compared with its checksum once in this many backups."""
@@ -87,8 +89,20 @@ class PreviousBackup:
 
     def check_due_files(self, progress: Progress) -> None:
         """Verify the files that copies will be compared with, and a share of the reused. Raises CheckFailedError."""
-        skipped = {name for name in self.reused if (zlib.crc32(name.encode()) + self.audit.count) % CHECK_EVERY}
+        shared = (*self.reused, *filter(is_parity, self._checksums))
+        skipped = {name for name in shared if (zlib.crc32(name.encode()) + self.audit.count) % CHECK_EVERY}
         check_files(self.directory, self._checksums, self._checksums.keys() - skipped, progress)
+
+    def reuse_parity(self, backup: Path, name: str, checksum: str) -> str | None:
+        """Link the parity of a new backup's file, if that has not changed. Return the parity's checksum, or None."""
+        parity = name_parity(name)
+        if self._checksums.get(name) == checksum and parity in self._checksums:
+            with suppress(OSError):
+                os.link(self.directory / parity, backup / parity)
+                return self._checksums[parity]
+        if name in self.reused:  # its new parity must not preserve damage
+            check_files(self.directory, self._checksums, [name], ignore_progress)
+        return None
 
     def link_equal_copies(self, backup: Path, checksums: Mapping[str, str], data_dir: Path) -> None:
         """Replace each copy of a log file that has turned out to be unchanged with a link."""
@@ -116,13 +130,8 @@ def check_files(
     remedy: str = PREVIOUS_REMEDY,
 ) -> None:
     """Raise CheckFailedError if any of the named files of a backup are damaged. Raises OSError too."""
-    problems = []
-    for count, name in enumerate(sorted(names), 1):
-        if hash_file(backup / name) != checksums[name]:
-            problems.append(f"{backup / name}: does not match its checksum; {remedy}")
-        progress("checking files", count, len(names))
-    if problems:
-        raise CheckFailedError(problems)
+    if problems := find_damaged_files(backup, checksums, names, progress):
+        raise CheckFailedError(f"{problem}; {remedy}" for problem in problems.values())
 
 
 def find_divergence(saved: History, live: History) -> str:
@@ -165,7 +174,8 @@ def audit_first_backup(
     report = audit_venue(venue, backup, None, progress, from_checkpoint=not has_all_history, jobs=jobs)
     not_proved = [*map(str, report.unproved), *([] if has_all_history else [_describe_late_start(backup)])]
     saved = SavedAudit(report.state, digests, not_proved, 1)
-    return saved, BackupReport(_describe_audit(log, report, saved, "" if has_all_history else _SINCE_CHECKPOINTS), [])
+    scope = "" if has_all_history else _SINCE_CHECKPOINTS
+    return saved, BackupReport(_describe_audit(log, report, saved, scope), not_proved)
 
 
 def audit_next_backup(
@@ -205,6 +215,13 @@ def audit_next_backup(
     return saved, BackupReport(_describe_audit(log, report, saved, scope), not_proved)
 
 
+def add_not_proved(saved: SavedAudit, report: BackupReport, lines: Iterable[str]) -> tuple[SavedAudit, BackupReport]:
+    """Add those of the lines that are new to the result of an audit."""
+    added = [line for line in lines if line not in saved.not_proved]
+    saved = msgspec.structs.replace(saved, not_proved=saved.not_proved + added)
+    return saved, BackupReport(report.lines + added, report.newly_unproved + added)
+
+
 def _continue_audit(venue: Venue, backup: Path, start: PreviousAudit, progress: Progress, jobs: int) -> AuditReport:
     try:
         return audit_venue(venue, backup, None, progress, jobs=jobs, previous=start)
@@ -213,17 +230,22 @@ def _continue_audit(venue: Venue, backup: Path, start: PreviousAudit, progress: 
         raise CheckFailedError(f"{problem}; to trust the latest checkpoints, omit --previous") from error
 
 
-def _audit_alone(venue: Venue, backup: Path, log: History, jobs: int) -> AuditReport:
+def check_startable(venue: Venue, backup: Path, log: History, jobs: int) -> AuditReport:
     """Read what a start reads: the permanent streams, the latest checkpoints and the input after them.
 
-    A continued audit would not miss these, because it reads old records from the previous backup.
+    Raises LogError, and as `audit_venue` does.
     """
+    for name, stored in log.partitions.items():
+        for stream in (it for it in stored.stream_ends if matches_any(it, (*STARTUP_STREAMS, plans.STREAM))):
+            for _ in log.stream_records(name, stream):
+                pass
+    return audit_venue(venue, backup, None, ignore_progress, from_checkpoint=True, jobs=jobs)
+
+
+def _audit_alone(venue: Venue, backup: Path, log: History, jobs: int) -> AuditReport:
+    """Check what a continued audit would not miss, because it reads old records from the previous backup."""
     try:
-        for name, stored in log.partitions.items():
-            for stream in (it for it in stored.stream_ends if matches_any(it, STARTUP_STREAMS)):
-                for _ in log.stream_records(name, stream):
-                    pass
-        return audit_venue(venue, backup, None, ignore_progress, from_checkpoint=True, jobs=jobs)
+        return check_startable(venue, backup, log, jobs)
     except HistoryRemovedError as error:
         raise CheckFailedError(f"a venue could not start from this backup: {error}; keep the previous one") from error
 

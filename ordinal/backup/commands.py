@@ -2,30 +2,50 @@
 
 A backup is an audited copy of the logs and the config of a running or stopped venue. Its manifest is written last, so a
 backup without one is incomplete. A restore copies it into a data directory or into a cluster, and stores the
-loss of everything after it. chain.py explains how a backup builds on the previous one.
+loss of everything after it. chain.py explains how a backup builds on the previous one, previous.py how that is chosen,
+and repair.py what becomes of a damaged one.
 """
 
 import asyncio
 import time
-from collections.abc import Collection, Container
+from collections.abc import Callable, Collection, Container, Mapping, Sequence
 from dataclasses import replace
 from functools import cache, partial
 from pathlib import Path
+from typing import NamedTuple
 
 import msgspec
 
 from ordinal.admin.attribution import Attribution
 from ordinal.backup.chain import (
-    AUDIT_FILE,
-    PREVIOUS_REMEDY,
     BackupReport,
     PreviousBackup,
-    SavedAudit,
+    add_not_proved,
     audit_first_backup,
     audit_next_backup,
     check_files,
-    find_divergence,
 )
+from ordinal.backup.directory import (
+    begin_backup,
+    check_target,
+    complete_backup,
+    remove_killed_backup,
+    remove_killed_backups,
+)
+from ordinal.backup.manifest import (
+    AUDIT_FILE,
+    CONFIG_DIR,
+    MANIFEST_FILE,
+    OTHER_BACKUP,
+    Manifest,
+    hash_files,
+    is_log_file,
+    list_files,
+    load_manifest,
+)
+from ordinal.backup.parity import compute_parity, name_parity
+from ordinal.backup.previous import Continuation, is_folder
+from ordinal.backup.repair import RestoreSource, open_restore_source
 from ordinal.config.loader import load_venue, locate_credentials, parse_toml
 from ordinal.config.process_plan import (
     OBSERVER,
@@ -35,11 +55,13 @@ from ordinal.config.process_plan import (
     list_committer_dirs,
     list_sequencer_dirs,
     nats_password,
+    run_dir,
     sequencer_dir,
 )
 from ordinal.config.venue import Venue
-from ordinal.errors import CheckFailedError, CommandError, ConfigError, ConfigErrors, UnreachableError, UsageError
+from ordinal.errors import CheckFailedError, ConfigError, ConfigErrors, UnreachableError, UsageError
 from ordinal.exchange.hosting.engine import SAVED_LOGS, has_saved_logs, open_backup_history
+from ordinal.exchange.hosting.last_backup import save_backup_time
 from ordinal.exchange.hosting.local_storage import (
     LOSS_MARKERS,
     SEQUENCERS,
@@ -53,21 +75,23 @@ from ordinal.exchange.hosting.local_storage import (
     find_misleading_file,
     has_log,
     hash_file,
+    mark_damaged_segments,
     save_accepted_losses,
     sync_directories,
     verify_logs,
 )
 from ordinal.exchange.hosting.safe_mode_request import SafeModeRequest, save_request
+from ordinal.exchange.hosting.status_client import open_status_client
 from ordinal.exchange.operating_system import count_usable_cpus
 from ordinal.exchange.record_text import time_text
 from ordinal.exchange.records.platform.epochs import LossAccepted
 from ordinal.exchange.streams.access import AccessTable
 from ordinal.exchange.streams.address import JetStreamAddress
-from ordinal.exchange.streams.api import History, LogError, LogNotFoundError, Progress, ignore_progress
+from ordinal.exchange.streams.api import History, LogError, LogNotFoundError, Progress
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.venue_id import explain_other_venue
 from ordinal.history.venue_log import DATA_DIR_HINT, check_own_log, fetch_partitions, observer_config, read_log
-from ordinal.runtime.files import make_directory, sync_directory
+from ordinal.runtime.files import make_directory
 from ordinal.runtime.reasons import reason_of, system_reason_of
 from ordinal.runtime.remedies import format_command
 from ordinal.runtime.times import LogTimeNs, UtcNs
@@ -81,79 +105,18 @@ from ordinal.supervisor.data_directory import (
 )
 from ordinal.supervisor.node import lock_data_dir
 
-CONFIG_DIR = "config"
-"""The subdirectory of a backup that holds the config and the credentials file."""
-_NAME = "manifest.json"
-_REMEDY = "use another backup"
-
+_DAMAGE_REMEDY = "ordinal restore repairs what it can (docs/venue/backup.md, Damage)"
 _GUIDE = "docs/venue/backup.md, Restore a cluster"
 _SETTLE_TIMEOUT_S = 30
 _POLL_S = 0.02
 
 
-class Manifest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Describes a verified backup. Paths are relative to its directory.
+class RestoreReport(NamedTuple):
+    """The manifest of a restored backup, what was repaired, and the segments that still have damaged records."""
 
-    `last_time` is the sequencing time of the last record. `partitions` gives the directory of the
-    sequencer that holds each partition, or that of a cluster's saved logs. `has_all_history` is False if old records
-    were removed or lost, so that an audit must start at the checkpoints. `files` gives the SHA-256 of every other file.
-    """
-
-    venue: str
-    config: str
-    last_time: UtcNs
-    partitions: dict[str, str]
-    has_all_history: bool
-    files: dict[str, str]
-
-
-def hash_files(backup: Path, progress: Progress = ignore_progress, omitted: Container[str] = ()) -> dict[str, str]:
-    """Return the SHA-256 of each file of a backup except the manifest, by relative path. Raises OSError."""
-    names = [name for name in _list_files(backup) if name not in omitted]
-    checksums = {}
-    for name in names:
-        checksums[name] = hash_file(backup / name)
-        progress("checksums", len(checksums), len(names))
-    return checksums
-
-
-def _list_files(backup: Path) -> list[str]:
-    names = (str(path.relative_to(backup)) for path in backup.rglob("*") if path.is_file())
-    return sorted(name for name in names if name != _NAME)
-
-
-def save_manifest(backup: Path, manifest: Manifest) -> None:
-    """Complete a backup, once all its other files are durable. Raises OSError."""
-    sync_directories(backup)
-    temporary = backup / f"{_NAME}.new"
-    with create_file(temporary) as file:
-        file.write(msgspec.json.format(msgspec.json.encode(manifest)) + b"\n")
-    temporary.replace(backup / _NAME)
-    sync_directories(backup)
-
-
-def _load_manifest(backup: Path) -> Manifest:
-    """Return a backup's manifest, if the backup has exactly its files. Raises as `load_backup` does."""
-    path = backup / _NAME
-    try:
-        if not path.exists():
-            if is_backup(backup):
-                raise CheckFailedError(f"{backup}: the backup is incomplete, because it has no {_NAME}; {_REMEDY}")
-            raise UsageError(f"{backup}: not a backup; allowed: a directory that ordinal backup has written")
-        manifest = msgspec.json.decode(path.read_bytes(), type=Manifest)
-        found = dict.fromkeys(_list_files(backup))
-    except msgspec.DecodeError as error:
-        raise CheckFailedError(f"{path}: damaged ({reason_of(error)}); {_REMEDY}") from error
-    except OSError as error:
-        raise CheckFailedError(f"{error.filename or backup}: {system_reason_of(error)}") from error
-    problems = [f"{backup / name}: missing; {_REMEDY}" for name in manifest.files if name not in found]
-    problems += (f"{backup / name}: not in the manifest; remove it" for name in found if name not in manifest.files)
-    # The checksums, and so a restore, would leave out the files behind a link.
-    links = (entry for entry in sorted(backup.rglob("*")) if entry.is_symlink() and entry.is_dir())
-    problems += (f"{link}: is a link to a directory; {_REMEDY}" for link in links)
-    if problems:
-        raise CheckFailedError(problems)
-    return manifest
+    manifest: Manifest
+    notices: list[str]
+    damaged: list[Path]
 
 
 def load_backup(backup: Path, progress: Progress) -> Manifest:
@@ -161,20 +124,28 @@ def load_backup(backup: Path, progress: Progress) -> Manifest:
 
     Raises UsageError if the directory is not a backup, and CheckFailedError if it is incomplete or damaged.
     """
-    manifest = _load_manifest(backup)
+    manifest = load_manifest(backup)
     try:
-        check_files(backup, manifest.files, manifest.files, progress, _REMEDY)
-        contradiction = _find_contradiction(backup, manifest, progress)
-    except LogError as error:
-        raise CheckFailedError(f"{reason_of(error)}; {_REMEDY}") from error
+        check_files(backup, manifest.files, manifest.files, progress, _DAMAGE_REMEDY)
     except OSError as error:
         raise CheckFailedError(f"{error.filename or backup}: {system_reason_of(error)}") from error
-    if contradiction:
-        raise CheckFailedError(f"{backup / _NAME}: {contradiction}; {_REMEDY}")
+    _check_log(backup, RestoreSource(backup, manifest.files, [], []), manifest, progress)
     return manifest
 
 
-def _find_contradiction(backup: Path, manifest: Manifest, progress: Progress) -> str:
+def _check_log(backup: Path, source: RestoreSource, manifest: Manifest, progress: Progress) -> None:
+    """Raise CheckFailedError unless the log is the one that the manifest describes, apart from its known damage."""
+    try:
+        contradiction = _find_contradiction(source.directory, manifest, source.damaged, progress)
+    except LogError as error:
+        raise CheckFailedError(f"{reason_of(error)}; {OTHER_BACKUP}") from error
+    except OSError as error:
+        raise CheckFailedError(f"{error.filename or backup}: {system_reason_of(error)}") from error
+    if contradiction:
+        raise CheckFailedError(f"{backup / MANIFEST_FILE}: {contradiction}; {OTHER_BACKUP}")
+
+
+def _find_contradiction(backup: Path, manifest: Manifest, damaged: Collection[str], progress: Progress) -> str:
     """Return the key of the manifest that the log contradicts, with the reason, or "". Raises LogError.
 
     The checksums alone would accept a backup that lacks a file together with its line in the manifest.
@@ -184,7 +155,11 @@ def _find_contradiction(backup: Path, manifest: Manifest, progress: Progress) ->
     log = open_backup_history(backup)
     if different := sorted(manifest.partitions.keys() ^ log.partitions.keys()):
         return f"partitions: {different[0]} is in the log or in the manifest, but not in both"
-    last_time, has_all_history = _verify_logs(backup, progress)
+    if damaged:
+        skipped = {path for name in damaged for path in (backup / name, (backup / name).with_suffix(".index"))}
+        last_time, has_all_history = verify_logs(backup, progress, skipped)[0], manifest.has_all_history
+    else:
+        last_time, has_all_history = _verify_logs(backup, progress)
     if manifest.last_time != last_time:
         return f"last_time: {manifest.last_time}, but the log has {last_time}"
     if manifest.has_all_history != has_all_history:
@@ -202,60 +177,73 @@ def _verify_logs(backup: Path, progress: Progress) -> tuple[LogTimeNs, bool]:
 
 
 def create_backup(
-    venue: Venue, data_dir: Path, backup: Path, progress: Progress, previous_dir: Path | None = None
+    venue: Venue, data_dir: Path, backup: Path, previous: Path | None, progress: Progress, notify: Callable[[str], None]
 ) -> BackupReport:
-    """Write a backup to a new or empty directory, and audit it.
+    """Write a backup to a new or empty directory, audit it, and record its time for the monitor.
 
-    With `previous_dir`, only what that backup lacks is copied and replayed. Raises UsageError or UnreachableError
-    before anything is written. A CheckFailedError says so if it leaves an incomplete backup.
+    `previous` is a backup or a folder of them. Only what it lacks is copied and replayed. `notify` gets a line for
+    each fault that does not fail the backup. Raises CommandError, after removing the files that it has written.
     """
     if venue.jetstream is None:
         _check_data_dir(venue, data_dir)
     else:
         _check_cluster(venue, data_dir)
-    previous, notices = None, []
-    if previous_dir is not None and (previous := _open_previous(venue, data_dir, previous_dir, progress)) is None:
-        notices.append(
-            f"--previous {previous_dir}: has no audit that this release can continue, so this is a full backup"
-        )
-    _create_directory(backup)
-    incomplete = f"{backup}: the backup is incomplete; delete it"
+    remove_killed_backup(backup)
+    check_target(venue, data_dir, backup)
+
+    def write(continued: PreviousBackup | None, not_proved: Sequence[str]) -> BackupReport:
+        with begin_backup(venue, data_dir, backup):
+            return _write_backup(venue, data_dir, backup, continued, not_proved, progress)
+
+    failed = f"{backup}: no backup was taken"
     try:
-        report = _write_backup(venue, data_dir, backup, previous, progress)
-        return report._replace(lines=notices + report.lines)
-    except CommandError as error:
-        raise CheckFailedError([*error.lines, incomplete]) from error
+        if previous is None:
+            report = write(None, ())
+        elif is_folder(previous, backup):
+            for directory in remove_killed_backups(previous):
+                notify(f"{directory}: removed, because its backup was interrupted")
+            report = Continuation(venue, data_dir, write, progress, notify).continue_newest(previous)
+        else:
+            manifest = load_manifest(previous)
+            report = Continuation(venue, data_dir, write, progress, notify).continue_backup(previous, manifest)
+    except CheckFailedError as error:
+        raise CheckFailedError([*error.lines, failed]) from error
     except LogError as error:
-        raise CheckFailedError([reason_of(error), incomplete]) from error
+        error_class = UnreachableError if error.retryable else CheckFailedError
+        raise error_class([reason_of(error), failed]) from error
     except OSError as error:
-        raise CheckFailedError([f"{error.filename or backup}: {system_reason_of(error)}", incomplete]) from error
+        raise CheckFailedError([f"{error.filename or backup}: {system_reason_of(error)}", failed]) from error
+    for problem in asyncio.run(_record_time(venue, data_dir, time.time_ns())):
+        notify(f"warning: {problem}; the backup is complete, but the monitor there will not show its time")
+    return report
 
 
-def _open_previous(venue: Venue, data_dir: Path, directory: Path, progress: Progress) -> PreviousBackup | None:
-    """Check that the venue's log continues a backup. Return None for one whose audit another release has run."""
-    manifest, option = _load_manifest(directory), f"--previous {directory}"
-    if manifest.venue != venue.name:
-        raise UsageError(f'{option}: is a backup of "{manifest.venue}", not of "{venue.name}"; {PREVIOUS_REMEDY}')
-    try:
-        completed_ns = (directory / _NAME).stat().st_mtime_ns
-        modified = (name for name in manifest.files if (directory / name).stat().st_mtime_ns >= completed_ns)
-        check_files(directory, manifest.files, {AUDIT_FILE, *modified} & manifest.files.keys(), progress)
-        log = open_backup_history(directory)
-        if reason := find_divergence(log, read_log(observer_config(venue, data_dir))):
-            problem = f"is of another venue, or of a history that a restore has abandoned: {reason}"
-            raise UsageError(f"{option}: {problem}; name the backup that was restored, or omit --previous")
-        if AUDIT_FILE not in manifest.files:
-            return None
-        audit = msgspec.json.decode((directory / AUDIT_FILE).read_bytes(), type=SavedAudit)
-        return PreviousBackup(directory, manifest.files, audit, log, has_all_history=manifest.has_all_history)
-    except msgspec.DecodeError:
-        return None
-    except LogError as error:
-        if error.retryable:
-            raise UnreachableError(reason_of(error)) from error
-        raise CheckFailedError(f"{reason_of(error)}; {PREVIOUS_REMEDY}") from error
-    except OSError as error:
-        raise CheckFailedError(f"{error.filename or directory}: {system_reason_of(error)}") from error
+async def _record_time(venue: Venue, data_dir: Path, now: UtcNs) -> list[str]:
+    """Store the time of a backup in the data directory of each node. Return the problems."""
+    if is_backup(data_dir):
+        return []
+    async with open_status_client(observer_config(venue, data_dir)) as client:
+
+        async def record(node: str | None) -> str:
+            try:
+                if node is None:
+                    save_backup_time(data_dir, now)
+                elif not await client.report_backup(node, now):
+                    save_backup_time(_find_node_dir(data_dir, node, client.nodes[node].indexer), now)
+            except OSError as error:
+                return f"{data_dir if node is None else f'node {node}'}: {system_reason_of(error)}"
+            return ""
+
+        problems = await asyncio.gather(*map(record, client.nodes)) if client.nodes else [await record(None)]
+    return list(filter(None, problems))
+
+
+def _find_node_dir(data_dir: Path, node: str, process: str) -> Path:
+    """Return the data directory of a node that has run `process` on this host. Raises OSError if there is none."""
+    for directory in (data_dir, data_dir / node):
+        if (run_dir(directory) / f"{process}.json").exists():
+            return directory
+    raise ConnectionError("is down, runs an earlier release or cannot write to its data directory")
 
 
 def _check_data_dir(venue: Venue, data_dir: Path) -> None:
@@ -292,32 +280,22 @@ def _check_partitions(venue: Venue, holder: Path | str, partitions: Collection[s
         raise CheckFailedError(f"{holder}: has no partition {absent[0]}; start the venue with this config")
 
 
-def _create_directory(backup: Path) -> None:
-    try:
-        if outer := next(filter(is_backup, backup.resolve().parents), None):
-            raise UsageError(f"{backup}: is inside the backup {outer}; allowed: a directory outside it")
-        make_directory(backup)
-        if is_backup(backup) and not (backup / _NAME).exists():
-            remedy = "unless that is still running, delete the directory and try again"
-            raise UsageError(f"{backup}: has an incomplete backup; {remedy}")
-        if any(backup.iterdir()):
-            raise UsageError(f"{backup}: not empty; allowed: a new or empty directory")
-        with create_file(backup / BACKUP_MARKER):
-            pass
-        sync_directory(backup)  # no log may be there without the marker
-    except OSError as error:
-        raise UsageError(f"{backup}: {system_reason_of(error)}; allowed: a new or empty directory") from error
-
-
 def _write_backup(
-    venue: Venue, data_dir: Path, backup: Path, previous: PreviousBackup | None, progress: Progress
+    venue: Venue,
+    data_dir: Path,
+    backup: Path,
+    previous: PreviousBackup | None,
+    not_proved: Sequence[str],
+    progress: Progress,
 ) -> BackupReport:
     (backup / CONFIG_DIR).mkdir(mode=0o700)
     config = f"{CONFIG_DIR}/{venue.file.name}"
     copy_file(venue.file, backup / config)
+    own_files = {BACKUP_MARKER, AUDIT_FILE, config}
     if venue.credentials_file is not None:  # the original may be named after the target of a linked config
         expected = locate_credentials(backup / config, parse_toml(backup / config).get("venue", {}))
         copy_file(venue.credentials_file, backup / CONFIG_DIR / expected.name)
+        own_files.add(f"{CONFIG_DIR}/{expected.name}")
     copied_venue = load_venue(backup / config, is_backup=True)  # the audit must need nothing but the backup
     if venue.jetstream is None:
         copy_logs(
@@ -336,16 +314,36 @@ def _write_backup(
         saved, report = audit_next_backup(
             copied_venue, backup, previous, uncompared, progress, jobs, has_all_history=has_all_history
         )
+    saved, report = add_not_proved(saved, report, not_proved)
     with create_file(backup / AUDIT_FILE) as file:
         file.write(msgspec.json.encode(saved) + b"\n")
     reused = {} if previous is None else previous.reused
-    copied = hash_files(backup, progress, reused)
+    strays = {name for name in list_files(backup) if name not in own_files and not is_log_file(name)}
+    copied = hash_files(backup, progress, strays.union(reused))
     if previous is not None:
-        previous.link_equal_copies(backup, {name: copied[name] for name in filter(_is_log_file, copied)}, data_dir)
+        previous.link_equal_copies(backup, {name: copied[name] for name in filter(is_log_file, copied)}, data_dir)
     homes = {name: _locate_partition(venue, name) for name in venue.partitions}
-    files = dict(sorted((reused | copied).items()))
-    save_manifest(backup, Manifest(venue.name, config, last_time, homes, has_all_history, files))
+    files = dict(sorted((reused | copied | _add_parity(backup, reused | copied, previous, progress)).items()))
+    complete_backup(backup, Manifest(venue.name, config, last_time, homes, has_all_history, files))
     return report._replace(lines=[f"{backup}: backup of {venue.name} up to {time_text(last_time)}", *report.lines])
+
+
+def _add_parity(
+    backup: Path, checksums: Mapping[str, str], previous: PreviousBackup | None, progress: Progress
+) -> dict[str, str]:
+    """Give each log file a parity file, and return the checksums of those."""
+    names, added = list(filter(is_log_file, checksums)), {}
+    for count, name in enumerate(names, 1):
+        parity = name_parity(name)
+        (backup / parity).parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        if previous is not None and (checksum := previous.reuse_parity(backup, name, checksums[name])):
+            added[parity] = checksum
+        else:
+            with create_file(backup / parity) as file:
+                file.write(compute_parity(backup / name))
+            added[parity] = hash_file(backup / parity)
+        progress("parity", count, len(names))
+    return added
 
 
 def _verify_copy(
@@ -391,10 +389,6 @@ def _compare_with_previous(
     return []
 
 
-def _is_log_file(name: str) -> bool:
-    return name not in (BACKUP_MARKER, AUDIT_FILE) and Path(name).parent != Path(CONFIG_DIR)
-
-
 def _locate_partition(venue: Venue, partition: str) -> str:
     """Return the directory of a partition's log within a backup."""
     return SAVED_LOGS if venue.jetstream else str(sequencer_dir(venue, Path(), venue.partitions[partition].home))
@@ -436,14 +430,30 @@ async def _describe_unsettled(venue: Venue, data_dir: Path, copied: History) -> 
 
 def restore_backup(
     venue: Venue, backup: Path, data_dir: Path, attribution: Attribution, progress: Progress
-) -> Manifest:
-    """Restore a backup into a data directory that has no log, or whose restore was interrupted. Return its manifest.
+) -> RestoreReport:
+    """Restore a backup into a data directory or a cluster's generation that has no log, or complete that restore.
 
-    The next start records the loss, and enters safe mode. Raises UsageError if nothing may be restored, and
-    CheckFailedError if the backup is damaged or cannot be copied.
+    The venue records the loss, and enters safe mode. Raises UsageError if nothing may be restored, CheckFailedError if
+    the backup is damaged beyond use or cannot be copied, and UnreachableError if a cluster's servers are unavailable.
     """
-    manifest = _load_restorable(venue, backup, progress)
-    check_own_log(venue, backup)
+    manifest = load_manifest(backup)
+    _check_config(venue, backup, manifest)
+    with open_restore_source(venue, backup, manifest, progress) as source:
+        _check_log(backup, source, manifest, progress)
+        if time.time_ns() <= manifest.last_time:  # new ids are derived from the clock
+            problem = f"ends at {time_text(manifest.last_time)}, which is ahead of the clock"
+            raise UsageError(f"{backup}: {problem}; correct it")
+        if venue.jetstream is None:
+            _restore_data_dir(venue, source, data_dir, attribution, progress)
+        else:
+            _restore_cluster(venue, backup, source, data_dir, attribution, progress)
+    return RestoreReport(manifest, source.notices, [data_dir / name for name in source.damaged])
+
+
+def _restore_data_dir(
+    venue: Venue, source: RestoreSource, data_dir: Path, attribution: Attribution, progress: Progress
+) -> None:
+    check_own_log(venue, source.directory)
     check_named_data_dir(venue, data_dir)
     check_outside_backups(data_dir)
     marker = data_dir / RESTORE_MARKER
@@ -453,7 +463,7 @@ def restore_backup(
             prepare_data_dir(venue, data_dir)
             _check_no_logs([data_dir, *(data_dir / SEQUENCERS).glob("*")], "move it away, or choose another --data")
         else:
-            _check_only_leftovers(backup, data_dir)
+            _check_only_leftovers(source.directory, data_dir)
         _check_no_logs(
             list_committer_dirs(venue, data_dir),
             "it may be newer than the backup (see ordinal admin accept-loss); to restore anyway, move it away",
@@ -461,7 +471,8 @@ def restore_backup(
         try:
             marker.touch()
             sync_directories(data_dir)
-            _copy_logs(backup, manifest, data_dir, progress)
+            _copy_logs(source, data_dir, progress)
+            mark_damaged_segments([data_dir / name for name in source.damaged])
             save_request(data_dir, SafeModeRequest(attribution.who, attribution.why))
             save_accepted_losses(sequencers, LogTimeNs(time.time_ns()), attribution.who, attribution.why)
             sync_directories(data_dir)
@@ -470,22 +481,15 @@ def restore_backup(
         except OSError as error:
             reason = f"{error.filename or data_dir}: {system_reason_of(error)}"
             raise CheckFailedError(f"{reason}; correct that and repeat ordinal restore") from error
-    return manifest
 
 
-def restore_cluster(
-    venue: Venue, backup: Path, data_dir: Path, attribution: Attribution, progress: Progress
-) -> Manifest:
-    """Restore a backup into a new generation of a cluster, or complete that restore. Return the backup's manifest.
-
-    The logs record the loss, and enter safe mode. Raises as `restore_backup` does, and UnreachableError if the servers
-    are unavailable.
-    """
+def _restore_cluster(
+    venue: Venue, backup: Path, source: RestoreSource, data_dir: Path, attribution: Attribution, progress: Progress
+) -> None:
     from ordinal.exchange.hosting.cluster_storage import restore_logs
 
-    manifest = _load_restorable(venue, backup, progress)
     address = replace(_find_cluster(venue, data_dir), password=nats_password(venue, RESTORER))
-    saved_venue = load_venue(backup / manifest.config, is_backup=True)
+    saved_venue = load_venue(backup / load_manifest(backup).config, is_backup=True)
     if problem := explain_other_venue(str(backup), venue.id, saved_venue.id):
         raise ConfigError(f"{venue.file}: {problem}")
     saved = saved_venue.jetstream
@@ -498,8 +502,8 @@ def restore_cluster(
     loss, now = LossAccepted(attribution.who, attribution.why), LogTimeNs(time.time_ns())
     record_bytes = venue.limits.select(StreamLimits).record_bytes
     try:
-        backup_id = hash_file(backup / _NAME)
-        asyncio.run(restore_logs(address, RESTORER, backup, backup_id, loss, now, record_bytes, progress))
+        backup_id = hash_file(backup / MANIFEST_FILE)
+        asyncio.run(restore_logs(address, RESTORER, source.directory, backup_id, loss, now, record_bytes, progress))
     except NotApplicableError as error:
         raise UsageError(f"{key} {error}; to restore anyway, {remedy}") from error
     except LogError as error:
@@ -510,16 +514,6 @@ def restore_cluster(
     except OSError as error:
         reason = f"{error.filename or backup}: {system_reason_of(error)}"
         raise CheckFailedError(f"{reason}; correct that and repeat ordinal restore") from error
-    return manifest
-
-
-def _load_restorable(venue: Venue, backup: Path, progress: Progress) -> Manifest:
-    """Verify a backup, check that it fits the config and the clock, and return its manifest."""
-    manifest = load_backup(backup, progress)
-    _check_config(venue, backup, manifest)
-    if time.time_ns() <= manifest.last_time:  # new ids are derived from the clock
-        raise UsageError(f"{backup}: ends at {time_text(manifest.last_time)}, which is ahead of the clock; correct it")
-    return manifest
 
 
 def _check_config(venue: Venue, backup: Path, manifest: Manifest) -> None:
@@ -552,16 +546,14 @@ def _check_only_leftovers(backup: Path, data_dir: Path) -> None:
             raise UsageError(f"{segment.parent}: has a log that is not a part of this backup; {remedy}")
 
 
-def _copy_logs(backup: Path, manifest: Manifest, data_dir: Path, progress: Progress) -> None:
+def _copy_logs(source: RestoreSource, data_dir: Path, progress: Progress) -> None:
     for directory in (data_dir, *(data_dir / SEQUENCERS).glob("*")):
         delete_log(directory)  # empty, or left by an interrupted restore
-    for count, (name, digest) in enumerate(manifest.files.items(), 1):
-        progress("restoring", count, len(manifest.files))
-        if not _is_log_file(name):
-            continue
+    for count, (name, digest) in enumerate(source.checksums.items(), 1):
+        progress("restoring", count, len(source.checksums))
         if not (data_dir / name).parent.is_dir():
             make_directory((data_dir / name).parent)
-        copy_file(backup / name, data_dir / name)
+        copy_file(source.directory / name, data_dir / name)
         if hash_file(data_dir / name) != digest:
             raise CheckFailedError(f"{data_dir / name}: differs from the backup; check the disks and repeat")
 

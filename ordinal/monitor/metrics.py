@@ -58,7 +58,7 @@ from ordinal.exchange.telemetry.status import (
 from ordinal.gateway.messages.rejects import CODES
 from ordinal.monitor.market_state import select_markets
 from ordinal.monitor.trading import PartitionTotals, update_totals
-from ordinal.runtime.times import MICROSECOND_NS, SECOND_NS
+from ordinal.runtime.times import MICROSECOND_NS, SECOND_NS, UtcNs
 
 _FREE_BYTES = "Free bytes on the log's disk."
 _REPLICA_DIFFERENCES = "Streams whose replicas wrote different bytes at one position."
@@ -137,6 +137,8 @@ class VenueCollector(Collector):
         self.config = config
         self.is_in_safe_mode: bool | None = None
         """None until the monitor has read the plan log."""
+        self.last_backup: UtcNs | None = None
+        """0 if no backup is known, and None until the monitor has looked."""
         self.results: list[AnnouncedResult] = []
         self.settled: Set[str] = frozenset()
         """The settled contracts, which have no series."""
@@ -174,6 +176,10 @@ class VenueCollector(Collector):
         yield from _trading_metrics(self._trading, self._labels)
         yield from _market_metrics(self._trading, self._faults, self._labels)
         yield _gauge("safe_mode", "1 while the venue is in safe mode.", (), [((), self.is_in_safe_mode)])
+        backups = [] if self.last_backup is None else [((), self.last_backup / SECOND_NS)]
+        yield _gauge(
+            "last_backup_time_seconds", "When the last backup was completed, in seconds UTC, or 0.", (), backups
+        )
         results = (((it.symbol, it.price), 1) for it in self.results)
         yield _gauge("unpaid_result", "1 while an announced result awaits payment.", ("symbol", "price"), results)
         gateways = select_statuses(self._polled, GatewayStatus)

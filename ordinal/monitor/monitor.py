@@ -7,10 +7,12 @@ import asyncio
 import time
 from collections.abc import Callable, Mapping
 from datetime import UTC, datetime
+from pathlib import Path
 
 from prometheus_client import CollectorRegistry, generate_latest
 
 from ordinal.config.stream_capacity import count_streams
+from ordinal.exchange.hosting.last_backup import load_backup_time
 from ordinal.exchange.hosting.polling import (
     INTERVAL_S,
     PollResult,
@@ -58,6 +60,7 @@ from ordinal.runtime.times import SECOND_NS, MonotonicSeconds, UtcNs
 log = logger()
 
 _RETRY_S = 5.0
+_BACKUP_INTERVAL_S = 1.0
 _TRANSITION_S = 30.0
 """How long a start or an orderly stop may affect health before that is logged."""
 _OVERDUE_S = 10
@@ -162,6 +165,12 @@ class Monitor:
             group.create_task(self._poller.poll_forever())
             group.create_task(self._evaluate_forever())
             group.create_task(self._follow_plan_log())
+            group.create_task(self._follow_backups())
+
+    async def _follow_backups(self) -> None:
+        while True:  # in a thread, because the monitor must report a stalled disk
+            self._collector.last_backup = await asyncio.to_thread(load_backup_time, Path(self.config.data_dir))
+            await asyncio.sleep(_BACKUP_INTERVAL_S)
 
     async def _follow_plan_log(self) -> None:
         while True:

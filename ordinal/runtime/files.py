@@ -68,14 +68,16 @@ def make_directory(path: Path, mode: int = 0o700) -> None:
                 raise
 
 
-def write_private_file(path: Path, text: str) -> None:
-    """Replace a file atomically and durably, with mode 0600. Create its directory if needed. Raises OSError."""
+def write_private_file(path: Path, text: str, mode: int | None = None) -> None:
+    """Replace a file atomically and durably, with `mode` or 0600. Create its directory if needed. Raises OSError."""
     if not path.parent.is_dir():
         make_directory(path.parent)
     # The name is random, because containers that share a data directory may write the same file at the same time.
     descriptor, name = tempfile.mkstemp(dir=path.parent, prefix=f"{path.name}.")
     try:
         with os.fdopen(descriptor, "w", encoding="utf-8") as file:
+            if mode is not None:
+                os.fchmod(descriptor, mode)
             file.write(text)
             file.flush()
             sync_file(descriptor)

@@ -242,7 +242,8 @@ def _is_same_state(saved: PartitionFold, fold: PartitionFold) -> bool:
 
 def open_saved_logs(directory: Path) -> dict[str, SavedLog]:
     """Open the logs in a directory, by partition. Raises LogError or OSError."""
-    return {path.stem: SavedLog(path) for path in sorted(directory.glob(f"*{SUFFIX}"))}
+    # On some file systems, macOS keeps a file's attributes in "._NAME".
+    return {path.stem: SavedLog(path) for path in sorted(directory.glob(f"[!.]*{SUFFIX}"))}
 
 
 class SavedHistory(FoldedHistory):

@@ -113,7 +113,8 @@ def record(directory: Path, previous: Path, release: Path) -> None:
     edit_config(config, ('history = "archive"', 'history = "remove"'), ("checkpoint_s = 3600", "checkpoint_s = 2"))
     with running_venue(directory / "data", config) as venue:
         wait_until(lambda: [event for event in venue.events("segment archived") if event["history"] == "remove"])
-    venue.output("backup", str(release / "after-removal"))
+    done = venue.run("backup", str(release / "after-removal"))
+    assert done.returncode == 4, done.stderr  # the removed records are not proved
 
 
 def _drop_owner(member: tarfile.TarInfo) -> tarfile.TarInfo:

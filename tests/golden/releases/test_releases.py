@@ -166,18 +166,18 @@ def test_an_auditor_reads_it_without_our_code(release: Path) -> None:
 
 @pytest.mark.long
 def test_a_chain_of_backups_begins_after_the_backup(release: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    def back_up(source: str, name: str, previous: str) -> str:
+    def back_up(source: str, name: str, previous: str, exit_code: int = 0) -> str:
         data, config = release / f"data-{name}", release / source / "config/venue.toml"
         shutil.copytree(release / source / "log", data / "log")
         arguments = "backup", config, release / name, "--previous", release / previous, "--data", data
-        assert run_command([*map(str, arguments)]) == 0
+        assert run_command([*map(str, arguments)]) == exit_code
         return capsys.readouterr().out
 
     expected = "it continues the audit" if release.name in SINCE_1_3 else "so this is a full backup"
     assert expected in back_up("backup", "1", "backup")
     published = select_lines((release / "digests.txt").read_text(), "digest")
     assert select_lines(back_up("backup", "2", "1"), "digest") == published
-    back_up("after-removal", "3", "after-removal")
+    back_up("after-removal", "3", "after-removal", 0 if release.name in SINCE_1_3 else 4)
     assert "it continues the audit" in back_up("after-removal", "4", "3")
 
 

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from ordinal.backup.commands import hash_files
+from ordinal.backup.manifest import hash_files
 from ordinal.cli.app import run_command
 from ordinal.exchange.hosting.engine import open_local_history
 from ordinal.exchange.hosting.local_storage import find_unaccepted_damage
@@ -37,11 +37,11 @@ from ordinal.exchange.streams.local.storage.segment import (
 from ordinal.exchange.streams.retention import ARCHIVE, REMOVE
 from tests.kit.configs import write_demo
 from tests.ordinal.backup.days import CHECKPOINTS, DATA, activate, apply_retention, list_checkpoints, run_day
+from tests.ordinal.backup.nights import REMOVES
 from tests.ordinal.history.audit.outsider import select_lines
 
 Command = Callable[[str], tuple[int, str]]
 FIRST, SECOND = "log/segment-00000001.log", "log/segment-00000002.log"
-REMOVES = "[durability]", '[durability]\nhistory = "remove"'
 ONE_DAY = 12
 """A day's outputs and checkpoints, and the two checkpoints from which its audit continues."""
 
@@ -329,7 +329,6 @@ def test_damage_fails_until_it_is_accepted(ordinal: Command) -> None:
     run_day()
     (DATA / FIRST).write_bytes((DATA / FIRST).read_bytes().replace(b"\xa2C5", b"\xa2X5", 1))
     check_fails(ordinal, 2, "damaged at log offset")
-    shutil.rmtree("2")
     find_unaccepted_damage(DATA, DATA / FIRST).accept()
     assert count_compared(back_up(ordinal, 2)) == ONE_DAY
     back_up(ordinal, 3)
@@ -353,9 +352,10 @@ def test_forged_index_fails(ordinal: Command, number: int, error: str) -> None:
     [
         ("manifest.json", None, "1: the backup is incomplete"),
         (FIRST, None, f"1/{FIRST}: missing"),
-        (FIRST, b"", f"1/{FIRST}: does not match its checksum"),
+        (FIRST, b"longer" * 2000, f"1/{FIRST}: does not match its checksum"),
         ("audit.json", b"{}", "1/audit.json: does not match its checksum"),
     ],
+    ids=["incomplete", "missing", "replaced", "audit"],
 )
 def test_damaged_previous_backup_is_refused(ordinal: Command, name: str, content: bytes | None, error: str) -> None:
     Path("1", name).unlink()
@@ -417,5 +417,5 @@ def test_each_step_reports_its_progress(ordinal: Command, monkeypatch: pytest.Mo
         (2, 2),
         (3, 3),
         (8, 8),
-        (9, 9),
+        (5, 5),
     ]

@@ -11,7 +11,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from ordinal.backup.commands import hash_files
+from ordinal.backup.manifest import hash_files
 from ordinal.cli.app import run_command
 from ordinal.config.loader import load_venue
 from ordinal.errors import UnreachableError
@@ -27,6 +27,7 @@ from tests.kit.configs import NO_SERVERS, write_cluster, write_demo
 from tests.kit.local_streams import client, publish, sequencer, tape_of
 from tests.kit.logs import write_derived_log
 from tests.kit.operations import USER
+from tests.ordinal.backup.nights import remove_parity
 
 Command = Callable[..., tuple[int, str]]
 SEGMENT = "log/segment-00000001.log"
@@ -55,7 +56,7 @@ def ordinal(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.Capt
 def test_backup_is_private_and_has_no_preallocated_space(ordinal: Command) -> None:
     files = {str(path): stat.S_IMODE(path.stat().st_mode) for path in Path("backup").rglob("*") if path.is_file()}
     names = ("config/demo.credentials.toml", "config/venue.toml", SEGMENT, "manifest.json", "ordinal-backup")
-    assert files == {f"backup/{name}": 0o600 for name in ("audit.json", *names)}
+    assert files == {f"backup/{name}": 0o600 for name in ("audit.json", f"parity/{SEGMENT}.xor", *names)}
     assert Path("backup", SEGMENT).read_bytes() == Path("data", SEGMENT).read_bytes()[:-4096]
     assert ordinal("backup", "venue.toml", "backup", "--data", "data") == (
         2, "backup: not empty; allowed: a new or empty directory\n",
@@ -78,14 +79,15 @@ def test_audit_needs_only_the_backup_and_does_not_change_it(ordinal: Command, tm
 @pytest.mark.parametrize(
     ("name", "content", "error"),
     [
-        (SEGMENT, b"ORDINALS", f"backup/{SEGMENT}: does not match its checksum; use another backup"),
-        (SEGMENT, None, f"backup/{SEGMENT}: missing; use another backup"),
+        (SEGMENT, b"ORDINALS", f"backup/{SEGMENT}: does not match its checksum; "),
+        (SEGMENT, None, f"backup/{SEGMENT}: missing; "),
         ("manifest.json", None, "backup: the backup is incomplete, because it has no manifest.json; use another"),
         ("manifest.json", b"{", "backup/manifest.json: damaged"),
         ("log/segment-00000002.log", b"", "backup/log/segment-00000002.log: not in the manifest; remove it"),
     ],
 )
 def test_damaged_backup_is_rejected(ordinal: Command, name: str, content: bytes | None, error: str) -> None:
+    remove_parity(Path("backup"))
     Path("backup", name).unlink(missing_ok=True)
     if content is not None:
         Path("backup", name).write_bytes(content)
@@ -100,6 +102,7 @@ def test_damaged_backup_is_rejected(ordinal: Command, name: str, content: bytes 
     [
         ("partitions", {"sym-1": "."}, "partitions: command is in the log or in the manifest, but not in both"),
         ("config", "../venue.toml", "config: ../venue.toml is not among its files"),
+        ("files", {SEGMENT: "", "../data/x": ""}, "files: ../data/x is outside the backup"),
         ("last_time", 1, "last_time: 1, but the log has "),
         ("has_all_history", False, "has_all_history: false, but the log has true"),
     ],
@@ -112,14 +115,11 @@ def test_manifest_must_describe_the_log(ordinal: Command, key: str, value: objec
         assert (code, output.startswith(f"{path}: {error}")) == (1, True), output
 
 
-def test_backup_that_fails_its_audit_has_no_manifest(ordinal: Command) -> None:
+def test_backup_that_fails_its_audit_is_removed(ordinal: Command) -> None:
     asyncio.run(write_derived_log(Path("forged"), [("user-1", "sym-2/ACME", "a", [b"no cause"])]))
     code, output = ordinal("backup", "venue.toml", "second", "--data", "forged")
-    assert (code, output.splitlines()[-1]) == (1, "second: the backup is incomplete; delete it")
-    assert not Path("second/manifest.json").exists()
-    assert ordinal("backup", "venue.toml", "second", "--data", "data") == (
-        2, "second: has an incomplete backup; unless that is still running, delete the directory and try again\n",
-    )  # fmt: skip
+    assert (code, output.splitlines()[-1]) == (1, "second: no backup was taken")
+    assert not Path("second").exists()
 
 
 @pytest.mark.parametrize(

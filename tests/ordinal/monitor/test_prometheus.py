@@ -59,7 +59,7 @@ def installed() -> None:
 
 @pytest.mark.long
 @pytest.mark.usefixtures("installed")
-@pytest.mark.parametrize("command", ["check config prometheus.yml", "test rules alerts.test.yml"])
+@pytest.mark.parametrize("command", ["check config prometheus.yml", "test rules alerts.test.yml alerts-daily.test.yml"])
 def test_promtool_passes(command: str) -> None:
     result = subprocess.run(["promtool", *command.split()], cwd=MONITORING, capture_output=True, text=True, check=False)
     assert result.returncode == 0, result.stdout + result.stderr

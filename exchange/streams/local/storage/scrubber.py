@@ -14,6 +14,7 @@ from pathlib import Path
 import msgspec
 
 from ordinal.exchange.streams.local.storage.damage import Damage, verify_segment
+from ordinal.exchange.streams.local.storage.disk import Disk
 from ordinal.exchange.streams.local.storage.hints import load_hint, save_hint
 from ordinal.exchange.streams.local.storage.log_reader import LogReader
 from ordinal.exchange.streams.local.storage.segment import Segment
@@ -24,6 +25,7 @@ from ordinal.runtime.tasks import wait_for_first
 _STEP_BYTES = 8 * 1024
 """Bytes verified between pauses. The scrub shares its loop with the order path."""
 _INTERVAL_S = 1.0
+_HINT_FILE = "scrub"
 log = logger()
 
 
@@ -32,6 +34,11 @@ class _Progress(msgspec.Struct):
 
     next_number: int = 0
     damaged: list[int] = []
+
+
+def save_suspects(disk: Disk, directory: Path, numbers: list[int]) -> None:
+    """Make the first scrub of a log begin with these segments. Raises OSError."""
+    save_hint(disk, directory / _HINT_FILE, _Progress(damaged=numbers))
 
 
 class Scrubber:
@@ -49,7 +56,7 @@ class Scrubber:
     async def run(self) -> None:
         """Scrub, and recheck known damage, until cancelled."""
         try:
-            disk, path = self._reader().disk, self._reader().segments[0].path.with_name("scrub")
+            disk, path = self._reader().disk, self._reader().segments[0].path.with_name(_HINT_FILE)
             saved = load_hint(disk, path, _Progress) or _Progress()
             self._next_number, self._suspects = saved.next_number, list(saved.damaged)
             await wait_for_first(self._scrub(), self._watch(), self._keep_progress(path, saved))

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from ordinal.backup.commands import hash_files
+from ordinal.backup.manifest import hash_files
 from ordinal.cli.app import run_command
 from ordinal.config.loader import load_venue
 from ordinal.errors import UnreachableError

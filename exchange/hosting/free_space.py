@@ -1,0 +1,46 @@
+"""Keeps a command from filling a disk that the venue needs.
+
+The space is checked before each write. An estimate at the start would miss what the venue writes meanwhile. The limit
+belongs to the context and not to a call, so that it covers every file of a backup, on either engine.
+"""
+
+import errno
+import io
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+from typing import Any
+
+_MARGIN_BYTES = 1024 * 1024
+"""For the directories and links that are created between two writes."""
+_reserve_bytes = ContextVar("reserve_bytes", default=0)
+
+
+@contextmanager
+def keep_free(reserve_bytes: int) -> Iterator[None]:
+    """Make each write to a `LimitedFile` leave this many bytes free on its disk."""
+    token = _reserve_bytes.set(reserve_bytes)
+    try:
+        yield
+    finally:
+        _reserve_bytes.reset(token)
+
+
+def check_free_space(descriptor: int, size: int) -> None:
+    """Raise OSError (ENOSPC) if `size` more bytes in an open file would leave less than `keep_free` requires."""
+    if reserve := _reserve_bytes.get():
+        disk = os.fstatvfs(descriptor)
+        # Some network file systems report no size.
+        if disk.f_blocks and disk.f_bavail * disk.f_frsize - size < reserve + _MARGIN_BYTES:
+            problem = f"would leave less than limits.log_free_bytes ({reserve}) on a disk that the venue may need"
+            raise OSError(errno.ENOSPC, f"{problem}; free some space, or choose another disk")
+
+
+class LimitedFile(io.FileIO):
+    """An unbuffered file that observes `keep_free`."""
+
+    def write(self, data: Any, /) -> int:
+        """Write bytes, and return their number. Raises OSError."""
+        check_free_space(self.fileno(), len(data))
+        return super().write(data)

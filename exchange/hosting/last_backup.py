@@ -1,0 +1,25 @@
+"""A file in each node's data directory with the time of the last complete backup, which the node's monitor exports.
+
+It is not a record, because a backup must only read the log, and may be taken while the venue is stopped.
+"""
+
+from pathlib import Path
+
+from ordinal.runtime.files import write_private_file
+from ordinal.runtime.times import UtcNs
+
+_NAME = "last-backup"
+
+
+def save_backup_time(data_dir: Path, completed: UtcNs) -> None:
+    """Store the time at which a backup was completed. Raises OSError."""
+    # The venue's user must be able to read what root has written.
+    write_private_file(data_dir / _NAME, f"{completed}\n", mode=0o644)
+
+
+def load_backup_time(data_dir: Path) -> UtcNs:
+    """Return the stored time, or 0 if there is none or it is unreadable."""
+    try:
+        return int((data_dir / _NAME).read_bytes())
+    except (OSError, ValueError):
+        return 0

@@ -1,0 +1,154 @@
+"""The directory of a backup that is being written: its creation, its completion, and its removal after a failure.
+
+The manifest begins as a draft, which the command keeps locked and finally renames. A draft that is not locked thus
+marks what a killed command has left. A missing manifest would not do: that backup may have lost it, or may be arriving
+from another machine, and may be the only record of old trades.
+"""
+
+import fcntl
+import os
+import shutil
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
+
+import msgspec
+
+from ordinal.backup.manifest import AUDIT_FILE, CONFIG_DIR, MANIFEST_FILE, Manifest
+from ordinal.backup.parity import PARITY_DIR
+from ordinal.config.process_plan import list_committer_dirs, list_sequencer_dirs, nats_store_dir
+from ordinal.config.venue import Venue
+from ordinal.errors import CheckFailedError, UsageError
+from ordinal.exchange.hosting.engine import SAVED_LOGS
+from ordinal.exchange.hosting.free_space import check_free_space, keep_free
+from ordinal.exchange.hosting.local_storage import SEQUENCERS, create_file, sync_directories
+from ordinal.exchange.streams.limits import StreamLimits
+from ordinal.runtime.files import make_directory, sync_directory, sync_file
+from ordinal.runtime.reasons import is_temporary, system_reason_of
+from ordinal.supervisor.data_directory import BACKUP_MARKER, is_backup
+
+_DRAFT = f"{MANIFEST_FILE}.new"
+_POOL_TOLERANCE = 0.01
+"""File systems whose free space differs by less than this share are taken for volumes of one pool."""
+
+
+def check_target(venue: Venue, data_dir: Path, backup: Path) -> None:
+    """Raise UsageError unless a backup can be written to a directory."""
+    try:
+        if outer := next(filter(is_backup, backup.resolve().parents), None):
+            raise UsageError(f"{backup}: is inside the backup {outer}; allowed: a directory outside it")
+        for used in (data_dir / SEQUENCERS, *_list_log_dirs(venue, data_dir)):
+            if backup.resolve().is_relative_to(used.resolve()):
+                raise UsageError(f"{backup}: is inside {used}, which is the venue's; allowed: a directory outside it")
+        if is_backup(backup) and not (backup / MANIFEST_FILE).exists():
+            remedy = "unless that is still running, delete the directory and try again"
+            raise UsageError(f"{backup}: has an incomplete backup; {remedy}")
+        if backup.exists() and any(backup.iterdir()):
+            raise UsageError(f"{backup}: not empty; allowed: a new or empty directory")
+    except OSError as error:
+        raise UsageError(f"{backup}: {system_reason_of(error)}; allowed: a new or empty directory") from error
+
+
+@contextmanager
+def begin_backup(venue: Venue, data_dir: Path, backup: Path) -> Iterator[None]:
+    """Prepare a new or empty directory, and remove the backup's files on exit unless it is complete.
+
+    Meanwhile, `create_file` leaves the venue its free space. Raises CommandError or OSError.
+    """
+    with ExitStack() as stack:
+        try:
+            if not backup.exists():
+                stack.callback(_remove_if_empty, backup)
+            make_directory(backup)
+            stack.enter_context(keep_free(_choose_reserve(venue, data_dir, backup)))
+            draft = os.open(backup / _DRAFT, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+        except OSError as error:
+            problem = f"{backup}: {system_reason_of(error)}"
+            if is_temporary(error):
+                raise CheckFailedError(f"{problem}; free or repair the disk, or choose another one") from error
+            raise UsageError(f"{problem}; allowed: a new or empty directory") from error
+        stack.callback(os.close, draft)
+        stack.callback(_remove_unfinished, backup)
+        with suppress(OSError):  # without a lock, the draft stays empty, and no other command removes it
+            fcntl.flock(draft, fcntl.LOCK_EX)
+            os.write(draft, b"\n")
+        sync_file(draft)
+        with create_file(backup / BACKUP_MARKER):
+            pass
+        sync_directory(backup)  # no log may be there without the marker
+        yield
+
+
+def complete_backup(backup: Path, manifest: Manifest) -> None:
+    """Store the manifest of a backup whose other files are synced. Raises OSError."""
+    sync_directories(backup)
+    content = msgspec.json.format(msgspec.json.encode(manifest)) + b"\n"
+    with (backup / _DRAFT).open("r+b") as file:
+        check_free_space(file.fileno(), len(content))
+        file.write(content)
+        file.flush()
+        sync_file(file.fileno())
+    (backup / _DRAFT).replace(backup / MANIFEST_FILE)
+    sync_directory(backup)
+
+
+def remove_killed_backup(directory: Path) -> bool:
+    """Remove the files that a killed command has left in a directory. Return whether there were any."""
+    with suppress(OSError), (directory / _DRAFT).open("r+b") as draft:
+        fcntl.flock(draft, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        # An empty draft may be about to be locked.
+        return bool(draft.read(1)) and is_backup(directory) and _remove_unfinished(directory)
+    return False
+
+
+def remove_killed_backups(folder: Path) -> list[Path]:
+    """Remove the backups in a folder whose commands were killed, and return them."""
+    removed = [it for it in sorted(folder.glob("*")) if not it.is_symlink() and remove_killed_backup(it)]
+    for directory in removed:
+        _remove_if_empty(directory)
+    return removed
+
+
+def _remove_unfinished(backup: Path) -> bool:
+    """Remove a backup's own files unless it is complete. Return whether that was done."""
+    try:
+        if (backup / MANIFEST_FILE).exists():
+            return False
+        for name in ("log", SEQUENCERS, SAVED_LOGS, PARITY_DIR, CONFIG_DIR):
+            if (backup / name).exists():
+                shutil.rmtree(backup / name)
+        sync_directory(backup)  # no log may be there without the marker
+        for name in (AUDIT_FILE, BACKUP_MARKER, _DRAFT):
+            (backup / name).unlink(missing_ok=True)
+    except OSError:  # the draft remains, so the next backup tries again
+        return False
+    return True
+
+
+def _remove_if_empty(directory: Path) -> None:
+    with suppress(OSError):
+        directory.rmdir()
+
+
+def _list_log_dirs(venue: Venue, data_dir: Path) -> list[Path]:
+    """Return the directories in which this host is known to keep the venue's logs."""
+    if venue.jetstream is None:
+        owners = (*list_sequencer_dirs(venue, data_dir), *list_committer_dirs(venue, data_dir))
+        directories = [data_dir / "run", *(owner / "log" for owner in owners)]
+    else:
+        directories = [nats_store_dir(venue, data_dir / node) for node in ("", *venue.nodes)]
+    return list(filter(os.path.isdir, directories))
+
+
+def _choose_reserve(venue: Venue, data_dir: Path, backup: Path) -> int:
+    """Return the bytes to leave free on a backup's disk. They are 0 only if the venue is known to use other disks."""
+    used = _list_log_dirs(venue, data_dir)
+    if used and not any(_shares_space(backup, directory) for directory in used):
+        return 0
+    return venue.limits.select(StreamLimits).log_free_bytes
+
+
+def _shares_space(first: Path, second: Path) -> bool:
+    # The volumes of Btrfs, ZFS and APFS are different devices, but report the free space of their pool.
+    free, other_free = (shutil.disk_usage(directory).free for directory in (first, second))
+    return first.stat().st_dev == second.stat().st_dev or abs(free - other_free) <= free * _POOL_TOLERANCE

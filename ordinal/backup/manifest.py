@@ -1,0 +1,124 @@
+"""The files of a backup, and the manifest that lists them (docs/reference/formats.md)."""
+
+import errno
+import re
+from collections.abc import Collection, Container, Mapping
+from pathlib import Path
+
+import msgspec
+
+from ordinal.errors import CheckFailedError, UsageError
+from ordinal.exchange.hosting.engine import SAVED_LOGS
+from ordinal.exchange.hosting.local_storage import SEQUENCERS, hash_file
+from ordinal.exchange.streams.api import Progress, ignore_progress
+from ordinal.runtime.reasons import reason_of, system_reason_of
+from ordinal.runtime.times import UtcNs
+from ordinal.supervisor.data_directory import is_backup
+
+MANIFEST_FILE = "manifest.json"
+AUDIT_FILE = "audit.json"
+CONFIG_DIR = "config"
+"""The subdirectory of a backup that holds the config and the credentials file."""
+OTHER_BACKUP = "use another backup"
+_LOG_FILE = re.compile(
+    rf"({SEQUENCERS}/[^/]+/)?log/(segment-[^/]*\.(log|archive|index|lost-\d+-\d+)|venue-id|catalog)"
+    rf"|{SAVED_LOGS}/[^./][^/]*\.messages"
+)
+_LOG_DIRS = ("log", SAVED_LOGS, SEQUENCERS, f"{SEQUENCERS}/*", f"{SEQUENCERS}/*/log")
+_LAST_TIME = re.compile(rb'"last_time": *(\d+)')
+_HEAD_BYTES = 4096
+
+
+class Manifest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """Describes a verified backup. Paths are relative to its directory.
+
+    `last_time` is the sequencing time of the last record. `partitions` gives the directory of the
+    sequencer that holds each partition, or that of a cluster's saved logs. `has_all_history` is False if old records
+    were removed or lost, so that an audit must start at the checkpoints. `files` gives the SHA-256 of every other file.
+    """
+
+    venue: str
+    config: str
+    last_time: UtcNs
+    partitions: dict[str, str]
+    has_all_history: bool
+    files: dict[str, str]
+
+
+def is_log_file(name: str) -> bool:
+    """Return whether a reader of a backup's log would open the file with this relative path."""
+    return _LOG_FILE.fullmatch(name) is not None
+
+
+def list_files(backup: Path) -> list[str]:
+    """Return the relative paths of all files in a backup except the manifest. Raises OSError."""
+    names = (str(path.relative_to(backup)) for path in backup.rglob("*") if path.is_file())
+    return sorted(name for name in names if name != MANIFEST_FILE)
+
+
+def hash_files(backup: Path, progress: Progress = ignore_progress, omitted: Container[str] = ()) -> dict[str, str]:
+    """Return the SHA-256 of each file of a backup except the manifest, by relative path. Raises OSError."""
+    names = [name for name in list_files(backup) if name not in omitted]
+    checksums = {}
+    for name in names:
+        checksums[name] = hash_file(backup / name)
+        progress("checksums", len(checksums), len(names))
+    return checksums
+
+
+def read_last_time(backup: Path) -> UtcNs | None:
+    """Return a manifest's `last_time`, or None if there is none. The list of files, which can be long, is not read."""
+    try:
+        with (backup / MANIFEST_FILE).open("rb") as file:
+            match = _LAST_TIME.search(file.read(_HEAD_BYTES))
+    except OSError:
+        return None
+    return None if match is None else int(match[1])
+
+
+def load_manifest(backup: Path) -> Manifest:
+    """Return a backup's manifest, unless the backup has a log file that it does not list. Other files do no harm.
+
+    Raises UsageError if the directory is not a backup, and otherwise CheckFailedError.
+    """
+    path = backup / MANIFEST_FILE
+    try:
+        if not path.exists():
+            if is_backup(backup):
+                problem = f"the backup is incomplete, because it has no {MANIFEST_FILE}"
+                raise CheckFailedError(f"{backup}: {problem}; {OTHER_BACKUP}")
+            raise UsageError(f"{backup}: not a backup; allowed: a directory that ordinal backup has written")
+        manifest = msgspec.json.decode(path.read_bytes(), type=Manifest)
+        unlisted = [name for name in list_files(backup) if name not in manifest.files and is_log_file(name)]
+    except (msgspec.DecodeError, UnicodeDecodeError) as error:
+        raise CheckFailedError(f"{path}: damaged ({reason_of(error)}); {OTHER_BACKUP}") from error
+    except OSError as error:
+        raise CheckFailedError(f"{error.filename or backup}: {system_reason_of(error)}") from error
+    problems = [f"{backup / name}: not in the manifest; remove it" for name in unlisted]
+    outside = (name for name in manifest.files if name.startswith("/") or ".." in name.split("/"))
+    problems += (f"{path}: files: {name} is outside the backup; {OTHER_BACKUP}" for name in outside)
+    # The checksums, and so a restore, would leave out the files behind a link.
+    links = (entry for pattern in _LOG_DIRS for entry in backup.glob(pattern) if entry.is_symlink() and entry.is_dir())
+    problems += (f"{link}: is a link to a directory; {OTHER_BACKUP}" for link in links)
+    if problems:
+        raise CheckFailedError(problems)
+    return manifest
+
+
+def find_damaged_files(
+    backup: Path, checksums: Mapping[str, str], names: Collection[str], progress: Progress
+) -> dict[str, str]:
+    """Return what is wrong with each of the named files that is damaged or missing. Raises any other OSError."""
+    problems = {}
+    for count, name in enumerate(sorted(names), 1):
+        try:
+            if hash_file(backup / name) != checksums[name]:
+                problems[name] = f"{backup / name}: does not match its checksum"
+        except FileNotFoundError:
+            problems[name] = f"{backup / name}: missing"
+        except OSError as error:
+            if error.errno != errno.EIO:
+                raise
+            problems[name] = f"{backup / name}: {system_reason_of(error)}"
+        progress("checking files", count, len(names))
+    return problems

@@ -1,0 +1,118 @@
+"""Makes a damaged backup usable, because the others of its chain may share the damage (decision 265).
+
+A restore never writes to the backup. It reads a temporary directory with links to the intact files and corrected
+copies of the others. What parity cannot repair is treated as in a live venue's log: an index is rebuilt, and damaged
+old records are left for the operator to replace or accept.
+"""
+
+import hashlib
+import tempfile
+from collections.abc import Collection, Iterator, Mapping
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import NamedTuple
+
+from ordinal.backup.chain import check_startable
+from ordinal.backup.manifest import CONFIG_DIR, Manifest, find_damaged_files, is_log_file
+from ordinal.backup.parity import compute_parity, name_parity, read_stripes, repair_file
+from ordinal.config.venue import Venue
+from ordinal.errors import CheckFailedError
+from ordinal.exchange.hosting.engine import open_backup_history
+from ordinal.exchange.hosting.local_storage import create_file, hash_file, salvage_log_file
+from ordinal.exchange.streams.api import LogError, Progress
+from ordinal.runtime.reasons import reason_of, system_reason_of
+
+_REMEDY = "put an intact copy of the file there, or use a backup that does not share it (docs/venue/backup.md, Damage)"
+
+
+class RestoreSource(NamedTuple):
+    """The directory from which a backup is restored, with the checksums of its log files.
+
+    `notices` say what was corrected. `damaged` are the relative paths of the segments that still have damaged records.
+    """
+
+    directory: Path
+    checksums: dict[str, str]
+    notices: list[str]
+    damaged: list[str]
+
+
+def repair_in_place(backup: Path, checksums: Mapping[str, str], damaged: Collection[str]) -> list[str]:
+    """Give damaged files their original bytes again, in all backups that share them. Return those that have them."""
+    repaired = []
+    for name in checksums:
+        parity = name_parity(name)
+        if parity not in checksums or (backup / name).is_symlink() or (backup / parity).is_symlink():
+            continue
+        with suppress(OSError):  # the file is missing or read-only
+            if name in damaged and parity not in damaged:
+                if repair_file(backup / name, (backup / parity).read_bytes(), checksums[name]):
+                    repaired.append(name)
+            elif parity in damaged:
+                content = compute_parity(backup / name)
+                if hashlib.sha256(content).hexdigest() == checksums[parity] and (backup / parity).exists():
+                    (backup / parity).write_bytes(content)
+                    repaired.append(parity)
+    return repaired
+
+
+@contextmanager
+def open_restore_source(venue: Venue, backup: Path, manifest: Manifest, progress: Progress) -> Iterator[RestoreSource]:
+    """Check a backup's files, and correct what can be corrected. Raises CheckFailedError if that is not enough."""
+    try:
+        problems = find_damaged_files(backup, manifest.files, manifest.files, progress)
+    except OSError as error:
+        raise CheckFailedError(f"{error.filename or backup}: {system_reason_of(error)}") from error
+    in_config = [f"{problem}; {_REMEDY}" for name, problem in problems.items() if name.startswith(f"{CONFIG_DIR}/")]
+    if venue.jetstream is not None and in_config:  # only the config has a cluster's ID and generation
+        raise CheckFailedError(in_config)
+    checksums = {name: checksum for name, checksum in manifest.files.items() if is_log_file(name)}
+    notices = [f"{problem}; the restore does not use it" for name, problem in problems.items() if name not in checksums]
+    if checksums.keys().isdisjoint(problems):
+        yield RestoreSource(backup, checksums, notices, [])
+        return
+    with tempfile.TemporaryDirectory(prefix="ordinal-restore-") as temporary:
+        source = RestoreSource(Path(temporary), checksums, notices, [])
+        try:
+            unrepaired = _fill(source, backup, manifest, problems)
+            _salvage(venue, source, backup, {name: problems[name] for name in unrepaired})
+        except OSError as error:
+            reason = f"{error.filename or temporary}: {system_reason_of(error)}"
+            raise CheckFailedError(f"{reason}; the damaged files are repaired in TMPDIR, so check that") from error
+        yield source
+
+
+def _fill(source: RestoreSource, backup: Path, manifest: Manifest, problems: Mapping[str, str]) -> list[str]:
+    """Link the intact log files, and copy the others. Return those that their parity does not repair."""
+    unrepaired = []
+    for name, checksum in source.checksums.items():
+        original, target, parity = backup / name, source.directory / name, name_parity(name)
+        target.parent.mkdir(parents=True, exist_ok=True)
+        if name not in problems:
+            target.symlink_to(original.absolute())
+            continue
+        with create_file(target) as file, suppress(FileNotFoundError):
+            file.writelines(read_stripes(original, original.stat().st_size))
+        has_parity = parity in manifest.files and parity not in problems
+        if has_parity and repair_file(target, (backup / parity).read_bytes(), checksum):
+            source.notices.append(f"{problems[name]}; restored from its parity, without loss")
+        else:
+            unrepaired.append(name)
+    return unrepaired
+
+
+def _salvage(venue: Venue, source: RestoreSource, backup: Path, problems: Mapping[str, str]) -> None:
+    """Apply a live venue's rules to the files with `problems`. Raises CheckFailedError or OSError."""
+    try:
+        for name, problem in problems.items():
+            if salvage_log_file(source.directory / name):
+                source.notices.append(f"{problem}; rebuilt from its segment, without loss")
+            else:
+                source.damaged.append(name)
+            source.checksums[name] = hash_file(source.directory / name)
+        if source.damaged:
+            check_startable(venue, source.directory, open_backup_history(source.directory), jobs=1)
+    except (LogError, CheckFailedError) as error:
+        reason = reason_of(error).replace(str(source.directory), str(backup))
+        lines = [f"{problem}; {_REMEDY}" for problem in problems.values()]
+        raise CheckFailedError([*lines, f"a venue could not start with this damage: {reason}"]) from error
