@@ -20,6 +20,7 @@ from nats.errors import Error as NatsError
 
 from ordinal.exchange.streams.address import JetStreamAddress
 from ordinal.exchange.streams.api import is_unexpected
+from ordinal.exchange.streams.jetstream.resends import ResendPolicy
 from ordinal.exchange.streams.jetstream.servers import (
     CLOSE_TIMEOUT_S,
     PING_INTERVAL_S,
@@ -30,7 +31,8 @@ from ordinal.exchange.streams.jetstream.servers import (
 from ordinal.exchange.streams.jetstream.subjects import Subjects
 from ordinal.exchange.telemetry.log import logger
 from ordinal.runtime.reasons import reason_of
-from ordinal.runtime.tasks import log_failure, spawn
+from ordinal.runtime.tasks import limit_time, log_failure, spawn
+from ordinal.runtime.times import MonotonicSeconds
 
 _RETRY_S = 0.1
 _BEAT_S = 0.5
@@ -39,11 +41,6 @@ _REVIEW_PAUSE_S = 1.0
 """The least time between two searches for a better server."""
 _QUIET_S = 5.0
 """Without a failed request, a search starts at this interval if nothing has arrived or the server is a substitute."""
-_EARLY_RESENDS_S, _LOSSY_S = (0.02, 0.02, 0.04), 10.0
-"""After a repeatable request was lost, the next ones are also repeated after these waits, for this long.
-
-While a route keeps failing and reconnecting, a share of all reads is lost, and a command makes dozens in a row.
-"""
 _PENDING_BYTES = 64 * 1024 * 1024
 """Received bytes that may wait for one subscription's handler. Further messages are dropped."""
 log = logger()
@@ -69,6 +66,7 @@ class _Request:
         self.is_last = is_last
         self.replies: list[Msg] = []
         """If the request was sent more than once, the replies to only the send that was answered first."""
+        self.answered_at: MonotonicSeconds = 0.0
         self.complete: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
         """False if the connection was lost."""
 
@@ -125,7 +123,8 @@ class Connection:
         self._has_work = asyncio.Event()
         self._tasks: set[asyncio.Task[None]] = set()
         self._chooser = ServerChooser(address, process, self.inbox, self._has_work.set, self.fail)
-        self._lossy_until = float("-inf")
+        self._resends = ResendPolicy()
+        self._link: ServerLink | None = None
         self._is_doubted = asyncio.Event()
         self._better: ServerLink | None = None
         """The server to which the connection is about to move."""
@@ -224,35 +223,26 @@ class Connection:
     ) -> list[Msg]:
         """Return the replies to a request up to the last one. Raises ConnectionError after `timeout_s` without any.
 
-        Until a reply arrives, the request is repeated at even intervals, up to `max_sends` times in all. Each reply
-        extends the wait, because a process that is short of CPU time needs long for a large batch.
+        A request that seems lost is repeated, about `max_sends` times in all. Time in which replies arrive, or may be
+        waiting behind other messages, does not count.
         """
         if self.reason:
             raise ConnectionError(self.reason)
-        request, inboxes, silent_intervals = _Request(is_last), [], 0
-
-        def send() -> None:
-            inboxes.append(inbox := f"{self.inbox}.{next(self._request_ids)}")
-            self._requests[inbox] = request
-            self.publish(subject, payload, inbox, headers)
-
-        early_waits_s = _EARLY_RESENDS_S if max_sends > 1 and time.monotonic() < self._lossy_until else ()
+        request, sent_at = _Request(is_last), dict[str, MonotonicSeconds]()
         try:
-            for wait_s in early_waits_s:
-                if not request.replies and not request.complete.done():
-                    send()
-                    await asyncio.wait((request.complete,), timeout=wait_s)
-            while silent_intervals < max_sends and not request.complete.done():
-                received = len(request.replies)
-                if not received:
-                    send()
-                await asyncio.wait((request.complete,), timeout=timeout_s / max_sends)
-                silent_intervals = 0 if len(request.replies) > received else silent_intervals + 1
-            if request.replies and inboxes.index(request.replies[0].subject) > len(early_waits_s):
-                self._lossy_until = time.monotonic() + _LOSSY_S
+            for wait_s in self._resends.plan_waits(timeout_s, max_sends, time.monotonic()):
+                inbox = f"{self.inbox}.{next(self._request_ids)}"
+                self._requests[inbox], sent_at[inbox] = request, time.monotonic()
+                self.publish(subject, payload, inbox, headers)
+                await self._wait_for_replies(request, wait_s)
+                if request.replies or request.complete.done():
+                    await self._wait_for_replies(request, timeout_s - wait_s)
+                    break
         finally:
-            for inbox in inboxes:
+            for inbox in sent_at:
                 del self._requests[inbox]
+        if request.replies and max_sends > 1:
+            self._resends.on_reply(min(sent_at.values()), sent_at[request.replies[0].subject], request.answered_at)
         if not request.complete.done():
             self.doubt_server()
             raise _NoReplyError(f"no reply within {timeout_s:g} s")
@@ -262,6 +252,19 @@ class Connection:
             self.doubt_server()
             raise NoRespondersError("no responders")
         return request.replies
+
+    async def _wait_for_replies(self, request: _Request, silence_s: float) -> None:
+        """Wait until a request is complete, or the server has sent no reply to it for `silence_s`."""
+        while not request.complete.done():
+            with suppress(TimeoutError):
+                async with limit_time(silence_s, lambda: len(request.replies)):
+                    await asyncio.wait((request.complete,))
+                return
+            received = len(request.replies)
+            if self._link is not None:
+                await self._link.receive_backlog(request.complete)
+            if len(request.replies) == received:
+                return
 
     async def request_traced(
         self, subject: str, payload: bytes, timeout_s: float, is_last: Callable[[Msg], bool]
@@ -275,7 +278,7 @@ class Connection:
         self._requests[inbox] = trace
         try:
             replies = await self.request_many(subject, payload, timeout_s, is_last, headers={"Nats-Trace-Dest": inbox})
-            await asyncio.wait((trace.complete,), timeout=timeout_s)
+            await self._wait_for_replies(trace, timeout_s)
         except _NoReplyError:
             pass
         finally:
@@ -285,10 +288,13 @@ class Connection:
         return str(_find_final_server(trace.replies[-1])), replies
 
     async def _on_reply(self, reply: Msg) -> None:
+        if self._link is not None:
+            self._link.note_reply()
         request = self._requests.get(reply.subject)
         if request is None or request.complete.done():
             return
         if not request.replies or request.replies[0].subject == reply.subject:
+            request.answered_at = request.answered_at or time.monotonic()
             request.replies.append(reply)
             if request.is_last(reply):
                 request.complete.set_result(True)
@@ -330,7 +336,7 @@ class Connection:
 
     async def _use(self, link: ServerLink) -> None:
         """Send through a connected server until it is lost, or a better one has been found."""
-        client = link.client
+        self._link, client = link, link.client
         self.reason, self.max_payload = "", client.max_payload
         self.generation += 1
         log.info("NATS connected", server=link.url)
@@ -345,7 +351,7 @@ class Connection:
             for task in tasks:
                 task.cancel()
             self.reason = self.reason or f"connection to {link.url} lost"
-            self._outgoing = []
+            self._link, self._outgoing = None, []
             for request in self._requests.values():
                 if not request.complete.done():
                     request.complete.set_result(False)

@@ -29,7 +29,7 @@ from ordinal.runtime.tasks import start_awaited
 
 PING_INTERVAL_S, _MISSED_PINGS = 0.5, 3
 CLOSE_TIMEOUT_S = 1.0
-_CONNECT_TIMEOUT_S = 2
+_CONNECT_TIMEOUT_S, _BACKLOG_TIMEOUT_S = 2, 60
 _HEAD_START_S = 0.25
 """How long a server is tried alone, before the next one is tried as well."""
 _SURVEY_TIMEOUT_S = 1.0
@@ -48,6 +48,24 @@ class ServerLink:
     socket_error: OSError | None = None
     """The cause of a failed attempt, which nats-py does not raise."""
     surveyed_at: float = float("-inf")
+
+    def note_reply(self) -> None:
+        """Count a reply as the answer to a ping, which waits behind all replies on a slow link."""
+        self.client._pings_outstanding = 0  # nats-py has no public way
+
+    async def receive_backlog(self, *unless: asyncio.Future[bool]) -> None:
+        """Wait until all that the server has sent so far has arrived, the link is lost, or one of `unless` is done."""
+
+        async def ping() -> bool:
+            await self.client.flush(_BACKLOG_TIMEOUT_S)
+            return True
+
+        pong = start_awaited(ping())
+        try:
+            while self.client.is_connected and not any(it.done() for it in (pong, *unless)):
+                await asyncio.wait((pong, *unless), timeout=PING_INTERVAL_S, return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            await _cancel_all([pong])
 
     async def close(self, timeout_s: float = CLOSE_TIMEOUT_S) -> None:
         """Disconnect, discarding what cannot be sent in time."""
@@ -155,6 +173,8 @@ class ServerChooser:
             with suppress(TimeoutError):
                 async with asyncio.timeout(_SURVEY_TIMEOUT_S):
                     await is_complete.wait()
+            if not is_complete.is_set():
+                await link.receive_backlog()
             await subscription.unsubscribe()
         return {name for name, has_leader in answers.items() if has_leader}
 
