@@ -3,8 +3,8 @@
 This module loads the NATS client, so import it only for a cluster.
 """
 
-from collections.abc import AsyncIterator, Callable, Mapping
-from contextlib import ExitStack, asynccontextmanager
+from collections.abc import AsyncIterator, Callable, Container, Mapping
+from contextlib import asynccontextmanager
 from functools import cache, partial
 from pathlib import Path
 
@@ -24,13 +24,12 @@ from ordinal.exchange.streams.jetstream.excerpts import is_startup_stream
 from ordinal.exchange.streams.jetstream.fold import PartitionFold, StreamFold
 from ordinal.exchange.streams.jetstream.log_transfer import LogRestorer, LogSaver, LogsExistError
 from ordinal.exchange.streams.jetstream.messages import Append, Attempt, Skip
-from ordinal.exchange.streams.jetstream.saved_log import SUFFIX, SavedHistory, SavedLog, open_saved_logs
+from ordinal.exchange.streams.jetstream.saved_log import SavedHistory, open_saved_logs
 from ordinal.exchange.streams.local.replication.repair import first_unused_id
 from ordinal.runtime.times import LogTimeNs
 
 _WAIT_S = 30.0
 """How long a request is repeated. It outlasts a leader election."""
-_CHUNK_BYTES = 1024 * 1024
 
 
 @asynccontextmanager
@@ -56,43 +55,48 @@ async def save_logs(
     is_operator: Callable[[str, str], bool],
     find_input: Callable[[str, str], str | None],
     progress: Progress = ignore_progress,
-) -> None:
+    previous: Path | None = None,
+) -> list[Path]:
     """Write the logs of the address's partitions into a backup. No record is saved without its cause.
 
-    The functions are those of `Writers`. Raises LogError or OSError.
+    Return the files of the backup `previous` that the caller must add, whose messages were not fetched again. The
+    functions are those of `Writers`. Raises as `LogSaver.save` does.
     """
-    (backup / SAVED_LOGS).mkdir(mode=0o700)
-    with ExitStack() as stack:
-        paths = {name: backup / SAVED_LOGS / f"{name}{SUFFIX}" for name in address.partitions}
-        files = {name: stack.enter_context(create_file(path)) for name, path in paths.items()}
-        async with _connect(address, user) as connection:
-            await LogSaver(connection, files, _WAIT_S, progress).save(files, Writers(is_operator, find_input))
+    directory = backup / SAVED_LOGS
+    directory.mkdir(mode=0o700)
+    earlier = {} if previous is None else open_saved_logs(previous / SAVED_LOGS)
+    async with _connect(address, user) as connection:
+        saver = LogSaver(connection, address.partitions, _WAIT_S, progress)
+        return await saver.save(lambda name: create_file(directory / name), Writers(is_operator, find_input), earlier)
 
 
-def verify_saved_logs(backup: Path, progress: Progress = ignore_progress) -> tuple[LogTimeNs, bool]:
-    """Check every message. Return the time of the last record, and whether retention has removed nothing.
+def verify_saved_logs(
+    backup: Path, progress: Progress = ignore_progress, reused: Container[Path] = ()
+) -> tuple[LogTimeNs, bool]:
+    """Check the messages outside `reused` files. Return the time of the last record, and whether none was removed.
 
     Raises LogError or OSError.
     """
     logs = open_saved_logs(backup / SAVED_LOGS).values()
     if not logs:
         raise LogError(f"{backup / SAVED_LOGS}: has no log")
-    last_time = max(log.fold_to_end(trusts_index=False, progress=progress).sequencing_time for log in logs)
+    last_time = max(log.verify(progress, reused).sequencing_time for log in logs)
     return last_time, not any(log.floor.fold.sequence for log in logs)
 
 
 def compare_saved_logs(backup: Path, previous: Path, old: History, progress: Progress) -> None:
     """Compare a backup's records with those of a previous one, whose history is `old`. Raises LogError if one differs.
 
-    A file usually begins with the previous one's bytes. After retention it does not, so its records are read.
+    A log usually continues the previous one's files. After retention or a restore it does not, so its records are read.
     """
     open_new = cache(partial(SavedHistory, backup / SAVED_LOGS))
+    logs, old_logs = (open_saved_logs(directory / SAVED_LOGS) for directory in (backup, previous))
     for count, (name, stored) in enumerate(old.partitions.items()):
         progress("comparing", count, len(old.partitions))
-        path, original = (directory / SAVED_LOGS / f"{name}{SUFFIX}" for directory in (backup, previous))
-        if _begins_with(path, original):
+        log, original = logs[name], old_logs[name].files[0].path
+        if log.origin is not None and log.origin.continues(old_logs[name].origin):
             continue
-        new, first = open_new(), Position(SavedLog(path).floor.fold.end)
+        new, first = open_new(), Position(log.floor.fold.end)
         pairs = [(old.records(name, first), new.records(name, first))]
         permanent = filter(partial(is_startup_stream, name), stored.stream_ends)
         pairs += ((old.stream_records(name, stream), new.stream_records(name, stream)) for stream in permanent)
@@ -101,11 +105,6 @@ def compare_saved_logs(backup: Path, previous: Path, old: History, progress: Pro
                 if record != next(found, None):
                     raise LogError(f"{original}: the venue's log has another record at position {record.position}")
     progress("comparing", len(old.partitions), len(old.partitions))
-
-
-def _begins_with(path: Path, prefix: Path) -> bool:
-    with path.open("rb") as file, prefix.open("rb") as expected:
-        return all(file.read(len(chunk)) == chunk for chunk in iter(partial(expected.read, _CHUNK_BYTES), b""))
 
 
 async def restore_logs(
@@ -124,10 +123,7 @@ async def restore_logs(
     otherwise LogError or OSError.
     """
     saved = open_saved_logs(backup / SAVED_LOGS)
-    folds = {
-        name: saved[name].fold_to_end(trusts_index=True) if name in saved else PartitionFold(name)
-        for name in address.partitions
-    }
+    folds = {name: saved[name].fold_to_end() if name in saved else PartitionFold(name) for name in address.partitions}
     async with _connect(address, user) as connection:
         restorer = LogRestorer(connection, folds, _WAIT_S, progress)
         try:

@@ -154,6 +154,10 @@ class LogError(Exception):
         self.retryable = retryable
 
 
+class LogChangedError(LogError):
+    """The log has another old message than the previous backup."""
+
+
 class LogNotFoundError(LogError):
     """The venue has no log, usually because it has never run."""
 

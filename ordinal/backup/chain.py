@@ -64,7 +64,7 @@ class PreviousBackup:
         self.audit = audit
         self.log = log
         self.reused: dict[str, str] = {}
-        """The checksum of each file that `reuse` has put into the new backup, by relative path."""
+        """The checksum of each file that `share` has put into the new backup, by relative path."""
         self._checksums = checksums
         self._began_ns = (directory / BACKUP_MARKER).stat().st_mtime_ns
 
@@ -77,9 +77,15 @@ class PreviousBackup:
             and saved.stat().st_size == status.st_size
             and (status.st_ctime_ns < self._began_ns or hash_file(live) == self._checksums[name])
         )
-        if not is_unchanged:
+        if is_unchanged:
+            self.share(backup, saved, live)
+        else:
             copy_file(live, target)
-            return
+
+    def share(self, backup: Path, saved: Path, live: Path | None = None) -> None:
+        """Link or else copy the file `saved` into a new backup. `live` is the venue's own file, if it has one."""
+        name = str(saved.relative_to(self.directory))
+        target = backup / name
         if not _link(saved, target, live):
             check_files(self.directory, self._checksums, [name], ignore_progress)
             copy_file(saved, target)
@@ -99,10 +105,10 @@ class PreviousBackup:
                     temporary.replace(backup / name)
 
 
-def _link(saved: Path, target: Path, live: Path) -> bool:
+def _link(saved: Path, target: Path, live: Path | None) -> bool:
     """Create a hard link. Return False if the file system refuses, or if it could lead to the venue's own file."""
     with suppress(OSError):
-        if not saved.is_symlink() and not (live.exists() and saved.samefile(live)):
+        if not saved.is_symlink() and not (live is not None and live.exists() and saved.samefile(live)):
             os.link(saved, target)
             return True
     return False

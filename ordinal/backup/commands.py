@@ -63,7 +63,7 @@ from ordinal.exchange.record_text import time_text
 from ordinal.exchange.records.platform.epochs import LossAccepted
 from ordinal.exchange.streams.access import AccessTable
 from ordinal.exchange.streams.address import JetStreamAddress
-from ordinal.exchange.streams.api import History, LogError, LogNotFoundError, Progress, ignore_progress
+from ordinal.exchange.streams.api import History, LogChangedError, LogError, LogNotFoundError, Progress, ignore_progress
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.venue_id import explain_other_venue
 from ordinal.history.venue_log import DATA_DIR_HINT, check_own_log, fetch_partitions, observer_config, read_log
@@ -192,13 +192,13 @@ def _find_contradiction(backup: Path, manifest: Manifest, progress: Progress) ->
     return ""
 
 
-def _verify_logs(backup: Path, progress: Progress) -> tuple[LogTimeNs, bool]:
-    """Check every block or message. Return the time of the last record, and whether all history is there."""
+def _verify_logs(backup: Path, progress: Progress, reused: Container[Path] = ()) -> tuple[LogTimeNs, bool]:
+    """Check all but the `reused` files. Return the time of the last record, and whether all history is there."""
     if not has_saved_logs(backup):
-        return verify_logs(backup, progress)
+        return verify_logs(backup, progress, reused)
     from ordinal.exchange.hosting.cluster_storage import verify_saved_logs
 
-    return verify_saved_logs(backup, progress)
+    return verify_saved_logs(backup, progress, reused)
 
 
 def create_backup(
@@ -327,7 +327,7 @@ def _write_backup(
         _check_partitions(venue, data_dir, log.partitions)
         asyncio.run(_wait_until_settled(venue, data_dir, log))
     else:
-        _save_cluster_logs(venue, data_dir, backup, progress)
+        _save_cluster_logs(venue, data_dir, backup, previous, progress)
     last_time, has_all_history, uncompared = _verify_copy(backup, previous, progress)
     jobs = max(1, count_usable_cpus() // 2)
     if previous is None:
@@ -354,15 +354,10 @@ def _verify_copy(
     """Check the copied files. Return the results of `_verify_logs` and of `_compare_with_previous`."""
     reused = set() if previous is None else {backup / name for name in previous.reused}
     unverified = [] if previous is None else _compare_with_previous(backup, previous, reused, progress)
-    if (
-        has_saved_logs(backup)
-        or previous is None
-        or unverified
-        or _list_losses(backup) != _list_losses(previous.directory)
-    ):
+    if previous is None or unverified or _list_losses(backup) != _list_losses(previous.directory):
         last_time, has_all_history = _verify_logs(backup, progress)
     else:
-        last_time, has_all_history = verify_logs(backup, progress, reused)
+        last_time, has_all_history = _verify_logs(backup, progress, reused)
         has_all_history = has_all_history and previous.has_all_history
     if not has_saved_logs(backup) and (problem := find_misleading_file(backup, progress, reused)):
         raise CheckFailedError(problem)
@@ -372,6 +367,11 @@ def _verify_copy(
 def _list_losses(backup: Path) -> set[Path]:
     """Return the markers of accepted damage, which decide whether an unchanged segment is valid."""
     return {marker.relative_to(backup) for marker in backup.rglob(LOSS_MARKERS)}
+
+
+def _explain_change(error: LogError) -> CheckFailedError:
+    remedy = f"keep that backup, and check the venue with its digests: {format_command('audit', '--verify FILE')}"
+    return CheckFailedError(f"{reason_of(error)}; {remedy}")
 
 
 def _compare_with_previous(
@@ -386,8 +386,7 @@ def _compare_with_previous(
 
         compare_saved_logs(backup, previous.directory, previous.log, progress)
     except LogError as error:
-        remedy = f"keep that backup, and check the venue with its digests: {format_command('audit', '--verify FILE')}"
-        raise CheckFailedError(f"{reason_of(error)}; {remedy}") from error
+        raise _explain_change(error) from error
     return []
 
 
@@ -400,7 +399,9 @@ def _locate_partition(venue: Venue, partition: str) -> str:
     return SAVED_LOGS if venue.jetstream else str(sequencer_dir(venue, Path(), venue.partitions[partition].home))
 
 
-def _save_cluster_logs(venue: Venue, data_dir: Path, backup: Path, progress: Progress) -> None:
+def _save_cluster_logs(
+    venue: Venue, data_dir: Path, backup: Path, previous: PreviousBackup | None, progress: Progress
+) -> None:
     from ordinal.exchange.hosting.cluster_storage import save_logs
 
     @cache
@@ -409,7 +410,15 @@ def _save_cluster_logs(venue: Venue, data_dir: Path, backup: Path, progress: Pro
         return next((source for spec, source in pairs if spec.writes(partition, stream, source)), None)
 
     is_operator = partial(AccessTable(access_table(venue)).may_write, OPERATOR)
-    asyncio.run(save_logs(_find_cluster(venue, data_dir), OBSERVER, backup, is_operator, find_input, progress))
+    save = partial(save_logs, _find_cluster(venue, data_dir), OBSERVER, backup, is_operator, find_input, progress)
+    if previous is None:
+        asyncio.run(save())
+        return
+    try:
+        for saved in asyncio.run(save(previous.directory)):
+            previous.share(backup, saved)
+    except LogChangedError as error:
+        raise _explain_change(error) from error
 
 
 async def _wait_until_settled(venue: Venue, data_dir: Path, copied: History) -> None:

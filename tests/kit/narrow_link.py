@@ -39,6 +39,8 @@ class NarrowLink:
         self.round_trip_s = round_trip_s
         self.connections = 0
         """How many have been accepted."""
+        self.delivered_bytes = 0
+        """The total of both directions."""
 
     async def serve(self, listener: socket.socket) -> None:
         async with asyncio.TaskGroup() as tasks:
@@ -75,6 +77,7 @@ class NarrowLink:
             if not data:
                 target.shutdown(socket.SHUT_WR)
                 return
+            self.delivered_bytes += len(data)
             await loop.sock_sendall(target, data)
 
 

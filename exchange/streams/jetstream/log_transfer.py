@@ -7,12 +7,23 @@ the sequence number that it must follow, so a restore that is repeated continues
 import asyncio
 import copy
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from contextlib import closing, suppress
 from functools import partial
 from itertools import chain
-from typing import BinaryIO, TypeVar
+from pathlib import Path
+from typing import TypeVar
+
+from msgspec.structs import replace
 
 from ordinal.exchange.records.partitions import COMMAND
-from ordinal.exchange.streams.api import LogError, LogNotFoundError, Progress, ignore_progress
+from ordinal.exchange.streams.api import (
+    HistoryRemovedError,
+    LogChangedError,
+    LogError,
+    LogNotFoundError,
+    Progress,
+    ignore_progress,
+)
 from ordinal.exchange.streams.jetstream.connection import Connection
 from ordinal.exchange.streams.jetstream.cut import READINGS, Writers, find_crossing, select_ends
 from ordinal.exchange.streams.jetstream.log_admin import (
@@ -27,14 +38,19 @@ from ordinal.exchange.streams.jetstream.log_info import LogInfo, decode_api_erro
 from ordinal.exchange.streams.jetstream.log_reader import RESTORING, Floor, LogMissingError, NatsLogReader, log_metadata
 from ordinal.exchange.streams.jetstream.messages import ORIGINAL_TIME, Attempt, NatsLogEntry, encode_attempt
 from ordinal.exchange.streams.jetstream.parts import ENVELOPE_BYTES, PART
-from ordinal.exchange.streams.jetstream.saved_log import MessageKind, SavedLog, SavedLogWriter, SavedMessage
+from ordinal.exchange.streams.jetstream.saved_file import Batch, MessageKind, Origin, SavedFile, SavedMessage
+from ordinal.exchange.streams.jetstream.saved_log import CreateFile, SavedLog, SavedLogWriter
 from ordinal.runtime.reasons import reason_of
 from ordinal.runtime.tasks import start_awaited
 from ordinal.runtime.times import LogTimeNs
 
 _RETRY_S, _CUT_S, _PUBLISH_TIMEOUT_S = 0.1, 30.0, 10.0
-_WINDOW_MESSAGES, _WINDOW_BYTES = 1024, 4 * 1024 * 1024
+_WINDOW_MESSAGES, _WINDOW_BYTES = 1024, 256 * 1024
 """A restore waits for the acknowledgement of the message that reaches either amount."""
+_TURNS = 2
+"""The batches or windows in flight over all logs. With more, a slow link would delay pings until it seemed dead."""
+RECHECK_PARTS, RECHECK_BATCHES = 30, 256
+"""A backup compares one part in this many of a log's old messages with the cluster, but at most this many batches."""
 _Result = TypeVar("_Result")
 
 
@@ -52,6 +68,12 @@ class _Transfer:
         self._connection = connection
         self._logs = {name: NatsLogReader(connection, name) for name in partitions}
         self._wait_s = wait_s
+        self._turns = asyncio.Semaphore(_TURNS)
+
+    async def _transfer(self, request: Callable[[], Awaitable[_Result]]) -> _Result:
+        """Do what `_retry` does, for a request that moves many messages and so waits for its turn."""
+        async with self._turns:
+            return await self._retry(request)
 
     async def _retry(self, request: Callable[[], Awaitable[_Result]]) -> _Result:
         """Return the result of a request. Raises LogError, which is `retryable` if the cluster is unavailable."""
@@ -91,15 +113,21 @@ class LogSaver(_Transfer):
         venue = self._connection.address.venue
         return list_created_partitions(await self._retry(fetch_info))
 
-    async def save(self, files: Mapping[str, BinaryIO], writers: Writers) -> None:
-        """Write each partition's log to its file, up to a consistent cut. Raises LogError or OSError."""
+    async def save(self, create_file: CreateFile, writers: Writers, previous: Mapping[str, SavedLog]) -> list[Path]:
+        """Save each partition's log up to a consistent cut, apart from the returned files of `previous`.
+
+        Raises LogChangedError, another LogError or OSError.
+        """
         # The floors come first, so that the cut includes the checkpoints and journal records that allowed them.
         floors = await self._for_each_log(lambda log: self._retry(log.fetch_floor))
         ends = await self._find_cut(writers)
         # Concurrently, so that retention does not overtake a log that waits for its turn.
-        await self._for_each_log(
-            lambda log: self._save_log(log, floors[log.partition], ends[log.partition], files[log.partition])
+        kept = await self._for_each_log(
+            lambda log: self._save_log(
+                log, floors[log.partition], ends[log.partition], create_file, previous.get(log.partition)
+            )
         )
+        return list(chain.from_iterable(kept.values()))
 
     async def _find_cut(self, writers: Writers) -> dict[str, int]:
         loop = asyncio.get_running_loop()
@@ -125,20 +153,68 @@ class LogSaver(_Transfer):
     async def _fetch_between(
         self, before: Mapping[str, int], after: Mapping[str, int], log: NatsLogReader
     ) -> list[NatsLogEntry]:
+        return await self._fetch_range(log, before[log.partition], after[log.partition])
+
+    async def _fetch_range(self, log: NatsLogReader, first: int, last: int) -> list[NatsLogEntry]:
+        """Return the entries after `first`, up to `last`."""
         entries: list[NatsLogEntry] = []
-        first, last = before[log.partition], after[log.partition]
         while first + len(entries) < last:
-            entries += await self._retry(partial(log.fetch_next, first + len(entries), last))
+            entries += await self._transfer(partial(log.fetch_next, first + len(entries), last))
         return entries
 
-    async def _save_log(self, log: NatsLogReader, floor: Floor, last: int, file: BinaryIO) -> None:
-        writer = SavedLogWriter(file, floor, await self._fetch_spared(log, floor))
-        sequence = floor.fold.sequence
+    async def _save_log(
+        self, log: NatsLogReader, floor: Floor, last: int, create_file: CreateFile, previous: SavedLog | None
+    ) -> list[Path]:
+        origin = Origin(self._connection.address.generation, floor.fold.sequence, last)
+        with closing(SavedLogWriter(log.partition, create_file)) as writer:
+            if previous is None or previous.origin is None or not origin.continues(previous.origin):
+                writer.begin(floor, await self._fetch_spared(log, floor))
+                await self._copy(log, origin.floor, last, writer)
+                writer.finish(origin)
+                return []
+            if last < previous.origin.last:
+                raise LogChangedError(f"{previous.files[-1].path}: the venue's log lacks message {last + 1}")
+            kept = writer.resume(previous)
+            await self._copy(log, previous.origin.last, last, writer)
+            writer.finish(replace(origin, rechecked=await self._recheck(log, previous, previous.origin)))
+            return kept
+
+    async def _copy(self, log: NatsLogReader, first: int, last: int, writer: SavedLogWriter) -> None:
+        sequence = first
         while sequence < last:
-            for entry in await self._retry(partial(log.fetch_next, sequence, last)):
+            for entry in await self._transfer(partial(log.fetch_next, sequence, last)):
                 writer.add(entry)
                 sequence = entry.sequence
-            self._progress(f"copying {log.partition}", sequence - floor.fold.sequence, last - floor.fold.sequence)
+            self._progress(f"copying {log.partition}", sequence - first, last - first)
+
+    async def _recheck(self, log: NatsLogReader, saved: SavedLog, origin: Origin) -> int:
+        """Compare the last batch and the next share of a saved log with the cluster. Return where that share ends."""
+        if not saved.length:
+            return 0
+        await self._compare(log, *saved.locate(saved.length), origin)
+        sequence = origin.rechecked
+        for _ in range(RECHECK_BATCHES):
+            file, batch = saved.locate(sequence + 1)
+            if batch.last == saved.length:
+                return 0
+            await self._compare(log, file, batch, origin)
+            sequence = batch.last
+            if (sequence - origin.rechecked) * RECHECK_PARTS >= saved.length:
+                break
+        return sequence
+
+    async def _compare(self, log: NatsLogReader, file: SavedFile, batch: Batch, origin: Origin) -> None:
+        """Raise LogChangedError unless the cluster has a batch's attempts. Other messages are not saved as they are."""
+        saved = [entry for entry in map(SavedMessage.parse, file.read(batch)) if entry.attempt is not None]
+        if not saved or not batch.original:
+            return
+        with suppress(HistoryRemovedError):  # the floor has risen since the backup began
+            first = batch.original - 1
+            entries = await self._fetch_range(log, first, min(origin.last, first + batch.count))
+            found = ((entry.time, entry.attempt) for entry in entries if entry.attempt is not None)
+            for entry in saved:
+                if (entry.time, entry.attempt) != next(found, None):
+                    raise LogChangedError(f"{file.path}: the venue's log differs at message {entry.sequence}")
 
     async def _fetch_spared(self, log: NatsLogReader, floor: Floor) -> list[NatsLogEntry]:
         """Return the attempts that retention keeps below the floor, in order.
@@ -149,7 +225,7 @@ class LogSaver(_Transfer):
         behind = {name: copy.copy(it.state) for name, it in cursors.items() if it.state != floor.fold.streams[name]}
         sequence, spared = min((cursors[stream].sequence for stream in behind), default=0), []
         while behind and sequence < floor.fold.sequence:
-            for entry in await self._retry(partial(log.fetch_merged, sequence + 1)):
+            for entry in await self._transfer(partial(log.fetch_merged, sequence + 1)):
                 sequence, attempt = entry.sequence, entry.attempt
                 if attempt is None or (stream := attempt.stream) not in behind:
                     continue
@@ -210,7 +286,7 @@ class LogRestorer(_Transfer):
             batches = saved.read_batches(end) if saved is not None and end < length else [following[end - length :]]
             return await self._store_window(log, chain.from_iterable(batches))
 
-        while await self._retry(store_next):
+        while await self._transfer(store_next):
             pass
 
     async def _store_window(self, log: NatsLogReader, messages: Iterable[SavedMessage]) -> bool:

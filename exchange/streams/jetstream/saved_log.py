@@ -1,18 +1,20 @@
-"""A partition's log as a file in a backup, and the `History` of such files.
+"""A partition's log as files in a backup, and the `History` of such files.
 
-The file has the messages that a restore stores, each with its original time. Their sequence numbers count from 1
+The files have the messages that a restore stores, each with its original time. Their sequence numbers count from 1
 without a gap, because a server assigns no others. Retention leaves gaps, so `SavedLogWriter` renumbers the messages
 that it has spared, and writes a floor and index entries that refer to the new numbers. No position or time changes.
-The file has no excerpts. The indexers write new ones after a restore.
+The files have no excerpts. The indexers write new ones after a restore.
+
+A file never changes, so the next backup takes over the old files and adds its own (decision 267).
 """
 
-import struct
 from bisect import bisect_left, bisect_right
-from collections.abc import Callable, Iterator, Sequence
-from enum import IntEnum
+from collections.abc import Callable, Container, Iterator, Sequence
+from contextlib import AbstractContextManager, ExitStack
+from functools import cache
 from itertools import chain, islice
 from pathlib import Path
-from typing import BinaryIO, NamedTuple
+from typing import BinaryIO
 
 from msgspec.structs import replace
 
@@ -26,89 +28,107 @@ from ordinal.exchange.streams.jetstream.fold import (
 )
 from ordinal.exchange.streams.jetstream.history import FoldedHistory
 from ordinal.exchange.streams.jetstream.log_reader import Floor, StreamCursor, decode_floor, encode_floor
-from ordinal.exchange.streams.jetstream.messages import Append, NatsLogEntry, decode_attempt, encode_attempt
+from ordinal.exchange.streams.jetstream.messages import Append, NatsLogEntry, encode_attempt
 from ordinal.exchange.streams.jetstream.parts import (
     ENVELOPE_BYTES,
     PART,
     Head,
     decode_head,
     encode_head,
-    is_index_entry,
     join_parts,
     split_into_parts,
 )
 from ordinal.exchange.streams.jetstream.publication import MESSAGE_BYTES
+from ordinal.exchange.streams.jetstream.saved_file import (
+    Batch,
+    MessageKind,
+    Origin,
+    SavedFile,
+    SavedFileWriter,
+    SavedMessage,
+    list_saved_files,
+    name_file,
+)
 from ordinal.runtime.times import LogTimeNs
 
-SUFFIX = ".messages"
-_MAGIC = b"ORDNATS1"
-_HEADER = struct.Struct("<qBI")
-"""A message's time, kind and size."""
-_BATCH_MESSAGES = 64
-"""The number of messages that are read at once. A reader keeps the file offset of each such batch."""
+FILE_BYTES = 32 * 1024 * 1024
+"""A file ends with the message that reaches this size."""
+SMALL_FILE_BYTES = 256 * 1024
+"""A smaller last file is written again with the new messages, so that frequent backups do not leave many files."""
 
-
-class MessageKind(IntEnum):
-    """What a saved message holds, which decides its subject."""
-
-    ATTEMPT = 1
-    INDEX = 2
-    FLOOR = 3
-
-
-class SavedMessage(NamedTuple):
-    """A message with the time that its first leader gave it."""
-
-    sequence: int
-    time: LogTimeNs
-    kind: int
-    data: bytes
-
-    def parse(self) -> NatsLogEntry:
-        """Return the entry that a reader of the restored log gets."""
-        attempt = decode_attempt(self.data) if self.kind == MessageKind.ATTEMPT else None
-        return NatsLogEntry(self.sequence, self.time, len(self.data), attempt, self.is_index)
-
-    @property
-    def is_index(self) -> bool:
-        """Whether the message is an index entry or its head."""
-        return self.kind == MessageKind.INDEX and is_index_entry(self.data)
+CreateFile = Callable[[str], AbstractContextManager[BinaryIO]]
+"""Creates the file with this name among a backup's saved logs."""
 
 
 class SavedLogWriter:
-    """Writes a log that has `floor`. `spared` are the attempts up to the floor that are still needed, in order."""
+    """Writes a log: first `begin` or `resume`, then `add`, and then `finish`. Call `close` in any case."""
 
-    def __init__(self, file: BinaryIO, floor: Floor, spared: Sequence[NatsLogEntry]) -> None:
-        self._file = file
-        self._fold = PartitionFold(floor.fold.partition)
-        file.write(_MAGIC)
+    _file: SavedFileWriter
+
+    def __init__(self, partition: str, create_file: CreateFile) -> None:
+        self._create_file = create_file
+        self._fold = PartitionFold(partition)
+        self._opened = ExitStack()
+
+    def begin(self, floor: Floor, spared: Sequence[NatsLogEntry]) -> None:
+        """Begin a log that has `floor`. `spared` are the attempts up to the floor that are still needed, in order."""
+        self._open_file(0, 0)
         if floor.fold.sequence:
             for entry in spared:
                 assert entry.attempt is not None
-                self._write(entry.time, MessageKind.ATTEMPT, encode_attempt(entry.attempt))
+                self._write(entry.time, MessageKind.ATTEMPT, encode_attempt(entry.attempt), 0)
             renumbered = _renumber(floor, [entry.sequence for entry in spared])
             self._fold, time = renumbered.fold, floor.fold.clock.reading
             first, *parts = _split(encode_floor(renumbered), self._fold.sequence)
-            self._write(time, MessageKind.FLOOR, first)
-            self._add_to_index(time, parts)
+            self._write(time, MessageKind.FLOOR, first, 0)
+            self._add_to_index(time, parts, 0)
+
+    def resume(self, previous: "SavedLog") -> list[Path]:
+        """Continue a saved log. Return those of its files that the caller must add to the new backup."""
+        self._fold, last = previous.fold_to_end(), previous.files[-1]
+        if last.table.end_offset >= SMALL_FILE_BYTES:
+            self._open_file(previous.length, last.table.floor)
+            return [file.path for file in previous.files]
+        self._open_file(last.after, last.table.floor)
+        for batch in last.table.batches:
+            for message in last.read(batch):
+                self._file.add(message.time, message.kind, message.data, batch.original)
+        return [file.path for file in previous.files[:-1]]
 
     def add(self, entry: NatsLogEntry) -> None:
         """Write the next entry after the floor."""
         if entry.attempt is not None:
-            self._write(entry.time, MessageKind.ATTEMPT, encode_attempt(entry.attempt))
+            self._write(entry.time, MessageKind.ATTEMPT, encode_attempt(entry.attempt), entry.sequence)
             self._fold.apply(replace(entry, sequence=self._fold.sequence + 1))
         elif entry.is_index:
-            self._add_to_index(entry.time, _split(encode_index_entry(self._fold), self._fold.sequence + 1))
+            messages = _split(encode_index_entry(self._fold), self._fold.sequence + 1)
+            self._add_to_index(entry.time, messages, entry.sequence)
         else:
-            self._add_to_index(entry.time, [PART])  # only its time counts
+            self._add_to_index(entry.time, [PART], entry.sequence)  # only its time counts
 
-    def _add_to_index(self, time: LogTimeNs, messages: Sequence[bytes]) -> None:
+    def finish(self, origin: Origin) -> None:
+        """Complete the last file."""
+        self._file.finish(origin)
+
+    def close(self) -> None:
+        """Close the current file."""
+        self._opened.close()
+
+    def _add_to_index(self, time: LogTimeNs, messages: Sequence[bytes], original: int) -> None:
         for data in messages:
-            self._write(time, MessageKind.INDEX, data)
+            self._write(time, MessageKind.INDEX, data, original)
             self._fold.apply(SavedMessage(self._fold.sequence + 1, time, MessageKind.INDEX, data).parse())
 
-    def _write(self, time: LogTimeNs, kind: MessageKind, data: bytes) -> None:
-        self._file.write(_HEADER.pack(time, kind, len(data)) + data)
+    def _write(self, time: LogTimeNs, kind: MessageKind, data: bytes, original: int) -> None:
+        if (table := self._file.table).end_offset >= FILE_BYTES:
+            self._file.finish(None)
+            self.close()
+            self._open_file(table.last, table.floor)
+        self._file.add(time, kind, data, original)
+
+    def _open_file(self, after: int, floor: int) -> None:
+        file = self._opened.enter_context(self._create_file(name_file(self._fold.partition, after)))
+        self._file = SavedFileWriter(file, after, floor)
 
 
 def _split(content: bytes, sequence: int) -> list[bytes]:
@@ -130,57 +150,43 @@ def _renumber(floor: Floor, spared: Sequence[int]) -> Floor:
 
 
 class SavedLog:
-    """Reads one file. `length` is its number of messages. Raises LogError if it is damaged, and OSError."""
+    """Reads a partition's files. `length` is their number of messages. Raises LogError if damaged, and OSError."""
 
-    def __init__(self, path: Path) -> None:
-        self.path = path
-        self.floor = Floor(PartitionFold(path.stem))
-        self.length = 0
-        self._offsets = [len(_MAGIC)]
-        self._index_sequences: list[int] = []
-        floor_sequence = 0
-        with path.open("rb") as file:
-            if file.read(len(_MAGIC)) != _MAGIC:
-                raise LogError(f"{path}: not a log that this release can read")
-            for message in self._read_file(file, 0):
-                self.length = message.sequence
-                if self.length % _BATCH_MESSAGES == 0:
-                    self._offsets.append(file.tell())
-                if message.is_index:
-                    self._index_sequences.append(message.sequence)
-                elif message.kind == MessageKind.FLOOR:
-                    floor_sequence = message.sequence
-        if floor_sequence:
-            floor = decode_floor(self._read_joined(floor_sequence))
-            if floor is None or (floor.fold.partition, floor.fold.sequence) != (path.stem, floor_sequence):
-                raise self._damage_error(floor_sequence)
+    def __init__(self, partition: str, files: Sequence[SavedFile]) -> None:
+        table = files[-1].table
+        self.files = files
+        self.length = table.last
+        self.origin = table.origin
+        """None if release 1.3 or earlier has saved the log."""
+        self.floor = Floor(PartitionFold(partition))
+        if table.floor:
+            floor = decode_floor(self._read_joined(table.floor))
+            if floor is None or (floor.fold.partition, floor.fold.sequence) != (partition, table.floor):
+                raise self._damage_error(table.floor)
             self.floor = floor
 
-    def _read_file(self, file: BinaryIO, sequence: int) -> Iterator[SavedMessage]:
-        while header := file.read(_HEADER.size):
-            sequence += 1
-            if len(header) < _HEADER.size:
-                raise self._damage_error(sequence)
-            time, kind, size = _HEADER.unpack(header)
-            if len(data := file.read(size)) < size:
-                raise self._damage_error(sequence)
-            yield SavedMessage(sequence, time, kind, data)
+    def locate(self, sequence: int) -> tuple[SavedFile, Batch]:
+        """Return the file and the batch that have a message."""
+        file = self.files[bisect_left(self.files, sequence, key=lambda it: it.after) - 1]
+        batches = file.table.batches
+        index = bisect_left(batches, sequence, key=lambda it: it.last)
+        if index == len(batches) or batches[index].after >= sequence:
+            raise LogError(f"{file.path.parent}: no file has message {sequence} of {self.floor.fold.partition}")
+        return file, batches[index]
 
     def _damage_error(self, sequence: int) -> LogError:
-        return LogError(f"{self.path}: message {sequence} is damaged")
+        return self.locate(sequence)[0].damage_error(sequence)
 
-    def read(self, sequence: int, count: int = _BATCH_MESSAGES) -> list[SavedMessage]:
-        """Return up to `count` of the messages after `sequence`, which must not exceed `length`."""
-        batch, skipped = divmod(sequence, _BATCH_MESSAGES)
-        with self.path.open("rb") as file:
-            file.seek(self._offsets[batch])
-            return list(islice(self._read_file(file, sequence - skipped), skipped, skipped + count))
+    def read(self, sequence: int, count: int) -> list[SavedMessage]:
+        """Return up to `count` of the messages after `sequence`."""
+        return list(islice(chain.from_iterable(self.read_batches(sequence)), count))
 
     def read_batches(self, sequence: int) -> Iterator[list[SavedMessage]]:
         """Yield all messages after `sequence`."""
-        while messages := self.read(sequence):
-            yield messages
-            sequence = messages[-1].sequence
+        while sequence < self.length:
+            file, batch = self.locate(sequence + 1)
+            yield file.read(batch)[sequence - batch.after :]
+            sequence = batch.last
 
     def _read_joined(self, sequence: int) -> bytes:
         """Return the content of an index entry or a floor."""
@@ -205,20 +211,41 @@ class SavedLog:
         """Do what `NatsLogReader.find_fold` does."""
         if self.floor.fold.sequence and not accepts(self.floor.fold):
             raise self.floor.removed_error()
-        accepted = bisect_left(self._index_sequences, True, key=lambda it: not accepts(self._read_index_entry(it)))
-        if not accepted:
-            return copy_fold(self.floor.fold)
-        return self._read_index_entry(self._index_sequences[accepted - 1])
+        is_rejected = cache(lambda entry: bool(entry) and not accepts(self._read_index_entry(entry)))
+        sequences = range(1, self.length + 1)
+        return self._find_fold_at(bisect_left(sequences, True, key=lambda it: is_rejected(self._find_index_entry(it))))
+
+    def _find_fold_at(self, sequence: int) -> PartitionFold:
+        """Return the state in the last index entry up to a sequence number, or that of the floor."""
+        entry = self._find_index_entry(sequence)
+        return self._read_index_entry(entry) if entry else copy_fold(self.floor.fold)
+
+    def _find_index_entry(self, sequence: int) -> int:
+        """Return the sequence number of the last index entry up to `sequence`, or 0."""
+        while sequence > self.floor.fold.sequence:
+            _, batch = self.locate(sequence)
+            if batch.is_index:
+                return batch.last
+            sequence = batch.after
+        return 0
 
     def _read_index_entry(self, sequence: int) -> PartitionFold:
         if (fold := decode_index_entry(self._read_joined(sequence))) is None:
             raise self._damage_error(sequence)
         return fold
 
-    def fold_to_end(self, *, trusts_index: bool, progress: Progress = ignore_progress) -> PartitionFold:
-        """Return the state after the last message. Unless it `trusts_index`, check every message after the floor."""
-        fold = self.find_fold() if trusts_index else copy_fold(self.floor.fold)
-        for messages in self.read_batches(fold.sequence):
+    def fold_to_end(self) -> PartitionFold:
+        """Return the state after the last message."""
+        return self._fold_from(self.length, ignore_progress)
+
+    def verify(self, progress: Progress = ignore_progress, trusted: Container[Path] = ()) -> PartitionFold:
+        """Check every message after the floor and the leading `trusted` files. Return the state after the last one."""
+        return self._fold_from(next((it.after for it in self.files if it.path not in trusted), self.length), progress)
+
+    def _fold_from(self, sequence: int, progress: Progress) -> PartitionFold:
+        fold = self._find_fold_at(sequence)
+        first = fold.sequence
+        for messages in self.read_batches(first):
             for message in messages:
                 entry = message.parse()
                 if entry.is_index:
@@ -230,7 +257,7 @@ class SavedLog:
                 if not is_intact:
                     raise self._damage_error(message.sequence)
                 fold.apply(entry)
-            progress(f"checking {fold.partition}", fold.sequence, self.length)
+            progress(f"checking {fold.partition}", fold.sequence - first, self.length - first)
         return fold
 
 
@@ -242,7 +269,7 @@ def _is_same_state(saved: PartitionFold, fold: PartitionFold) -> bool:
 
 def open_saved_logs(directory: Path) -> dict[str, SavedLog]:
     """Open the logs in a directory, by partition. Raises LogError or OSError."""
-    return {path.stem: SavedLog(path) for path in sorted(directory.glob(f"*{SUFFIX}"))}
+    return {partition: SavedLog(partition, files) for partition, files in list_saved_files(directory).items()}
 
 
 class SavedHistory(FoldedHistory):
@@ -251,7 +278,7 @@ class SavedHistory(FoldedHistory):
     def __init__(self, directory: Path) -> None:
         self._logs = open_saved_logs(directory)
         super().__init__(self._logs)
-        self._set_view({name: log.fold_to_end(trusts_index=True) for name, log in self._logs.items()})
+        self._set_view({name: log.fold_to_end() for name, log in self._logs.items()})
 
     def refresh(self) -> None:
         """Do nothing, because a backup does not grow."""

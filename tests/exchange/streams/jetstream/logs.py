@@ -2,6 +2,7 @@
 
 import asyncio
 import random
+import shutil
 import time
 from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager
@@ -24,11 +25,14 @@ from ordinal.exchange.streams.jetstream.fold import PartitionFold, StreamFold, e
 from ordinal.exchange.streams.jetstream.log_reader import NatsLogReader
 from ordinal.exchange.streams.jetstream.messages import Append, Attempt, Claim, NatsLogEntry, encode_attempt
 from ordinal.exchange.streams.jetstream.retainer import NatsRetainer
+from ordinal.exchange.streams.jetstream.saved_file import SavedFile, SavedFileWriter
 from ordinal.exchange.streams.jetstream.tailer import LogTailer
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.retention import REMOVE, Retention
 from ordinal.runtime.times import LogTimeNs
+from tests.kit.narrow_link import NarrowLink, narrow_link
 from tests.kit.nats_cluster import ADMIN
+from tests.kit.waiting import until
 
 PARTITIONS = ("command", "state", "session", "sym-1", "user-1")
 CHECKPOINTS, SNAPSHOTS = "checkpoints/matcher/sym-1/a", "matcher/sym-1/a"
@@ -65,6 +69,13 @@ class LogWriter:
         token = self.fold.streams.get(stream, StreamFold()).fencing_token
         first = StreamPosition(self.fold.end_of(stream))
         await self.send(Append(self.fold.partition, stream, first, token, None, [(LogTimeNs(7), list(payloads))]))
+
+    async def fill(self, stream: str, count: int, size: int) -> None:
+        """Append `count` messages with a record of `size` bytes each, and then an index entry."""
+        end, runs = self.fold.end_of(stream), [(LogTimeNs(7), [bytes(size)])]
+        positions = map(StreamPosition, range(end, end + count))
+        await self.send(*(Append(self.fold.partition, stream, first, 0, None, runs) for first in positions))
+        await self.index()
 
     async def index(self, entry: bytes | None = None) -> None:
         """Append an index entry, by default for the current state."""
@@ -152,9 +163,39 @@ async def reading_client(connection: Connection, partition: str) -> AsyncIterato
             client.failed.exception()
 
 
-async def save(address: JetStreamAddress, backup: Path) -> None:
+async def connect(address: JetStreamAddress) -> Connection:
+    connection = Connection(address, ADMIN)
+    connection.start()
+    await until(lambda: connection.connected)
+    return connection
+
+
+async def save(address: JetStreamAddress, backup: Path, previous: Path | None = None) -> set[Path]:
+    """Save all logs, and return the files that were copied from `previous`."""
     backup.mkdir(exist_ok=True)
-    await save_logs(replace(address, partitions=PARTITIONS), ADMIN, backup, lambda *_: False, lambda *_: None)
+    address = replace(address, partitions=PARTITIONS)
+    kept = await save_logs(address, ADMIN, backup, lambda *_: False, lambda *_: None, previous=previous)
+    return {Path(shutil.copy(path, backup / "saved-logs")) for path in kept}
+
+
+def forge(path: Path, old: bytes, new: bytes) -> None:
+    """Replace bytes in the messages of a partition's first file, and correct its checksums."""
+    saved = SavedFile(path, 0)
+    messages = [(message, batch) for batch in saved.table.batches for message in saved.read(batch)]
+    with path.open("wb") as file:
+        writer = SavedFileWriter(file, 0, 0)
+        for message, batch in messages:
+            writer.add(message.time, message.kind, message.data.replace(old, new), batch.original)
+        writer.finish(saved.table.origin)
+
+
+@asynccontextmanager
+async def behind_link(
+    address: JetStreamAddress, bits_per_s: float = 1e12, round_trip_s: float = 0
+) -> AsyncIterator[tuple[JetStreamAddress, NarrowLink]]:
+    """Yield the address of the same server through a link that counts its bytes."""
+    async with narrow_link(int(address.servers[0].rpartition(":")[2]), bits_per_s, round_trip_s) as link:
+        yield replace(address, servers=(f"nats://127.0.0.1:{link.port}",)), link
 
 
 async def restore(address: JetStreamAddress, backup: Path, backup_id: str = "monday") -> None:

@@ -1,11 +1,23 @@
-"""Requests with several replies."""
+"""A request is repeated if it is lost, but not while it is being answered."""
 
 import asyncio
+import time
+from pathlib import Path
 
 import pytest
 from nats.aio.msg import Msg
 
 from ordinal.exchange.streams.jetstream.connection import Connection
+from ordinal.exchange.streams.jetstream.log_reader import NatsLogReader
+from tests.exchange.streams.jetstream.logs import (
+    PARTITIONS,
+    Venue,
+    behind_link,
+    connect,
+    next_generation,
+    restore,
+    save,
+)
 
 pytestmark = pytest.mark.long
 
@@ -37,3 +49,61 @@ async def test_lost_request_makes_the_next_ones_repeat_sooner(admin: Connection)
     async with asyncio.timeout(30):  # its regular resend would take an hour
         (reply,) = await admin.request_many("lossy", b"second", 7200, lambda _: True, max_sends=2)
     assert reply.data == b"second"
+
+
+@pytest.mark.parametrize(
+    ("readers", "size", "bits_per_s", "round_trip_s"),
+    [(8, 100_000, 2e6, 0), (1, 200_000, 1.6e6, 0), (1, 50_000, 1e9, 0.6)],
+    ids=["behind other replies", "one large message", "far away"],
+)
+async def test_read_is_answered_once_over_a_slow_link(
+    venue: Venue, readers: int, size: int, bits_per_s: float, round_trip_s: float
+) -> None:
+    await venue.writers["sym-1"].append("tape", [bytes(size)])
+    async with behind_link(venue.admin.address) as (address, link):
+        log = NatsLogReader(connection := await connect(address), "sym-1")
+        link.bits_per_s, link.round_trip_s = bits_per_s, round_trip_s
+        await asyncio.gather(*(log.fetch(1) for _ in range(readers)), log.fetch_info())
+        await log.fetch_info()  # its reply follows any duplicates
+        await connection.close()
+    assert (link.delivered_bytes // size, link.connections) == (readers, 1)
+
+
+async def test_reader_without_cpu_time_does_not_repeat_its_request(admin: Connection) -> None:
+    received: list[bytes] = []
+
+    async def answer(request: bytes) -> bytes:
+        received.append(request)
+        return b""
+
+    admin.serve("echo", answer)
+    asyncio.get_running_loop().call_soon(time.sleep, 1.1)
+    await admin.request_many("echo", b"read", 30, lambda _: True, max_sends=30)
+    await admin.request("echo", b"last", 30)
+    assert received == [b"read", b"last"]
+
+
+async def test_lost_request_is_repeated_although_other_replies_keep_arriving(admin: Connection) -> None:
+    received: list[Msg] = []
+
+    async def answer_all_but_the_first(request: Msg) -> None:
+        received.append(request)
+        if len(received) > 1:
+            admin.publish(request.reply, request.data)
+
+    admin.subscribe("lossy", answer_all_but_the_first)
+    lost = asyncio.create_task(admin.request_many("lossy", b"lost", 30, lambda _: True, max_sends=300))
+    await asyncio.sleep(0)
+    while not lost.done():
+        await admin.request("lossy", b"other", 30)
+    assert lost.result()[0].data == b"lost"
+
+
+async def test_backup_and_restore_move_each_message_once_over_20_mbit(venue: Venue, tmp_path: Path) -> None:
+    for partition in PARTITIONS:
+        await venue.writers[partition].fill("tape", 20, 60_000)
+    async with behind_link(venue.admin.address, 20e6) as (address, link):
+        await save(address, tmp_path)
+        assert (link.delivered_bytes // 10**6, link.connections) == (6, 1)
+        await restore(next_generation(address), tmp_path)
+        assert (link.delivered_bytes // 10**6, link.connections) == (12, 2)

@@ -1,6 +1,5 @@
 """Logs are saved and restored with every position and time, also after retention and across interruptions."""
 
-import asyncio
 import time
 from dataclasses import replace
 from itertools import count
@@ -13,7 +12,6 @@ from ordinal.exchange.hosting.engine import open_saved_history
 from ordinal.exchange.hosting.local_storage import NotApplicableError
 from ordinal.exchange.records.platform.epochs import decode_records_lost
 from ordinal.exchange.records.positions import Position, StreamPosition
-from ordinal.exchange.streams.address import JetStreamAddress
 from ordinal.exchange.streams.api import HistoryRemovedError, LogError, ignore_progress
 from ordinal.exchange.streams.jetstream import log_transfer
 from ordinal.exchange.streams.jetstream.connection import Connection
@@ -23,24 +21,18 @@ from tests.exchange.streams.jetstream.logs import (
     HOUR_NS,
     PARTITIONS,
     Venue,
+    connect,
+    forge,
     next_generation,
     reading_client,
     restore,
     save,
 )
 from tests.kit.nats_cluster import ADMIN
-from tests.kit.waiting import until
 
 pytestmark = pytest.mark.long
 
 STREAMS = ("tape", "orders/A/1", "emergency/monitor")
-
-
-async def connect(address: JetStreamAddress) -> Connection:
-    connection = Connection(address, ADMIN)
-    connection.start()
-    await until(lambda: connection.connected)
-    return connection
 
 
 async def test_restored_log_has_the_same_records_and_skips_positions(venue: Venue, tmp_path: Path) -> None:
@@ -76,12 +68,13 @@ async def test_old_records_are_compared_with_the_previous_backup(venue: Venue, t
     kept = writer.of("emergency/monitor")[0], writer.of("tape")[-1]
     await writer.write_randomly(STREAMS, 2)
     await venue.retain(after_ns=cutoff - time.time_ns() + HOUR_NS, passes=1)
-    await save(venue.admin.address, new)
+    await save(venue.admin.address, new, old)
     compare_saved_logs(new, old, open_saved_history(old), ignore_progress)
     file = new / "saved-logs/sym-1.messages"
     saved = file.read_bytes()
     for record in kept:
-        file.write_bytes(saved.replace(record.payload, b"forged"))
+        file.write_bytes(saved)
+        forge(file, record.payload, b"forged")
         with pytest.raises(LogError, match=f"has another record at position {record.position}$"):
             compare_saved_logs(new, old, open_saved_history(old), ignore_progress)
 
@@ -160,7 +153,15 @@ async def test_damaged_file_is_rejected(venue: Venue, tmp_path: Path) -> None:
     await save(venue.admin.address, tmp_path)
     file = tmp_path / "saved-logs/sym-1.messages"
     intact = file.read_bytes()
-    for damaged, sequence in ((intact[:-1], 4), (intact.replace(b"tape", b"tap_", 1), 2)):
-        await asyncio.to_thread(file.write_bytes, damaged)
-        with pytest.raises(LogError, match=f"sym-1.messages: message {sequence} is damaged$"):
+    for damaged, problem in (
+        (intact[:-1], "its end is damaged or missing"),
+        (intact[:8], "its end is damaged or missing"),
+        (intact.replace(b"tape", b"tap_", 1), "message 1 is damaged"),
+    ):
+        file.write_bytes(damaged)
+        with pytest.raises(LogError, match=f"sym-1.messages: {problem}$"):
             verify_saved_logs(tmp_path)
+    file.write_bytes(intact)
+    forge(file, b"\x01\xa5sym-1\xa4tape", b"\x01\xa5sym-1\xa4tap_")
+    with pytest.raises(LogError, match=r"sym-1.messages: message 2 is damaged$"):
+        verify_saved_logs(tmp_path)
