@@ -117,7 +117,8 @@ async def back_up(trial: Trial) -> None:
 
     def run(*arguments: str) -> tuple[float, int]:
         """Return the CPU seconds and the bytes read of all commands so far."""
-        venue.output("backup", *arguments, "--port-base", str(venue.port_base), timeout_s=PATIENCE_S)
+        done = venue.run("backup", *arguments, "--port-base", str(venue.port_base), timeout_s=PATIENCE_S)
+        assert done.returncode in (0, 4), done.stderr  # a first backup cannot prove what retention has removed
         times = benchmark.cpu_times()
         return times.children_user + times.children_system, benchmark.io_counters().read_chars
 

@@ -1,5 +1,5 @@
 # Alert rules for a venue and for drop-copy ingesters. Adjust the thresholds to yours, and check the result with
-#   promtool test rules alerts.test.yml
+#   promtool test rules alerts.test.yml alerts-daily.test.yml
 # Every monitor of a cluster exports the whole venue, so the rules combine instances with max or min, never with sum.
 groups:
   - name: ordinal

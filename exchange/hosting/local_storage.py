@@ -17,6 +17,7 @@ from typing import BinaryIO
 from ordinal.exchange.hosting.free_space import LimitedFile
 from ordinal.exchange.records.platform.venue_time import MAX_CLOCK_STEP_NS
 from ordinal.exchange.streams.api import HistoryRemovedError, LogError, LogNotFoundError, Progress, ignore_progress
+from ordinal.exchange.streams.local.protocol.block import BINDING_STREAM as BINDING_STREAM
 from ordinal.exchange.streams.local.protocol.block import DamagedBlockError
 from ordinal.exchange.streams.local.replication.repair import (
     AcceptedLoss,
@@ -220,7 +221,7 @@ def salvage_log_file(file: Path) -> bool:
             if not any(isinstance(it, Damage) for it in verify_segment(DISK, segment, segment.base, following.base)):
                 raise LogError(f"{file}: its blocks are valid, so it has been rewritten or is of another log")
             return False
-    raise LogError(f"{file}: only the damage of a finished segment can be accepted")
+    raise LogError(f"{file}: only damage in a finished segment of the local engine can be accepted")
 
 
 def mark_damaged_segments(files: Collection[Path]) -> None:

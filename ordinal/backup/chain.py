@@ -25,7 +25,7 @@ from ordinal.backup.parity import is_parity, name_parity
 from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError
 from ordinal.exchange.hosting.engine import open_backup_history
-from ordinal.exchange.hosting.local_storage import copy_file, hash_file
+from ordinal.exchange.hosting.local_storage import BINDING_STREAM, copy_file, hash_file
 from ordinal.exchange.hosting.process_config import STARTUP_STREAMS
 from ordinal.exchange.records.partitions import COMMAND, STATE
 from ordinal.exchange.records.positions import End, Position, Record
@@ -242,7 +242,9 @@ def check_startable(venue: Venue, backup: Path, log: History, jobs: int) -> Audi
     Raises LogError, and as `audit_venue` does.
     """
     for name, stored in log.partitions.items():
-        for stream in (it for it in stored.stream_ends if matches_any(it, (*STARTUP_STREAMS, plans.STREAM))):
+        for stream in (
+            it for it in stored.stream_ends if matches_any(it, (*STARTUP_STREAMS, plans.STREAM, BINDING_STREAM))
+        ):
             for _ in log.stream_records(name, stream):
                 pass
     return audit_venue(venue, backup, None, ignore_progress, from_checkpoint=True, jobs=jobs)

@@ -7,6 +7,7 @@ and repair.py what becomes of a damaged one.
 """
 
 import asyncio
+import os
 import time
 from collections.abc import Callable, Collection, Container, Mapping, Sequence
 from dataclasses import replace
@@ -155,14 +156,11 @@ def _find_contradiction(backup: Path, manifest: Manifest, damaged: Collection[st
     log = open_backup_history(backup)
     if different := sorted(manifest.partitions.keys() ^ log.partitions.keys()):
         return f"partitions: {different[0]} is in the log or in the manifest, but not in both"
-    if damaged:
-        skipped = {path for name in damaged for path in (backup / name, (backup / name).with_suffix(".index"))}
-        last_time, has_all_history = verify_logs(backup, progress, skipped)[0], manifest.has_all_history
-    else:
-        last_time, has_all_history = _verify_logs(backup, progress)
+    skipped = {path for name in damaged for path in (backup / name, (backup / name).with_suffix(".index"))}
+    last_time, has_all_history = _verify_logs(backup, progress, skipped)
     if manifest.last_time != last_time:
         return f"last_time: {manifest.last_time}, but the log has {last_time}"
-    if manifest.has_all_history != has_all_history:
+    if manifest.has_all_history != has_all_history and not damaged:
         return f"has_all_history: {manifest.has_all_history}, but the log has {has_all_history}".lower()
     return ""
 
@@ -222,28 +220,26 @@ async def _record_time(venue: Venue, data_dir: Path, now: UtcNs) -> list[str]:
     """Store the time of a backup in the data directory of each node. Return the problems."""
     if is_backup(data_dir):
         return []
+    if venue.jetstream is None:
+        return _save_time([data_dir], now)
     async with open_status_client(observer_config(venue, data_dir)) as client:
-
-        async def record(node: str | None) -> str:
-            try:
-                if node is None:
-                    save_backup_time(data_dir, now)
-                elif not await client.report_backup(node, now):
-                    save_backup_time(_find_node_dir(data_dir, node, client.nodes[node].indexer), now)
-            except OSError as error:
-                return f"{data_dir if node is None else f'node {node}'}: {system_reason_of(error)}"
-            return ""
-
-        problems = await asyncio.gather(*map(record, client.nodes)) if client.nodes else [await record(None)]
-    return list(filter(None, problems))
+        saved = await asyncio.gather(*(client.report_backup(node, now) for node in client.nodes))
+    # Only for a stopped cluster. If just one node is silent, its disk may have stalled, and a write would hang.
+    own = [data_dir / node for node in ("", *client.nodes) if os.path.isdir(run_dir(data_dir / node))]  # noqa: PTH112
+    if own and not any(saved):
+        return _save_time(own, now)
+    problem = "is down, runs an earlier release or cannot write to its data directory"
+    return [f"node {node}: {problem}" for node, has_saved in zip(client.nodes, saved, strict=True) if not has_saved]
 
 
-def _find_node_dir(data_dir: Path, node: str, process: str) -> Path:
-    """Return the data directory of a node that has run `process` on this host. Raises OSError if there is none."""
-    for directory in (data_dir, data_dir / node):
-        if (run_dir(directory) / f"{process}.json").exists():
-            return directory
-    raise ConnectionError("is down, runs an earlier release or cannot write to its data directory")
+def _save_time(data_dirs: Sequence[Path], now: UtcNs) -> list[str]:
+    problems = []
+    for data_dir in data_dirs:
+        try:
+            save_backup_time(data_dir, now)
+        except OSError as error:
+            problems.append(f"{data_dir}: {system_reason_of(error)}")
+    return problems
 
 
 def _check_data_dir(venue: Venue, data_dir: Path) -> None:

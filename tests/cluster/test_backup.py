@@ -144,8 +144,8 @@ def test_cluster_is_restored_from_a_backup_taken_while_it_trades(tmp_path: Path)
         check_http_clients(venue, *cursors)
         code, refusal = run(venue, "restore", str(backup))
         assert (code, "jetstream.generation: 7 already has logs" in refusal) == (2, True), refusal
-        code, output = run(venue, "backup", str(tmp_path / "next"), "--previous", str(backup))
-        assert code == 0, output
+        code, output = run(venue, "backup", str(tmp_path / "next"), "--previous", str(tmp_path))
+        assert (code, f"continues the audit of {backup}," in output) == (0, True), output
         (tmp_path / "digests").write_text(audit.stdout + output)
         code, output = run(venue, "audit", "--verify", str(tmp_path / "digests"))
         assert code == 0, output

@@ -47,7 +47,7 @@ async def trade(venue: RunningVenue, day: int) -> list[str]:
 
 
 class Nights:
-    """Each public method runs the job once."""
+    """Each public method is one kind of night."""
 
     def __init__(self, venue: RunningVenue, chance: random.Random, is_cluster: bool) -> None:
         self.folder = venue.data.with_name("backups")
@@ -56,13 +56,14 @@ class Nights:
         self._node_dirs = [venue.data / node for node in (("n1", "n2", "n3") if is_cluster else ("",))]
         wait_for(self._read_metrics, {0})
 
-    def run_well(self) -> None:
+    def run_well(self) -> str:
         began, earlier = time.time(), list_complete(self.folder)
         code, output = self._run_job()
         assert (code, "warning" in output) == (0, False), output
         assert (f"continues the audit of backups/{earlier[-1].name}" if earlier else "a full backup") in output
         assert len(list_complete(self.folder)) == len(list(self.folder.glob("*/config"))) == len(earlier) + 1
         wait_until(self._read_metrics, lambda times: min(times) > began)
+        return output
 
     def add_stray_files(self) -> None:
         for directory in list(self.folder.glob("**")):
@@ -83,14 +84,21 @@ class Nights:
         assert code == 0 or output.endswith("no backup was taken\n"), output
         wait_until(self._read_metrics, lambda times: -1 not in times)
 
+    def flip_bit(self) -> None:
+        file = self._chance.choice(sorted(list_complete(self.folder)[-1].glob("*log*/[a-z]*")))
+        rot(file, self._chance.randrange(file.stat().st_size))
+        file.touch()  # so that it is found tonight, and not in its turn
+        assert f"{file.name}: does not match its checksum; repaired it" in self.run_well()
+
     def fill_disk(self) -> None:
-        ballast, before = self.folder.with_name("ballast"), set(self.folder.glob("*"))
-        ballast.write_bytes(bytes(shutil.disk_usage(self.folder).free - RESERVE - MIB - 16 * 1024))
-        code, output = self._run_job()
-        ballast.unlink()
-        if code:  # it succeeds if a killed backup or the venue has released enough space
-            assert (code, "limits.log_free_bytes" in output) == (1, True), output
-            assert set(self.folder.glob("*")) <= before
+        # The first run usually stops halfway. It may succeed, if the venue or a killed backup releases space.
+        for free, codes in ((RESERVE + MIB + 16 * 1024, (0, 1)), (RESERVE // 2, (1,))):
+            ballast, before = self.folder.with_name("ballast"), set(self.folder.glob("*"))
+            ballast.write_bytes(bytes(shutil.disk_usage(self.folder).free - free))
+            code, output = self._run_job()
+            ballast.unlink()
+            assert code in codes, output
+            assert code == 0 or ("limits.log_free_bytes" in output and set(self.folder.glob("*")) <= before), output
 
     def _run_job(self, interfere: Callable[[subprocess.Popen[str]], None] | None = None) -> tuple[int, str]:
         (line,) = "".join(Guide("docs/venue/backup.md").take("Back up every day")).splitlines()
@@ -154,7 +162,14 @@ def test_last_backup_restores_every_fill(tmp_path: Path, engine: str, days: int)
             market_data=True,
             layout="standard",
         )
-    kinds = [Nights.fill_disk, Nights.kill_job, Nights.kill_node, Nights.add_stray_files, *[Nights.run_well] * 3]
+    kinds = [
+        Nights.fill_disk,
+        Nights.kill_job,
+        Nights.kill_node,
+        Nights.flip_bit,
+        Nights.add_stray_files,
+        *[Nights.run_well] * 3,
+    ]
     between = chance.sample((kinds * days)[: days - 2], days - 2)
     fills = []
     with small_file_system(tmp_path / "disk", 256) as disk:
@@ -181,6 +196,10 @@ def test_last_backup_restores_every_fill(tmp_path: Path, engine: str, days: int)
             assert done.returncode == 0, done.stderr
         venue.wait_for_banner()
         assert (sorted(read_fills(venue)), len(fills)) == (sorted(fills), days * TRADES_PER_DAY)
+    if is_cluster:  # its damage cannot be accepted
+        remove_parity(last)
+        done = venue.run("restore", str(last))
+        assert (done.returncode, f"{oldest}: does not match its checksum; put an" in done.stderr) == (1, True)
 
 
 def test_venue_trades_once_the_damage_of_its_backup_is_accepted(tmp_path: Path) -> None:

@@ -80,7 +80,7 @@ def test_old_records_beyond_repair_can_be_accepted(operator: Operator, fault: st
     operator.run("audit --data restored --from-checkpoint")
 
 
-@pytest.mark.parametrize("part", ["reference data", "header", "newest segment", "index of removed records"])
+@pytest.mark.parametrize("part", ["reference data", "binding", "header", "newest segment", "index of removed records"])
 def test_damage_that_would_fail_the_start_is_refused(operator: Operator, part: str) -> None:
     run_day()
     apply_retention(REMOVE, 2 if part.startswith("index") else 0)
@@ -88,6 +88,7 @@ def test_damage_that_would_fail_the_start_is_refused(operator: Operator, part: s
     remove_parity(Path("backups/3"))
     name, offset = {
         "reference data": (SEGMENT, (OLDER / SEGMENT).read_bytes().index(b"ALFA")),
+        "binding": (SEGMENT, (OLDER / SEGMENT).read_bytes().index(b"orders/ACME")),
         "header": (SEGMENT, 0),
         "newest segment": ("log/segment-00000004.log", -1),
         "index of removed records": ("log/segment-00000002.index", 40),
