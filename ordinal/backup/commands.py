@@ -211,12 +211,12 @@ def create_backup(
         raise error_class([reason_of(error), failed]) from error
     except OSError as error:
         raise CheckFailedError([f"{error.filename or backup}: {system_reason_of(error)}", failed]) from error
-    for problem in asyncio.run(_record_time(venue, data_dir, time.time_ns())):
+    for problem in asyncio.run(record_backup_time(venue, data_dir, time.time_ns())):
         notify(f"warning: {problem}; the backup is complete, but the monitor there will not show its time")
     return report
 
 
-async def _record_time(venue: Venue, data_dir: Path, now: UtcNs) -> list[str]:
+async def record_backup_time(venue: Venue, data_dir: Path, now: UtcNs) -> list[str]:
     """Store the time of a backup in the data directory of each node. Return the problems."""
     if is_backup(data_dir):
         return []

@@ -10,12 +10,14 @@ import pytest
 
 from ordinal.backup import commands
 from ordinal.backup.manifest import hash_files
+from ordinal.config.loader import load_venue
 from ordinal.exchange.hosting.engine import open_local_history
 from ordinal.exchange.hosting.last_backup import load_backup_time
 from ordinal.exchange.streams.api import HistoryRemovedError
 from ordinal.exchange.streams.retention import REMOVE
-from tests.kit.configs import write_demo
+from tests.kit.configs import write_cluster, write_demo
 from tests.kit.disks import small_file_system
+from tests.kit.ports import CLUSTER_PORT_OFFSETS, free_port_base
 from tests.ordinal.backup.days import DATA, apply_retention, run_day
 from tests.ordinal.backup.nights import Operator
 
@@ -161,6 +163,14 @@ def test_time_is_recorded_if_possible(operator: Operator) -> None:
     (DATA / "last-backup").unlink()
     (DATA / "last-backup").mkdir()
     assert "warning: data: Is a directory; the backup is complete" in operator.back_up(4)
+
+
+async def test_time_of_a_stopped_cluster_is_recorded_only_on_this_host(tmp_path: Path) -> None:
+    venue = load_venue(write_cluster(tmp_path), free_port_base(CLUSTER_PORT_OFFSETS))
+    problems = await commands.record_backup_time(venue, tmp_path, 7)
+    assert [problem.partition(",")[0] for problem in problems] == [f"node n{it}: is down" for it in (1, 2, 3)]
+    (tmp_path / "n2/run").mkdir(parents=True)
+    assert (await commands.record_backup_time(venue, tmp_path, 7), load_backup_time(tmp_path / "n2")) == ([], 7)
 
 
 @pytest.mark.parametrize("previous", ["", "--previous other"])
