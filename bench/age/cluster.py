@@ -5,6 +5,7 @@ that the benchmark restarts.
 """
 
 import json
+import math
 import re
 from functools import partial
 from pathlib import Path
@@ -31,6 +32,8 @@ _VENUE, _SYMBOL, _WHO = "cluster", "BETA", "user:generator"
 _ENTRIES_PER_DAY, _TIMEOUT_S = 3, 60
 _FILLER = {"sym-1": (120, 64_000), "user-2": (120, 64_000), COMMAND: (1_000, 250)}
 """The number and size of the messages between two index entries. 45 days make 1 GB, or 135,000 messages."""
+_IDLE_FILLER = (1_000, 2)
+"""The same for an idle log, which has only clock ticks."""
 _PROCESSES = """
 [jetstream]
 replicas = 1
@@ -118,8 +121,11 @@ class _LogWriter:
                 self._fold.apply(entry)
 
 
-async def append_cluster_days(data: Path, days: int) -> None:
-    """Append days of filler to a stopped cluster. Each has a halt, a resumption and a record of the plan log."""
+async def append_cluster_days(data: Path, days: int, idle_messages: int) -> None:
+    """Append days of filler to a stopped cluster. Each has a halt, a resumption and a record of the plan log.
+
+    With `idle_messages`, the filler is about that many tiny messages in all.
+    """
     address = f"{HOST}:{free_port_base((ORDER_ENTRY_OFFSET,)) + ORDER_ENTRY_OFFSET}"
     account = {"jetstream": "enabled", "users": [{"user": ADMIN, "password": PASSWORD}]}
     store, config = {"store_dir": str(data / "n1" / "nats")}, data.with_name("generator.conf")
@@ -129,21 +135,23 @@ async def append_cluster_days(data: Path, days: int) -> None:
         connection = Connection(JetStreamAddress(_VENUE, (f"nats://{address}",), PASSWORD, replicas=1), ADMIN)
         connection.start()
         try:
-            await _write_days({partition: _LogWriter(connection, partition) for partition in _FILLER}, days)
+            writers = {partition: _LogWriter(connection, partition) for partition in _FILLER}
+            await _write_days(writers, days, idle_messages)
         finally:
             await connection.close()
         server.terminate()
         server.wait()
 
 
-async def _write_days(writers: dict[str, _LogWriter], days: int) -> None:
+async def _write_days(writers: dict[str, _LogWriter], days: int, idle_messages: int) -> None:
     halt, resume = InstrumentHalted(_SYMBOL, _WHO, "news pending"), InstrumentResumed(_SYMBOL, _WHO, "news is out")
     for writer in writers.values():
         await writer.open()
+    idle_entries = math.ceil(idle_messages / (days * len(writers) * _IDLE_FILLER[0]))
     for _ in range(days):
         for partition, writer in writers.items():
-            for _ in range(_ENTRIES_PER_DAY):
-                await writer.fill(*_FILLER[partition])
+            for _ in range(idle_entries or _ENTRIES_PER_DAY):
+                await writer.fill(*(_IDLE_FILLER if idle_messages else _FILLER[partition]))
         await writers["sym-1"].append(operator_commands.emergency_stream("operator"), encode(halt))
         await writers["sym-1"].append(operator_commands.STREAM, encode(resume))
         await writers[COMMAND].append(plans.STREAM, encode(plans.NoticesSent()))

@@ -16,7 +16,16 @@ import uvloop
 
 from bench.age import queries
 from bench.age.cluster import is_cluster
-from bench.age.generator import DIMENSIONS, PATIENCE_S, QUIET_SESSION, Age, generate, open_venue, wait_until_healthy
+from bench.age.generator import (
+    DIMENSIONS,
+    PATIENCE_S,
+    QUIET_SESSION,
+    Age,
+    format_second_disk,
+    generate,
+    open_venue,
+    wait_until_healthy,
+)
 from bench.age.usage import Cost, fetch_hosts, list_processes, read_stopped_usage, read_usage
 from bench.options import Options
 from docs.generators.figures import Cell, Table, format_cell
@@ -140,6 +149,15 @@ async def crash(trial: Trial) -> None:
     trial.costs["A start after a crash"] = await trial.start(trial.config)
 
 
+async def add_second_disk(trial: Trial) -> None:
+    """Start with an empty second disk that settling needs, if the config has process tables and no such disk."""
+    config, text = trial.config.with_name("second-disk.toml"), trial.config.read_text()
+    if "[process." in text and "settle_level = 1" in text:
+        text = replace_once(text, ("settle_level = 1", "settle_level = 2"))
+        config.write_text(text + format_second_disk(config.parent))
+        trial.costs["A start that fills a second disk"] = await trial.start(config)
+
+
 async def write_checkpoints(trial: Trial) -> None:
     """Measure one interval of a shortened `checkpoint_s`. The venue keeps that limit, so this event comes last."""
     config, limit = trial.config.with_name("checkpoints.toml"), f"[limits]\ncheckpoint_s = {CHECKPOINT_S}\n"
@@ -164,7 +182,7 @@ async def _wait_for_checkpoints(venue: RunningVenue) -> None:
 
 
 Event = Callable[[Trial], Awaitable[None]]
-EVENTS: tuple[Event, ...] = (scrape, log_on, restart_each_process, crash, back_up, write_checkpoints)
+EVENTS: tuple[Event, ...] = (scrape, log_on, restart_each_process, crash, back_up, add_second_disk, write_checkpoints)
 
 
 def measure(options: Options, scratch: Path) -> list[Table]:

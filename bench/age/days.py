@@ -24,6 +24,7 @@ from ordinal.runtime.times import SECOND_NS, LogTimeNs
 
 DAY_S = 86_400
 _TRADING_NS = 8 * 3_600 * SECOND_NS
+_BLOCKS_PER_COMMIT = 10_000
 _PARTITION, _SYMBOL, _WHO = "sym-1", "BETA", "user:generator"
 
 
@@ -98,12 +99,34 @@ class _DayWriter:
 
     def _end_segment(self) -> None:
         for appender in self._appenders.values():
-            if sealed := appender.seal(self._now, self._log.synced):
-                self._log.append(sealed.block, sealed.header, sealed.runs)
-                appender.settle(sealed)
-                appender.release_blocks()
+            _seal_block(self._log, appender, self._now)
         self._log.seal_segment()
         self._log.commit_now()
+
+
+def _seal_block(log: Log, appender: Appender, now: LogTimeNs) -> None:
+    if sealed := appender.seal(now, log.synced):
+        log.append(sealed.block, sealed.header, sealed.runs)
+        appender.settle(sealed)
+        appender.release_blocks()
+
+
+def create_idle_log(data: Path, blocks: int, now: LogTimeNs) -> None:
+    """Begin a log with blocks of one tiny record each, as clock ticks leave them.
+
+    They precede the first day. After it, every replica would have to read through them before its next checkpoint.
+    """
+    with closing(Log(data, StreamLimits(), lambda *_: None, lambda _: None, _UnsyncedDisk())) as log:
+        log.begin_epochs([STATE], now)
+        appender = Appender(log.reader.partitions[STATE], 0, StreamLimits().streams_per_partition)
+        stream = appender.bind("filler", now)
+        assert stream is not None
+        for number in range(blocks):
+            appender.publish(stream, None, Run(0, StreamPosition(number), now, [clock.TICK_PAYLOAD]))
+            _seal_block(log, appender, now)
+            if number % _BLOCKS_PER_COMMIT == 0:
+                log.commit_now()
+        log.seal_segment()
 
 
 def append_days(data: Path, days: int, segments: int, members: Sequence[str]) -> None:

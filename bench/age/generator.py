@@ -19,12 +19,13 @@ from pathlib import Path
 from unittest.mock import patch
 
 from bench.age import cluster
-from bench.age.days import DAY_S, append_days, apply_retention
+from bench.age.days import DAY_S, append_days, apply_retention, create_idle_log
 from bench.options import STANDARD, Options
 from ordinal.client.admin import connect_admin
 from ordinal.exchange.decoding.runner import CheckpointLimits
 from ordinal.exchange.streams.local.storage.log_reader import log_directory
 from ordinal.exchange.streams.retention import ARCHIVE, KEEP, REMOVE
+from ordinal.runtime.times import SECOND_NS, LogTimeNs
 from tests.kit.configs import DISTANT_DAY_END, PASSWORD_HASH, SEPARATE, write_demo
 from tests.kit.operations import edit_config
 from tests.kit.program import FAKETIME_VARIABLES, LIBFAKETIME, select_venue_program
@@ -59,16 +60,19 @@ class Age:
     segments: int = 1
     members: int = ACTIVE_MEMBERS
     settled_contracts: int = 1
+    idle_entries: int = 0
+    """Tiny blocks, or tiny messages of a cluster, such as clock ticks leave."""
     history: str = KEEP
     has_second_disk: bool = False
     layout: str = STANDARD
     is_cluster: bool = False
-    """If set, only `days` applies."""
+    """If set, only `days` and `idle_entries` apply."""
 
     @property
     def young(self) -> "Age":
         """The same deployment with the same active members, after one day."""
-        return replace(self, days=1, segments=1, members=min(self.members, ACTIVE_MEMBERS), settled_contracts=1)
+        members, idle_entries = min(self.members, ACTIVE_MEMBERS), min(self.idle_entries, 1)
+        return replace(self, days=1, segments=1, members=members, settled_contracts=1, idle_entries=idle_entries)
 
     @property
     def active_members(self) -> list[str]:
@@ -83,6 +87,7 @@ class Age:
             segments=options.resize(self.segments),
             members=options.resize(self.members, least=2),
             settled_contracts=options.resize(self.settled_contracts),
+            idle_entries=self.idle_entries and options.resize(self.idle_entries),
         )
 
 
@@ -92,16 +97,20 @@ DIMENSIONS = {
     "archive": replace(_YEAR, history=ARCHIVE),
     "remove": replace(_YEAR, history=REMOVE),
     "second-disk": replace(_YEAR, has_second_disk=True, layout=SEPARATE),
+    "idle": Age(days=7, idle_entries=3_200_000, layout=SEPARATE),
     "members": Age(members=10_000),
     "contracts": Age(settled_contracts=2_000),
     "cluster": Age(days=45, is_cluster=True),
+    "idle-cluster": Age(days=7, idle_entries=1_000_000, is_cluster=True),
 }
 
 
 async def generate(directory: Path, age: Age) -> Path:
     """Create a stopped venue in `directory`, and return its config. Its data directory is `directory/data`."""
     if age.is_cluster:
-        return await _generate_cluster(directory, age.days)
+        return await _generate_cluster(directory, age)
+    if age.idle_entries:
+        create_idle_log(directory / "data", age.idle_entries, LogTimeNs(time.time_ns() - age.days * DAY_S * SECOND_NS))
     contracts = [f"C{number}" for number in range(age.settled_contracts)]
     await _run_first_day(_write_config(directory, age, contracts), contracts, age.days * DAY_S)
     config, data = _write_config(directory, age, contracts=()), directory / "data"
@@ -115,12 +124,12 @@ async def generate(directory: Path, age: Age) -> Path:
     return config
 
 
-async def _generate_cluster(directory: Path, days: int) -> Path:
+async def _generate_cluster(directory: Path, age: Age) -> Path:
     """Use the real clock, which the NATS server reads. The quiet member gets news, so that its stream spans the log."""
     config = cluster.write_config(directory)
     async with open_venue(config) as venue:
         await _trade(venue, QUIET_SESSION, "CRUX-1", ["ALFA", "GAMA"])
-    await cluster.append_cluster_days(directory / "data", days)
+    await cluster.append_cluster_days(directory / "data", age.days, age.idle_entries)
     async with open_venue(config) as venue, connect_admin(f"http://{venue.host}:{venue.http_port}", "demo") as admin:
         await admin.publish_news("Welcome")
     return config
@@ -160,12 +169,17 @@ async def wait_until_healthy(venue: RunningVenue) -> None:
     raise VenueError(f"the venue is not healthy: {health}\n{venue.log_tail()}")
 
 
+def format_second_disk(directory: Path) -> str:
+    """Return the config table of an extra committer for the venue in `directory`."""
+    return f'\n[process.committer-2]\nruns = ["committer"]\ndirectory = "{directory / _SECOND_DISK}"\n'
+
+
 def _write_config(directory: Path, age: Age, contracts: Sequence[str]) -> Path:
     tables = [_MEMBER.format(f"M{number}") for number in range(age.members)]
     tables += map(_SESSION.format, age.active_members)
     tables += map(_CONTRACT.format, contracts)
     if age.has_second_disk:
-        tables.append(f'\n[process.committer-2]\nruns = ["committer"]\ndirectory = "{directory / _SECOND_DISK}"\n')
+        tables.append(format_second_disk(directory))
     tables.append("\n[limits]\ntick_interval_ms = 1000\n")
     if age.history != KEEP:  # so that no checkpoint shares a part with one of the first day
         tables.append(f"history_s = {CheckpointLimits().checkpoint_s}\n")
