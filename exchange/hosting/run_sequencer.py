@@ -23,8 +23,9 @@ from ordinal.exchange.streams.address import SequencerAddress
 from ordinal.exchange.streams.api import LogError
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.local.memory import MemoryServer
-from ordinal.exchange.streams.local.replication.committer_link import DISAGREEING_LOGS, CommitterLink
+from ordinal.exchange.streams.local.replication.committer_link import DISAGREEING_LOGS, CommitterLink, report_copy
 from ordinal.exchange.streams.local.replication.repair import (
+    CHECK_COMMITTER,
     ConflictingLogError,
     ExpectedLog,
     LogLostError,
@@ -46,7 +47,7 @@ from ordinal.exchange.streams.venue_id import derive_venue_id
 from ordinal.exchange.telemetry.log import logger
 from ordinal.runtime.reasons import reason_of
 from ordinal.runtime.remedies import format_command
-from ordinal.runtime.tasks import limit_time, spawn, start_awaited
+from ordinal.runtime.tasks import limit_time, report_long_wait, spawn, start_awaited
 from ordinal.runtime.times import UtcNs
 
 log = logger()
@@ -162,13 +163,7 @@ async def _start(
         memory=memory,
     )
     sequencer.accepts_clock = config.accepts_clock
-    with suppress(TimeoutError):  # a committer that was away must first catch up, which can take any time
-        async with limit_time(limits.committer_wait_s, lambda: [committer.end for committer in committers]):
-            await asyncio.wait((sequencer.begun, sequencer.stopped), return_when=asyncio.FIRST_COMPLETED)
-    if not sequencer.begun.done():
-        late = ", ".join(committer.name for committer in committers if committer.end < sequencer.log.end)
-        reason = sequencer.failed or f"{late} did not sync the new epoch within committer_wait_s"
-        raise LogError(reason, retryable=True)
+    await _wait_until_begun(sequencer, committers, limits.committer_wait_s)
     starts = repaired.reader.table.starts
     mark = MarkKeeper(disk, locate_mark(Path(config.data_dir), data_dir), starts[-1], lambda: sequencer.settled)
     remove_permit(data_dir, disk)
@@ -177,6 +172,29 @@ async def _start(
     if COMMAND in partitions:
         warn_of_missing_id(config, derive_venue_id(starts[0].time))
     return sequencer, keeper, mark
+
+
+async def _wait_until_begun(sequencer: Sequencer, committers: list[CommitterLink], wait_s: int) -> None:
+    """Wait while committers copy the log, which can take any time. Raises LogError after `wait_s` without progress."""
+
+    def list_late() -> list[CommitterLink]:
+        return [committer for committer in committers if committer.end < sequencer.log.end]
+
+    def report(_waited_s: int) -> None:
+        for committer in list_late():
+            report_copy("copying log to committer", committer.name, committer.end, sequencer.log.end)
+
+    with suppress(TimeoutError), report_long_wait(report):
+        async with limit_time(wait_s, lambda: [committer.end for committer in committers]):
+            await asyncio.wait((sequencer.begun, sequencer.stopped), return_when=asyncio.FIRST_COMPLETED)
+    if not sequencer.begun.done():
+        problems = "; ".join(
+            f"{it.name} has {it.end} of {sequencer.log.end} bytes, and has synced no more for {wait_s} s "
+            f"({it.reason or 'connected'})"
+            for it in list_late()
+        )
+        remedy = f"{CHECK_COMMITTER}, or lower durability.settle_level to start without it"
+        raise LogError(sequencer.failed or f"{problems}; {remedy}", retryable=True)
 
 
 async def _repair(config: ProcessConfig, committers: list[CommitterLink], accepted: bool, disk: Disk) -> Log:

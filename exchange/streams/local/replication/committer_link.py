@@ -35,6 +35,12 @@ DISAGREEING_LOGS = "docs/venue/storage.md, Two logs that disagree"
 log = logger()
 
 
+def report_copy(event: str, committer: str, copied_bytes: int, total_bytes: int) -> None:
+    """Log how far a copy of the log has come, for which a start waits."""
+    percent = 100 * copied_bytes // total_bytes
+    log.info(event, committer=committer, percent=percent, copied_bytes=copied_bytes, total_bytes=total_bytes)
+
+
 class LogSource(Protocol):
     """The part of the sequencer that replication uses."""
 

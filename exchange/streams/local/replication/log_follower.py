@@ -27,6 +27,8 @@ from ordinal.exchange.streams.local.storage.log import Log, truncate_stale_tail
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.status import CommitterStatus, FollowerStatus
 
+UNSYNCED_BYTES = 2 * 1024 * 1024
+"""Reading pauses above this amount. The sequencer sees progress only after a sync, so none may take long."""
 log = logger()
 
 
@@ -88,7 +90,7 @@ class LogFollower:
             if runs:
                 self._unsynced.append((self.log.end, header.partition, header.end))
         self.log.commit()
-        if self._leader is not None and self.log.unsynced > self.limits.unsettled_tail_bytes:
+        if self._leader is not None and self.log.unsynced > UNSYNCED_BYTES:
             self._leader.set_reading_paused(True)
 
     def _on_committed(self, outcome: Committed | OSError) -> None:

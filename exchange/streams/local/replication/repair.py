@@ -27,7 +27,7 @@ from ordinal.exchange.records.positions import End
 from ordinal.exchange.streams.api import LogError
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.local.protocol.block import split_blocks
-from ordinal.exchange.streams.local.replication.committer_link import CommitterLink
+from ordinal.exchange.streams.local.replication.committer_link import CommitterLink, report_copy
 from ordinal.exchange.streams.local.replication.settled_mark import MARK_FILE, SettledMark
 from ordinal.exchange.streams.local.storage.committer import write_file
 from ordinal.exchange.streams.local.storage.disk import DISK, Disk
@@ -49,8 +49,10 @@ from ordinal.exchange.streams.local.storage.sealed_segments import check_sealed_
 from ordinal.exchange.streams.venue_id import derive_venue_id, explain_other_venue
 from ordinal.exchange.streams.venue_time import TOLERANCE_NS
 from ordinal.exchange.telemetry.log import logger
+from ordinal.runtime.tasks import limit_time, report_long_wait
 from ordinal.runtime.times import MICROSECOND_NS, SECOND_NS, LogTimeNs, UtcNs
 
+CHECK_COMMITTER = "check its disk and its errors"
 _ACCEPTED_LOSS = "loss-accepted.json"
 _OWN = ""
 """Stands for the local log among the names of the committers."""
@@ -242,7 +244,7 @@ async def _wait_for_source(
         return None if name == _OWN else by_name[name]
     missing = ", ".join(name for name in by_name if name not in replies)
     kind = LogLostError if expected.explain_loss(own) else LogError
-    raise kind(f"no answer from {missing} within committer_wait_s", retryable=True)
+    raise kind(f"no answer from {missing} for {limits.committer_wait_s} s; {CHECK_COMMITTER}", retryable=True)
 
 
 async def _wait_until(is_enough: Callable[[], bool], committers: Sequence[CommitterLink], wait_s: float) -> None:
@@ -252,11 +254,11 @@ async def _wait_until(is_enough: Callable[[], bool], committers: Sequence[Commit
         committer.on_change = changed.set
     logged: list[str] = []
     with suppress(TimeoutError):
-        async with asyncio.timeout(wait_s):
+        async with limit_time(wait_s):
             while not is_enough():
                 missing = [committer.name for committer in committers if committer.log_state is None]
                 if missing != logged:
-                    log.info("waiting for committers", missing=missing, limit="committer_wait_s")
+                    log.info("waiting for committers", missing=missing, wait_s=wait_s)
                     logged = missing
                 changed.clear()
                 await changed.wait()
@@ -272,15 +274,16 @@ async def _copy_from(source: CommitterLink, data_dir: Path, limits: StreamLimits
         truncate_stale_tail(disk, directory, shared)
     restored = open_own_log(data_dir, limits, disk)
     try:
-        while restored.end < end:
-            async with asyncio.timeout(limits.committer_wait_s):
-                blocks = await source.read(restored.end)
-            for header, block, runs in split_blocks(blocks):
-                restored.append(block, header, runs)
-            restored.commit_now()
+        with report_long_wait(lambda _: report_copy("copying log from committer", source.name, restored.end, end)):
+            while restored.end < end:
+                async with limit_time(limits.committer_wait_s):
+                    blocks = await source.read(restored.end)
+                for header, block, runs in split_blocks(blocks):
+                    restored.append(block, header, runs)
+                restored.commit_now()
     except (ConnectionError, TimeoutError) as error:
         restored.close()
-        problem = f"{source.name} stopped answering at log offset {restored.end}; check its disk and its errors"
+        problem = f"{source.name} stopped answering at log offset {restored.end}; {CHECK_COMMITTER}"
         raise LogError(f"{directory}: log restore was interrupted: {problem}", retryable=True) from error
     return restored
 

@@ -296,12 +296,12 @@ async def test_committer_disconnects_and_stops_acknowledging_on_disk_failure(tmp
 
 async def test_startup_timeout_names_the_missing_committers(tmp_path: Path) -> None:
     data, no_wait = tmp_path / "data", StreamLimits(committer_wait_s=0)
-    with pytest.raises(LogLostError, match=r"^no answer from two, three within committer_wait_s$"):
+    with pytest.raises(LogLostError, match=r"^no answer from two, three for 0 s; check its disk and its errors$"):
         async with sequencer(data, no_wait, committers=("two", "three")):
             pass
     async with sequencer(data):
         pass
-    with pytest.raises(LogError, match=r"^no answer from two within committer_wait_s$") as caught:
+    with pytest.raises(LogError, match=r"^no answer from two for 0 s; check its disk and its errors$") as caught:
         async with sequencer(data, no_wait, committers=("two",), settle_level=2):
             pass
     assert not isinstance(caught.value, LogLostError)  # nothing is lost, and no loss can be accepted
