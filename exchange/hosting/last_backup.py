@@ -14,7 +14,7 @@ _NAME = "last-backup"
 def save_backup_time(data_dir: Path, completed: UtcNs) -> None:
     """Store the time at which a backup was completed. Raises OSError."""
     # The venue's user must be able to read what root has written.
-    write_private_file(data_dir / _NAME, f"{completed}\n", mode=0o644)
+    write_private_file(data_dir / _NAME, f"{completed}\n", owner=data_dir.stat().st_uid)
 
 
 def load_backup_time(data_dir: Path) -> UtcNs:

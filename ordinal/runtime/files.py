@@ -68,16 +68,19 @@ def make_directory(path: Path, mode: int = 0o700) -> None:
                 raise
 
 
-def write_private_file(path: Path, text: str, mode: int | None = None) -> None:
-    """Replace a file atomically and durably, with `mode` or 0600. Create its directory if needed. Raises OSError."""
+def write_private_file(path: Path, text: str, owner: int | None = None) -> None:
+    """Replace a file atomically and durably, with mode 0600. Create its directory if needed. Raises OSError.
+
+    If root calls it, the file goes to the user ID `owner`, if that is given.
+    """
     if not path.parent.is_dir():
         make_directory(path.parent)
     # The name is random, because containers that share a data directory may write the same file at the same time.
     descriptor, name = tempfile.mkstemp(dir=path.parent, prefix=f"{path.name}.")
     try:
         with os.fdopen(descriptor, "w", encoding="utf-8") as file:
-            if mode is not None:
-                os.fchmod(descriptor, mode)
+            if owner is not None and os.geteuid() == 0:
+                os.fchown(descriptor, owner, -1)
             file.write(text)
             file.flush()
             sync_file(descriptor)

@@ -156,10 +156,12 @@ def test_backup_leaves_the_venue_its_free_space(
 
 
 def test_time_is_recorded_if_possible(operator: Operator) -> None:
+    if os.geteuid() == 0:
+        os.chown(DATA, 1, -1)
     before = time.time_ns()
     operator.back_up(3)
     assert before < load_backup_time(DATA) < time.time_ns()
-    assert (DATA / "last-backup").stat().st_mode & 0o777 == 0o644
+    assert (DATA / "last-backup").stat().st_uid == DATA.stat().st_uid
     (DATA / "last-backup").unlink()
     (DATA / "last-backup").mkdir()
     assert "warning: data: Is a directory; the backup is complete" in operator.back_up(4)
