@@ -7,7 +7,7 @@ the sequence number that it must follow, so a restore that is repeated continues
 import asyncio
 import copy
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
-from contextlib import closing, suppress
+from contextlib import closing
 from functools import partial
 from itertools import chain
 from pathlib import Path
@@ -17,7 +17,6 @@ from msgspec.structs import replace
 
 from ordinal.exchange.records.partitions import COMMAND
 from ordinal.exchange.streams.api import (
-    HistoryRemovedError,
     LogChangedError,
     LogError,
     LogNotFoundError,
@@ -204,17 +203,21 @@ class LogSaver(_Transfer):
         return sequence
 
     async def _compare(self, log: NatsLogReader, file: SavedFile, batch: Batch, origin: Origin) -> None:
-        """Raise LogChangedError unless the cluster has a batch's attempts. Other messages are not saved as they are."""
+        """Raise LogChangedError if the cluster has other attempts. Other messages are not saved as they are."""
         saved = [entry for entry in map(SavedMessage.parse, file.read(batch)) if entry.attempt is not None]
         if not saved or not batch.original:
             return
-        with suppress(HistoryRemovedError):  # the floor has risen since the backup began
-            first = batch.original - 1
+        first = batch.original - 1
+        try:
             entries = await self._fetch_range(log, first, min(origin.last, first + batch.count))
-            found = ((entry.time, entry.attempt) for entry in entries if entry.attempt is not None)
-            for entry in saved:
-                if (entry.time, entry.attempt) != next(found, None):
-                    raise LogChangedError(f"{file.path}: the venue's log differs at message {entry.sequence}")
+        except LogError as error:
+            if error.retryable:
+                raise
+            return  # they have just been removed, or the cluster has lost one, and needs its backups all the more
+        found = ((entry.time, entry.attempt) for entry in entries if entry.attempt is not None)
+        for entry in saved:
+            if (entry.time, entry.attempt) != next(found, None):
+                raise LogChangedError(f"{file.path}: the venue's log differs at message {entry.sequence}")
 
     async def _fetch_spared(self, log: NatsLogReader, floor: Floor) -> list[NatsLogEntry]:
         """Return the attempts that retention keeps below the floor, in order.

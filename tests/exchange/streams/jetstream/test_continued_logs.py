@@ -12,6 +12,7 @@ from ordinal.exchange.records.positions import Position
 from ordinal.exchange.streams.api import LogChangedError, LogError, ignore_progress
 from ordinal.exchange.streams.jetstream import log_transfer, saved_log
 from ordinal.exchange.streams.jetstream.history import JetStreamHistory
+from ordinal.exchange.streams.jetstream.log_admin import call_api
 from ordinal.exchange.streams.jetstream.saved_file import SavedFile
 from tests.exchange.streams.jetstream.logs import (
     HOUR_NS,
@@ -110,6 +111,16 @@ async def test_changed_old_message_is_found(venue: Venue, tmp_path: Path, change
         await save(venue.admin.address, tmp_path / str(day + 1), tmp_path / str(day))
     with pytest.raises(LogChangedError, match=f"the venue's log differs at message {2 * changed + 1}$"):
         await save(venue.admin.address, tmp_path / "last", tmp_path / str(good_days))
+
+
+async def test_chain_keeps_an_old_message_that_the_cluster_has_lost(venue: Venue, tmp_path: Path) -> None:
+    writer, old, new = venue.writers["sym-1"], tmp_path / "old", tmp_path / "new"
+    await venue.write_blocks("sym-1", "tape", 2)
+    await save(venue.admin.address, old)
+    await venue.write_blocks("sym-1", "tape", 1)
+    assert await call_api(venue.admin, f"STREAM.PURGE.{writer.log.name}", {"seq": 2}, 30) is None
+    verify(new, old, await save(venue.admin.address, new, old))
+    assert list(open_saved_history(new).records("sym-1")) == writer.records
 
 
 async def test_file_of_release_1_3_is_read_compared_and_restored(venue: Venue, tmp_path: Path) -> None:
