@@ -84,6 +84,19 @@ async def test_lost_log_is_restored_at_settle_level_2(scratch: Path) -> None:
     assert_audit_passes(config, data)
 
 
+async def test_second_disk_is_filled_while_trading_and_then_required(scratch: Path) -> None:
+    data = scratch / "data"
+    with running_venue(data, CONFIG) as venue:
+        await trade(venue)
+    with running_venue(data, config_with_committer(scratch, settle_level=1)) as venue:
+        await trade(venue)
+        venue.wait_until_healthy()
+    with running_venue(data, config_with_committer(scratch, settle_level=2)) as venue:
+        settled = await ends(venue, "committed:2")
+        assert [event["log_offset"] > 0 for event in venue.events("replication started")] == [False, True]
+    assert records(data / OTHER_DISK, settled) == records(data, settled)
+
+
 async def test_venue_opens_without_an_optional_committer(scratch: Path) -> None:
     config, data = config_with_committer(scratch, settle_level=1), scratch / "data"
     with running_venue(data, config) as venue:
