@@ -9,10 +9,15 @@ import signal
 from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 
+from ordinal.backup.commands import create_backup
 from ordinal.client import AdminClient, ApiError, connect_admin
+from ordinal.config.loader import load_venue
+from ordinal.exchange.streams.api import ignore_progress
+from ordinal.exchange.streams.jetstream import saved_log
 from tests.kit.configs import DISTANT_DAY_END, write_cluster
 from tests.kit.fix_client import FixClient, values
 from tests.kit.nats_cluster import TLS, write_certificates
@@ -118,6 +123,21 @@ async def trade_after_restore(venue: RunningVenue, before: FixClient) -> None:
     assert min(int(text.split("-")[2]) for tag in (37, 17, 527) for text in values([fill], tag)) > FIRST_RESTORED_ID
 
 
+def check_shared_file_is_repaired(venue: RunningVenue, previous: Path) -> None:
+    """Continue a backup that has a flipped bit, as if its files were large enough to be shared."""
+    backup, name, notices = previous.with_name("linked"), "saved-logs/sym-1.messages", list[str]()
+    intact, status = (previous / name).read_bytes(), (previous / name).stat()
+    (previous / name).write_bytes(intact.replace(b"ALFA", b"ALFC", 1))
+    os.utime(previous / name, ns=(status.st_atime_ns, status.st_mtime_ns))
+    with patch.object(saved_log, "SMALL_FILE_BYTES", 100):
+        config = load_venue(venue.config, venue.port_base)
+        create_backup(config, venue.data, backup, previous, ignore_progress, notices.append)
+    assert "repaired it" in notices[0]
+    assert ((backup / name).samefile(previous / name), (backup / name).read_bytes()) == (True, intact)
+    audit = ordinal("audit", str(backup))
+    assert audit.returncode == 0, audit.stderr
+
+
 def test_cluster_is_restored_from_a_backup_taken_while_it_trades(tmp_path: Path) -> None:
     write_certificates(tmp_path)
     config, data, backup = write_cluster(tmp_path, DISTANT_DAY_END, append=TLS), tmp_path / "data", tmp_path / "backup"
@@ -149,6 +169,7 @@ def test_cluster_is_restored_from_a_backup_taken_while_it_trades(tmp_path: Path)
         (tmp_path / "digests").write_text(audit.stdout + output)
         code, output = run(venue, "audit", "--verify", str(tmp_path / "digests"))
         assert code == 0, output
+        check_shared_file_is_repaired(venue, tmp_path / "next")
 
 
 @pytest.mark.soak
