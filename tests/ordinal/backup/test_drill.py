@@ -148,7 +148,7 @@ def read_fills(venue: RunningVenue) -> list[str]:
 
 
 @pytest.mark.parametrize("engine", ["local", "jetstream"])
-@pytest.mark.parametrize("days", [4, pytest.param(30, marks=pytest.mark.soak)])
+@pytest.mark.parametrize("days", [5, pytest.param(30, marks=pytest.mark.soak)])
 def test_last_backup_restores_every_fill(tmp_path: Path, engine: str, days: int) -> None:
     chance, is_cluster = random.Random(int(os.environ.get("SEED", "0"))), engine == "jetstream"
     if is_cluster:
@@ -165,8 +165,8 @@ def test_last_backup_restores_every_fill(tmp_path: Path, engine: str, days: int)
     kinds = [
         Nights.fill_disk,
         Nights.kill_job,
-        Nights.kill_node,
         Nights.flip_bit,
+        Nights.kill_node,
         Nights.add_stray_files,
         *[Nights.run_well] * 3,
     ]
