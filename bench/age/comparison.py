@@ -16,7 +16,16 @@ import uvloop
 
 from bench.age import queries
 from bench.age.cluster import is_cluster
-from bench.age.generator import DIMENSIONS, PATIENCE_S, QUIET_SESSION, Age, generate, open_venue, wait_until_healthy
+from bench.age.generator import (
+    DIMENSIONS,
+    PATIENCE_S,
+    QUIET_SESSION,
+    Age,
+    format_second_disk,
+    generate,
+    open_venue,
+    wait_until_healthy,
+)
 from bench.age.usage import Cost, fetch_hosts, list_processes, read_stopped_usage, read_usage
 from bench.options import Options
 from docs.generators.figures import Cell, Table, format_cell
@@ -117,7 +126,8 @@ async def back_up(trial: Trial) -> None:
 
     def run(*arguments: str) -> tuple[float, int]:
         """Return the CPU seconds and the bytes read of all commands so far."""
-        venue.output("backup", *arguments, "--port-base", str(venue.port_base), timeout_s=PATIENCE_S)
+        done = venue.run("backup", *arguments, "--port-base", str(venue.port_base), timeout_s=PATIENCE_S)
+        assert done.returncode in (0, 4), done.stderr  # a first backup cannot prove what retention has removed
         times = benchmark.cpu_times()
         return times.children_user + times.children_system, benchmark.io_counters().read_chars
 
@@ -138,6 +148,15 @@ async def crash(trial: Trial) -> None:
         with suppress(psutil.NoSuchProcess):
             process.kill()
     trial.costs["A start after a crash"] = await trial.start(trial.config)
+
+
+async def add_second_disk(trial: Trial) -> None:
+    """Start with an empty second disk that settling needs, if the config has process tables and no such disk."""
+    config, text = trial.config.with_name("second-disk.toml"), trial.config.read_text()
+    if "[process." in text and "settle_level = 1" in text:
+        text = replace_once(text, ("settle_level = 1", "settle_level = 2"))
+        config.write_text(text + format_second_disk(config.parent))
+        trial.costs["A start that fills a second disk"] = await trial.start(config)
 
 
 async def write_checkpoints(trial: Trial) -> None:
@@ -164,7 +183,7 @@ async def _wait_for_checkpoints(venue: RunningVenue) -> None:
 
 
 Event = Callable[[Trial], Awaitable[None]]
-EVENTS: tuple[Event, ...] = (scrape, log_on, restart_each_process, crash, back_up, write_checkpoints)
+EVENTS: tuple[Event, ...] = (scrape, log_on, restart_each_process, crash, back_up, add_second_disk, write_checkpoints)
 
 
 def measure(options: Options, scratch: Path) -> list[Table]:
