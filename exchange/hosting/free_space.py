@@ -10,10 +10,11 @@ import os
 from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
+from pathlib import Path
 from typing import Any
 
 _MARGIN_BYTES = 1024 * 1024
-"""For the directories and links that are created between two writes."""
+"""For the directories that are created or grow between two checks."""
 _reserve_bytes = ContextVar("reserve_bytes", default=0)
 
 
@@ -27,10 +28,10 @@ def keep_free(reserve_bytes: int) -> Iterator[None]:
         _reserve_bytes.reset(token)
 
 
-def check_free_space(descriptor: int, size: int) -> None:
-    """Raise OSError (ENOSPC) if `size` more bytes in an open file would leave less than `keep_free` requires."""
+def check_free_space(file: int | Path, size: int) -> None:
+    """Raise OSError (ENOSPC) if `size` more bytes in a file or directory would leave less than `keep_free` requires."""
     if reserve := _reserve_bytes.get():
-        disk = os.fstatvfs(descriptor)
+        disk = os.statvfs(file)
         # Some network file systems report no size.
         if disk.f_blocks and disk.f_bavail * disk.f_frsize - size < reserve + _MARGIN_BYTES:
             problem = f"would leave less than limits.log_free_bytes ({reserve}) on a disk that the venue may need"

@@ -25,6 +25,7 @@ from ordinal.backup.parity import is_parity, name_parity
 from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError
 from ordinal.exchange.hosting.engine import open_backup_history
+from ordinal.exchange.hosting.free_space import check_free_space
 from ordinal.exchange.hosting.local_storage import BINDING_STREAM, copy_file, hash_file
 from ordinal.exchange.hosting.process_config import STARTUP_STREAMS
 from ordinal.exchange.records.partitions import COMMAND, STATE
@@ -102,10 +103,9 @@ class PreviousBackup:
     def reuse_parity(self, backup: Path, name: str, checksum: str) -> str | None:
         """Link the parity of a new backup's file, if that has not changed. Return the parity's checksum, or None."""
         parity = name_parity(name)
-        if self._checksums.get(name) == checksum and parity in self._checksums:
-            with suppress(OSError):
-                os.link(self.directory / parity, backup / parity)
-                return self._checksums[parity]
+        is_reusable = self._checksums.get(name) == checksum and parity in self._checksums
+        if is_reusable and _link(self.directory / parity, backup / parity, None):
+            return self._checksums[parity]
         if name in self.reused:  # its new parity must not preserve damage
             check_files(self.directory, self._checksums, [name], ignore_progress)
         return None
@@ -120,7 +120,11 @@ class PreviousBackup:
 
 
 def _link(saved: Path, target: Path, live: Path | None) -> bool:
-    """Create a hard link. Return False if the file system refuses, or if it could lead to the venue's own file."""
+    """Create a hard link. Return False if the file system refuses, or if it could lead to the venue's own file.
+
+    Raises OSError if the disk is too full, because each link enlarges its directory.
+    """
+    check_free_space(target.parent, 0)
     with suppress(OSError):
         if not saved.is_symlink() and not (live is not None and live.exists() and saved.samefile(live)):
             os.link(saved, target)
@@ -201,12 +205,16 @@ def audit_next_backup(
     log, earlier = open_backup_history(backup), previous.audit
     start = PreviousAudit(previous.log, earlier.state)
     digests, gaps = _extend_digests(log, earlier.digests, start, count_progress(log, start, progress))
-    report = None if has_all_history and not gaps else _audit_alone(venue, backup, log, jobs)
+    alone = None if has_all_history and not gaps else _audit_alone(venue, backup, log, jobs)
+    report = None
     # The state partition counts too, because a replay needs a snapshot at each change of a decoder's version.
-    if report is not None and gaps & {COMMAND, STATE, *venue.audited_partitions}:
+    if gaps.isdisjoint({COMMAND, STATE, *venue.audited_partitions}):
+        with suppress(HistoryRemovedError):  # a late checkpoint or a decoder's version needs removed records
+            report = audit_venue(venue, backup, None, progress, jobs=jobs, previous=start)
+    if report is None:
+        report = alone or _audit_alone(venue, backup, log, jobs)
         scope, not_proved = _SINCE_CHECKPOINTS, [_describe_late_start(backup)]
     else:
-        report = _continue_audit(venue, backup, start, progress, jobs)
         scope = f"; it continues the audit of {previous.directory}, which it trusts for earlier records"
         not_proved = [*map(str, report.unproved)]  # even a known range, which new records may have changed
     reasons = [f"{path}: has old records that the previous backup lacks; audit this backup" for path in uncompared]
@@ -226,14 +234,6 @@ def add_not_proved(saved: SavedAudit, report: BackupReport, lines: Iterable[str]
     added = [line for line in lines if line not in saved.not_proved]
     saved = msgspec.structs.replace(saved, not_proved=saved.not_proved + added)
     return saved, BackupReport(report.lines + added, report.newly_unproved + added)
-
-
-def _continue_audit(venue: Venue, backup: Path, start: PreviousAudit, progress: Progress, jobs: int) -> AuditReport:
-    try:
-        return audit_venue(venue, backup, None, progress, jobs=jobs, previous=start)
-    except HistoryRemovedError as error:
-        problem = f"a checkpoint or a decoder's version cannot be verified without removed records: {error}"
-        raise CheckFailedError(f"{problem}; to trust the latest checkpoints, omit --previous") from error
 
 
 def check_startable(venue: Venue, backup: Path, log: History, jobs: int) -> AuditReport:

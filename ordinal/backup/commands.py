@@ -28,9 +28,8 @@ from ordinal.backup.chain import (
 )
 from ordinal.backup.directory import (
     begin_backup,
-    check_target,
     complete_backup,
-    remove_killed_backup,
+    prepare_target,
     remove_killed_backups,
 )
 from ordinal.backup.manifest import (
@@ -108,6 +107,7 @@ from ordinal.supervisor.node import lock_data_dir
 
 _DAMAGE_REMEDY = "ordinal restore repairs what it can (docs/venue/backup.md, Damage)"
 _GUIDE = "docs/venue/backup.md, Restore a cluster"
+_JOB_REMEDY = "if this error recurs, see docs/venue/backup.md, If the job keeps failing"
 _SETTLE_TIMEOUT_S = 30
 _POLL_S = 0.02
 
@@ -186,29 +186,29 @@ def create_backup(
         _check_data_dir(venue, data_dir)
     else:
         _check_cluster(venue, data_dir)
-    remove_killed_backup(backup)
-    check_target(venue, data_dir, backup)
+    prepare_target(venue, data_dir, backup)
 
     def write(continued: PreviousBackup | None, not_proved: Sequence[str]) -> BackupReport:
         with begin_backup(venue, data_dir, backup):
             return _write_backup(venue, data_dir, backup, continued, not_proved, progress)
 
     failed = f"{backup}: no backup was taken"
+    remedies = [] if previous is None else [_JOB_REMEDY]
     try:
         if previous is None:
             report = write(None, ())
         elif is_folder(previous, backup):
-            for directory in remove_killed_backups(previous):
+            for directory in remove_killed_backups(venue, data_dir, previous):
                 notify(f"{directory}: removed, because its backup was interrupted")
             report = Continuation(venue, data_dir, write, progress, notify).continue_newest(previous)
         else:
             manifest = load_manifest(previous)
             report = Continuation(venue, data_dir, write, progress, notify).continue_backup(previous, manifest)
     except CheckFailedError as error:
-        raise CheckFailedError([*error.lines, failed]) from error
+        raise CheckFailedError([*error.lines, *remedies, failed]) from error
     except LogError as error:
         error_class = UnreachableError if error.retryable else CheckFailedError
-        raise error_class([reason_of(error), failed]) from error
+        raise error_class([reason_of(error), *remedies, failed]) from error
     except OSError as error:
         raise CheckFailedError([f"{error.filename or backup}: {system_reason_of(error)}", failed]) from error
     for problem in asyncio.run(record_backup_time(venue, data_dir, time.time_ns())):
@@ -247,7 +247,7 @@ def _check_data_dir(venue: Venue, data_dir: Path) -> None:
         find_log_directories(data_dir)
     except LogNotFoundError as error:
         raise UnreachableError(f"{error}; {DATA_DIR_HINT}") from error
-    if (data_dir / RESTORE_MARKER).exists():
+    if (data_dir / RESTORE_MARKER).is_file():
         raise UsageError(f"--data {data_dir}: its restore was interrupted; repeat ordinal restore")
     check_own_log(venue, data_dir)
 
@@ -348,7 +348,7 @@ def _verify_copy(
     """Check the copied files. Return the results of `_verify_logs` and of `_compare_with_previous`."""
     reused = set() if previous is None else {backup / name for name in previous.reused}
     unverified = [] if previous is None else _compare_with_previous(backup, previous, reused, progress)
-    if previous is None or unverified or _list_losses(backup) != _list_losses(previous.directory):
+    if previous is None or unverified or _list_damage_markers(backup) != _list_damage_markers(previous.directory):
         last_time, has_all_history = _verify_logs(backup, progress)
     else:
         last_time, has_all_history = _verify_logs(backup, progress, reused)
@@ -358,7 +358,7 @@ def _verify_copy(
     return last_time, has_all_history, unverified
 
 
-def _list_losses(backup: Path) -> set[Path]:
+def _list_damage_markers(backup: Path) -> set[Path]:
     """Return the markers of accepted damage, which decide whether an unchanged segment is valid."""
     return {marker.relative_to(backup) for marker in backup.rglob(LOSS_MARKERS)}
 
@@ -451,7 +451,7 @@ def restore_backup(
         if venue.jetstream is None:
             _restore_data_dir(venue, source, data_dir, attribution, progress)
         else:
-            _restore_cluster(venue, backup, source, data_dir, attribution, progress)
+            _restore_cluster(venue, backup, manifest, source, data_dir, attribution, progress)
     return RestoreReport(manifest, source.notices, [data_dir / name for name in source.damaged])
 
 
@@ -464,7 +464,7 @@ def _restore_data_dir(
     marker = data_dir / RESTORE_MARKER
     sequencers = list_sequencer_dirs(venue, data_dir)
     with lock_data_dir(data_dir):
-        if not marker.exists():
+        if not marker.is_file():
             prepare_data_dir(venue, data_dir)
             _check_no_logs([data_dir, *(data_dir / SEQUENCERS).glob("*")], "move it away, or choose another --data")
         else:
@@ -489,12 +489,18 @@ def _restore_data_dir(
 
 
 def _restore_cluster(
-    venue: Venue, backup: Path, source: RestoreSource, data_dir: Path, attribution: Attribution, progress: Progress
+    venue: Venue,
+    backup: Path,
+    manifest: Manifest,
+    source: RestoreSource,
+    data_dir: Path,
+    attribution: Attribution,
+    progress: Progress,
 ) -> None:
     from ordinal.exchange.hosting.cluster_storage import restore_logs
 
     address = replace(_find_cluster(venue, data_dir), password=nats_password(venue, RESTORER))
-    saved_venue = load_venue(backup / load_manifest(backup).config, is_backup=True)
+    saved_venue = load_venue(backup / manifest.config, is_backup=True)
     if problem := explain_other_venue(str(backup), venue.id, saved_venue.id):
         raise ConfigError(f"{venue.file}: {problem}")
     saved = saved_venue.jetstream

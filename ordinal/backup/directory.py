@@ -3,6 +3,8 @@
 The manifest begins as a draft, which the command keeps locked and finally renames. A draft that is not locked thus
 marks what a killed command has left. A missing manifest would not do: that backup may have lost it, or may be arriving
 from another machine, and may be the only record of old trades.
+
+Files are removed through a descriptor of the directory, because its path may come to lead to the venue's log.
 """
 
 import fcntl
@@ -14,32 +16,36 @@ from pathlib import Path
 
 import msgspec
 
-from ordinal.backup.manifest import AUDIT_FILE, CONFIG_DIR, MANIFEST_FILE, Manifest
+from ordinal.backup.manifest import AUDIT_FILE, CHECK_FILE, CONFIG_DIR, MANIFEST_FILE, Manifest, compute_check
 from ordinal.backup.parity import PARITY_DIR
-from ordinal.config.process_plan import list_committer_dirs, list_sequencer_dirs, nats_store_dir
+from ordinal.config.process_plan import list_committer_dirs, list_sequencer_dirs, nats_store_dir, run_dir
 from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError, UsageError
 from ordinal.exchange.hosting.engine import SAVED_LOGS
 from ordinal.exchange.hosting.free_space import check_free_space, keep_free
-from ordinal.exchange.hosting.local_storage import SEQUENCERS, create_file, sync_directories
+from ordinal.exchange.hosting.local_storage import SEQUENCERS, create_file, hash_file, sync_directories
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.runtime.files import make_directory, sync_directory, sync_file
 from ordinal.runtime.reasons import is_temporary, system_reason_of
 from ordinal.supervisor.data_directory import BACKUP_MARKER, is_backup
 
 _DRAFT = f"{MANIFEST_FILE}.new"
+_FREE_PREFIX = "backup"
+"""No name that a venue uses in its data directory begins with this."""
 _POOL_TOLERANCE = 0.01
 """File systems whose free space differs by less than this share are taken for volumes of one pool."""
 
 
-def check_target(venue: Venue, data_dir: Path, backup: Path) -> None:
-    """Raise UsageError unless a backup can be written to a directory."""
+def prepare_target(venue: Venue, data_dir: Path, backup: Path) -> None:
+    """Raise UsageError unless a backup can be written to a directory. Remove what a killed one has left there."""
     try:
         if outer := next(filter(is_backup, backup.resolve().parents), None):
             raise UsageError(f"{backup}: is inside the backup {outer}; allowed: a directory outside it")
-        for used in (data_dir / SEQUENCERS, *_list_log_dirs(venue, data_dir)):
+        for used in (data_dir / SEQUENCERS, *list_log_dirs(venue, data_dir)):
             if backup.resolve().is_relative_to(used.resolve()):
                 raise UsageError(f"{backup}: is inside {used}, which is the venue's; allowed: a directory outside it")
+        _check_name_is_free(venue, data_dir, backup)
+        _remove_killed_backup(venue, data_dir, backup)
         if is_backup(backup) and not (backup / MANIFEST_FILE).exists():
             remedy = "unless that is still running, delete the directory and try again"
             raise UsageError(f"{backup}: has an incomplete backup; {remedy}")
@@ -47,6 +53,29 @@ def check_target(venue: Venue, data_dir: Path, backup: Path) -> None:
             raise UsageError(f"{backup}: not empty; allowed: a new or empty directory")
     except OSError as error:
         raise UsageError(f"{backup}: {system_reason_of(error)}; allowed: a new or empty directory") from error
+
+
+def _check_name_is_free(venue: Venue, data_dir: Path, backup: Path) -> None:
+    """Raise UsageError if a backup would add an entry to a data directory that the venue could take for its own."""
+    data_dirs = {(data_dir / node).resolve() for node in ("", *venue.nodes)}
+    for path in (backup.resolve(), *backup.resolve().parents):
+        if path.parent in data_dirs and not path.exists() and not path.name.startswith(_FREE_PREFIX):
+            allowed = f"a directory in {data_dir / 'backups'}, or outside {data_dir}"
+            raise UsageError(f"{backup}: the name {path.name} is reserved for the venue; allowed: {allowed}")
+
+
+@contextmanager
+def _open_backup(venue: Venue, data_dir: Path, backup: Path) -> Iterator[int]:
+    """Yield a descriptor of a directory. Raises UsageError if a venue has its data there, and OSError."""
+    holders = [parent for it in list_log_dirs(venue, data_dir) for parent in (it.parent, *it.resolve().parents)]
+    directory = os.open(backup, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        is_holder = any(os.path.samestat(os.fstat(directory), holder.stat()) for holder in holders)
+        if is_holder or run_dir(backup).name in _list_names(directory):
+            raise UsageError(f"{backup}: is a data directory, or contains one; allowed: a new or empty directory")
+        yield directory
+    finally:
+        os.close(directory)
 
 
 @contextmanager
@@ -60,27 +89,39 @@ def begin_backup(venue: Venue, data_dir: Path, backup: Path) -> Iterator[None]:
             if not backup.exists():
                 stack.callback(_remove_if_empty, backup)
             make_directory(backup)
-            stack.enter_context(keep_free(_choose_reserve(venue, data_dir, backup)))
-            draft = os.open(backup / _DRAFT, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+            stack.enter_context(keep_free(choose_reserve(venue, data_dir, backup)))
+            directory = stack.enter_context(_open_backup(venue, data_dir, backup))
+            draft = _create_in(directory, _DRAFT)
         except OSError as error:
             problem = f"{backup}: {system_reason_of(error)}"
             if is_temporary(error):
                 raise CheckFailedError(f"{problem}; free or repair the disk, or choose another one") from error
             raise UsageError(f"{problem}; allowed: a new or empty directory") from error
         stack.callback(os.close, draft)
-        stack.callback(_remove_unfinished, backup)
+        stack.callback(_remove_unfinished, directory)
         with suppress(OSError):  # without a lock, the draft stays empty, and no other command removes it
             fcntl.flock(draft, fcntl.LOCK_EX)
             os.write(draft, b"\n")
         sync_file(draft)
-        with create_file(backup / BACKUP_MARKER):
-            pass
-        sync_directory(backup)  # no log may be there without the marker
+        with os.fdopen(_create_in(directory, BACKUP_MARKER), "wb") as marker:
+            sync_file(marker.fileno())
+        sync_file(directory)  # no log may be there without the marker
         yield
+
+
+def _list_names(directory: int) -> set[str]:
+    return set(os.listdir(directory))
+
+
+def _create_in(directory: int, name: str) -> int:
+    return os.open(name, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600, dir_fd=directory)
 
 
 def complete_backup(backup: Path, manifest: Manifest) -> None:
     """Store the manifest of a backup whose other files are synced. Raises OSError."""
+    with create_file(backup / CHECK_FILE) as check:
+        check.write(compute_check(manifest))
+    manifest = msgspec.structs.replace(manifest, files=manifest.files | {CHECK_FILE: hash_file(backup / CHECK_FILE)})
     sync_directories(backup)
     content = msgspec.json.format(msgspec.json.encode(manifest)) + b"\n"
     with (backup / _DRAFT).open("r+b") as file:
@@ -92,34 +133,43 @@ def complete_backup(backup: Path, manifest: Manifest) -> None:
     sync_directory(backup)
 
 
-def remove_killed_backup(directory: Path) -> bool:
-    """Remove the files that a killed command has left in a directory. Return whether there were any."""
-    with suppress(OSError), (directory / _DRAFT).open("r+b") as draft:
+def _remove_killed_backup(venue: Venue, data_dir: Path, backup: Path) -> bool:
+    """Remove the files that a killed command has left. Return whether there were any. Raises UsageError."""
+    with (
+        suppress(OSError),
+        _open_backup(venue, data_dir, backup) as directory,
+        os.fdopen(os.open(_DRAFT, os.O_RDWR | os.O_NOFOLLOW, dir_fd=directory), "r+b", buffering=0) as draft,
+    ):
         fcntl.flock(draft, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        # An empty draft may be about to be locked.
-        return bool(draft.read(1)) and is_backup(directory) and _remove_unfinished(directory)
+        was_locked = os.fstat(draft.fileno()).st_size > 0  # an empty draft may be about to be locked
+        return was_locked and BACKUP_MARKER in _list_names(directory) and _remove_unfinished(directory)
     return False
 
 
-def remove_killed_backups(folder: Path) -> list[Path]:
+def remove_killed_backups(venue: Venue, data_dir: Path, folder: Path) -> list[Path]:
     """Remove the backups in a folder whose commands were killed, and return them."""
-    removed = [it for it in sorted(folder.glob("*")) if not it.is_symlink() and remove_killed_backup(it)]
-    for directory in removed:
-        _remove_if_empty(directory)
+    removed = []
+    for backup in sorted(folder.glob("*")):
+        with suppress(UsageError):
+            if not backup.is_symlink() and _remove_killed_backup(venue, data_dir, backup):
+                _remove_if_empty(backup)
+                removed.append(backup)
     return removed
 
 
-def _remove_unfinished(backup: Path) -> bool:
-    """Remove a backup's own files unless it is complete. Return whether that was done."""
+def _remove_unfinished(directory: int) -> bool:
+    """Remove a backup's own files from an open directory, unless it is complete. Return whether that was done."""
     try:
-        if (backup / MANIFEST_FILE).exists():
+        present = _list_names(directory)
+        if MANIFEST_FILE in present:
             return False
         for name in ("log", SEQUENCERS, SAVED_LOGS, PARITY_DIR, CONFIG_DIR):
-            if (backup / name).exists():
-                shutil.rmtree(backup / name)
-        sync_directory(backup)  # no log may be there without the marker
-        for name in (AUDIT_FILE, BACKUP_MARKER, _DRAFT):
-            (backup / name).unlink(missing_ok=True)
+            if name in present:
+                shutil.rmtree(name, dir_fd=directory)
+        sync_file(directory)  # no log may be there without the marker
+        for name in (AUDIT_FILE, CHECK_FILE, BACKUP_MARKER, _DRAFT):
+            if name in present:
+                os.unlink(name, dir_fd=directory)
     except OSError:  # the draft remains, so the next backup tries again
         return False
     return True
@@ -130,7 +180,7 @@ def _remove_if_empty(directory: Path) -> None:
         directory.rmdir()
 
 
-def _list_log_dirs(venue: Venue, data_dir: Path) -> list[Path]:
+def list_log_dirs(venue: Venue, data_dir: Path) -> list[Path]:
     """Return the directories in which this host is known to keep the venue's logs."""
     if venue.jetstream is None:
         owners = (*list_sequencer_dirs(venue, data_dir), *list_committer_dirs(venue, data_dir))
@@ -140,9 +190,9 @@ def _list_log_dirs(venue: Venue, data_dir: Path) -> list[Path]:
     return list(filter(os.path.isdir, directories))
 
 
-def _choose_reserve(venue: Venue, data_dir: Path, backup: Path) -> int:
+def choose_reserve(venue: Venue, data_dir: Path, backup: Path) -> int:
     """Return the bytes to leave free on a backup's disk. They are 0 only if the venue is known to use other disks."""
-    used = _list_log_dirs(venue, data_dir)
+    used = list_log_dirs(venue, data_dir)
     if used and not any(_shares_space(backup, directory) for directory in used):
         return 0
     return venue.limits.select(StreamLimits).log_free_bytes

@@ -1,8 +1,9 @@
 """The files of a backup, and the manifest that lists them (docs/reference/formats.md)."""
 
 import errno
+import hashlib
 import re
-from collections.abc import Collection, Container, Mapping
+from collections.abc import Collection, Container, Iterable, Mapping
 from pathlib import Path
 
 import msgspec
@@ -16,6 +17,8 @@ from ordinal.runtime.times import UtcNs
 from ordinal.supervisor.data_directory import is_backup
 
 MANIFEST_FILE = "manifest.json"
+CHECK_FILE = "manifest.check"
+"""Has a checksum of the manifest. It is a listed file and not a key, because earlier releases reject unknown keys."""
 AUDIT_FILE = "audit.json"
 CONFIG_DIR = "config"
 """The subdirectory of a backup that holds the config and the credentials file."""
@@ -45,6 +48,13 @@ class Manifest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     files: dict[str, str]
 
 
+def compute_check(manifest: Manifest) -> bytes:
+    """Return the contents of CHECK_FILE, which cover everything in a manifest except the entry of that file."""
+    files = {name: checksum for name, checksum in manifest.files.items() if name != CHECK_FILE}
+    content = msgspec.json.encode(msgspec.structs.replace(manifest, files=files), order="sorted")
+    return f"{hashlib.sha256(content).hexdigest()}\n".encode()
+
+
 def is_log_file(name: str) -> bool:
     """Return whether a reader of a backup's log would open the file with this relative path."""
     return _LOG_FILE.fullmatch(name) is not None
@@ -54,6 +64,14 @@ def list_files(backup: Path) -> list[str]:
     """Return the relative paths of all files in a backup except the manifest. Raises OSError."""
     names = (str(path.relative_to(backup)) for path in backup.rglob("*") if path.is_file())
     return sorted(name for name in names if name != MANIFEST_FILE)
+
+
+def check_regular_files(backup: Path, names: Iterable[str]) -> None:
+    """Raise CheckFailedError if a named file or a log file is not regular. A FIFO would block. Raises OSError too."""
+    entries = (str(path.relative_to(backup)) for path in backup.rglob("*"))
+    for name in sorted({*names, *filter(is_log_file, entries)}):
+        if not (backup / name).is_file() and (backup / name).exists():
+            raise CheckFailedError(f"{backup / name}: not a regular file; remove it")
 
 
 def hash_files(backup: Path, progress: Progress = ignore_progress, omitted: Container[str] = ()) -> dict[str, str]:
@@ -67,13 +85,20 @@ def hash_files(backup: Path, progress: Progress = ignore_progress, omitted: Cont
 
 
 def read_last_time(backup: Path) -> UtcNs | None:
-    """Return a manifest's `last_time`, or None if there is none. The list of files, which can be long, is not read."""
+    """Return a manifest's `last_time`, the file's time if that key is damaged, or None if there is no manifest.
+
+    The list of files, which can be long, is not read.
+    """
+    path = backup / MANIFEST_FILE
     try:
-        with (backup / MANIFEST_FILE).open("rb") as file:
-            match = _LAST_TIME.search(file.read(_HEAD_BYTES))
+        if not path.is_file():
+            return None
+        with path.open("rb") as file:
+            if match := _LAST_TIME.search(file.read(_HEAD_BYTES)):
+                return int(match[1])
+        return path.stat().st_mtime_ns if is_backup(backup) else None
     except OSError:
         return None
-    return None if match is None else int(match[1])
 
 
 def load_manifest(backup: Path) -> Manifest:
@@ -83,12 +108,15 @@ def load_manifest(backup: Path) -> Manifest:
     """
     path = backup / MANIFEST_FILE
     try:
-        if not path.exists():
+        if not path.is_file():
             if is_backup(backup):
                 problem = f"the backup is incomplete, because it has no {MANIFEST_FILE}"
                 raise CheckFailedError(f"{backup}: {problem}; {OTHER_BACKUP}")
             raise UsageError(f"{backup}: not a backup; allowed: a directory that ordinal backup has written")
         manifest = msgspec.json.decode(path.read_bytes(), type=Manifest)
+        if manifest.files.get(CHECK_FILE) not in (None, hashlib.sha256(compute_check(manifest)).hexdigest()):
+            raise CheckFailedError(f"{path}: damaged (it does not match its own checksum); {OTHER_BACKUP}")
+        check_regular_files(backup, [manifest.config, *manifest.files])
         unlisted = [name for name in list_files(backup) if name not in manifest.files and is_log_file(name)]
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise CheckFailedError(f"{path}: damaged ({reason_of(error)}); {OTHER_BACKUP}") from error

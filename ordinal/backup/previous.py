@@ -15,24 +15,32 @@ from pathlib import Path
 import msgspec
 
 from ordinal.backup.chain import PREVIOUS_REMEDY, BackupReport, PreviousBackup, SavedAudit, check_files, find_divergence
+from ordinal.backup.directory import choose_reserve, list_log_dirs
 from ordinal.backup.manifest import (
     AUDIT_FILE,
+    CONFIG_DIR,
     MANIFEST_FILE,
     Manifest,
+    check_regular_files,
     find_damaged_files,
     load_manifest,
     read_last_time,
 )
+from ordinal.backup.parity import is_parity
 from ordinal.backup.repair import repair_in_place
 from ordinal.config.location import read_venue_key
 from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError, CommandError, UnreachableError, UsageError
 from ordinal.exchange.hosting.engine import open_backup_history
+from ordinal.exchange.hosting.free_space import keep_free
+from ordinal.exchange.hosting.last_backup import load_backup_time
+from ordinal.exchange.record_text import time_text
 from ordinal.exchange.records.positions import Position
 from ordinal.exchange.streams.api import History, LogError, Progress
 from ordinal.history.venue_log import observer_config, read_log
+from ordinal.runtime.reasons import reason_of, system_reason_of
 from ordinal.runtime.times import UtcNs
-from ordinal.supervisor.data_directory import is_backup
+from ordinal.supervisor.data_directory import BACKUP_MARKER, is_backup
 
 MAX_FULL_CHECKS = 3
 """How many of a folder's backups are read in full after an error. Then a full backup is the cheaper way."""
@@ -55,7 +63,7 @@ class _DamagedError(CheckFailedError):
 
 def is_folder(previous: Path, backup: Path) -> bool:
     """Return whether `--previous` names a folder of backups. On the first night, the new backup creates it."""
-    if is_backup(previous) or os.path.lexists(previous / MANIFEST_FILE):
+    if is_backup(previous) or os.path.isfile(previous / MANIFEST_FILE):  # noqa: PTH113 - never raises
         return False
     return os.path.isdir(previous) or previous.resolve() in backup.resolve().parents  # noqa: PTH112 - never raises
 
@@ -70,6 +78,7 @@ class Continuation:
         self, venue: Venue, data_dir: Path, write: Write, progress: Progress, notify: Callable[[str], None]
     ) -> None:
         self._venue = venue
+        self._data_dir = data_dir
         self._live = read_log(observer_config(venue, data_dir))
         self._write = write
         self._progress = progress
@@ -81,7 +90,10 @@ class Continuation:
 
     def continue_newest(self, folder: Path) -> BackupReport:
         """Continue the newest usable backup in a folder, or take a full one."""
-        for directory in self._list_newest_first(folder):
+        backups = self._list_newest_first(folder)
+        if not backups:
+            self._check_mounted(folder)
+        for directory in backups:
             if self._full_checks >= MAX_FULL_CHECKS:
                 break
             if self._shares_damage(directory):
@@ -89,17 +101,16 @@ class Continuation:
             try:
                 manifest = load_manifest(directory)
             except CommandError as error:
-                self._notify(f"passed over {error.lines[0]}")
+                self._pass_over_damaged(directory, error)
                 continue
             try:
                 return self.continue_backup(directory, manifest)
             except _UnrelatedError:
                 self._notify(f"passed over {directory}: is of another venue, or a restore has abandoned its end")
             except _DivergedError:
-                problem = f"the venue's log does not continue {directory}, and has recorded no loss since"
-                self._not_proved.append(f"NOT PROVED: {problem}; keep that backup")
+                self._note_divergence(directory)
             except _DamagedError as error:
-                self._notify(f"passed over {error.lines[0]}")
+                self._pass_over_damaged(directory, error)
         return self._write_full(f"--previous {folder}: has no usable backup")
 
     def continue_backup(self, directory: Path, manifest: Manifest) -> BackupReport:
@@ -107,9 +118,33 @@ class Continuation:
         try:
             return self._write_after(directory, manifest)
         except Exception as error:
-            if not _may_be_damage(error) or not self._repair(directory, manifest):
+            if not _may_be_damage(error) or (repaired := self._repair(directory, manifest)) is None:
                 raise
-        return self._write_after(directory, manifest)
+        return self._write_after(directory, repaired)
+
+    def _check_mounted(self, folder: Path) -> None:
+        """Refuse or warn if a folder may lack backups only because its disk is not mounted."""
+        needed = folder if folder.is_symlink() else folder.parent
+        if not needed.is_dir():
+            raise UsageError(f"--previous {folder}: {needed.resolve()} does not exist; mount its disk, or create it")
+        if recorded := max(load_backup_time(self._data_dir / node) for node in ("", *self._venue.nodes)):
+            problem = f"has no backup, although the venue was backed up at {time_text(recorded)}"
+            self._notify(f"warning: {folder}: {problem}; unless the folder is new, check that its disk is mounted")
+
+    def _pass_over_damaged(self, directory: Path, damage: CommandError) -> None:
+        """Report a damaged backup. Its log, if that can be opened, still shows whether the venue has gone back."""
+        self._notify(f"passed over {damage.lines[0]}")
+        config = f"{CONFIG_DIR}/{self._venue.file.name}"
+        try:
+            with suppress(CheckFailedError, _UnrelatedError, OSError):
+                check_regular_files(directory, [config])
+                self._open_log(directory, read_venue_key(directory / config, "name"), config)
+        except _DivergedError:
+            self._note_divergence(directory)
+
+    def _note_divergence(self, directory: Path) -> None:
+        problem = f"the venue's log does not continue {directory}, and has recorded no loss since"
+        self._not_proved.append(f"NOT PROVED: {problem}; keep that backup")
 
     def _list_newest_first(self, folder: Path) -> list[Path]:
         """Order by the last record, because a name can be anything, and a copy of the folder has new file times."""
@@ -129,22 +164,31 @@ class Continuation:
                     return True
         return False
 
-    def _repair(self, directory: Path, manifest: Manifest) -> bool:
-        """Check all files of a backup, and return whether any was repaired. Raises _DamagedError if one cannot be."""
+    def _repair(self, directory: Path, manifest: Manifest) -> Manifest | None:
+        """Check and repair all files of a backup. Return the manifest of the usable ones, or None if all were intact.
+
+        Raises _DamagedError if a file remains damaged, other than a parity file, which the new backup can compute.
+        """
         self._full_checks += 1
         try:
             problems = find_damaged_files(directory, manifest.files, manifest.files, self._progress)
-        except PermissionError as error:
-            raise _DamagedError(f"{error.filename}: {error.strerror}; let this user read it") from error
-        repaired = repair_in_place(directory, manifest.files, problems)
+        except OSError as error:
+            problem = f"{error.filename or directory}: {system_reason_of(error)}"
+            raise _DamagedError(f"{problem}; let this user read it") from error
+        if not problems:
+            return None
+        with keep_free(choose_reserve(self._venue, self._data_dir, directory)):
+            repaired = repair_in_place(directory, manifest.files, problems, list_log_dirs(self._venue, self._data_dir))
         for name in repaired:
             self._notify(f"{problems.pop(name)}; repaired it, but check that disk")
-        self._damaged += ((directory, name) for name in problems)
-        if problems:
-            raise _DamagedError(
-                f"{it}; put an intact copy back (docs/venue/backup.md, Damage)" for it in problems.values()
-            )
-        return bool(repaired)
+        if needed := [name for name in problems if not is_parity(name)]:
+            self._damaged += ((directory, name) for name in needed)
+            remedy = "put an intact copy back (docs/venue/backup.md, Damage)"
+            raise _DamagedError(f"{problems[name]}; {remedy}" for name in needed)
+        for problem in problems.values():
+            self._notify(f"{problem}; the new backup does not need it, but check that disk")
+        usable = {name: checksum for name, checksum in manifest.files.items() if name not in problems}
+        return msgspec.structs.replace(manifest, files=usable)
 
     def _write_full(self, reason: str) -> BackupReport:
         report = self._write(None, self._not_proved)
@@ -155,20 +199,30 @@ class Continuation:
             return self._write_full(f"--previous {directory}: has no audit that this release can continue")
         return self._write(previous, self._not_proved)
 
-    def _open(self, directory: Path, manifest: Manifest) -> PreviousBackup | None:
-        """Check that the venue's log continues a backup. Return None for one whose audit another release has run."""
-        option, saved_id = f"--previous {directory}", read_venue_key(directory / manifest.config, "id")
-        for saved, own in ((manifest.venue, self._venue.name), (saved_id, self._venue.id)):
+    def _open_log(self, directory: Path, venue_name: str, config: str) -> History:
+        """Return the log of a backup, after checking that the venue's log continues it."""
+        option, saved_id = f"--previous {directory}", read_venue_key(directory / config, "id")
+        for saved, own in ((venue_name, self._venue.name), (saved_id, self._venue.id)):
             if saved and own and saved != own:
                 raise _UnrelatedError(f'{option}: is a backup of "{saved}", not of "{own}"; {PREVIOUS_REMEDY}')
+        try:
+            log = open_backup_history(directory)
+        except Exception as error:  # its files have not been checked
+            raise _DamagedError(f"{directory}: its log cannot be opened: {reason_of(error)}") from error
+        if reason := find_divergence(log, self._live):
+            problem = f"is of another venue, or of a history that a restore has abandoned: {reason}"
+            error_class = _UnrelatedError if _list_loss_ends(self._live) - _list_loss_ends(log) else _DivergedError
+            raise error_class(f"{option}: {problem}; {PREVIOUS_REMEDY}")
+        return log
+
+    def _open(self, directory: Path, manifest: Manifest) -> PreviousBackup | None:
+        """Check that the venue's log continues a backup. Return None for one whose audit another release has run."""
+        log = self._open_log(directory, manifest.venue, manifest.config)
+        if not is_backup(directory):
+            raise _DamagedError(f"{directory / BACKUP_MARKER}: missing; {PREVIOUS_REMEDY}")
         completed_ns = (directory / MANIFEST_FILE).stat().st_mtime_ns
         modified = (name for name in manifest.files if (directory / name).stat().st_mtime_ns >= completed_ns)
         check_files(directory, manifest.files, {AUDIT_FILE, *modified} & manifest.files.keys(), self._progress)
-        log = open_backup_history(directory)
-        if reason := find_divergence(log, self._live):
-            problem = f"is of another venue, or of a history that a restore has abandoned: {reason}"
-            error_class = _UnrelatedError if _list_losses(self._live) - _list_losses(log) else _DivergedError
-            raise error_class(f"{option}: {problem}; {PREVIOUS_REMEDY}")
         if AUDIT_FILE not in manifest.files:
             return None
         try:
@@ -186,7 +240,7 @@ def _may_be_damage(error: Exception) -> bool:
     return not isinstance(error, _UnrelatedError | UnreachableError)
 
 
-def _list_losses(log: History) -> set[int]:
+def _list_loss_ends(log: History) -> set[int]:
     """Return the position at which a log continued after each loss."""
     return {end for stored in log.partitions.values() for _, end in stored.lost_ranges}
 

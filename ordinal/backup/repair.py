@@ -6,8 +6,9 @@ old records are left for the operator to replace or accept.
 """
 
 import hashlib
+import os
 import tempfile
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import NamedTuple
@@ -37,23 +38,51 @@ class RestoreSource(NamedTuple):
     damaged: list[str]
 
 
-def repair_in_place(backup: Path, checksums: Mapping[str, str], damaged: Collection[str]) -> list[str]:
-    """Give damaged files their original bytes again, in all backups that share them. Return those that have them."""
+def repair_in_place(
+    backup: Path, checksums: Mapping[str, str], damaged: Collection[str], live_dirs: Iterable[Path]
+) -> list[str]:
+    """Give damaged log and parity files their original bytes, in all backups that share them. Return the repaired.
+
+    The manifest's author chooses these bytes, and the command may run as root. So nothing is written to the backup of
+    another user, through a symbolic link, or to a file that is also in one of the venue's `live_dirs`. Raises OSError.
+    """
+    backup = backup.resolve()
+    if backup.stat().st_uid != os.geteuid():
+        return []
+    live = {_identify(file) for directory in live_dirs for file in directory.glob("*")} - {None}
+
+    def is_own(file: Path) -> bool:
+        return os.path.realpath(file) == str(file) and _identify(file) not in live
+
     repaired = []
-    for name in checksums:
+    for name in filter(is_log_file, checksums):
         parity = name_parity(name)
-        if parity not in checksums or (backup / name).is_symlink() or (backup / parity).is_symlink():
-            continue
         with suppress(OSError):  # the file is missing or read-only
-            if name in damaged and parity not in damaged:
-                if repair_file(backup / name, (backup / parity).read_bytes(), checksums[name]):
-                    repaired.append(name)
-            elif parity in damaged:
-                content = compute_parity(backup / name)
-                if hashlib.sha256(content).hexdigest() == checksums[parity] and (backup / parity).exists():
-                    (backup / parity).write_bytes(content)
+            if parity in damaged:
+                if is_own(backup / parity) and _repair_parity(backup / name, backup / parity, checksums[parity]):
                     repaired.append(parity)
+            elif name in damaged and parity in checksums:
+                content = (backup / parity).read_bytes()
+                if is_own(backup / name) and repair_file(backup / name, content, checksums[name]):
+                    repaired.append(name)
     return repaired
+
+
+def _identify(file: Path) -> tuple[int, int] | None:
+    with suppress(OSError):
+        status = file.stat()
+        return status.st_dev, status.st_ino
+    return None
+
+
+def _repair_parity(file: Path, parity: Path, checksum: str) -> bool:
+    content = compute_parity(file)
+    if hashlib.sha256(content).hexdigest() != checksum:
+        return False
+    parity.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+    with parity.open("wb") if parity.exists() else create_file(parity) as target:
+        target.write(content)
+    return True
 
 
 @contextmanager

@@ -55,7 +55,7 @@ def check_node(venue: Venue, node: str | None) -> None:
 
 def is_backup(directory: Path) -> bool:
     """Return whether `ordinal backup` has written to a directory."""
-    return os.path.exists(directory / BACKUP_MARKER)  # noqa: PTH110 - Path.exists raises for an unreadable directory
+    return os.path.isfile(directory / BACKUP_MARKER)  # noqa: PTH113 - Path.is_file raises for an unreadable directory
 
 
 def check_outside_backups(data_dir: Path) -> None:
@@ -84,7 +84,7 @@ def prepare_data_dir(venue: Venue, data: Path | None, node: str | None = None) -
     if venue.jetstream is None:
         if os.path.exists(data / _MARKER):  # noqa: PTH110 - Path.exists raises for an unreadable directory
             raise UsageError(f"--data {data}: belongs to the {JETSTREAM} engine, but {venue.file} uses local; {remedy}")
-        if os.path.exists(data / RESTORE_MARKER):  # noqa: PTH110
+        if os.path.isfile(data / RESTORE_MARKER):  # noqa: PTH113
             raise UsageError(f"--data {data}: its restore was interrupted; repeat ordinal restore")
         check_own_log(venue, data)
         return data

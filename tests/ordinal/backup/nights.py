@@ -47,6 +47,13 @@ def remove_parity(*backups: Path) -> None:
     """Make backups look like those of release 1.3."""
     for backup in backups:
         shutil.rmtree(backup / "parity")
-        manifest = json.loads((backup / "manifest.json").read_text())
-        manifest["files"] = {name: it for name, it in manifest["files"].items() if not name.startswith("parity/")}
-        (backup / "manifest.json").write_text(json.dumps(manifest))
+        files = json.loads((backup / "manifest.json").read_text())["files"]
+        edit_manifest(backup, files={name: it for name, it in files.items() if not name.startswith("parity/")})
+
+
+def edit_manifest(backup: Path, **changes: object) -> None:
+    """Replace keys of a manifest, and remove its own checksum, which release 1.3 did not write."""
+    manifest = json.loads((backup / "manifest.json").read_text()) | changes
+    manifest["files"].pop("manifest.check", None)
+    (backup / "manifest.check").unlink(missing_ok=True)
+    (backup / "manifest.json").write_text(json.dumps(manifest))

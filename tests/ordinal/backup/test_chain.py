@@ -159,6 +159,16 @@ def test_late_checkpoint_of_an_earlier_day_is_compared(ordinal: Command) -> None
     check_fails(ordinal, 4, "b[1] differs from sym-1")
 
 
+def test_late_checkpoint_of_a_removed_day_is_not_proved(ordinal: Command) -> None:
+    remove_second_day(ordinal)
+    back_up(ordinal, 3)
+    run_day(("command", "checkpoints/matcher/sym-1/b", encode(list_checkpoints()[1])), orders=0)
+    run_day()
+    assert "NOT PROVED: the audit of 4 began at the latest checkpoints" in back_up(ordinal, 4, exit_code=4)
+    run_day()
+    assert "it continues the audit of 4" in back_up(ordinal, 5)
+
+
 def write_checkpoints(*checkpoints: Checkpoint) -> None:
     run_day(*(("command", CHECKPOINTS, encode(checkpoint)) for checkpoint in checkpoints), orders=0)
 

@@ -2,7 +2,6 @@
 
 import asyncio
 import errno
-import json
 import shutil
 import stat
 from collections.abc import Callable
@@ -27,7 +26,7 @@ from tests.kit.configs import NO_SERVERS, write_cluster, write_demo
 from tests.kit.local_streams import client, publish, sequencer, tape_of
 from tests.kit.logs import write_derived_log
 from tests.kit.operations import USER
-from tests.ordinal.backup.nights import remove_parity
+from tests.ordinal.backup.nights import edit_manifest, remove_parity
 
 Command = Callable[..., tuple[int, str]]
 SEGMENT = "log/segment-00000001.log"
@@ -56,7 +55,9 @@ def ordinal(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.Capt
 def test_backup_is_private_and_has_no_preallocated_space(ordinal: Command) -> None:
     files = {str(path): stat.S_IMODE(path.stat().st_mode) for path in Path("backup").rglob("*") if path.is_file()}
     names = ("config/demo.credentials.toml", "config/venue.toml", SEGMENT, "manifest.json", "ordinal-backup")
-    assert files == {f"backup/{name}": 0o600 for name in ("audit.json", f"parity/{SEGMENT}.xor", *names)}
+    assert files == {
+        f"backup/{name}": 0o600 for name in ("audit.json", "manifest.check", f"parity/{SEGMENT}.xor", *names)
+    }
     assert Path("backup", SEGMENT).read_bytes() == Path("data", SEGMENT).read_bytes()[:-4096]
     assert ordinal("backup", "venue.toml", "backup", "--data", "data") == (
         2, "backup: not empty; allowed: a new or empty directory\n",
@@ -109,7 +110,7 @@ def test_damaged_backup_is_rejected(ordinal: Command, name: str, content: bytes 
 )
 def test_manifest_must_describe_the_log(ordinal: Command, key: str, value: object, error: str) -> None:
     path = Path("backup/manifest.json")
-    path.write_text(json.dumps(json.loads(path.read_text()) | {key: value}))
+    edit_manifest(path.parent, **{key: value})
     for command in (("audit", "backup"), RESTORE):
         code, output = ordinal(*command)
         assert (code, output.startswith(f"{path}: {error}")) == (1, True), output

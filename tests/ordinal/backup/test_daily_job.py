@@ -19,7 +19,7 @@ from tests.kit.configs import write_cluster, write_demo
 from tests.kit.disks import small_file_system
 from tests.kit.ports import CLUSTER_PORT_OFFSETS, free_port_base
 from tests.ordinal.backup.days import DATA, apply_retention, run_day
-from tests.ordinal.backup.nights import Operator
+from tests.ordinal.backup.nights import Operator, edit_manifest, rot
 
 FOLDER, MIB = Path("backups"), 1024 * 1024
 
@@ -66,8 +66,7 @@ def test_newest_backup_does_not_depend_on_names_or_file_times(operator: Operator
 
 
 def test_backup_of_another_venue_is_passed_over(operator: Operator) -> None:
-    manifest = FOLDER / "2/manifest.json"
-    manifest.write_text(manifest.read_text().replace('"demo"', '"other"'))
+    edit_manifest(FOLDER / "2", venue="other")
     assert "it continues the audit of backups/1," in operator.back_up(3)
 
 
@@ -145,7 +144,11 @@ def test_backup_leaves_the_venue_its_free_space(
             shutil.copytree(DATA / "log", disk / user / "log")
         before, at_failure, remove = list_names(disk), [], shutil.rmtree
         with monkeypatch.context() as patch:
-            patch.setattr(shutil, "rmtree", lambda it: (at_failure.append(shutil.disk_usage(disk).free), remove(it)))
+            patch.setattr(
+                shutil,
+                "rmtree",
+                lambda it, dir_fd: (at_failure.append(shutil.disk_usage(disk).free), remove(it, dir_fd=dir_fd)),
+            )
             output = operator.run(f"backup disk/new --data {disk / user if user == 'sequencer' else DATA}", 1)
         assert list_names(disk) == before
     if user == "none":
@@ -201,3 +204,73 @@ def test_backups_that_the_help_says_to_keep_have_every_record(operator: Operator
 
     counts = [sum(any(has_record(backup, it) for backup in kept) for it in range(20)) for kept in ("135", "15")]
     assert counts == [20, 12]
+
+
+@pytest.mark.parametrize("name", ["parity/log/segment-00000002.log.xor", "audit.json", "manifest.json"])
+def test_damage_does_not_hide_that_the_log_has_gone_back(operator: Operator, name: str) -> None:
+    shutil.rmtree(DATA)
+    shutil.copytree(FOLDER / "1/log", DATA / "log")
+    (FOLDER / "2" / name).unlink()
+    if name == "manifest.json":
+        (FOLDER / "2" / name).write_text("damaged")
+    assert "NOT PROVED: the venue's log does not continue backups/2," in operator.back_up(3, exit_code=4)
+    operator.back_up(4)
+
+
+def test_damaged_checksum_is_not_inherited(operator: Operator) -> None:
+    manifest, checksum = FOLDER / "2/manifest.json", hash_files(FOLDER / "2")["log/segment-00000001.log"]
+    rot(manifest, manifest.read_text().index(checksum))
+    output = operator.back_up(3)
+    assert "does not match" not in operator.restore(3)
+    assert "passed over backups/2/manifest.json: damaged" in output
+
+
+@pytest.mark.parametrize("name", ["manifest.json", "config/venue.toml", "log/segment-00000009.log"])
+def test_fifo_is_not_opened(operator: Operator, name: str) -> None:
+    (FOLDER / "2" / name).unlink(missing_ok=True)
+    os.mkfifo(FOLDER / "2" / name)
+    assert "it continues the audit of backups/1," in operator.back_up(3)
+    operator.restore(2, exit_code=1)
+
+
+@pytest.mark.parametrize("name", ["log", "ordinal-backup"])
+def test_manifest_that_omits_a_needed_file_is_passed_over(operator: Operator, name: str) -> None:
+    (FOLDER / "2" / name).rename("moved")
+    edit_manifest(FOLDER / "2", files=hash_files(FOLDER / "2"))
+    assert "it continues the audit of backups/1," in operator.back_up(3)
+
+
+def test_damaged_live_segment_has_a_remedy(operator: Operator) -> None:
+    name = "log/segment-00000001.log"
+    rot(DATA / name, -1)
+    assert "docs/venue/backup.md, If the job keeps failing" in operator.back_up(3, exit_code=1)
+    shutil.copy(FOLDER / "2" / name, DATA / name)
+    operator.back_up(4)
+
+
+def test_disk_that_is_not_mounted_is_noticed(operator: Operator) -> None:
+    Path("mnt").mkdir()
+    Path("link").symlink_to("mnt/backups")
+    for folder in ("mnt/ordinal/backups", "link"):
+        assert "mount its disk" in operator.run(f"backup {folder}/3 --previous {folder} --data data", 2)
+    assert list_names(Path("mnt")) == []
+    outputs = [operator.run(f"backup mnt/{night} --previous mnt --data data") for night in (3, 4)]
+    assert ["warning: mnt: has no backup, although" in output for output in outputs] == [True, False]
+
+
+@pytest.mark.parametrize("directory", ["log", "parity/log"])
+def test_links_leave_the_venue_its_free_space(
+    operator: Operator, monkeypatch: pytest.MonkeyPatch, directory: str
+) -> None:
+    statvfs, link, links = os.statvfs, os.link, []
+
+    def fill_disk(source: Path, target: Path) -> None:
+        link(source, target)
+        if target.parent == FOLDER / "3" / directory:
+            links.append(target)
+            fields = statvfs(FOLDER)
+            monkeypatch.setattr(os, "statvfs", lambda _: os.statvfs_result((*fields[:4], 0, *fields[5:])))
+
+    monkeypatch.setattr(os, "link", fill_disk)
+    assert "would leave less than limits.log_free_bytes" in operator.back_up(3, exit_code=1)
+    assert len(links) == 1

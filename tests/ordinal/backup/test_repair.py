@@ -128,3 +128,15 @@ def test_chain_of_release_1_3_gets_the_parity_of_intact_files(operator: Operator
     assert ("so this is a full backup" in operator.back_up(3)) == is_damaged
     rot(Path("backups/3", SEGMENT), 0)
     assert "restored from its parity" in operator.restore(3)
+
+
+@pytest.mark.parametrize("may_repair", [True, False])
+def test_missing_parity_does_not_end_a_chain(
+    operator: Operator, monkeypatch: pytest.MonkeyPatch, may_repair: bool
+) -> None:
+    (NEWER / "parity").rename("moved")
+    if not may_repair:
+        monkeypatch.setattr(os, "geteuid", lambda: os.getuid() + 1)
+    assert "it continues the audit of backups/2," in operator.back_up(3)
+    assert hash_files(Path("backups/3/parity")) == hash_files(Path("moved"))
+    operator.run("audit backups/2", 0 if may_repair else 1)

@@ -28,6 +28,7 @@ from tests.kit.configs import write_demo
 from tests.kit.local_streams import client, sequencer, written_size
 from tests.kit.logs import write_derived_log, write_log
 from tests.kit.records import new_order
+from tests.ordinal.backup.nights import edit_manifest
 from tests.ordinal.history.audit.outsider import digest_export, run_reader, select_lines
 
 Command = Callable[..., tuple[int, str]]
@@ -179,8 +180,7 @@ def test_digests_of_another_venue_fail(ordinal: Command) -> None:
 
 def forge_manifest() -> None:
     """Make the checksums of `backup` match its files, as its author can."""
-    path = Path("backup/manifest.json")
-    path.write_text(json.dumps(json.loads(path.read_text()) | {"files": hash_files(Path("backup"))}))
+    edit_manifest(Path("backup"), files=hash_files(Path("backup")))
 
 
 def test_config_cannot_exempt_a_partition_from_the_replay(ordinal: Command) -> None:
@@ -201,8 +201,7 @@ def test_second_copy_of_a_log_cannot_stand_in_for_the_one_that_is_restored(ordin
     asyncio.run(write_derived_log(Path("other").absolute(), []))
     shutil.copy("other/log/segment-00000001.log", "backup/log")
     forge_manifest()
-    path = Path("backup/manifest.json")
-    path.write_text(json.dumps(json.loads(path.read_text()) | {"last_time": verify_logs(Path("backup"))[0]}))
+    edit_manifest(Path("backup"), last_time=verify_logs(Path("backup"))[0])
     for command in ("audit backup", "audit backup --verify monday"):
         code, output = ordinal(command)
         assert (code, output.splitlines()[-1].partition(" too;")[0]) == (
