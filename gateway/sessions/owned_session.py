@@ -307,6 +307,7 @@ class OwnedSession:
         state, previous = self.journal.state, self._acked_seq_num
         self._acked_seq_num, self._acked_at = self.fix.acked_seq_num, now.monotonic
         if previous < state.last_application or self._journalled_acked_ends != self.sent_ends:
+            self.connection.charge(BULK_COST)  # or tag 369 could cause a state record for each message
             self.store.request_state()
             self.store.record_sent()
             self._journalled_acked_ends = dict(state.acked_read)

@@ -35,7 +35,9 @@ class ResendPolicy:
         least_s = _MARGIN * self._slowest_s if now < self._slow_until else 0.0
         sends = max_sends if least_s * max_sends <= timeout_s else max(_LEAST_SENDS, int(timeout_s / least_s))
         early = _EARLY_WAITS_S if now < self._lossy_until and sends == max_sends else ()
-        return [max(least_s, wait_s) for wait_s in early] + [timeout_s / sends] * sends
+        # Three sends could all reach the same hung server, so the saved ones follow before the read fails.
+        saved = [timeout_s / max_sends] * (max_sends - sends)
+        return [max(least_s, wait_s) for wait_s in early] + [timeout_s / sends] * sends + saved
 
     def on_reply(self, first_sent_at: MonotonicSeconds, sent_at: MonotonicSeconds, now: MonotonicSeconds) -> None:
         """Note the first reply to a read, which answers the send at `sent_at`."""
