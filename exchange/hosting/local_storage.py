@@ -99,6 +99,11 @@ def has_run(data_dir: Path) -> bool:
     return (data_dir / MARK_FILE).exists() or has_accepted_loss(data_dir)
 
 
+def has_pending_loss(data_dir: Path) -> bool:
+    """Return whether the next start will record a restore or an accepted loss. Raises OSError."""
+    return any(map(has_accepted_loss, [data_dir, *(data_dir / SEQUENCERS).glob("*")]))
+
+
 def has_data(data_dir: Path, directory: Path) -> bool:
     """Return whether a sequencer has used its directory, or has a log there. Raises OSError."""
     return has_run(directory) or locate_mark(data_dir, directory).exists() or has_log(directory)

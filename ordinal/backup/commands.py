@@ -105,7 +105,10 @@ from ordinal.supervisor.data_directory import (
 )
 from ordinal.supervisor.node import lock_data_dir
 
-_DAMAGE_REMEDY = "ordinal restore repairs what it can (docs/venue/backup.md, Damage)"
+_DAMAGE_REMEDY = (
+    "ordinal restore repairs what it can, and so does the next daily job if you touch the file and the newest backup "
+    "shares it (docs/venue/backup.md, Damage)"
+)
 _GUIDE = "docs/venue/backup.md, Restore a cluster"
 _JOB_REMEDY = "if this error recurs, see docs/venue/backup.md, If the job keeps failing"
 _SETTLE_TIMEOUT_S = 30
@@ -208,7 +211,10 @@ def create_backup(
         raise CheckFailedError([*error.lines, *remedies, failed]) from error
     except LogError as error:
         error_class = UnreachableError if error.retryable else CheckFailedError
-        raise error_class([reason_of(error), *remedies, failed]) from error
+        reason = reason_of(error)
+        if venue.jetstream is None and reason.startswith(f"{backup}/"):  # the copy is gone, so name its original
+            reason = reason.replace(str(backup), str(data_dir), 1)
+        raise error_class([reason, *remedies, failed]) from error
     except OSError as error:
         raise CheckFailedError([f"{error.filename or backup}: {system_reason_of(error)}", failed]) from error
     for problem in asyncio.run(record_backup_time(venue, data_dir, time.time_ns())):

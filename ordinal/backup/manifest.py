@@ -4,6 +4,7 @@ import errno
 import hashlib
 import re
 from collections.abc import Collection, Container, Iterable, Mapping
+from contextlib import suppress
 from pathlib import Path
 
 import msgspec
@@ -14,7 +15,7 @@ from ordinal.exchange.hosting.local_storage import SEQUENCERS, hash_file
 from ordinal.exchange.streams.api import Progress, ignore_progress
 from ordinal.runtime.reasons import reason_of, system_reason_of
 from ordinal.runtime.times import UtcNs
-from ordinal.supervisor.data_directory import is_backup
+from ordinal.supervisor.data_directory import BACKUP_MARKER, is_backup
 
 MANIFEST_FILE = "manifest.json"
 CHECK_FILE = "manifest.check"
@@ -28,7 +29,7 @@ _LOG_FILE = re.compile(
     rf"|{SAVED_LOGS}/[^./][^/]*\.messages"
 )
 _LOG_DIRS = ("log", SAVED_LOGS, SEQUENCERS, f"{SEQUENCERS}/*", f"{SEQUENCERS}/*/log")
-_LAST_TIME = re.compile(rb'"last_time": *(\d+)')
+_LAST_TIME = re.compile(rb'"last_time": *(\d+),')
 _HEAD_BYTES = 4096
 
 
@@ -84,21 +85,21 @@ def hash_files(backup: Path, progress: Progress = ignore_progress, omitted: Cont
     return checksums
 
 
-def read_last_time(backup: Path) -> UtcNs | None:
-    """Return a manifest's `last_time`, the file's time if that key is damaged, or None if there is no manifest.
+def read_times(backup: Path) -> tuple[UtcNs, UtcNs] | None:
+    """Return the times of a backup's last record and of its completion, or None if the directory is not a backup.
 
-    The list of files, which can be long, is not read.
+    Without a readable manifest, both are the time at which it was begun. The long list of files is not read.
     """
     path = backup / MANIFEST_FILE
-    try:
-        if not path.is_file():
-            return None
-        with path.open("rb") as file:
-            if match := _LAST_TIME.search(file.read(_HEAD_BYTES)):
-                return int(match[1])
-        return path.stat().st_mtime_ns if is_backup(backup) else None
-    except OSError:
-        return None
+    with suppress(OSError):
+        if path.is_file():
+            with path.open("rb") as file:
+                if match := _LAST_TIME.search(file.read(_HEAD_BYTES)):
+                    return int(match[1]), path.stat().st_mtime_ns
+    with suppress(OSError):
+        began = (backup / BACKUP_MARKER).stat().st_mtime_ns
+        return began, began
+    return None
 
 
 def load_manifest(backup: Path) -> Manifest:

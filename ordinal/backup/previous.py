@@ -24,7 +24,7 @@ from ordinal.backup.manifest import (
     check_regular_files,
     find_damaged_files,
     load_manifest,
-    read_last_time,
+    read_times,
 )
 from ordinal.backup.parity import is_parity
 from ordinal.backup.repair import repair_in_place
@@ -34,6 +34,7 @@ from ordinal.errors import CheckFailedError, CommandError, UnreachableError, Usa
 from ordinal.exchange.hosting.engine import open_backup_history
 from ordinal.exchange.hosting.free_space import keep_free
 from ordinal.exchange.hosting.last_backup import load_backup_time
+from ordinal.exchange.hosting.local_storage import has_pending_loss
 from ordinal.exchange.record_text import time_text
 from ordinal.exchange.records.positions import Position
 from ordinal.exchange.streams.api import History, LogError, Progress
@@ -148,12 +149,13 @@ class Continuation:
 
     def _list_newest_first(self, folder: Path) -> list[Path]:
         """Order by the last record, because a name can be anything, and a copy of the folder has new file times."""
-        times = {it: last_time for it in folder.glob("*") if (last_time := read_last_time(it)) is not None}
+        times = {it: found for it in folder.glob("*") if (found := read_times(it)) is not None}
         now = max(time.time_ns(), _find_last_time(self._live))
 
         def rank(directory: Path) -> tuple[bool, UtcNs, int]:
+            last_time, written = times[directory]
             # A backup from a day with a wrong clock must not stay the newest.
-            return times[directory] <= now, times[directory], (directory / MANIFEST_FILE).stat().st_mtime_ns
+            return last_time <= now, last_time, written
 
         return sorted(times, key=rank, reverse=True)
 
@@ -211,7 +213,8 @@ class Continuation:
             raise _DamagedError(f"{directory}: its log cannot be opened: {reason_of(error)}") from error
         if reason := find_divergence(log, self._live):
             problem = f"is of another venue, or of a history that a restore has abandoned: {reason}"
-            error_class = _UnrelatedError if _list_loss_ends(self._live) - _list_loss_ends(log) else _DivergedError
+            is_explained = _list_loss_ends(self._live) - _list_loss_ends(log) or has_pending_loss(self._data_dir)
+            error_class = _UnrelatedError if is_explained else _DivergedError
             raise error_class(f"{option}: {problem}; {PREVIOUS_REMEDY}")
         return log
 

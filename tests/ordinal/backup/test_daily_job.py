@@ -56,7 +56,9 @@ def test_unusable_backup_is_passed_over_and_kept(operator: Operator, name: str, 
     if content is not None:
         (FOLDER / "2" / name).write_bytes(content)
     before = hash_files(FOLDER / "2")
-    assert "it continues the audit of backups/1," in operator.back_up(3)
+    output = operator.back_up(3)
+    assert "it continues the audit of backups/1," in output
+    assert "passed over backups/2" in output
     assert hash_files(FOLDER / "2") == before
 
 
@@ -75,6 +77,14 @@ def test_job_continues_the_backup_that_was_restored(operator: Operator) -> None:
     operator.run("restore backups/1 --data data")
     run_day()
     assert "it continues the audit of backups/1," in operator.back_up(3)
+
+
+def test_job_may_run_between_a_restore_and_the_first_start(operator: Operator) -> None:
+    shutil.rmtree(DATA)
+    operator.run("restore backups/1 --data data")
+    assert "it continues the audit of backups/1," in operator.back_up(3)
+    run_day()
+    assert "NOT PROVED" not in operator.back_up(4)
 
 
 def test_log_that_has_gone_back_unannounced_is_not_proved(operator: Operator) -> None:
@@ -243,7 +253,9 @@ def test_manifest_that_omits_a_needed_file_is_passed_over(operator: Operator, na
 def test_damaged_live_segment_has_a_remedy(operator: Operator) -> None:
     name = "log/segment-00000001.log"
     rot(DATA / name, -1)
-    assert "docs/venue/backup.md, If the job keeps failing" in operator.back_up(3, exit_code=1)
+    output = operator.back_up(3, exit_code=1)
+    assert output.startswith(f"data/{name}: damaged at log offset")
+    assert "docs/venue/backup.md, If the job keeps failing" in output
     shutil.copy(FOLDER / "2" / name, DATA / name)
     operator.back_up(4)
 

@@ -111,6 +111,14 @@ def test_daily_job_repairs_the_whole_chain(operator: Operator, monkeypatch: pyte
         operator.run(f"audit backups/{number}")
 
 
+def test_audit_says_how_to_have_its_finding_repaired(operator: Operator) -> None:
+    rot(NEWER / SEGMENT, -1)
+    assert "if you touch the file" in operator.run("audit backups/2", 1)
+    (NEWER / SEGMENT).touch()
+    operator.back_up(3)
+    operator.run("audit backups/2")
+
+
 def test_daily_job_leaves_a_chain_that_it_cannot_repair(operator: Operator, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("ordinal.backup.chain.CHECK_EVERY", 1)
     rot(OLDER / SEGMENT, 30, -1)
