@@ -38,7 +38,6 @@ _ENVELOPE_BYTES = 512
 _BATCH_BYTES = 65_536
 """Size of the updates or snapshots that one session is sent at a time. The rest are paced like any backlog."""
 _MIN_WINDOW_BYTES = 4_096
-_JOURNAL_POLL_S = 0.005
 
 log = logger()
 
@@ -170,7 +169,7 @@ class MarketDataHandler(SessionHandler):
         encoder: MarketDataEncoder,
     ) -> None:
         self.subscriber = FixSubscriber(application.market, encoder, application.limits)
-        self.reports = self._backlog = _SnapshotBacklog(self.subscriber, owned, application.limits.outbound_bytes)
+        self.reports = self._backlog = _SnapshotBacklog(self.subscriber, owned)
         self._application = application
         self._session = session
         self._owned = owned
@@ -256,9 +255,8 @@ class MarketDataHandler(SessionHandler):
 class _SnapshotBacklog:
     """The ReportSource of a market data session. Its backlog is the pending updates, snapshots and notices."""
 
-    def __init__(self, subscriber: FixSubscriber, owned: OwnedSession, outbound_bytes: int) -> None:
+    def __init__(self, subscriber: FixSubscriber, owned: OwnedSession) -> None:
         self._subscriber = subscriber
-        self._outbound_bytes = outbound_bytes
         self._owned = owned
 
     def _find_backlog_room(self) -> int:
@@ -270,8 +268,7 @@ class _SnapshotBacklog:
         owned, backlog = self._owned, self._subscriber.backlog
         _, taken_bytes = owned.connection.count_output()
         window_bytes = _MIN_WINDOW_BYTES + max(backlog.bytes_per_s, taken_bytes - backlog.taken_bytes) // 2
-        held_bytes = self._outbound_bytes - owned.room_bytes
-        return min(window_bytes - held_bytes, _BATCH_BYTES)
+        return min(window_bytes - owned.held_bytes, _BATCH_BYTES)
 
     def send(self, room_bytes: int, now: Instant) -> int:
         """Send pending messages until they fill `room_bytes`. Return the room that is left."""
@@ -298,7 +295,8 @@ class _SnapshotBacklog:
     async def go_live(self) -> bool:
         if not self._subscriber.has_pending:
             return True
-        await asyncio.sleep(_JOURNAL_POLL_S)  # until the window has room
+        # Only held output keeps `send_backlog` from sending, so this always waits.
+        await self._owned.wait_journalled()
         return False
 
     def suspend(self) -> None:

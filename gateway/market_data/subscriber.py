@@ -319,7 +319,8 @@ class FixSubscriber:
     def on_gap_fill(self) -> None:
         """Schedule new snapshots and notices, because the client may have missed any message."""
         self._announced_stale = dict.fromkeys(self._announced_stale)
-        self._late_changes |= self._ever_late
+        self._late |= self._ever_late  # until their new snapshots have been sent
+        self._late_changes |= self._late
         self._clear_backlog()
         for subscription in self._active.values():
             for symbol, sequence in subscription.sequences.items():
@@ -358,7 +359,9 @@ class FixSubscriber:
     @property
     def is_update_next(self) -> bool:
         """Whether the backlog is ahead of any snapshot. A snapshot waits only for the updates that were before it."""
-        return self._continuation is None and self.backlog.start < next(iter(self._pending.values()), self.backlog.end)
+        snapshot_positions = iter(self._pending.values())  # in the backlog, oldest first
+        next_snapshot_at = next(snapshot_positions, self.backlog.end)
+        return self._continuation is None and self.backlog.start < next_snapshot_at
 
     def pop_pending(self, now_ns: UtcNs) -> list[Message]:
         """Return the notices that are due, or else the next message of a snapshot or of the backlog."""

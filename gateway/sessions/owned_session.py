@@ -529,6 +529,15 @@ class OwnedSession:
         return self.store.held_bytes > 0
 
     @property
+    def held_bytes(self) -> int:
+        """The output since the last time that none waited for the journal."""
+        return self.store.held_bytes
+
+    async def wait_journalled(self) -> None:
+        """Wait until `held_bytes` is 0."""
+        await self.store.wait_empty()
+
+    @property
     def journalled_end(self) -> int:
         """The end of the journal's sequenced records."""
         return self.store.writer.appended

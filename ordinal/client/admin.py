@@ -1,7 +1,6 @@
 """An asynchronous client for the operator API."""
 
 import asyncio
-import math
 import ssl
 import time
 from collections import deque
@@ -565,8 +564,9 @@ async def connect_admin(
         headers = {KEY_HEADER: call.idempotency_key} if call.idempotency_key else {}
         request = HttpRequest(call.method, url + format_target(call.path, call.parameters), call.body, None, headers)
         limit_s = timeout_s
-        if call.path == PREFIX + _PAGE_PATH:  # a consumer keeps its connection, and `follow` retries
-            request.repeat_after_s, limit_s = math.inf, min(timeout_s, _PAGE_TIMEOUT_S)
+        if call.path == PREFIX + _PAGE_PATH:  # a consumer asks all the time, and `follow` retries
+            request.keeps_connection = True
+            limit_s = min(timeout_s, _PAGE_TIMEOUT_S)
         try:
             async with limit_time(limit_s, request.get_progress):
                 status, content = await http.send(request)

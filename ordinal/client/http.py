@@ -6,9 +6,11 @@ import ssl
 import struct
 import sys
 import time
-from collections.abc import AsyncIterator, Iterator, Mapping
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager, suppress
 from dataclasses import dataclass, field
+from functools import reduce
+from http import HTTPStatus
 from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import quote, urlencode
 
@@ -24,8 +26,8 @@ REPEAT_AFTER_S = 3
 """Time without a response after which a request is repeated on a new connection, if that is safe (decision 264)."""
 _SILENCE_S = 12
 """Time after which the repeat, or a response that has begun, counts as lost. The venue lets a request wait for 10 s."""
-_FIRST_RESPONSE_S = 0.25
-"""How long the first response is awaited after that of the repeat, in which `cancel_all` would count no orders."""
+_AFTER_REJECT_S = 2
+"""How long the other attempt of a change is awaited after a reject, because it may have been executed."""
 _PART_BYTES = 8_192
 """The part of a body that counts as progress."""
 _CONCURRENT_REQUESTS = 100
@@ -84,6 +86,10 @@ class HttpRequest:
     body: bytes
     repeat_after_s: float | None
     headers: Mapping[str, str] = field(default_factory=dict)
+    merge: Callable[[bytes, bytes], bytes] | None = None
+    """Combines two results, if each attempt has its own effect. Both are then awaited, so that neither acts later."""
+    keeps_connection: bool = False
+    """Whether to use the pool although the request is not repeated. The caller must then retry after silence."""
     sent_bytes: int = 0
     received_bytes: int = 0
 
@@ -113,7 +119,7 @@ class HttpClient:
     async def send(self, request: HttpRequest) -> HttpResponse:
         """Return the response. Raises NotSentError, or ConnectionError if the request may have been executed."""
         async with self._slots:
-            if self.unpooled is self._pooled:  # a Unix socket cannot fall silent
+            if request.keeps_connection or self.unpooled is self._pooled:  # a Unix socket cannot fall silent
                 return await _read(await _begin(self._pooled, request), request, None)
             if request.repeat_after_s is None or len(request.body) > _PART_BYTES:
                 # A copy would be unsafe, or would halve the link. So avoid a connection that may have fallen silent.
@@ -142,21 +148,34 @@ async def _choose_response(
 
     The first attempt goes on, because the venue may only be busy.
     """
-    first, repeat = attempts
-    if request.method == "GET":
-        await asyncio.wait(attempts, timeout=_SILENCE_S, return_when=asyncio.FIRST_COMPLETED)
-    else:
-        # The repeat must not be on its way when the call returns, or that of `cancel_all` could hit the next order.
-        await asyncio.wait([repeat], timeout=_SILENCE_S)
-        await asyncio.wait([first], timeout=_FIRST_RESPONSE_S)
-    responses = [it.result() for it in attempts if it.done() and it.exception() is None]
-    is_conclusive = request.method == "GET" or (len(responses) == 2 and responses[0].status == responses[1].status)
-    for response in responses:
-        if response.status == 200 or is_conclusive:
-            for attempt in attempts:
-                _abandon(attempt, keep=response)
-            return await _read(response, request, _SILENCE_S)
-    raise ConnectionError("no response")
+    with suppress(TimeoutError):
+        async with asyncio.timeout(_SILENCE_S):
+            await asyncio.wait(attempts, return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.wait(attempts, timeout=_find_patience(request, _list_responses(attempts)))
+    responses = _list_responses(attempts)
+    successes = [it for it in responses if it.status == 200]
+    if successes and request.merge is not None:
+        contents = [(await _read(it, request, _SILENCE_S)).content for it in successes]
+        return HttpResponse(200, reduce(request.merge, contents))
+    is_unanimous = len(responses) == 2 and responses[0].status == responses[1].status
+    if not (successes or is_unanimous or (responses and request.method == "GET")):
+        raise ConnectionError("no response")
+    for attempt in attempts:
+        _abandon(attempt, keep=responses[0])
+    return await _read(responses[0], request, _SILENCE_S)
+
+
+def _list_responses(attempts: "list[asyncio.Future[aiohttp.ClientResponse]]") -> "list[aiohttp.ClientResponse]":
+    """Return the responses that have begun: first successes, then rejects, and then failures of the server."""
+    return sorted((it.result() for it in attempts if it.done() and it.exception() is None), key=lambda it: it.status)
+
+
+def _find_patience(request: HttpRequest, responses: "list[aiohttp.ClientResponse]") -> float:
+    """Return how many seconds to wait for the other attempt, once one has ended."""
+    definite = [it.status for it in responses if it.status < 500 and it.status != HTTPStatus.TOO_MANY_REQUESTS]
+    if not definite or request.merge is not None:
+        return _SILENCE_S
+    return 0 if 200 in definite or request.method == "GET" else _AFTER_REJECT_S
 
 
 def _abandon(attempt: "asyncio.Future[aiohttp.ClientResponse]", keep: object = None) -> None:

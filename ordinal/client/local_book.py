@@ -20,6 +20,8 @@ Connect = Callable[[], Awaitable[aiohttp.ClientWebSocketResponse]]
 RECONNECT_S = 0.25
 _STALE_S = 5
 """The age of the latest heartbeat, including its extra time in transit, at which all books are stale."""
+_LATE_RECONNECT_S = 30
+"""How long heartbeats may be late while the venue calls a book current. A new connection then measures afresh."""
 _HEARTBEAT_S = 1
 _CLOCK_RATIO = 1.001
 """How much faster than the venue's clock the client's may run."""
@@ -139,6 +141,7 @@ class BookFeed:
         self._is_late = False
         """Whether heartbeats are missing or delayed. The venue cannot see a dead link, or a queue in a proxy."""
         self._late_timer: asyncio.TimerHandle | None = None
+        self._reconnect_at: float | None = None
 
     def __contains__(self, symbol: str) -> bool:
         return symbol in self._books
@@ -233,6 +236,18 @@ class BookFeed:
                 self._announce_change(symbol)
             await asyncio.sleep(RECONNECT_S)
 
+    def _check_heartbeat(self, heartbeat: messages.Heartbeat) -> None:
+        """Note its delay. Raises ConnectionError if that lasts, because a clock that lost time looks like a queue."""
+        now = asyncio.get_running_loop().time()
+        delay_s = self._heartbeats.measure_delay(datetime.fromisoformat(heartbeat.time), now)
+        self._note_delay(delay_s)
+        if delay_s + _HEARTBEAT_S < _STALE_S or self._books.keys() <= set(heartbeat.stale_symbols):
+            self._reconnect_at = None
+        elif self._reconnect_at is None:
+            self._reconnect_at = now + _LATE_RECONNECT_S
+        elif now >= self._reconnect_at:
+            raise ConnectionError("heartbeats stay late")
+
     def _note_delay(self, delay_s: float) -> None:
         """Note how far the connection is behind. Without another call, that grows until the books are stale."""
         if self._late_timer is not None:
@@ -258,8 +273,7 @@ class BookFeed:
             self._get_local_book(message.symbol).apply(message)
             self._announce_change(message.symbol)
         elif isinstance(message, messages.Heartbeat):
-            now = asyncio.get_running_loop().time()
-            self._note_delay(self._heartbeats.measure_delay(datetime.fromisoformat(message.time), now))
+            self._check_heartbeat(message)
             for symbol in (symbol for symbol, future in self._books.items() if future.done()):
                 if (book := self._get_local_book(symbol)).is_stale != (symbol in message.stale_symbols):
                     book.is_stale = not book.is_stale

@@ -42,7 +42,6 @@ from ordinal.api.member_messages import (
 )
 from ordinal.api.public_messages import PAGE_ROWS, Interval, Settled, Side
 from ordinal.api.schemas import Response
-from ordinal.api.time_limits import MEMBER_QUERY_TIMEOUT_S
 from ordinal.client.disconnect_watch import DisconnectWatch
 from ordinal.client.frames import make_rows, to_frame
 from ordinal.client.http import REPEAT_AFTER_S, HttpClient, HttpRequest, NotSentError, format_target, open_client
@@ -65,7 +64,7 @@ _SILENCE_S = 15
 _PING_AFTER_S = 6
 """Time without a byte after which the WebSocket of the books is pinged. After half as long again, it counts as lost."""
 _LOG_QUERIES = ("statement", "trades", "candles")
-"""The paths that may take long on an ordinary day, so that an early repeat would only double the venue's work."""
+"""The paths that may take long on an ordinary day, so that a repeat would only double the venue's work."""
 _DEFAULT_FILLS = 100
 _FILLS_PER_PAGE = 1_000
 _DEFAULT_ROWS = 100
@@ -559,8 +558,9 @@ class AsyncClient:
             raise ApiError("invalid_request", f"order_id: {order_id!r:.40} is not text; pass the order's order_id")
         target = format_target(f"/api/v1/{path}", {key: it for key, it in parameters.items() if it is not None})
         data = b"" if body is None else msgspec.json.encode(body, enc_hook=_convert_scalar)
-        repeat_after_s = REPEAT_AFTER_S + (MEMBER_QUERY_TIMEOUT_S if path in _LOG_QUERIES else 0)
-        request = HttpRequest(method, self._url + target, data, repeat_after_s)
+        request = HttpRequest(method, self._url + target, data, None if path in _LOG_QUERIES else REPEAT_AFTER_S)
+        if schema is messages.CanceledOrders:
+            request.merge = _add_canceled
         failure = ApiError("unreachable", f"{self._url}: no response")
         is_in_doubt = False  # whether any attempt, including one in progress, may have changed something
         with suppress(TimeoutError):
@@ -637,6 +637,11 @@ def _format_day(name: str, day: date | str) -> str:
     if isinstance(day, datetime):  # its trading day depends on the venue's time zone and day end
         raise ApiError("invalid_request", f'{name}: {day} is a time; pass a day, such as "{day.date()}"')
     return str(day)
+
+
+def _add_canceled(*results: bytes) -> bytes:
+    total = sum(msgspec.json.decode(it, type=messages.CanceledOrders).canceled for it in results)
+    return msgspec.json.encode(messages.CanceledOrders(total))
 
 
 def _convert_scalar(value: Any) -> object:

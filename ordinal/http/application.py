@@ -278,9 +278,9 @@ class TokenGuard:
             token = authorize(route, request, identify)
         renew_connection(request, is_protected=True, token=token)
         # A long list can take minutes on a slow link, and must not keep a cancel or a halt out meanwhile.
-        counter, buffered_bytes = self._change_bytes, self._change_bytes[token.name]
-        if route.method == "GET":
-            counter, buffered_bytes = self._read_bytes, buffered_bytes + self._read_bytes[token.name]
+        is_read = route.method == "GET"
+        counter = self._read_bytes if is_read else self._change_bytes
+        buffered_bytes = self._change_bytes[token.name] + (self._read_bytes[token.name] if is_read else 0)
         if buffered_bytes >= self._limits.token_bytes:
             raise ApiError("overloaded", f"token {token.name} has too many unfinished requests; retry later")
         size = 0

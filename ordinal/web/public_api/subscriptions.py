@@ -2,7 +2,7 @@
 
 import heapq
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cache, partial
 from itertools import count
@@ -57,6 +57,8 @@ class _BookSubscription:
     depth: int
     book_sequence: int
     """The book sequence number of the latest message sent."""
+    current_from: int | None
+    """The position in the backlog from which the book is current. None while it is stale in the venue."""
 
 
 class WebSocketSubscriber:
@@ -95,6 +97,19 @@ class WebSocketSubscriber:
         frames = _frame_later(self._sequences, encoders, own_fields)
         self.backlog.add(frames, len(encoders) * TRADES_PER_MESSAGE * TRADE_BYTES)
         self._on_queued()
+
+    def track_stale_symbols(self, stale_in_venue: Container[str]) -> list[str]:
+        """Return the symbols that are stale only here: their updates are late, or those of a recovery still wait."""
+        symbols = []
+        for symbol, subscription in self.subscriptions.items():
+            if symbol in stale_in_venue:
+                subscription.current_from = None
+                continue
+            if subscription.current_from is None:
+                subscription.current_from = self.backlog.end
+            if self.backlog.is_late or self.backlog.start < subscription.current_from:
+                symbols.append(symbol)
+        return symbols
 
     def send_heartbeat(self, fields: bytes) -> None:
         """Queue a heartbeat ahead of the backlog, in place of any that has not been sent."""
@@ -142,7 +157,7 @@ class WebSocketSubscriber:
             message = f"a connection may have {self._max_subscriptions} subscriptions; unsubscribe, or open another"
             raise ApiError("too_many_subscriptions", message)
         snapshot = presenter.present_snapshot(depth)
-        self.subscriptions[symbol] = _BookSubscription(depth, snapshot.book_sequence)
+        self.subscriptions[symbol] = _BookSubscription(depth, snapshot.book_sequence, None if snapshot.stale else 0)
         return snapshot
 
 
@@ -224,11 +239,10 @@ def send_heartbeats(subscribers: Iterable[WebSocketSubscriber], market: MarketPr
     """Send a heartbeat to every subscriber. For one that gets its updates late, all its books are stale."""
     time, stale = time_text(now_ns), market.list_stale_symbols()
     shared = _encode_fields(messages.Heartbeat(time, stale))
+    stale_in_venue = set(stale)
     for subscriber in subscribers:
-        fields = shared
-        if subscriber.backlog.is_late:
-            fields = _encode_fields(messages.Heartbeat(time, list(dict.fromkeys([*stale, *subscriber.subscriptions]))))
-        subscriber.send_heartbeat(fields)
+        own = subscriber.track_stale_symbols(stale_in_venue)
+        subscriber.send_heartbeat(_encode_fields(messages.Heartbeat(time, stale + own)) if own else shared)
 
 
 def _frame(sequences: Iterator[int], fields: bytes, own_fields: bytes) -> Iterator[Frame]:

@@ -4,6 +4,7 @@ import asyncio
 import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from unittest.mock import patch
 
 import pytest
 from structlog.testing import capture_logs
@@ -13,6 +14,7 @@ from ordinal.exchange.records.trading import clock, operator_commands, reference
 from ordinal.exchange.records.trading.operator_commands import InstrumentHalted
 from ordinal.gateway.market_data import application
 from ordinal.gateway.run_gateway import Gateway
+from ordinal.gateway.sessions.message_store import MessageStore
 from ordinal.runtime.times import SECOND_NS, Instant
 from tests.gateway.market_data.books import BID, RebuiltBook, parse_refresh
 from tests.kit.fix_client import FixClient, numbers, values
@@ -265,3 +267,22 @@ async def test_market_data_gateway_uses_no_order_stream_or_user_partition() -> N
             ("read", "sym-2"),
         }
         assert [session.name for session in running.gateway.status().sessions] == ["ACME-MD", "BOLT-MD"]
+
+
+async def test_backlog_waits_for_the_journal_without_polling() -> None:
+    async with subscribed() as (running, trader, subscriber):
+        await trader.send(b"".join(trader.order_frame(f"A{it}", f"buy 1 ALFA {it}") for it in range(1, 301)))
+        await trader.frames(300)
+        await subscriber.until("|270=300")
+        handler = find_handler(running)
+        with (
+            patch.object(MessageStore, "pop_sendable", return_value=b""),
+            patch.object(handler.reports, "go_live", wraps=handler.reports.go_live) as go_live,
+        ):
+            requests = [SUBSCRIBE.replace("M1|263=1", f"S{it}|263=0") for it in range(15)]
+            await subscriber.send(b"".join(subscriber.frame("V", it) for it in requests))
+            await until(lambda: go_live.called)
+            await asyncio.sleep(0.1)
+            assert go_live.call_count == 1
+        await subscriber.send(subscriber.frame("0", ""))
+        await subscriber.until("|262=S14|")

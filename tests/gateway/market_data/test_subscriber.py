@@ -678,3 +678,18 @@ def test_book_is_stale_until_neither_its_link_nor_its_partition_is_behind() -> N
     assert "CURRENT ALFA" not in read_notices(client), "the new snapshot must come first"
     pass_seconds(client, 1)
     assert read_notices(client) == ["CURRENT ALFA"]
+
+
+def test_book_that_was_once_late_is_current_only_after_the_snapshot_of_a_gap_fill() -> None:
+    client = Client()
+    client.request("V", f"262=A|263=1|264=0|265=1|267=1|269=2|{ALFA}")
+    queue_trade(client)
+    pass_seconds(client, 3)
+    assert read_notices(client) == ["STALE ALFA", "X"]
+    pass_seconds(client, 1)
+    assert read_notices(client) == ["CURRENT ALFA"]
+    client.subscriber.on_gap_fill()
+    first, _gap_notice, last = read_notices(client)
+    assert (first, last) == ("STALE ALFA", "W")
+    pass_seconds(client, 1)
+    assert read_notices(client) == ["CURRENT ALFA"]

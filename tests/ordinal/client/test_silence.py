@@ -11,12 +11,13 @@ from aiohttp.test_utils import RawTestServer
 
 from ordinal import ApiError, AsyncClient
 from ordinal.client import Deposit, connect, connect_admin
+from ordinal.client.http import HttpRequest, open_client
 from ordinal.client.local_book import HeartbeatClock
 from ordinal.http.connections import error_response
 from tests.kit.narrow_link import NarrowLink, narrow_link
 from tests.kit.waiting import DEADLINE_S
 
-SUCCESS = {"canceled": 7, "transaction": 1, "status": "ok", "instruments": [], "tokens": []}
+SUCCESS = {"canceled": 0, "transaction": 1, "status": "ok", "instruments": [], "tokens": []}
 
 
 @pytest.fixture(autouse=True)
@@ -33,7 +34,9 @@ async def serve(
         yield f"http://127.0.0.1:{link.port}", link
 
 
-async def test_requests_get_through_after_the_network_has_changed() -> None:
+async def test_requests_get_through_after_the_network_has_changed(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("ordinal.client.http._SILENCE_S", 0.5)
+
     async def succeed(_: web.BaseRequest) -> web.Response:
         return web.json_response(SUCCESS)
 
@@ -44,7 +47,7 @@ async def test_requests_get_through_after_the_network_has_changed() -> None:
         connect_admin(url) as admin,
     ):
         for _ in range(2):
-            assert await asyncio.gather(member.cancel_all(), member.list_instruments()) == [7, []]
+            assert await asyncio.gather(member.cancel_all(), member.list_instruments()) == [0, []]
             assert (await ledger.submit(Deposit("ACME", "1", "USD"))).status == "ok"
             assert not (await admin.list_tokens()).tokens
             link.change_network()
@@ -65,6 +68,7 @@ async def test_response_that_stalls_is_requested_again(monkeypatch: pytest.Monke
     ("first", "repeat", "expected"),
     [
         (7, 0, 7),
+        (2, 5, 7),
         (7, "forbidden", 7),
         ("overloaded", 7, 7),
         ("forbidden", "forbidden", "forbidden"),
@@ -72,11 +76,8 @@ async def test_response_that_stalls_is_requested_again(monkeypatch: pytest.Monke
         ("not_ready", "outcome_unknown", "outcome_unknown"),
     ],
 )
-async def test_busy_venue_answers_both_attempts(
-    first: int | str, repeat: int | str, expected: int | str, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_busy_venue_answers_both_attempts(first: int | str, repeat: int | str, expected: int | str) -> None:
     """A number is that of the canceled orders. Any further attempt finds the token revoked."""
-    monkeypatch.setattr("ordinal.client.http._FIRST_RESPONSE_S", DEADLINE_S)
     has_repeat, answers = asyncio.Event(), {True: first, False: repeat}
 
     async def answer_late(request: web.BaseRequest) -> web.Response:
@@ -91,6 +92,60 @@ async def test_busy_venue_answers_both_attempts(
     async with serve(answer_late) as (url, _), AsyncClient(url) as client:
         (outcome,) = await asyncio.gather(client.cancel_all(), return_exceptions=True)
     assert getattr(outcome, "code", outcome) == expected
+
+
+def answer_in_turn(
+    first: web.Response | None, repeat: web.Response | None
+) -> Callable[[web.BaseRequest], Awaitable[web.Response]]:
+    """Return a handler that answers the first attempt well after the repeat. None stands for silence."""
+    has_repeat = asyncio.Event()
+
+    async def answer(request: web.BaseRequest) -> web.Response:
+        if request.keep_alive:
+            await has_repeat.wait()
+            await asyncio.sleep(0.4)
+        has_repeat.set()
+        response = first if request.keep_alive else repeat
+        return await asyncio.Future() if response is None else response
+
+    return answer
+
+
+@pytest.mark.parametrize(
+    ("method", "first", "repeat", "expected"),
+    [
+        ("GET", 200, 503, 200),
+        ("POST", 200, 503, 200),
+        ("POST", 200, 429, 200),
+        ("POST", 200, None, 200),
+        ("GET", 404, 503, 404),
+        ("GET", None, 404, 404),
+    ],
+)
+async def test_better_response_counts(
+    method: str, first: int | None, repeat: int | None, expected: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("ordinal.client.http._SILENCE_S", 2 * DEADLINE_S)
+    responses = [None if status is None else web.Response(status=status) for status in (first, repeat)]
+    async with serve(answer_in_turn(*responses)) as (url, _), open_client("", None) as client:
+        assert (await client.send(HttpRequest(method, url, b"", 0.05))).status == expected
+
+
+async def test_reject_gets_through_although_the_first_attempt_is_silent(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("ordinal.client.http._SILENCE_S", 2 * DEADLINE_S)
+
+    async def reject(request: web.BaseRequest) -> web.Response:
+        return await asyncio.Future() if request.keep_alive else error_response(ApiError("unknown_order", ""))
+
+    async with serve(reject) as (url, _), AsyncClient(url) as client:
+        with pytest.raises(ApiError, match=r"^unknown_order"):
+            await client.cancel("sym-1:1")
+
+
+async def test_cancel_all_waits_for_a_first_attempt_that_the_venue_has_delayed() -> None:
+    answer = answer_in_turn(web.json_response({"canceled": 5}), web.json_response({"canceled": 0}))
+    async with serve(answer) as (url, _), AsyncClient(url) as client:
+        assert await client.cancel_all() == 5
 
 
 @pytest.mark.parametrize(

@@ -7,6 +7,7 @@ const CONTRACT_KEYS = ["closes_at", "open_interest", "announced_price", "settles
 const SILENCE_MS = 5000; // the server sends a heartbeat every second
 const HEARTBEAT_MS = 1000;
 const LATE_MS = 4000; // with the time until the next heartbeat, the book is then 5 s old
+const LATE_RECONNECT_MS = 30_000; // a clock that has lost time looks like a queue, until a new connection
 const CLOCK_RATIO = 1.001; // how much faster than the venue's clock the browser's may run
 const FIRST_RETRY_MS = 250;
 const MAX_RETRY_MS = 5000;
@@ -17,7 +18,7 @@ const MAX_RETRY_MS = 5000;
  */
 export function subscribe(symbol, depth, onChange, signal) {
   const state = { connected: false, error: null, book: null };
-  let socket, timer, sequence, measureDelay;
+  let socket, timer, sequence, measureDelay, reconnectAt;
   let retryMs = FIRST_RETRY_MS;
 
   function connect() {
@@ -61,8 +62,12 @@ export function subscribe(symbol, depth, onChange, signal) {
       if (message.previous_book_sequence !== state.book?.book_sequence) return reconnect();
       applyUpdate(state.book, message);
     } else if (message.type === "heartbeat") {
-      const isLate = measureDelay(Date.parse(message.time), performance.now()) >= LATE_MS;
-      if (state.book) state.book.stale = isLate || message.stale_symbols.includes(symbol);
+      const now = performance.now();
+      const isLate = measureDelay(Date.parse(message.time), now) >= LATE_MS;
+      const isReported = message.stale_symbols.includes(symbol);
+      if (state.book) state.book.stale = isLate || isReported;
+      reconnectAt = isLate && !isReported ? Math.min(reconnectAt, now + LATE_RECONNECT_MS) : Infinity;
+      if (now >= reconnectAt) return reconnect();
     }
     onChange(state);
   }

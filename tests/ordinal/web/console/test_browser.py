@@ -178,6 +178,28 @@ async def test_sequence_gap_loads_a_new_snapshot(page: Page, traded: TradedVenue
     await member.log_off()
 
 
+async def test_feed_reconnects_if_heartbeats_stay_late(page: Page, traded: TradedVenue) -> None:
+    """The venue's clock loses 8 s after the first heartbeat."""
+    script = """async (stale_symbols) => {
+      const { subscribe } = await import(new URL("feed.js", document.querySelector("script[type=module]").src));
+      const [stop, original] = [new AbortController(), WebSocket];
+      let [socket, sequence] = [null, 0];
+      window.WebSocket = class { readyState = 1; constructor() { socket = this; } close() {} };
+      performance.now = () => 1000 * (sequence > 1 ? sequence + 8 : sequence);
+      subscribe("ALFA", 1, () => {}, stop.signal);
+      while (socket.onmessage && ++sequence < 100) {
+        const heartbeat = { type: "heartbeat", sequence, time: new Date(1000 * sequence), stale_symbols };
+        socket.onmessage({ data: JSON.stringify(heartbeat) });
+      }
+      stop.abort();
+      window.WebSocket = original;
+      delete performance.now;
+      return sequence;
+    }"""
+    await page.goto(f"{traded.url}/#/sessions")
+    assert [await page.evaluate(script, stale) for stale in ([], ["ALFA"])] == [32, 100]
+
+
 async def test_sessions_page_explains_a_garbled_message(page: Page, traded: TradedVenue) -> None:
     member = await traded.venue.logged_on("CRUX-2")
     await member.send(b"8=FIX.4.4\x019=5\x0135=D\x0110=000\x01")

@@ -249,3 +249,19 @@ def test_heartbeat_overtakes_whole_messages_and_calls_late_books_stale() -> None
         (4, "short", None),
         (5, "heartbeat", []),
     ]
+
+
+def test_book_stays_stale_until_the_updates_of_its_recovery_are_sent() -> None:
+    market, subscriber = build_market(), WebSocketSubscriber(SharedOutput(), lambda: None, 1)
+
+    def read_heartbeat(market: MarketPresenter) -> list[str]:
+        subscriber.send(b'"type":"update"')
+        send_heartbeats([subscriber], market, 0)
+        return json.loads(subscriber.pop().data)["stale_symbols"]
+
+    subscriber.handle(Subscribe("ALFA"), market)
+    assert read_heartbeat(MarketPresenter(market.instruments, {}, ("sym-1",))) == ["ALFA"]
+    list(iter(subscriber.pop, None))
+    assert [read_heartbeat(market), read_heartbeat(market)] == [["ALFA"], ["ALFA"]]
+    list(iter(subscriber.pop, None))
+    assert read_heartbeat(market) == []
