@@ -304,10 +304,11 @@ class OwnedSession:
 
     def _journal_ack(self, now: Instant) -> None:
         """Journal an acknowledgement of reports at once, for the next owner and for every gateway's UnreadMeter."""
+        if now.monotonic - self._acked_at < SECOND_NS:  # with tag 369, a client can do this far more often than we ask
+            self.connection.charge(REJECT_COST)
         state, previous = self.journal.state, self._acked_seq_num
         self._acked_seq_num, self._acked_at = self.fix.acked_seq_num, now.monotonic
         if previous < state.last_application or self._journalled_acked_ends != self.sent_ends:
-            self.connection.charge(BULK_COST)  # or tag 369 could cause a state record for each message
             self.store.request_state()
             self.store.record_sent()
             self._journalled_acked_ends = dict(state.acked_read)
