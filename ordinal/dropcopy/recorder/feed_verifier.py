@@ -141,7 +141,9 @@ class FeedVerifier:
         self._replay: _Replay | None = None
         self.current_at: UtcNs | None = None
         """The time up to which the feed is known to be complete."""
-        self.reason: str | None = "waiting for a feed heartbeat; the session needs feed_heartbeat_s at the venue"
+        self.reason: str | None = (
+            "waiting for a feed heartbeat, which follows any backlog if the session has feed_heartbeat_s at the venue"
+        )
 
     @property
     def is_recovering(self) -> bool:
