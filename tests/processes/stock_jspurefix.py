@@ -8,7 +8,8 @@ import pytest
 
 _ROOT = Path(__file__).parents[2]
 _INSTALLED = _ROOT / "build" / "jspurefix"
-NODE_ENVIRONMENT = {"NODE_PATH": str(_INSTALLED / "node_modules")}
+NODE_ENVIRONMENT = {"NODE_PATH": str(_INSTALLED / "node_modules"), "UV_THREADPOOL_SIZE": "1"}
+"""With several threads, the writes of its file store can overtake each other, and leave old sequence numbers."""
 
 
 def require_jspurefix() -> None:
