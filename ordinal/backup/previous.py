@@ -72,7 +72,7 @@ def is_folder(previous: Path, backup: Path) -> bool:
 class Continuation:
     """Calls `write` with a previous backup. The methods raise CommandError, LogError or OSError.
 
-    `notify` gets a line for each thing that is repaired or passed over.
+    `notify` gets a line for each thing that is repaired or skipped.
     """
 
     def __init__(
@@ -102,16 +102,16 @@ class Continuation:
             try:
                 manifest = load_manifest(directory)
             except CommandError as error:
-                self._pass_over_damaged(directory, error)
+                self._skip_damaged(directory, error)
                 continue
             try:
                 return self.continue_backup(directory, manifest)
             except _UnrelatedError:
-                self._notify(f"passed over {directory}: is of another venue, or a restore has abandoned its end")
+                self._notify(f"skipped {directory}: is of another venue, or a restore has abandoned its end")
             except _DivergedError:
                 self._note_divergence(directory)
             except _DamagedError as error:
-                self._pass_over_damaged(directory, error)
+                self._skip_damaged(directory, error)
         return self._write_full(f"--previous {folder}: has no usable backup")
 
     def continue_backup(self, directory: Path, manifest: Manifest) -> BackupReport:
@@ -132,9 +132,9 @@ class Continuation:
             problem = f"has no backup, although the venue was backed up at {time_text(recorded)}"
             self._notify(f"warning: {folder}: {problem}; unless the folder is new, check that its disk is mounted")
 
-    def _pass_over_damaged(self, directory: Path, damage: CommandError) -> None:
+    def _skip_damaged(self, directory: Path, damage: CommandError) -> None:
         """Report a damaged backup. Its log, if that can be opened, still shows whether the venue has gone back."""
-        self._notify(f"passed over {damage.lines[0]}")
+        self._notify(f"skipped {damage.lines[0]}")
         config = f"{CONFIG_DIR}/{self._venue.file.name}"
         try:
             with suppress(CheckFailedError, _UnrelatedError, OSError):

@@ -58,7 +58,7 @@ def test_unusable_backup_is_passed_over_and_kept(operator: Operator, name: str, 
     before = hash_files(FOLDER / "2")
     output = operator.back_up(3)
     assert "it continues the audit of backups/1," in output
-    assert "passed over backups/2" in output
+    assert "skipped backups/2" in output
     assert hash_files(FOLDER / "2") == before
 
 
@@ -99,7 +99,7 @@ def test_failed_audit_is_not_retried_with_another_backup(operator: Operator) -> 
     run_day(("sym-1", "market-data", b"forged"))
     recorded = load_backup_time(DATA)
     output = operator.back_up(3, exit_code=1)
-    assert (output.count("differs from"), "passed over" in output) == (1, False)
+    assert (output.count("differs from"), "skipped" in output) == (1, False)
     assert (list_names(), load_backup_time(DATA)) == (["1", "2"], recorded)
 
 
@@ -232,7 +232,7 @@ def test_damaged_checksum_is_not_inherited(operator: Operator) -> None:
     rot(manifest, manifest.read_text().index(checksum))
     output = operator.back_up(3)
     assert "does not match" not in operator.restore(3)
-    assert "passed over backups/2/manifest.json: damaged" in output
+    assert "skipped backups/2/manifest.json: damaged" in output
 
 
 @pytest.mark.parametrize("name", ["manifest.json", "config/venue.toml", "log/segment-00000009.log"])

@@ -123,7 +123,7 @@ def test_daily_job_leaves_a_chain_that_it_cannot_repair(operator: Operator, monk
     monkeypatch.setattr("ordinal.backup.chain.CHECK_EVERY", 1)
     rot(OLDER / SEGMENT, 30, -1)
     output = operator.back_up(3)
-    assert (output.count("passed over"), "so this is a full backup" in output) == (1, True)
+    assert (output.count("skipped"), "so this is a full backup" in output) == (1, True)
     operator.run("audit backups/3")
     assert "it continues the audit of backups/3," in operator.back_up(4)
 
