@@ -28,18 +28,21 @@ def is_free(port: int) -> bool:
 def free_port_base(offsets: tuple[int, ...]) -> int:
     """Return a port base whose `offsets` are all free, or raise OSError.
 
-    The base is reserved, so a concurrent caller cannot get it before the venue listens.
+    Each block of `STEP` ports that the offsets touch is reserved, so a concurrent caller cannot get one of these
+    ports before the venue listens.
     """
+    blocks = sorted({offset - offset % STEP for offset in offsets})
     bases = list(range(FIRST_BASE, LAST_BASE, STEP))
     random.shuffle(bases)
     for base in bases:
-        if all(is_free(base + offset) for offset in offsets) and _reserve(base + STEP - 1):
+        are_free = all(is_free(base + offset) for offset in offsets)
+        if are_free and all(_reserve(base + block + STEP - 1) for block in blocks):
             return base
     raise OSError(f"no free ports between {FIRST_BASE} and {LAST_BASE}")
 
 
 def _reserve(port: int) -> bool:
-    """Reserve a base by binding one of its unused ports. Return False if another process has reserved it.
+    """Reserve a block by binding one of its unused ports. Return False if another process has reserved it.
 
     The port is released ten reservations later, when its venue has bound its ports or exited.
     """

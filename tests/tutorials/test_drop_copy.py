@@ -22,6 +22,7 @@ def terminal(tmp_path: Path) -> Iterator[Terminal]:
     terminal = Terminal(tmp_path)
     terminal.port_base = free_port_base((*PORT_OFFSETS, GATE_OFFSET))
     yield terminal
+    print(terminal.run("cat dropcopy.log || true"))  # pytest shows it if the test has failed
     terminal.run("kill -9 $(cat dropcopy.pid) || true")
 
 
