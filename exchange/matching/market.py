@@ -16,7 +16,6 @@ from ordinal.exchange.matching.id_aging import IdAging
 from ordinal.exchange.matching.instrument import TradedInstrument
 from ordinal.exchange.matching.open_lots import OpenLots
 from ordinal.exchange.matching.order_book import BookLevel, Order, OrderQueue
-from ordinal.exchange.matching.order_validation import ParticipantLimits
 from ordinal.exchange.matching.positions import Positions
 from ordinal.exchange.matching.quotas import Quotas
 from ordinal.exchange.matching.shared_values import create_sharer
@@ -25,7 +24,7 @@ from ordinal.exchange.matching.trading_day import TradingDay
 from ordinal.exchange.records.codec import MAX_INT
 from ordinal.exchange.records.trading import reference_data
 from ordinal.exchange.records.trading.clock import TICK_INTERVALS_MS
-from ordinal.exchange.records.trading.entities import Participant
+from ordinal.exchange.records.trading.entities import Participant, ParticipantLimits
 from ordinal.exchange.records.trading.operator_commands import KillSwitchSet
 from ordinal.exchange.records.trading.order_entry import NO_ORDER, OrderAttributes, SelfTradeMode
 from ordinal.exchange.records.trading.phases import Schedule, TradingPhase
@@ -213,10 +212,10 @@ class Market:
         name = participant.name
         if name not in self.participants:
             self.participants[name] = ClOrdIds()
-        if participant.max_notional is None and participant.max_open_orders is None:
+        if participant.limits == ParticipantLimits():
             self.limits.pop(name, None)
         else:
-            self.limits[name] = ParticipantLimits(participant.max_value, participant.max_open_orders)
+            self.limits[name] = participant.limits
         if participant.self_trade_prevention is None:
             self.self_trade_modes.pop(name, None)
         else:

@@ -1,12 +1,10 @@
 """Checks an order or a replace against its instrument: its values, its options, the market's state, and its notional.
 
 Checks follow the reject precedence of docs/reference/rules.md: if several fail, the first is reported.
-They change no state. The checks of the request and of its sender are in handlers/orders.py, which calls these.
+They change no state. order_limits.py applies them in turn, after handlers/orders.py has checked the request.
 
 A gateway checks only syntax and units. Every rule of an order belongs here, so that no writer of records can avoid it.
 """
-
-from typing import NamedTuple
 
 from ordinal.exchange.matching.instrument import TradedInstrument
 from ordinal.exchange.matching.order_types import (
@@ -43,13 +41,6 @@ _HALTED = TradingPhase.HALTED
 _DELISTED = TradingPhase.DELISTED
 
 NO_OPTIONS = OrderOptions()
-
-
-class ParticipantLimits(NamedTuple):
-    """A participant's own limits. `max_notional` is in an order's quote asset, as (mantissa, decimals)."""
-
-    max_notional: tuple[int, int] | None
-    max_open_orders: int | None
 
 
 def validate_listing(request: NewOrder | ReplaceOrder, instrument: TradedInstrument) -> RejectReason | None:

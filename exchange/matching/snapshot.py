@@ -14,14 +14,13 @@ from ordinal.exchange.matching.id_aging import AgingState
 from ordinal.exchange.matching.instrument import Auction, AuctionPrice, Starter, TradedInstrument
 from ordinal.exchange.matching.market import Market
 from ordinal.exchange.matching.order_book import Order
-from ordinal.exchange.matching.order_validation import ParticipantLimits
 from ordinal.exchange.matching.positions import PositionsSnapshot
 from ordinal.exchange.matching.quotas import Quotas
 from ordinal.exchange.matching.shared_values import create_sharer
 from ordinal.exchange.matching.trade_history import TradeHistorySnapshot
 from ordinal.exchange.matching.trading_day import TradingDay
 from ordinal.exchange.records.codec import DECODE_ERRORS
-from ordinal.exchange.records.trading.entities import Units
+from ordinal.exchange.records.trading.entities import ParticipantLimits, Units
 from ordinal.exchange.records.trading.operator_commands import KillSwitchSet
 from ordinal.exchange.records.trading.order_entry import NO_ORDER, OrderAttributes, Route, SelfTradeMode
 from ordinal.exchange.records.trading.phases import Schedule, TradingPhase

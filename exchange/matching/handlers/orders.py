@@ -1,6 +1,7 @@
 """Handles the requests about one order: new orders, cancels, replaces and status requests.
 
-Checks follow the reject precedence of docs/reference/rules.md: if several fail, the first is reported.
+Checks follow the reject precedence of docs/reference/rules.md: if several fail, the first is reported. A limit on
+orders belongs in order_limits.py, which new orders and replaces share.
 """
 
 from typing import NamedTuple
@@ -15,8 +16,8 @@ from ordinal.exchange.matching.handlers.stops import StopHandler
 from ordinal.exchange.matching.instrument import TradedInstrument, find_market_limit
 from ordinal.exchange.matching.live_orders import LiveOrders
 from ordinal.exchange.matching.market import Market, OrderSource
-from ordinal.exchange.matching.max_notional import check_max_notional
 from ordinal.exchange.matching.order_book import Order
+from ordinal.exchange.matching.order_limits import OrderLimits
 from ordinal.exchange.matching.order_types import (
     DAY,
     GOOD_TILL_CANCEL,
@@ -32,19 +33,10 @@ from ordinal.exchange.matching.order_types import (
 from ordinal.exchange.matching.order_validation import (
     NO_OPTIONS,
     build_reject,
-    can_stay_open,
-    check_max_price,
-    check_min_notional,
-    check_min_qty,
-    find_peak,
-    validate_against_market,
-    validate_halt_and_band,
     validate_listing,
-    validate_options,
     validate_order_attributes,
     validate_replace_attributes,
 )
-from ordinal.exchange.matching.positions import check_max_position
 from ordinal.exchange.matching.quotas import ORDER_RECORDS, Work
 from ordinal.exchange.matching.tape_writer import TapeWriter
 from ordinal.exchange.records.platform.venue_time import MAX_CLOCK_STEP_NS
@@ -62,7 +54,6 @@ from ordinal.exchange.records.trading.order_entry import (
     OrderOptions,
     PossDupRequest,
     ReplaceOrder,
-    Side,
     StatusRequest,
 )
 from ordinal.exchange.records.trading.phases import TradingPhase
@@ -115,6 +106,7 @@ class OrderHandler:
         self._executor = executor
         self._stops = stops
         self._credit = credit
+        self._limits = OrderLimits(market, tape)
 
     def on_new_order(
         self,
@@ -127,18 +119,27 @@ class OrderHandler:
         """Accept and execute a new order, park it until it has funds, or reject it."""
         attributes = request.attributes
         instrument = self._market.instruments.get(attributes.symbol)
-        if attributes.order_type not in LIMIT_TYPES:
-            price = None
-            if attributes.order_type == MARKET_TO_LIMIT and instrument is not None:
-                price = find_market_limit(attributes, instrument)
-            attributes = structs.replace(attributes, price=price)
-        is_plain = instrument is not None and _is_plain(attributes, instrument)
         reject = None if parked else self._validate_request(source, request.cl_ord_id, delay_ns, stale)
-        reject = reject or self._validate_order(source, request, attributes, instrument, is_plain, parked is None)
-        if reject is not None:
+        if reject is not None or instrument is None:
+            self._reject_order(source, request, reject or Reject(RejectReason.UNKNOWN_SYMBOL), parked)
+            return
+
+        order_type, quantity, price = attributes.order_type, attributes.quantity, attributes.price
+        if order_type not in LIMIT_TYPES:
+            price = find_market_limit(attributes, instrument) if order_type == MARKET_TO_LIMIT else None
+            attributes = structs.replace(attributes, price=price)
+        if request.units != instrument.units or instrument.phase is _DELISTED:
+            reason = validate_listing(request, instrument)
+        else:
+            reason = validate_order_attributes(order_type, attributes.time_in_force, price, quantity, instrument)
+        if reason is not None:
+            self._reject_order(source, request, build_reject(reason, instrument, quantity, price), parked)
+            return
+
+        is_plain = _is_plain(attributes, instrument)
+        if reject := self._limits.check(source, request, attributes, instrument, is_plain, None, parked):
             self._reject_order(source, request, reject, parked)
             return
-        assert instrument is not None
         position = self._tape.cause if parked is None else parked.position
         order = Order(source.participant, source.session, request.route, position, request.cl_ord_id, attributes)
         if source.participant in self._market.credit and not self._admit_on_credit(source, request, order, parked):
@@ -317,7 +318,8 @@ class OrderHandler:
         order, instrument = target.order, self._market.instruments[request.symbol]
         attributes = _merge_attributes(order, request)
         is_plain = _is_plain(attributes, instrument)
-        obstacle: Reject | Wait | None = self._validate_change(order, attributes, request, instrument, is_plain)
+        obstacle: Reject | Wait | None
+        obstacle = self._limits.check(source, request, attributes, instrument, is_plain, order)
         if obstacle is None and order.participant in self._market.credit:
             obstacle = self._credit.check(order.participant, attributes, position, order)
         if obstacle is None:
@@ -365,129 +367,6 @@ class OrderHandler:
             return Reject(RejectReason.KILL_SWITCH, switch.target)
         if self._market.is_in_safe_mode and not is_cancel:
             return _SAFE_MODE
-        return None
-
-    def _validate_order(
-        self,
-        source: OrderSource,
-        request: NewOrder,
-        attributes: OrderAttributes,
-        instrument: TradedInstrument | None,
-        is_plain: bool,
-        is_new: bool,
-    ) -> Reject | None:
-        """Return the first reason to reject an order. A check that does not apply to it costs no call."""
-        if instrument is None:
-            return Reject(RejectReason.UNKNOWN_SYMBOL)
-        is_listed = request.units == instrument.units and instrument.phase is not _DELISTED
-        if not is_listed and (reason := validate_listing(request, instrument)):
-            return build_reject(reason, instrument, None, None)
-        account, quantity, price = attributes.account, attributes.quantity, attributes.price
-        reason = validate_order_attributes(attributes.order_type, attributes.time_in_force, price, quantity, instrument)
-        if reason is not None:
-            return build_reject(reason, instrument, quantity, price)
-        if not is_plain and (reject := self._check_options(attributes, attributes.options)):
-            return reject
-        if instrument.max_price is not None and (reject := check_max_price(attributes, instrument)):
-            return reject
-        if account is not None and not self._market.accounts.allows(source.participant, account):
-            return Reject(RejectReason.UNKNOWN_ACCOUNT, account)
-        if not is_plain:
-            reason = validate_against_market(attributes, instrument)
-        elif not instrument.lowest_price <= (price or 0) <= instrument.highest_price:
-            reason = validate_halt_and_band(price, instrument)
-        if reason is not None:
-            return build_reject(reason, instrument, quantity, price)
-        if (
-            instrument.min_notional is not None
-            and (reject := check_min_notional(attributes, instrument))
-            and not self._closes_position(source.participant, attributes, quantity)
-        ):
-            return reject
-        max_open_orders = self._market.max_open_orders
-        if self._market.limits and (limits := self._market.limits.get(source.participant)):
-            if reject := check_max_notional(self._market, source.participant, attributes, self._tape.now):
-                return reject
-            max_open_orders = limits.max_open_orders or max_open_orders
-        assert source.ids is not None
-        open_orders = len(source.ids.live)
-        if open_orders >= max_open_orders and is_new and can_stay_open(attributes, instrument):
-            return Reject(RejectReason.TOO_MANY_OPEN_ORDERS, f"open {open_orders}, limit {max_open_orders}")
-        if instrument.max_position is not None and (
-            reject := self._check_position(source.participant, attributes, quantity)
-        ):
-            return reject
-        if instrument.max_price is not None and source.participant not in self._market.credit:
-            return Reject(RejectReason.CREDIT_CHECK_REQUIRED)
-        return None
-
-    def _check_position(self, participant: str, attributes: OrderAttributes, added_lots: int) -> Reject | None:
-        """Check `max_position` for a request that adds to the participant's open lots."""
-        market, symbol = self._market, attributes.symbol
-        lots = market.open_lots[symbol].count(participant, attributes.side) + added_lots
-        position = market.positions.net[symbol].get(participant, 0)
-        return check_max_position(market.instruments[symbol], attributes, position, lots)
-
-    def _closes_position(self, participant: str, attributes: OrderAttributes, added_lots: int) -> bool:
-        """Return whether a request makes the open orders on its side close a collateralized position exactly.
-
-        It is then exempt from `min_notional`, which would otherwise leave the holder of a small position no way out.
-        """
-        market, instrument = self._market, self._market.instruments[attributes.symbol]
-        if instrument.max_price is None or find_peak(attributes) < attributes.quantity:
-            return False
-        lots = market.open_lots[instrument.symbol].count(participant, attributes.side) + added_lots
-        position = market.positions.net[instrument.symbol].get(participant, 0)
-        return lots * instrument.lot_quantity == (-position if attributes.side is Side.BUY else position)
-
-    def _check_options(
-        self, attributes: OrderAttributes, named: OrderOptions | None, is_replace: bool = False
-    ) -> Reject | None:
-        if attributes.options is not None and attributes.options.is_scripted:
-            return None  # the options only affect matching
-        named, now = named or NO_OPTIONS, self._tape.now
-        if reject := check_min_qty(attributes, named, self._market.instruments[attributes.symbol], is_replace):
-            return reject
-        reason = validate_options(attributes, named, now, self._market.day.find_date(now) if named.expire_date else 0)
-        return None if reason is None else Reject(reason)
-
-    def _validate_change(
-        self,
-        order: Order,
-        attributes: OrderAttributes,
-        request: ReplaceOrder,
-        instrument: TradedInstrument,
-        is_plain: bool,
-    ) -> Reject | None:
-        """Check the attributes that a replace would give a live order."""
-        if not is_plain and (reject := self._check_options(attributes, request.options, is_replace=True)):
-            return reject
-        if instrument.max_price is not None and (reject := check_max_price(attributes, instrument)):
-            return reject
-        if is_plain:
-            reason = validate_halt_and_band(attributes.price, instrument)
-        elif attributes.order_type == MARKET_TO_LIMIT:
-            reason = validate_against_market(structs.replace(attributes, order_type=LIMIT), instrument)
-        else:
-            reason = validate_against_market(attributes, instrument)
-        # A replace that keeps time priority adds nothing to the book, so the phase, band and limits do not apply.
-        if reason is not None and not order.keeps_priority(attributes):
-            return build_reject(reason, instrument, request.quantity, request.price)
-        # The minimum applies even to a reduction, which could otherwise leave an order of any size.
-        if instrument.min_notional is not None and (reject := check_min_notional(attributes, instrument)):
-            old = order.attributes
-            is_reduced = attributes.quantity < old.quantity or find_peak(attributes) < find_peak(old)
-            applies = (is_reduced and order.cum_qty < attributes.quantity) or not order.keeps_priority(attributes)
-            if applies and not self._closes_position(order.participant, attributes, attributes.quantity - old.quantity):
-                return reject
-        if (
-            order.participant in self._market.limits
-            and not order.keeps_priority(attributes)
-            and (reject := check_max_notional(self._market, order.participant, attributes, self._tape.now, order))
-        ):
-            return reject
-        if instrument.max_position is not None and (added_lots := attributes.quantity - order.attributes.quantity) > 0:
-            return self._check_position(order.participant, attributes, added_lots)
         return None
 
     def _validate_replace(self, request: ReplaceOrder, target: ResolvedOrder | None) -> Reject | None:

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from datetime import date
 from ipaddress import ip_network
 from itertools import pairwise
-from typing import Annotated, Literal, get_args
+from typing import Annotated, Literal, NamedTuple, get_args
 
 from msgspec import Meta, structs
 
@@ -333,6 +333,14 @@ SelfTradePrevention = Literal["cancel_newest", "cancel_oldest", "cancel_both", "
 """The names of the members of SelfTradeMode, in lower case."""
 
 
+class ParticipantLimits(NamedTuple):
+    """The limits that a matcher keeps for a participant. Snapshots store an array, so add a field at the end."""
+
+    max_notional: tuple[int, int] | None = None
+    """In an order's quote asset, as (mantissa, decimals)."""
+    max_open_orders: int | None = None
+
+
 class Participant(Table, frozen=True, kw_only=True):
     """A member of the venue, whose reports go to `user_partition`."""
 
@@ -353,9 +361,12 @@ class Participant(Table, frozen=True, kw_only=True):
         return _check_notional("max_notional", self.max_notional)
 
     @property
-    def max_value(self) -> tuple[int, int] | None:
-        """`max_notional` as (mantissa, decimals)."""
-        return None if self.max_notional is None else parse_decimal(self.max_notional)
+    def limits(self) -> ParticipantLimits:
+        """The participant's own limits on its orders."""
+        return ParticipantLimits(
+            max_notional=None if self.max_notional is None else parse_decimal(self.max_notional),
+            max_open_orders=self.max_open_orders,
+        )
 
 
 class Account(Table, frozen=True, kw_only=True):

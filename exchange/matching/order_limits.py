@@ -1,0 +1,157 @@
+"""The one list of the checks that an order must pass, whether it is new or the result of a replace.
+
+A check that is added to `OrderLimits.check` applies to both, also when they are resent or have waited for funds. An
+exemption must be written out. The checks are in the order of the reject precedence (docs/reference/rules.md).
+
+Two limits have another place in that precedence, and are shared in the same way. `largest_order` comes earlier, in
+`validate_order_attributes`, and funds come later, in `CreditHandler.check`.
+"""
+
+from msgspec import structs
+
+from ordinal.exchange.matching.budgets import ParkedRequest
+from ordinal.exchange.matching.instrument import TradedInstrument
+from ordinal.exchange.matching.market import Market, OrderSource
+from ordinal.exchange.matching.max_notional import check_max_notional
+from ordinal.exchange.matching.order_book import Order
+from ordinal.exchange.matching.order_types import LIMIT, MARKET_TO_LIMIT
+from ordinal.exchange.matching.order_validation import (
+    NO_OPTIONS,
+    build_reject,
+    can_stay_open,
+    check_max_price,
+    check_min_notional,
+    check_min_qty,
+    find_peak,
+    validate_against_market,
+    validate_halt_and_band,
+    validate_options,
+)
+from ordinal.exchange.matching.positions import check_max_position
+from ordinal.exchange.matching.tape_writer import TapeWriter
+from ordinal.exchange.records.trading.order_entry import NewOrder, OrderAttributes, ReplaceOrder, Side
+from ordinal.exchange.records.trading.reject_reasons import Reject, RejectReason
+
+
+class OrderLimits:
+    """Checks an order with valid values against the market, and the limits of its instrument and its participant."""
+
+    def __init__(self, market: Market, tape: TapeWriter) -> None:
+        self._market = market
+        self._tape = tape
+
+    def check(
+        self,
+        source: OrderSource,
+        request: NewOrder | ReplaceOrder,
+        attributes: OrderAttributes,
+        instrument: TradedInstrument,
+        is_plain: bool,
+        replaced: Order | None,
+        parked: ParkedRequest | None = None,
+    ) -> Reject | None:
+        """Return the first reason to reject a request that would give an order these attributes, or None.
+
+        `replaced` is the live order that a replace changes. `parked` is given for a new order that has waited for
+        funds. This runs for every order, so a limit that is not set must cost no call.
+        """
+        market, participant, account = self._market, source.participant, attributes.account
+        # A replace that keeps time priority adds nothing to the book. A member must be able to reduce an order even
+        # during a halt, or after a limit was lowered.
+        enters = replaced is None or not replaced.keeps_priority(attributes)
+
+        if not is_plain and (reject := self._check_options(request, attributes, instrument)):
+            return reject
+        if instrument.max_price is not None and (reject := check_max_price(attributes, instrument)):
+            return reject
+        if account is not None and replaced is None and not market.accounts.allows(participant, account):
+            return Reject(RejectReason.UNKNOWN_ACCOUNT, account)
+
+        reason = None
+        if not is_plain:
+            reason = validate_against_market(attributes if replaced is None else _as_priced(attributes), instrument)
+        elif not instrument.lowest_price <= (attributes.price or 0) <= instrument.highest_price:
+            reason = validate_halt_and_band(attributes.price, instrument)
+        if reason is not None and enters:
+            stated = request if isinstance(request, ReplaceOrder) else attributes
+            return build_reject(reason, instrument, stated.quantity, stated.price)
+
+        if (
+            instrument.min_notional is not None
+            and (reject := check_min_notional(attributes, instrument))
+            and not self._may_be_small(participant, attributes, replaced)
+        ):
+            return reject
+
+        max_open_orders = market.max_open_orders
+        if market.limits and enters and (own_limits := market.limits.get(participant)):
+            if reject := check_max_notional(market, participant, attributes, self._tape.now, replaced):
+                return reject
+            max_open_orders = own_limits.max_open_orders or max_open_orders
+        if replaced is None and parked is None:  # the others were counted when they arrived
+            assert source.ids is not None
+            open_orders = len(source.ids.live)
+            if open_orders >= max_open_orders and can_stay_open(attributes, instrument):
+                return Reject(RejectReason.TOO_MANY_OPEN_ORDERS, f"open {open_orders}, limit {max_open_orders}")
+
+        if instrument.max_position is not None and (reject := self._check_position(participant, attributes, replaced)):
+            return reject
+        if instrument.max_price is not None and replaced is None and participant not in market.credit:
+            return Reject(RejectReason.CREDIT_CHECK_REQUIRED)
+        return None
+
+    def _check_options(
+        self, request: NewOrder | ReplaceOrder, attributes: OrderAttributes, instrument: TradedInstrument
+    ) -> Reject | None:
+        if attributes.options is not None and attributes.options.is_scripted:
+            return None  # the options only affect matching
+        if isinstance(request, NewOrder):
+            named, is_replace = attributes.options or NO_OPTIONS, False
+        else:
+            named, is_replace = request.options or NO_OPTIONS, True
+        if reject := check_min_qty(attributes, named, instrument, is_replace):
+            return reject
+        now = self._tape.now
+        reason = validate_options(attributes, named, now, self._market.day.find_date(now) if named.expire_date else 0)
+        return None if reason is None else Reject(reason)
+
+    def _check_position(self, participant: str, attributes: OrderAttributes, replaced: Order | None) -> Reject | None:
+        """Check `max_position`, if the request adds to the participant's open lots."""
+        added_lots = attributes.quantity - (0 if replaced is None else replaced.attributes.quantity)
+        if added_lots <= 0:
+            return None
+        market, symbol = self._market, attributes.symbol
+        lots = market.open_lots[symbol].count(participant, attributes.side) + added_lots
+        position = market.positions.net[symbol].get(participant, 0)
+        return check_max_position(market.instruments[symbol], attributes, position, lots)
+
+    def _may_be_small(self, participant: str, attributes: OrderAttributes, replaced: Order | None) -> bool:
+        """Return whether a request is exempt from `min_notional`.
+
+        The minimum applies even to a reduction, which could otherwise leave an order of any size.
+        """
+        if replaced is None:
+            return self._closes_position(participant, attributes, attributes.quantity)
+        old = replaced.attributes
+        is_reduced = attributes.quantity < old.quantity or find_peak(attributes) < find_peak(old)
+        ends_order = attributes.quantity <= replaced.cum_qty
+        if ends_order or (replaced.keeps_priority(attributes) and not is_reduced):
+            return True
+        return self._closes_position(participant, attributes, attributes.quantity - old.quantity)
+
+    def _closes_position(self, participant: str, attributes: OrderAttributes, added_lots: int) -> bool:
+        """Return whether a request makes the open orders on its side close a collateralized position exactly.
+
+        It is then exempt from `min_notional`, which would otherwise leave the holder of a small position no way out.
+        """
+        market, instrument = self._market, self._market.instruments[attributes.symbol]
+        if instrument.max_price is None or find_peak(attributes) < attributes.quantity:
+            return False
+        lots = market.open_lots[instrument.symbol].count(participant, attributes.side) + added_lots
+        position = market.positions.net[instrument.symbol].get(participant, 0)
+        return lots * instrument.lot_quantity == (-position if attributes.side is Side.BUY else position)
+
+
+def _as_priced(attributes: OrderAttributes) -> OrderAttributes:
+    """Return a live market-to-limit order as a limit order, because it has its price. Others stay as they are."""
+    return structs.replace(attributes, order_type=LIMIT) if attributes.order_type == MARKET_TO_LIMIT else attributes
