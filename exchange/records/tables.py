@@ -79,7 +79,7 @@ def list_keys(model: type[Table]) -> Mapping[str, Key]:
     """Return a table's keys by name, in declared order. A required key has the default `msgspec.NODEFAULT`."""
     keys = {}
     for field in msgspec.structs.fields(model):
-        parts = list(_flatten(field.type))
+        parts = list(flatten_annotation(field.type))
         nested = next((part for part in parts if isinstance(part, type) and issubclass(part, Table)), None)
         allowed = next(filter(None, map(_describe, parts)))
         accepts_integer = any(part is ACCEPTS_INTEGER for part in parts)
@@ -94,15 +94,15 @@ def list_keys(model: type[Table]) -> Mapping[str, Key]:
     return keys
 
 
-def _flatten(annotation: Any) -> Iterator[Any]:
+def flatten_annotation(annotation: Any) -> Iterator[Any]:
     """Yield an annotation and its parts, the outermost first."""
     yield annotation
     if get_origin(annotation) is Annotated:
         yield from reversed(annotation.__metadata__)
-        yield from _flatten(annotation.__origin__)
+        yield from flatten_annotation(annotation.__origin__)
     elif get_origin(annotation) is not Literal:
         for argument in get_args(annotation):
-            yield from _flatten(argument)
+            yield from flatten_annotation(argument)
 
 
 def _describe(part: Any) -> str | None:

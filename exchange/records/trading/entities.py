@@ -3,10 +3,12 @@
 Each struct is at once a table of the config file, the body of a request, the payload of a record and the object that
 the venue works with. Its fields hold what the operator wrote, and properties derive the integers.
 No entity has a password or a hash, so any of them can be shown.
+
+A key that release 1.0 lacks is annotated with `Since` (CONTRIBUTING.md, Adding a key to an entity).
 """
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from datetime import date
 from ipaddress import ip_network
 from itertools import pairwise
@@ -16,6 +18,8 @@ from msgspec import Meta, structs
 
 from ordinal.exchange.records.codec import MAX_INT, MAX_SCALE, decimal_text
 from ordinal.exchange.records.tables import ACCEPTS_DATE_TIME, ACCEPTS_INTEGER, Problem, Table, list_keys, not_allowed
+from ordinal.exchange.records.trading.additions import Since
+from ordinal.exchange.records.trading.rules import Rules
 from ordinal.runtime.patterns import matching
 from ordinal.runtime.times import DAY_S, MICROSECOND_NS, SECOND_NS, UtcNs
 
@@ -175,19 +179,21 @@ class Instrument(Table, frozen=True, kw_only=True):
     price_band: _Percent | None = None
     base: Symbol | None = None
     quote: Symbol | None = None
-    price_protection: _Protection | None = None
+    price_protection: Annotated[_Protection, Since(Rules.RELEASE_1_2, only=lambda text: text.endswith("%"))] | None = (
+        None
+    )
     reference_price: DecimalText | None = None
     volatility_auction_s: Annotated[int, Meta(ge=1, le=86_400, description="seconds, 1 to 86400")] | None = None
     min_notional: _Notional | None = None
     maker_fee: _Rate | None = None
     taker_fee: _Rate | None = None
     cash_settled: bool = False
-    max_price: DecimalText | None = None
-    max_position: Quantity | None = None
-    description: _Description | None = None
-    closes_at: _Moment | None = None
-    min_settlement_delay_s: _Delay | None = None
-    fee_basis: FeeBasis | None = None
+    max_price: Annotated[DecimalText, Since(Rules.RELEASE_1_1)] | None = None
+    max_position: Annotated[Quantity, Since(Rules.RELEASE_1_1)] | None = None
+    description: Annotated[_Description, Since(Rules.RELEASE_1_1)] | None = None
+    closes_at: Annotated[_Moment, Since(Rules.RELEASE_1_1)] | None = None
+    min_settlement_delay_s: Annotated[_Delay, Since(Rules.RELEASE_1_2)] | None = None
+    fee_basis: Annotated[FeeBasis, Since(Rules.RELEASE_1_2)] | None = None
 
     def find_problems(self) -> Iterator[Problem]:
         for key in ("tick", "lot", "price_band"):
@@ -354,8 +360,8 @@ class Participant(Table, frozen=True, kw_only=True):
     credit_lines: _Amounts = {}
     opening_balances: _Amounts = {}
     leaderboard: bool = False
-    self_trade_prevention: SelfTradePrevention | None = None
-    display_name: _DisplayName | None = None
+    self_trade_prevention: Annotated[SelfTradePrevention, Since(Rules.RELEASE_1_1)] | None = None
+    display_name: Annotated[_DisplayName, Since(Rules.RELEASE_1_1)] | None = None
 
     def find_problems(self) -> Iterator[Problem]:
         return _check_notional("max_notional", self.max_notional)
@@ -414,7 +420,10 @@ class Session(Table, frozen=True, kw_only=True):
     ] = ()
     scope_sessions: Annotated[tuple[Name, ...], Meta(description="order-entry sessions, in brackets")] = ()
     feed_heartbeat_s: Annotated[int, Meta(ge=0, le=86_400, description="seconds, 0 to 86400; 0: no feed heartbeat")] = 0
-    dialect: Literal["strict", "quickfixj", "quickfixn", "extended"] = "strict"
+    dialect: Annotated[
+        Literal["strict", "quickfixj", "quickfixn", "extended"],
+        Since(Rules.RELEASE_1_2, only=lambda dialect: dialect == "quickfixn"),
+    ] = "strict"
     addresses: Annotated[tuple[str, ...], Meta(description=_NETWORKS_TEXT)] = ()
     versions: Annotated[
         tuple[Literal["FIX.4.2", "FIX.4.4", "FIX.5.0SP2"], ...],
@@ -434,7 +443,7 @@ class Session(Table, frozen=True, kw_only=True):
     reset_notice_s: Annotated[int, Meta(ge=0, le=86_400, description="seconds, 0 to 86400; 0: no notice")] = 0
     password_change: bool = False
     read_only: bool = False
-    occasional_reader: bool = False
+    occasional_reader: Annotated[bool, Since(Rules.RELEASE_1_2)] = False
 
     def find_problems(self) -> Iterator[Problem]:
         keys = list_keys(Session)
@@ -513,7 +522,7 @@ class Token(Table, frozen=True, kw_only=True):
     """
 
     name: Name
-    role: TokenRole
+    role: Annotated[TokenRole, Since(Rules.RELEASE_1_2, only=lambda role: role == "onboarding")]
     accounts: (
         Annotated[
             tuple[Annotated[str, matching("[!-~]{1,128}")], ...],
@@ -522,7 +531,7 @@ class Token(Table, frozen=True, kw_only=True):
         | None
     ) = None
     participant: _Owner | None = None
-    shared_references: bool = False
+    shared_references: Annotated[bool, Since(Rules.RELEASE_1_1)] = False
 
     def find_problems(self) -> Iterator[Problem]:
         if self.shared_references and self.readable_accounts is not None:
@@ -540,6 +549,17 @@ class Token(Table, frozen=True, kw_only=True):
     def readable_accounts(self) -> tuple[str, ...] | None:
         """The ledger accounts to which the token is limited. None for an operator's token."""
         return self.accounts if self.participant is None else (self.participant,)
+
+
+NAME_KEYS: Mapping[type[Table], str] = {
+    Instrument: "symbol",
+    Participant: "name",
+    Account: "name",
+    Session: "comp_id",
+    Asset: "name",
+    Token: "name",
+}
+"""The key that names each kind of entity."""
 
 
 def name_token_session(token: str, monitor: str) -> str:

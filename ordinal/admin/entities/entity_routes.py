@@ -38,7 +38,7 @@ from ordinal.admin.entities.taken_names import (
     find_revived,
     find_takeovers,
 )
-from ordinal.admin.entities.updates import NAME_KEYS, UpdateReader
+from ordinal.admin.entities.updates import UpdateReader
 from ordinal.admin.operator_peer import Authority, OperatorPeer
 from ordinal.admin.plans.plan import Plan, Wanted, list_absent
 from ordinal.admin.plans.result_rules import describe_payment
@@ -76,6 +76,7 @@ from ordinal.exchange.records.tables import (
     not_allowed,
 )
 from ordinal.exchange.records.trading.entities import (
+    NAME_KEYS,
     Account,
     Asset,
     Instrument,

@@ -30,6 +30,7 @@ from ordinal.errors import CommandError
 from ordinal.exchange.records.authors import Origin
 from ordinal.exchange.records.partitions import COMMAND
 from ordinal.exchange.records.tables import InvalidKeysError, Problem, not_allowed
+from ordinal.exchange.records.trading.additions import check_additions
 from ordinal.exchange.records.trading.entities import Participant, Token
 from ordinal.exchange.records.trading.reference_data import (
     JoiningClosed,
@@ -207,6 +208,8 @@ async def open_joining(context: Context, parameters: Request, body: OpenJoining)
             raise InvalidKeysError([Problem("joining", Rules.RELEASE_1_1.requirement, is_conflict=True)])
         code = code or (generate_code() if state.joining is None else state.joining.join_code)
         record = JoiningOpened(_read_keys(context, body), code, body.max_participants, context.who, body.why)
+        if problems := list(check_additions("participant", record.participant, state.rules)):
+            raise InvalidKeysError(problems)
         encode_checked(record)
         await context.writer.commit(peer, [record])
         warning = await wait_for_tokens(peer, context.writer.log.end)

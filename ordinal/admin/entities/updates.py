@@ -16,30 +16,17 @@ from ordinal.config.entity_checks import VenueFacts, add_participant_defaults
 from ordinal.config.instrument_defaults import add_defaults, select_defaults
 from ordinal.exchange.records.tables import LISTED_PROBLEMS, InvalidKeysError, Problem, Table, merge_patch, read_table
 from ordinal.exchange.records.trading.entities import (
-    Account,
-    Asset,
+    NAME_KEYS,
     Calendar,
     Instrument,
     InstrumentDefaults,
     Participant,
-    Session,
-    Token,
 )
 from ordinal.exchange.reference.venue_state import VenueState
 
 _Table = TypeVar("_Table", bound=Table)
 _REMEDY = "state its value, or repeat the command with `confirm` (--confirm)"
 _VALUE_REMEDY = "keep the venue's value, or repeat the command with `confirm` (--confirm)"
-
-NAME_KEYS: Mapping[type[Table], str] = {
-    Instrument: "symbol",
-    Participant: "name",
-    Account: "name",
-    Session: "comp_id",
-    Asset: "name",
-    Token: "name",
-}
-"""The key that names each kind of entity."""
 
 
 def find_entity(state: VenueState, model: type[Table], name: object) -> Table | None:

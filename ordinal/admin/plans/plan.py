@@ -24,7 +24,9 @@ from ordinal.exchange.record_text import time_text
 from ordinal.exchange.records.codec import MAX_PAYLOAD_BYTES, encode
 from ordinal.exchange.records.ledger.operations import DefineAsset, LedgerRefdata
 from ordinal.exchange.records.tables import InvalidKeysError, Problem, Table, not_allowed
+from ordinal.exchange.records.trading.additions import check_additions
 from ordinal.exchange.records.trading.entities import (
+    NAME_KEYS,
     Account,
     Asset,
     Calendar,
@@ -64,32 +66,12 @@ from ordinal.exchange.reference.venue_state import DEFAULT_CALENDAR, SUBMITTER_R
 from ordinal.gateway.sessions.credentials import TOKEN_HASH_PREFIX
 from ordinal.runtime.times import SECOND_NS, UtcNs, UtcSeconds
 
-_RELEASE_1_1_KEYS: Mapping[type, tuple[str, ...]] = {
-    Instrument: ("max_price", "max_position", "description", "closes_at"),
-    Participant: ("self_trade_prevention", "display_name"),
-}
-"""The keys that release 1.0 does not know. The default of each is None."""
-
 _ABSENT = "none"
 _NO_PASSWORD = "missing; a new session needs one, or its hash in [passwords] (ordinal hash-password makes one)"
 _NEED_HALT = ("partition", "tick", "lot")
 _MATCHER_LIMITS = frozenset((RULES, *(each.name for each in fields(MatcherLimits))))
 _LEDGER_LIMITS = frozenset((RULES, REMEMBERED_TRADES, *(each.name for each in fields(LedgerLimits))))
 _Record = TypeVar("_Record", bound=RefdataRecord)
-
-
-def _list_release_1_2_keys(entity: Table) -> list[str]:
-    """Return the keys of an instrument or a session that have a value which release 1.1 cannot read."""
-    is_new = {}
-    if isinstance(entity, Instrument):
-        is_new = {
-            "min_settlement_delay_s": entity.min_settlement_delay_s is not None,
-            "price_protection": entity.protection_bps is not None,
-            "fee_basis": entity.fee_basis is not None,
-        }
-    elif isinstance(entity, Session):
-        is_new = {"dialect": entity.dialect == "quickfixn", "occasional_reader": entity.occasional_reader}
-    return [name for name in is_new if is_new[name]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -162,6 +144,7 @@ def plan_changes(
     problems = check_entities(state, wanted.entities, facts)
     planner = _Planner(state, wanted, facts, problems)
     plan = planner.build(now)
+    problems += _check_readable(plan.records, max(state.rules, wanted.rules))
     problems += check_streams(state, plan.records, len(facts.symbol_partitions))
     plan.records = [structs.replace(record, who=who, why=why) for record in plan.records]
     if not problems and (excess := max(map(len, map(encode, plan.records)), default=0) - MAX_PAYLOAD_BYTES) > 0:
@@ -169,6 +152,16 @@ def plan_changes(
     if problems:
         raise InvalidKeysError(problems)
     return plan
+
+
+def _check_readable(records: list[RefdataRecord], rules: Rules) -> Iterator[Problem]:
+    """Yield a problem for each key of an entity in the records that a process may be unable to read yet."""
+    for record in records:
+        for name, entity in structs.asdict(record).items():
+            if isinstance(entity, Table):
+                name_key = NAME_KEYS.get(type(entity))
+                path = name if name_key is None else f"{name}[{getattr(entity, name_key)}]"
+                yield from check_additions(path, entity, rules)
 
 
 class _Planner:
@@ -248,7 +241,7 @@ class _Planner:
             self._problems.append(Problem(key, message, is_conflict=True))
 
     def _require_rules(self, rules: Rules, key: str) -> None:
-        """Reject a new key or value during an upgrade. An old process would skip its record and the rest of a plan."""
+        """Reject a new kind of record or of change during an upgrade. A new key of an entity has `Since` instead."""
         if max(self._state.rules, self._wanted.rules) < rules:
             self._problems.append(Problem(key, rules.requirement, is_conflict=True))
 
@@ -295,11 +288,6 @@ class _Planner:
     def _set_instrument(self, new: Instrument, now: UtcSeconds) -> None:
         key, old = f"instrument[{new.symbol}]", self._state.last_settings.get(new.symbol)
         record = InstrumentSet(new, quote_scale=self._scales[new.quote_asset])
-        for name in _RELEASE_1_1_KEYS[Instrument]:
-            if getattr(new, name) is not None:
-                self._require_rules(Rules.RELEASE_1_1, f"{key}.{name}")
-        for name in _list_release_1_2_keys(new):
-            self._require_rules(Rules.RELEASE_1_2, f"{key}.{name}")
         self._plan.notes += _describe_closing(old, new, now)
         if old is None:
             self._add(record, [Change(key, "added")])
@@ -394,9 +382,6 @@ class _Planner:
     def _set_participant(self, new: Participant) -> None:
         key, record = f"participant[{new.name}]", self._state.participants.get(new.name)
         old = None if record is None else record.participant
-        for name in _RELEASE_1_1_KEYS[Participant]:
-            if getattr(new, name) is not None:
-                self._require_rules(Rules.RELEASE_1_1, f"{key}.{name}")
         if old is not None:
             self._keep(f"{key}.user_partition", old.user_partition, new.user_partition)
             # They were deposited once, so a later change of other settings need not repeat them.
@@ -417,8 +402,6 @@ class _Planner:
         password_hash = self._wanted.password_hashes.get(new.comp_id)
         changes = _describe(key, None if record is None else record.session, new)
         earlier_hashes = self._state.password_hashes.get(new.comp_id, [])
-        for name in _list_release_1_2_keys(new):
-            self._require_rules(Rules.RELEASE_1_2, f"{key}.{name}")
         if record is not None:
             for name in ("participant", "purpose", "home_partition"):
                 remedy = ", or remove the session first and then add it again"
@@ -478,10 +461,6 @@ class _Planner:
         if record is None and new.name in self._state.submitters and new.role not in SUBMITTER_ROLES:
             message = "was the name of a token that could move funds, whose references it would see; choose a new name"
             self._problems.append(Problem(key, message, is_conflict=True))
-        if new.role == "onboarding":
-            self._require_rules(Rules.RELEASE_1_2, f"{key}.role")
-        if new.shared_references:
-            self._require_rules(Rules.RELEASE_1_1, f"{key}.shared_references")
         self._add(TokenSet(new, token_hash), changes)
         if new.participant is not None and self._facts.symbol_partitions:
             self._set_token_sessions(new, new.participant, TOKEN_HASH_PREFIX + token_hash)

@@ -3,6 +3,8 @@
 If one of these tests fails, change the code. A released file is never recorded again.
 """
 
+import json
+import re
 import shutil
 from collections.abc import Iterator
 from datetime import timedelta
@@ -11,6 +13,7 @@ from functools import partial
 from importlib.metadata import version
 from itertools import pairwise
 from pathlib import Path
+from typing import Literal, get_args, get_origin
 
 import msgspec
 import pytest
@@ -19,6 +22,9 @@ from ordinal.cli.app import run_command
 from ordinal.exchange.hosting.engine import open_local_history
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.registry import decode_record
+from ordinal.exchange.records.tables import Table, flatten_annotation, list_keys
+from ordinal.exchange.records.trading import entities
+from ordinal.exchange.records.trading.additions import find_required_rules, list_gates
 from ordinal.runtime.times import DAY_NS
 from ordinal.web.public_api import run_tape_query
 from ordinal.web.public_api.ranges import PageQuery, Place, TapeQuery, TapeSource
@@ -108,6 +114,32 @@ def test_the_log_formats_name_everything_that_each_release_adds(tmp_path: Path) 
             structure, _, key = name.partition(".")
             mention = f"(records.md#{structure.lower()})" if structure in added else f"`{key}`"
             assert mention in text, f"the additions of release 1.{minor} lack {name}"
+
+
+def read_choices(rows: list[str]) -> dict[str, set[str]]:
+    """Return the keys in the table of an entity, each with the values from which it is chosen, if any."""
+    cells = (row.strip("| ").split(" | ") for row in rows[2:])
+    return {key.strip("`"): set(re.findall("`(.+?)`", types)) for key, types, _ in cells}
+
+
+def test_each_key_and_choice_of_an_entity_waits_for_the_rules_of_its_release(tmp_path: Path) -> None:
+    pages = [read_tables(unpack(name, tmp_path) / "records.md") for name in RELEASES]
+    for model in (it for it in Table.__subclasses__() if it.__module__ == entities.__name__):
+        released = [read_choices(page.get(model.__name__, [])) for page in pages]
+        # The number of releases that lack something is the minor number of the release that adds it.
+        model_added = sum(not keys for keys in released)
+        for name, key in list_keys(model).items():
+            key_added = sum(name not in keys for keys in released)
+            gates = [gate.rules.release for gate in list_gates(key) if gate.only is None]
+            expected = [f"1.{key_added}"] if key_added > model_added else []
+            assert gates == expected, f"{model.__name__}.{name} needs Since(Rules.RELEASE_1_{key_added})"
+            literals = (part for part in flatten_annotation(key.annotation) if get_origin(part) is Literal)
+            for choice in (choice for part in literals for choice in get_args(part)):
+                added = sum(json.dumps(choice) not in keys.get(name, ()) for keys in released)
+                if added > key_added:
+                    required = find_required_rules(key, (choice,) if key.is_list else choice)
+                    remedy = f"Since(Rules.RELEASE_1_{added}, only=...)"
+                    assert required.release == f"1.{added}", f"{model.__name__}.{name} = {choice!r} needs {remedy}"
 
 
 @pytest.mark.parametrize(("previous", "name"), [*pairwise(RELEASES)])

@@ -6,9 +6,10 @@ from typing import Any
 import pytest
 
 from ordinal.admin.entities.risk_controls import CONTROLS, OWN_TERMS
-from ordinal.admin.entities.updates import NAME_KEYS, UpdateReader
+from ordinal.admin.entities.updates import UpdateReader
 from ordinal.exchange.records.tables import Table, list_keys, read_table
 from ordinal.exchange.records.trading.entities import (
+    NAME_KEYS,
     Account,
     Asset,
     Calendar,

@@ -346,6 +346,21 @@ def test_quickfixn_dialect_waits_until_no_process_of_release_1_1_remains(log: Lo
     assert log.change(sessions=sessions) == ['session[ACME-DC].dialect: "strict" -> "quickfixn"']
 
 
+def test_new_keys_and_values_wait_for_their_rules_and_old_values_do_not(log: Log) -> None:
+    instruments = (
+        instrument("RAIN", price_protection="5%", max_position=9),
+        instrument("SNOW", price_protection="0.05"),
+    )
+    participants = (participant_set("NEW", display_name="New").participant,)
+    assert [it.partition(";")[0] for it in log.problems(instruments=instruments, participants=participants)] == [
+        "instrument[RAIN].price_protection: needs the rules of release 1.2",
+        "instrument[RAIN].max_position: needs the rules of release 1.1",
+        "participant[NEW].display_name: needs the rules of release 1.1",
+    ]
+    log.apply(Wanted(Entities(instruments=instruments, participants=participants), rules=Rules.RELEASE_1_2))
+    assert log.state.last_settings["RAIN"].price_protection == "5%"
+
+
 def test_onboarding_token_waits_for_its_rules_and_never_shares_references(log: Log) -> None:
     wanted = Wanted(Entities(tokens=(Token(name="page", role="onboarding"),)), token_hashes={"page": "0" * 64})
     log.apply(Wanted(rules=Rules.RELEASE_1_1))
