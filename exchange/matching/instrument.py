@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from ordinal.exchange.matching.order_book import Book, Order, WaitingOrders
+from ordinal.exchange.matching.order_book import Book, BookSide, Order, WaitingOrders
 from ordinal.exchange.matching.order_types import AT_THE_CLOSE, STOP
 from ordinal.exchange.records.amounts import to_exact
 from ordinal.exchange.records.codec import MAX_INT
@@ -150,6 +150,11 @@ class TradedInstrument:
         sides = {_BUY: (book.bids, book.asks), _SELL: (book.asks, book.bids)}
         self.sides = {side: sides[book_side] for side, book_side in BOOK_SIDES.items()}
         """Maps an order's side to (the book side it rests on, the book side it matches against)."""
+
+    @property
+    def queues(self) -> tuple[BookSide, ...]:
+        """Every place in which a live order can be: the two sides of the book, and the queues outside it."""
+        return self.book.bids, self.book.asks, *self.waiting.queues
 
     def orders(self) -> Iterator[Order]:
         """Iterate over all live orders: the bids and the asks in price-time priority, then the others by OrderID."""

@@ -23,6 +23,7 @@ from ordinal.exchange.matching.handlers.phases import PhaseHandler
 from ordinal.exchange.matching.handlers.scripts import ScriptHandler
 from ordinal.exchange.matching.handlers.stops import StopHandler
 from ordinal.exchange.matching.instrument import TradedInstrument
+from ordinal.exchange.matching.invariants import find_violation
 from ordinal.exchange.matching.live_orders import LiveOrders
 from ordinal.exchange.matching.market import Market, OrderSource
 from ordinal.exchange.matching.shared_values import LARGE_ORDERS
@@ -177,6 +178,10 @@ class Matcher:
     def count_resting_orders(self) -> int:
         """Return the number of live orders, without visiting them."""
         return sum(len(ids.live) for ids in self._market.participants.values())
+
+    def find_violation(self) -> str | None:
+        """Describe the first invariant that the state breaks, if any. This reads every live order."""
+        return find_violation(self._market)
 
     def reads(self, stream: str) -> bool:
         """Return True except for the matcher's own output, projections and stream bindings."""

@@ -183,6 +183,7 @@ def audit_first_backup(
     digests, _ = _extend_digests(log, [], None, count_progress(log, None, progress))
     report = audit_venue(venue, backup, None, progress, from_checkpoint=not has_all_history, jobs=jobs)
     not_proved = [*map(str, report.unproved), *([] if has_all_history else [_describe_late_start(backup)])]
+    not_proved += map(str, report.violations)
     saved = SavedAudit(report.state, digests, not_proved, 1)
     scope = "" if has_all_history else _SINCE_CHECKPOINTS
     return saved, BackupReport(_describe_audit(log, report, saved, scope), not_proved)
@@ -225,6 +226,7 @@ def audit_next_backup(
         problem = f"{backup} lacks old records that {previous.directory} has"
         reasons.append(f'{problem}, although durability.history is "{venue.history}"; keep that backup')
     not_proved += (f"NOT PROVED: {reason}" for reason in reasons)
+    not_proved += map(str, report.violations)
     saved = SavedAudit(report.state, digests, [*dict.fromkeys(earlier.not_proved + not_proved)], earlier.count + 1)
     return saved, BackupReport(_describe_audit(log, report, saved, scope), not_proved)
 

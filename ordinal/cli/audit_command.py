@@ -21,7 +21,14 @@ from ordinal.exchange.records.positions import End
 from ordinal.exchange.streams.api import HistoryRemovedError, LogError, LogNotFoundError, Progress
 from ordinal.history.audit.continuous_audit import follow_audit
 from ordinal.history.audit.digests import DigestReport, DigestRequest, load_digests
-from ordinal.history.audit.replay import AuditedStream, DifferenceError, UnprovedRange, audit_venue, format_audit_result
+from ordinal.history.audit.replay import (
+    AuditedStream,
+    DifferenceError,
+    UnprovedRange,
+    Violation,
+    audit_venue,
+    format_audit_result,
+)
 from ordinal.runtime.reasons import reason_of
 from ordinal.supervisor.data_directory import is_backup
 
@@ -54,8 +61,8 @@ def audit(
 
     Prints a digest of each partition's history. Publish the digests, so that a later rewrite of the log is evident.
 
-    Exits with 1 and shows the first difference, if there is one. Exits with 4 if the only output that the installed
-    code does not reproduce was written by another decoder version. CONFIG may also be a backup's directory.
+    Exits with 1 at the first difference, or if a matcher's state violates an invariant. Exits with 4 if the only output
+    that the installed code does not reproduce is another decoder version's. CONFIG may also be a backup's directory.
 
     Example: ordinal audit config/demo.toml
     """
@@ -68,6 +75,7 @@ def audit(
     digests = DigestReport([], [], [], [])
     proved: dict[str, End] = {}
     unproved: list[UnprovedRange] = []
+    violations: list[Violation] = []
     try:
         with progress_bars("following, no difference so far; press Ctrl-C to stop" if follow else "") as progress:
             if follow:
@@ -77,7 +85,8 @@ def audit(
                 report = audit_venue(
                     venue, data_dir, partition, progress, from_checkpoint, jobs or count_usable_cpus(), wanted
                 )
-                audited, unproved, digests = report.streams, report.unproved, report.digests or digests
+                audited, digests = report.streams, report.digests or digests
+                unproved, violations = report.unproved, report.violations
     except DifferenceError as error:
         if as_json:
             print(json.dumps({"difference": error.difference}))
@@ -88,11 +97,13 @@ def audit(
         remedy = "pass --from-checkpoint, or audit a backup that has them"
         raise CheckFailedError(f"the first records are no longer in the log: {error}; {remedy}") from error
     if as_json:
-        _print_json(audited, unproved, digests)
+        _print_json(audited, unproved, violations, digests)
     else:
         _print_audited(audited, digests, from_checkpoint or follow)
         for name, end in proved.items():
             print(f"{name}: no difference below position {end}")
+    if violations:
+        raise CheckFailedError(map(str, [*violations, *unproved]))
     if unproved:
         raise NotProvedError(map(str, unproved))
 
@@ -129,10 +140,16 @@ def _check_log_files(data_dir: Path, progress: Progress) -> None:
         raise CheckFailedError(problem)
 
 
-def _print_json(audited: list[AuditedStream], unproved: list[UnprovedRange], digests: DigestReport) -> None:
-    streams = [asdict(entry) for entry in audited]
-    not_proved = [entry._asdict() for entry in unproved]
-    print(json.dumps({"difference": None, "streams": streams, "not_proved": not_proved} | digests.to_json()))
+def _print_json(
+    audited: list[AuditedStream], unproved: list[UnprovedRange], violations: list[Violation], digests: DigestReport
+) -> None:
+    findings = {
+        "difference": None,
+        "streams": [asdict(entry) for entry in audited],
+        "not_proved": [entry._asdict() for entry in unproved],
+        "violations": [entry._asdict() for entry in violations],
+    }
+    print(json.dumps(findings | digests.to_json()))
 
 
 def _print_audited(audited: list[AuditedStream], digests: DigestReport, quick: bool) -> None:

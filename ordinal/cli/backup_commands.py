@@ -40,7 +40,8 @@ def backup(
     With history = "remove", old backups are the only record of old trades: keep the first one, and then one at least
     every history_s. Otherwise the newest backup has all records, except those that a restore or damage has lost.
 
-    Exits with 4 if the backup is complete, but prints a new NOT PROVED. After an error, it removes its own files.
+    Exits with 4 if the backup is complete, but prints a new NOT PROVED or INVARIANT VIOLATED.
+    After an error, it removes its own files.
 
     Example: ordinal backup config/demo.toml /backups/tuesday --previous /backups
     """

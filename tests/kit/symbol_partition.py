@@ -82,7 +82,9 @@ class EmptyPartition:
         return [record for record in records if not isinstance(record, BudgetReported)]
 
     def restart(self) -> None:
-        """Replace the matcher with one restored from a snapshot."""
+        """Check the matcher's invariants, and replace it with one restored from a snapshot."""
+        violation = self.matcher.find_violation()
+        assert violation is None, violation
         snapshot = encode_snapshot(self.matcher.snapshot())
         self.matcher = Matcher("sym-1")
         self.matcher.restore(decode_snapshot(snapshot))
@@ -245,9 +247,7 @@ class CreditPartition(SymbolPartition):
 
     def put(self, stream: str, request: Any) -> list[Any]:
         records = super().put(stream, request)
-        budgets = [each.budgets for each in self.matcher._market.credit.values()]
-        self.restart()  # computes the reservations from the book
-        assert [each.budgets for each in self.matcher._market.credit.values()] == budgets
+        self.restart()
         return records
 
     def grant(self, amount: int, asset: str = "USD", request: int | None = None, **flags: bool) -> list[Any]:

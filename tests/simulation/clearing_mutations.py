@@ -14,11 +14,11 @@ from ordinal.exchange.ledger.transactor import budgets, operations, settlement, 
 from ordinal.exchange.ledger.transactor.allocator import Allocator
 from ordinal.exchange.ledger.transactor.builder import TransactionBuilder
 from ordinal.exchange.ledger.transactor.deduplication import DeduplicationWindow
-from ordinal.exchange.matching import funds
+from ordinal.exchange.matching import funds, order_limits
 from ordinal.exchange.matching.budgets import Exposure
 from ordinal.exchange.matching.fee_rates import FeeRates
-from ordinal.exchange.matching.handlers import orders
 from ordinal.exchange.matching.handlers.credit import CreditHandler
+from ordinal.exchange.matching.open_lots import OpenLots
 from ordinal.exchange.partitioners.clearing_partitioner import ClearingPartitioner
 from ordinal.exchange.records.ledger.trades import TradeExecuted
 from ordinal.exchange.streams.api import SEQUENCED
@@ -214,9 +214,15 @@ def kill_switch_holds_no_payment(_: World) -> Iterator[Replacement]:
     yield payments, "is_venue_killed", is_venue_killed
 
 
+def ended_orders_counted(_: World) -> Iterator[Replacement]:
+    """Keep counting an order against `max_position` after it has ended. No output shows it below the limit."""
+    original = OpenLots.set
+    yield OpenLots, "set", lambda self, order, lots: original(self, order, lots or 1)
+
+
 def max_position_ignored(_: World) -> Iterator[Replacement]:
     """Accept orders beyond `max_position`."""
-    yield orders, "check_max_position", lambda *_: None
+    yield order_limits, "check_max_position", lambda *_: None
 
 
 def read_live_edge(kind: str) -> Iterator[Replacement]:
@@ -258,6 +264,7 @@ _FAILURES = {
     collateral_kept_at_settlement: "collateral of",
     short_sale_not_reserved: "a settlement could take",
     revoked_funds_are_free: "wrong outcome",
+    ended_orders_counted: "at a checkpoint, the ",
     max_position_ignored: "beyond its max_position",
     kill_switch_holds_no_payment: "paid under the kill switch",
 }

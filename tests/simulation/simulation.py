@@ -45,6 +45,7 @@ from tests.simulation.checkers import (
     trades,
 )
 from tests.simulation.checkers.evidence import Evidence, read_evidence
+from tests.simulation.checkers.invariants import InvariantWatch
 from tests.simulation.events import name_events
 from tests.simulation.faults import Faults, Hits
 from tests.simulation.flipped_bits import FlippedBits
@@ -141,9 +142,9 @@ def simulate(
 def _simulate(seed: int, layout: str, mutation: str | None, kinds: Sequence[str]) -> SeedResult:
     world = World(seed)
     outcome = SeedResult(seed, layout)
-    bits = FlippedBits(world)
+    bits, invariants = FlippedBits(world), InvariantWatch()
     patches = () if mutation is None else MUTATIONS[mutation](world)
-    with hosted(world, (*bits.replacements(), *patches)), captured_log(world, outcome.log):
+    with hosted(world, (*bits.replacements(), *invariants.replacements(), *patches)), captured_log(world, outcome.log):
         venue = SimulatedVenue(world, layout)
         faults = Faults(venue, bits, kinds)
         try:
@@ -151,6 +152,7 @@ def _simulate(seed: int, layout: str, mutation: str | None, kinds: Sequence[str]
             outcome.accepted.update(type(each.operation).__name__ for each in evidence.transactions if not each.status)
             for checker in CHECKERS:
                 checker.check(evidence)
+            invariants.check(evidence)
             outcome.events.update(name_events(evidence))
         except (AssertionError, LogError, DamagedBlockError) as error:
             outcome.failure = "\n".join([f"{type(error).__name__}: {error}", *getattr(error, "__notes__", ())])

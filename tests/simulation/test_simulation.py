@@ -31,6 +31,7 @@ CI_MUTATIONS = (
     ("maker_fee_for_buyer", "single"),
     ("no_credit_check", "single"),
     ("no_recall", "single"),
+    ("ended_orders_counted", SEPARATE),
 )
 """Each is detected within a few seeds. The others run in `make soak`."""
 IN_MEMORY_MUTATIONS = (

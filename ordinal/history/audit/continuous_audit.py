@@ -27,6 +27,7 @@ from ordinal.history.audit.replay import (
     DifferenceError,
     NotComparableError,
     PartitionAudit,
+    Violation,
     log_ends,
     unique_results,
 )
@@ -87,6 +88,8 @@ class ContinuousAudit:
         self.settled = SettledEnds({}, {}, {})
         self.audits: dict[str, PartitionAudit] = {}
         self.differences: dict[str, DifferenceError] = {}
+        self.violations: dict[str, Violation] = {}
+        """The first in each partition. The comparison of its output continues."""
         self.stopped: dict[str, str] = {}
         self.decision_count = StreamEnd(0)
         """The number of decoder decisions known at the last comparison."""
@@ -117,6 +120,14 @@ class ContinuousAudit:
                 self.differences[partition] = difference
             except NotComparableError as error:
                 self.stopped[partition] = error.lines[0]
+            for violation in self.audits[partition].violations:
+                self.violations.setdefault(partition, violation)
+
+    def describe_fault(self, partition: str) -> str | None:
+        """Return one line about a partition's mismatch, or else about its violation of an invariant, or None."""
+        if partition in self.differences:
+            return self.differences[partition].lines[0]
+        return str(self.violations[partition]) if partition in self.violations else None
 
     def _apply_decisions(self, log: History) -> None:
         """Restart from the latest checkpoints after a new decision, which only affects newly created decoders."""
@@ -153,7 +164,8 @@ def follow_audit(
     """Audit one or all partitions of a running venue until Ctrl-C.
 
     Returns the result for each stream and the verified end of each partition. Raises DifferenceError at the first
-    mismatch, and UnreachableError if the venue is not running.
+    mismatch, CheckFailedError at the first violation of an invariant, and UnreachableError if
+    the venue is not running.
     """
     if only is not None:
         check_partition(venue, only)
@@ -171,6 +183,8 @@ def follow_audit(
                 raise UnreachableError(f"{uvloop.run(explain_silence(venue, data_dir))}, so there is nothing to follow")
             for difference in audit.differences.values():
                 raise difference
+            if audit.violations:
+                raise CheckFailedError(map(str, audit.violations.values()))
             for reason in audit.stopped.values():
                 raise CheckFailedError(reason)
             time.sleep(INTERVAL_S)

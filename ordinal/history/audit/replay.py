@@ -13,6 +13,9 @@ continues from the checkpoint at which the next version took over.
 That checkpoint is compared too, by the replay that ends there. Another version may encode the same state differently,
 so the installed code restores a snapshot with another digest, and encodes it again. A state that still differs may also
 be an intended change. It is reported as not proved, and the replay goes on, so that it cannot hide any later output.
+
+A replay repeats the bugs of the code. So a matcher's invariants are checked too, at each checkpoint and at the end of
+the input. A violation is reported, but does not end the audit (decision 272).
 """
 
 from collections import Counter, defaultdict, deque
@@ -43,6 +46,7 @@ from ordinal.exchange.decoding.decoder import Decoder, DecoderSpec
 from ordinal.exchange.decoding.runner import Cut, DecoderCrashedError, apply_run, under_quarantine
 from ordinal.exchange.ledger.service.view import restore_stored_view
 from ordinal.exchange.ledger.state import LedgerState
+from ordinal.exchange.matching.matcher import Matcher
 from ordinal.exchange.record_text import RecordJson, describe_payload, payload_text, record_to_json
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.ledger.names import TRANSACTIONS
@@ -158,11 +162,29 @@ class UnprovedRange(NamedTuple):
         return f"NOT PROVED: {self.partition} positions {self.first} to {self.end - 1}: {self.reason}; {remedy}"
 
 
+class Violation(NamedTuple):
+    """The matcher's state breaks an invariant after the input below `end`.
+
+    `first` is the position of the previous check, or else that at which the replay began.
+    """
+
+    partition: str
+    first: int
+    end: int
+    reason: str
+
+    def __str__(self) -> str:
+        location = f"{self.partition} between positions {self.first} and {self.end}"
+        remedy = "halt the affected instruments, and report this bug (docs/venue/auditing.md, Invariants)"
+        return f"INVARIANT VIOLATED: {location}: {self.reason}; {remedy}"
+
+
 class AuditReport(NamedTuple):
     """The result of an audit that found no difference in the output of the installed versions."""
 
     streams: list[AuditedStream]
     unproved: list[UnprovedRange]
+    violations: list[Violation]
     state: AuditedState
     digests: DigestReport | None = None
 
@@ -232,10 +254,11 @@ def audit_venue(
         reports |= results[key]
     streams = unique_results(entry for name in audited for entry in reports[name].streams)
     unproved = dict.fromkeys(entry for name in audited for entry in reports[name].unproved)
+    violations = [entry for name in audited for entry in reports[name].violations]
     state = AuditedState()
     for report in reports.values():
         state.add(report.state)
-    return AuditReport(streams, list(unproved), state, digests)
+    return AuditReport(streams, list(unproved), violations, state, digests)
 
 
 def count_progress(log: History, previous: PreviousAudit | None, progress: Progress) -> Progress:
@@ -274,7 +297,10 @@ def _audit_group(
     for _ in merge(*(audit.step(log, ends[name], log_ends(log), progress) for name, audit in audits.items())):
         pass
     try:
-        return {name: AuditReport(audit.results(), audit.unproved, audit.state) for name, audit in audits.items()}
+        return {
+            name: AuditReport(audit.results(), audit.unproved, audit.violations, audit.state)
+            for name, audit in audits.items()
+        }
     except (CheckFailedError, LogError) as error:
         return error  # raised last, because a difference in any partition's published output takes precedence
 
@@ -481,6 +507,11 @@ class _Replay:
         """The last checkpoint that has matched in every respect, or else the one at `begin`."""
         self.unproved: UnprovedRange | None = None
         self.unproved_checkpoint: UnprovedRange | None = None
+        self._matcher = decoder if isinstance(decoder, Matcher) else None
+        self._checked_end: End | None = None
+        """The position at which the invariants were last checked."""
+        self.violation: Violation | None = None
+        """Only the first, because later ones may follow from it."""
 
     @property
     def _end(self) -> End:
@@ -573,6 +604,8 @@ class _Replay:
                     run = next(runs, None) if is_whole else run.slice(count)
                 if checkpoint is not None:
                     self._check(checkpoint)
+                if checkpoint is not None or self._is_check_due(end):
+                    self._check_invariants(stop)
         except DecoderCrashedError as crash:
             yield True
             location = f"{source.name} position {crash.position} of {crash.stream}"
@@ -592,6 +625,27 @@ class _Replay:
                         waiting = self._waiting[destination] if destination[0] in self._source.targets else None
                     if waiting is not None:
                         waiting.append((payload, cause))
+
+    def _is_check_due(self, end: End) -> bool:
+        """Return whether to check the invariants at the end of the input so far.
+
+        A continuous audit reaches its end all the time. It often passes a position before the checkpoint of it is
+        published, and then makes up for that check.
+        """
+        if self._matcher is None:
+            return False
+        if self._source.scope is not _OPEN_ENDED:
+            return True
+        unchecked = next(self._source.read_checkpoints(End((self._checked_end or self.begin.end) + 1)), None)
+        return unchecked is not None and unchecked.end <= end
+
+    def _check_invariants(self, end: End) -> None:
+        """Note a violation in the state at `end`. The checkpoints of both replicas at one position share a check."""
+        if self._matcher is None or self.violation is not None or end == self._checked_end:
+            return
+        if reason := self._matcher.find_violation():
+            self.violation = Violation(self._source.name, self._checked_end or self.begin.end, end, reason)
+        self._checked_end = end
 
     def _is_takeover(self, end: End) -> bool:
         return self._following is not None and end == self._following.end
@@ -821,6 +875,11 @@ class PartitionAudit:
         """The ranges of other versions that were not reproduced. Complete once `results` has been called."""
         replays = (replay for source in self._sources for replay in source.replays)
         return [found for replay in replays if (found := replay.unproved or replay.unproved_checkpoint)]
+
+    @property
+    def violations(self) -> list[Violation]:
+        """The first violation of an invariant that each replay has found so far."""
+        return [replay.violation for source in self._sources for replay in source.replays if replay.violation]
 
     @property
     def state(self) -> AuditedState:

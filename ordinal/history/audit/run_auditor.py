@@ -68,7 +68,7 @@ class Auditor:
             self._settled = merge_settled_ends(first, second, self._config.settle_level)
 
     async def _advance(self, settled: SettledEnds) -> None:
-        known = set(self._audit.differences)
+        known, known_violations = set(self._audit.differences), set(self._audit.violations)
         try:
             # Use a thread, so that status requests are served while the audit catches up.
             await asyncio.to_thread(self._audit.advance, settled, self._progress)
@@ -89,6 +89,8 @@ class Auditor:
                 written=written.strip(),
                 derived=derived.strip(),
             )
+        for partition in self._audit.violations.keys() - known_violations:
+            log.error("audit: invariant violated", reason=str(self._audit.violations[partition]))
 
     def _progress(self, partition: str, done: int, total: int) -> None:
         if self._service.stop_requested.done():
@@ -104,7 +106,7 @@ class Auditor:
 
     def _status_of(self, role: Role) -> DecoderStatus:
         partition = str(role.partition)
-        audit, difference = self._audit.audits.get(partition), self._audit.differences.get(partition)
+        audit = self._audit.audits.get(partition)
         return DecoderStatus(
             kind=role.kind,
             tag=role.tag,
@@ -114,7 +116,7 @@ class Auditor:
             input_end=self._settled.ends.get(partition, 0),
             version="" if audit is None else audit.version,
             stopped=self._audit.stopped.get(partition, ""),
-            difference=None if difference is None else difference.lines[0],
+            difference=self._audit.describe_fault(partition),
             age_ns=time.monotonic_ns() - self._compared_ns,
         )
 

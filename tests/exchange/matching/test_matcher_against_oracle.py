@@ -25,10 +25,10 @@ from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.exchange.records.trading.trade_tape import CancelReason
 from tests.exchange.matching import oracle, oracle_credit, oracle_trading
-from tests.exchange.matching.invariants import ReportChecker, check_book
 from tests.exchange.matching.oracle import SlowMatcher
 from tests.exchange.matching.oracle_books import SECOND
 from tests.exchange.matching.random_programs import RandomProgram, Step
+from tests.exchange.matching.report_checker import ReportChecker, check_book
 from tests.kit.symbol_partition import BUY, SELL, EmptyPartition
 from tests.laws.programs import small_pages
 

@@ -1,4 +1,4 @@
-"""Invariants that hold after every record: order state is rebuilt from the tape and compared with the book."""
+"""Rebuilds the state of each order from the tape, and compares it with the book."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -246,26 +246,13 @@ def attributes_of(record: Any) -> tuple[Any, ...]:
 
 
 def check_book(matcher: Matcher, reports: ReportChecker) -> None:
-    """Check the matcher's live orders and level totals, and that no book is crossed in continuous trading."""
+    """Check the matcher's invariants, and that its live orders and phases are those of the reports."""
+    assert matcher.find_violation() is None
     live = {}
     for symbol, instrument in matcher.instruments.items():
-        for side in (instrument.book.bids, instrument.book.asks):
-            prices = []
-            for level in side.levels():
-                prices.append(side.sign * level.price)
-                orders = [order for order in side.orders() if order.price == level.price]
-                assert level.lots == sum(order.leaves for order in orders) > 0
-            assert prices == sorted(set(prices), reverse=True)
-            for order in side.orders():
-                assert order.price == order.attributes.price or (
-                    order.attributes.price is None and not reports.is_continuous(symbol)
-                )
-                assert order.attributes.order_type not in TRIGGERED_TYPES
+        assert reports.is_continuous(symbol) == (instrument.phase is TradingPhase.CONTINUOUS)
         for order in set(instrument.orders()) - set(instrument.waiting.parked.orders()):
-            assert order.leaves > 0
             live[order.position] = (symbol, attributes_of(order), order.leaves, order.notional)
-        bid, ask = instrument.book.bids.best(), instrument.book.asks.best()
-        assert bid is None or ask is None or bid < ask or not reports.is_continuous(symbol)
     assert live == {
         position: (reported.symbol, reported.attributes, reported.leaves, reported.notional)
         for position, reported in reports.orders.items()
