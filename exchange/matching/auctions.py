@@ -53,9 +53,10 @@ def _find_best_candidates(buys: Interest, sells: Interest) -> list[tuple[int, in
 
 
 def _choose_price(candidates: list[tuple[int, int]], reference: int | None) -> int:
+    prices = [price for price, _ in candidates]
     # If only one side has a surplus, the range shrinks to the candidate that is worst for that side.
-    low = max((price for price, surplus in candidates if surplus > 0), default=candidates[0][0])
-    high = min((price for price, surplus in candidates if surplus < 0), default=candidates[-1][0])
+    low = max((price for price, surplus in candidates if surplus > 0), default=min(prices))
+    high = min((price for price, surplus in candidates if surplus < 0), default=max(prices))
     return (low + high) // 2 if reference is None else min(max(reference, low), high)
 
 

@@ -112,11 +112,21 @@ class ParkedStop(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid_
     time: UtcNs
 
 
+class BudgetSnapshot(NamedTuple):
+    """The stored form of a Budget."""
+
+    amount: Amount
+    scale: int
+    requested_at: UtcNs
+    refused_through: int
+    is_frozen: bool
+
+
 class CreditSnapshot(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
     """The stored form of a Credit. It omits the reservations, which are computed again from the orders."""
 
     since: int
-    budgets: dict[str, tuple[Amount, int, UtcNs, int, bool]]
+    budgets: dict[str, BudgetSnapshot]
     estimates: dict[int, int]
     parked: list[ParkedRequest]
     parked_stops: dict[int, ParkedStop] = {}
@@ -188,7 +198,7 @@ class Credit:
     def state(self) -> CreditSnapshot:
         """Return the state for a snapshot."""
         budgets = {
-            asset: (pack_amount(it.amount), it.scale, it.requested_at, it.refused_through, it.is_frozen)
+            asset: BudgetSnapshot(pack_amount(it.amount), it.scale, it.requested_at, it.refused_through, it.is_frozen)
             for asset, it in self.budgets.items()
         }
         parked = list(self.parked.values())
@@ -207,7 +217,14 @@ class Credit:
     def restore(cls, state: CreditSnapshot, ids: ClOrdIds) -> "Credit":
         """Rebuild the result of `state`, without the reservations."""
         credit = cls(state.since, ids)
-        credit.budgets = {asset: Budget(int(saved[0]), 0, *saved[1:]) for asset, saved in state.budgets.items()}
+        for asset, saved in state.budgets.items():
+            credit.budgets[asset] = Budget(
+                amount=int(saved.amount),
+                scale=saved.scale,
+                requested_at=saved.requested_at,
+                refused_through=saved.refused_through,
+                is_frozen=saved.is_frozen,
+            )
         credit.estimates, credit.parked_stops = state.estimates, OrderedDict(state.parked_stops)
         credit.is_suspended = state.is_suspended
         credit.blocked_through, credit.granted_since_block = state.blocked_through, state.granted_since_block

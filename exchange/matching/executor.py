@@ -147,7 +147,8 @@ class Executor:
         instrument = market.instruments[order.attributes.symbol]
         fees = charge_fees(market, instrument, order, other, price, lots, is_auction=False)
         trade = self._tape.write_trade(fill, other, instrument.units, fees)
-        self._finish_fill(instrument, order, price, lots, fees[0], trade)
+        fee, _ = fees
+        self._finish_fill(instrument, order, price, lots, fee, trade)
 
     def replace(self, order: Order, attributes: OrderAttributes, requester: Requester, is_plain: bool) -> None:
         """Give a live order new attributes and the requester's ClOrdID. The quantity must cover its fills.
@@ -174,7 +175,8 @@ class Executor:
             if displayed and order.max_floor:
                 side.show(order, min(displayed, order.max_floor))
         enters_anew = not keeps_priority
-        if enters_anew and is_plain and not instrument.sides[attributes.side][1].is_marketable(order.price):
+        _, opposite = instrument.sides[attributes.side]
+        if enters_anew and is_plain and not opposite.is_marketable(order.price):
             # The order cannot trade. Resting it before the report saves `end_entry` from encoding that again.
             self._live.register(order)
             side.add(order)
@@ -396,12 +398,13 @@ class Executor:
             if market.fees.overrides or instrument.fee_rates != NO_RATES:
                 fees = charge_fees(market, instrument, maker, taker, price, lots, is_auction=False)
             trade = self._tape.write_trade(fill, taker, instrument.units, fees)
-            self._finish_fill(instrument, maker, price, lots, fees[0], trade)
+            maker_fee, taker_fee = fees
+            self._finish_fill(instrument, maker, price, lots, maker_fee, trade)
             if market.positions.since is not None:
                 bought = lots if taker.attributes.side is _BUY else -lots
                 market.positions.net[instrument.symbol][taker.participant] += bought * instrument.lot_quantity
             if taker.participant in market.credit:
-                market.funds.spend(taker, price, lots, fees[1])
+                market.funds.spend(taker, price, lots, taker_fee)
             if not taker.leaves:
                 self._live.remember(taker, trade)
             if instrument.has_stops:

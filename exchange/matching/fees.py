@@ -39,12 +39,10 @@ def charge_fees(
     Call it after the fill has reduced both orders' `leaves`, and before their reservations and budgets change.
     In an auction, both pay their maker rate. Neither gets a rebate, because no taker's fee would pay for it.
     """
-    maker_rate = market.fees.find(maker.participant, instrument)[0]
+    maker_rate, _ = market.fees.find(maker.participant, instrument)
+    takers_maker_rate, taker_rate = market.fees.find(taker.participant, instrument)
     if is_auction:
-        maker_rate = max(0, maker_rate)
-        taker_rate = max(0, market.fees.find(taker.participant, instrument)[0])
-    else:
-        taker_rate = market.fees.find(taker.participant, instrument)[1]
+        maker_rate, taker_rate = max(0, maker_rate), max(0, takers_maker_rate)
     terms = price, lots, instrument.units, instrument.quote_asset, instrument.quote_scale
     if instrument.has_symmetric_fees:
         assert instrument.max_price is not None

@@ -102,7 +102,7 @@ class TradedInstrument:
         self.units = units
         self.max_order_qty = max_order_qty
         """In lots."""
-        self.lot_quantity = to_exact(*units[2:])
+        self.lot_quantity = find_lot_quantity(units)
         """One lot, as an exact quantity."""
         self.max_position: int | None = None
         """In lots."""
@@ -163,7 +163,7 @@ class TradedInstrument:
     def apply_listing(self, listing: Instrument, position: int) -> None:
         """Take the settings of the listing at a position. Before a change of units, empty the book and clear prices."""
         self.units, self.max_order_qty = listing.units, listing.max_order_qty
-        self.lot_quantity = to_exact(*self.units[2:])
+        self.lot_quantity = find_lot_quantity(self.units)
         self.max_price, self.max_position = listing.max_price_ticks, listing.max_position_lots
         self.base_asset, self.quote_asset = listing.base_asset, listing.quote_asset
         self.min_notional, self.fee_rates = listing.min_value, listing.fee_rates
@@ -219,6 +219,12 @@ class TradedInstrument:
         self.highest_price = MAX_INT
 
 
+def find_lot_quantity(units: Units) -> int:
+    """Return one lot as an exact quantity."""
+    _, _, lot_mantissa, lot_decimals = units
+    return to_exact(lot_mantissa, lot_decimals)
+
+
 def find_price_bound(attributes: OrderAttributes, instrument: TradedInstrument) -> int | None:
     """Return the bound in ticks of a market or stop order that enters now, or None if it has none.
 
@@ -228,7 +234,8 @@ def find_price_bound(attributes: OrderAttributes, instrument: TradedInstrument) 
     if options is not None and options.stop_price:
         return _protect(options.stop_price, side, instrument) if attributes.order_type == STOP else None
     meets_book = instrument.phase is TradingPhase.CONTINUOUS and attributes.time_in_force != AT_THE_CLOSE
-    start = instrument.sides[side][1].best() if meets_book else None
+    _, opposite = instrument.sides[side]
+    start = opposite.best() if meets_book else None
     # The best price may be that of a lone, absurd order. One small trade can move the reference price. So the one that
     # is better for the order counts, and neither alone can loosen the bound.
     if instrument.protection_bps is not None and (reference := _find_reference(instrument)):

@@ -5,6 +5,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from functools import partial
 from heapq import heappop, heappush
 from operator import attrgetter
+from typing import NamedTuple
 
 import msgspec
 
@@ -91,7 +92,10 @@ class Expiries:
     @property
     def earliest(self) -> int | None:
         """A lower bound of the expiries of the live orders, or None if there is none."""
-        return self._heap[0][0] if self._heap else None
+        if not self._heap:
+            return None
+        expiry, _, _ = self._heap[0]
+        return expiry
 
     def add(self, order: Order, expiry: int) -> None:
         """Add a live order whose field has the value `expiry`."""
@@ -103,7 +107,7 @@ class Expiries:
     def pop_due(self, latest: int) -> dict[int, Order]:
         """Remove the live orders whose expiry is at most `latest`, and return them by position."""
         due = {}
-        while self._heap and self._heap[0][0] <= latest:
+        while (expiry := self.earliest) is not None and expiry <= latest:
             if (order := self._find_order(heappop(self._heap))) is not None:
                 due[order.position] = order
         return due
@@ -112,6 +116,13 @@ class Expiries:
         expiry, position, participant = entry
         order = self._participants[participant].live_positions.get(position)
         return order if order is not None and getattr(order.attributes.options, self._field, 0) == expiry else None
+
+
+class AppliedSchedule(NamedTuple):
+    """The schedule, with the period that was last applied."""
+
+    hours: Schedule
+    period: ScheduledPhase
 
 
 class OrderSource(msgspec.Struct, frozen=True):
@@ -160,8 +171,7 @@ class Market:
         self.accounts = Accounts()
         self.trades = TradeHistory()
         self.day = TradingDay()
-        self.schedule: tuple[Schedule, ScheduledPhase] | None = None
-        """The schedule, with the period that was last applied."""
+        self.schedule: AppliedSchedule | None = None
         self.connections = ConnectionTracker()
         self.quotas = Quotas()
         self.latest_released = NO_ORDER
@@ -182,7 +192,7 @@ class Market:
     @property
     def scheduled_phase(self) -> TradingPhase:
         """The phase of the last transition that was applied."""
-        return TradingPhase.CONTINUOUS if self.schedule is None else self.schedule[1].phase
+        return TradingPhase.CONTINUOUS if self.schedule is None else self.schedule.period.phase
 
     def apply_reference_data(self, record: RefdataRecord | None, now: UtcNs) -> None:
         """Apply a `refdata` record sequenced at `now`. Ignore listings, gateway settings and None."""
@@ -310,7 +320,7 @@ class Market:
         """Return the first expiry, day end, transition, time limit or closing time. None of them may be overdue."""
         times = [self.day.find_end(now), self.day.next_end, self.expire_times.earliest, *self.closing_times.values()]
         if self.schedule is not None:
-            times.append(self.schedule[1].end)
+            times.append(self.schedule.period.end)
         if not self.is_in_safe_mode:
             times += (each.auction.end for each in self.instruments.values() if each.auction is not None)
         return min(time for time in times if time is not None)

@@ -45,7 +45,8 @@ def check_max_notional(
     if (limit := market.limits[participant].max_notional) is None:
         return None
     instrument, lots = market.instruments[attributes.symbol], attributes.quantity
-    best = instrument.sides[attributes.side][1].best()
+    _, opposite = instrument.sides[attributes.side]
+    best = opposite.best()
     likely = find_likely_price(attributes, instrument, best)
     if best is not None and attributes.side is not Side.BUY:  # a sell at a very low limit would trade at the bids
         likely = max(likely, best)

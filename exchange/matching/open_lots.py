@@ -28,8 +28,9 @@ class _Tally:
     def set(self, order: Order, is_open: bool) -> None:
         """Take an order out of the sums, and have it measured again if it is still open."""
         if share := self.shares.pop(order, None):
-            self.first -= share[0]
-            self.second -= share[1]
+            first, second = share
+            self.first -= first
+            self.second -= second
         if is_open:
             self.changed[order] = None
         else:
@@ -60,8 +61,9 @@ class OwnOrders:
         for order in tally.changed:
             if share := measure(order):
                 tally.shares[order] = share
-                tally.first += share[0]
-                tally.second += share[1]
+                first, second = share
+                tally.first += first
+                tally.second += second
         tally.changed.clear()
         first, second = (0, 0) if without is None else tally.shares.get(without, (0, 0))
         return tally.first - first, tally.second - second

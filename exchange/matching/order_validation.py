@@ -177,9 +177,9 @@ def check_max_price(attributes: OrderAttributes, instrument: TradedInstrument) -
     price = max(attributes.price or 0, (attributes.options or NO_OPTIONS).stop_price)
     if price <= instrument.max_price:
         return None
-    return Reject(
-        RejectReason.PRICE_ABOVE_MAXIMUM, _describe_range(price, 1, instrument.max_price, *instrument.units[:2])
-    )
+    tick_mantissa, tick_decimals, _, _ = instrument.units
+    detail = _describe_range(price, 1, instrument.max_price, tick_mantissa, tick_decimals)
+    return Reject(RejectReason.PRICE_ABOVE_MAXIMUM, detail)
 
 
 def validate_against_market(attributes: OrderAttributes, instrument: TradedInstrument) -> RejectReason | None:
@@ -216,7 +216,8 @@ def check_min_notional(attributes: OrderAttributes, instrument: TradedInstrument
     waits = attributes.order_type in STOP_TYPES or attributes.time_in_force == AT_THE_CLOSE
     best = None
     if instrument.phase is TradingPhase.CONTINUOUS and not waits:
-        best = instrument.sides[attributes.side][1].best()
+        _, opposite = instrument.sides[attributes.side]
+        best = opposite.best()
     price = find_likely_price(attributes, instrument, best)
     if best is not None and attributes.side is Side.BUY:  # a buy at a very high limit would trade at the offers
         price = min(price, best)
@@ -258,8 +259,8 @@ def find_value(instrument: TradedInstrument, price: int, lots: int) -> tuple[int
 
 def describe_amounts(instrument: TradedInstrument, value: tuple[int, int], limit: tuple[int, int]) -> str:
     """Format an amount of the quote asset and its limit, each given as (mantissa, decimals), for a reject."""
-    texts = (f"{decimal_text(*amount).decode()} {instrument.quote_asset}" for amount in (value, limit))
-    return "{}, limit {}".format(*texts)
+    asset = instrument.quote_asset
+    return f"{decimal_text(*value).decode()} {asset}, limit {decimal_text(*limit).decode()} {asset}"
 
 
 def build_reject(reason: RejectReason, instrument: TradedInstrument, quantity: int | None, price: int | None) -> Reject:

@@ -14,7 +14,7 @@ from collections.abc import Iterable, Mapping
 import msgspec
 
 from ordinal.exchange.matching.instrument import TradedInstrument
-from ordinal.exchange.records.amounts import EXACT_DECIMALS, Amount, pack_amount, to_exact
+from ordinal.exchange.records.amounts import EXACT_DECIMALS, Amount, pack_amount, round_up, to_exact
 from ordinal.exchange.records.codec import decimal_text
 from ordinal.exchange.records.trading.order_entry import OrderAttributes, Side
 from ordinal.exchange.records.trading.reject_reasons import Reject, RejectReason
@@ -117,7 +117,8 @@ def check_max_position(
     limit = instrument.max_position * instrument.lot_quantity
     if reach <= limit:
         return None
-    decimals = instrument.units[3]
-    reach_text, limit_text = (decimal_text(-(-it // to_exact(1, decimals)), decimals).decode() for it in (reach, limit))
+    _, _, _, decimals = instrument.units
+    unit = to_exact(1, decimals)
+    reach_text, limit_text = (decimal_text(round_up(it, unit), decimals).decode() for it in (reach, limit))
     direction, orders = ("long", "buys") if is_buy else ("short", "sells")
     return Reject(RejectReason.POSITION_LIMIT, f"{direction} {reach_text} with all open {orders}, limit {limit_text}")

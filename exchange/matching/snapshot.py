@@ -12,7 +12,7 @@ from ordinal.exchange.matching.connection_tracker import ConnectionTracker
 from ordinal.exchange.matching.fee_rates import FeeRates
 from ordinal.exchange.matching.id_aging import AgingState
 from ordinal.exchange.matching.instrument import Auction, AuctionPrice, Starter, TradedInstrument
-from ordinal.exchange.matching.market import Market
+from ordinal.exchange.matching.market import AppliedSchedule, Market
 from ordinal.exchange.matching.order_book import Order
 from ordinal.exchange.matching.positions import PositionsSnapshot
 from ordinal.exchange.matching.quotas import Quotas
@@ -23,12 +23,11 @@ from ordinal.exchange.records.codec import DECODE_ERRORS
 from ordinal.exchange.records.trading.entities import ParticipantLimits, Units
 from ordinal.exchange.records.trading.operator_commands import KillSwitchSet
 from ordinal.exchange.records.trading.order_entry import NO_ORDER, OrderAttributes, Route, SelfTradeMode
-from ordinal.exchange.records.trading.phases import Schedule, TradingPhase
+from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.reference_data import PaymentHeld, ResultAnnounced
 from ordinal.exchange.records.trading.rules import Rules
 from ordinal.exchange.records.trading.terms import NO_TERMS, Terms
 from ordinal.exchange.records.trading.trade_tape import Notional, pack_notional
-from ordinal.exchange.reference.trading_calendar import ScheduledPhase
 from ordinal.runtime.times import UtcNs
 
 _STATE = "state"
@@ -118,7 +117,7 @@ class MarketSnapshot(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=T
     limits: dict[str, ParticipantLimits]
     amended_orders: dict[str, tuple[dict[int, AmendedTotals], dict[int, AmendedTotals]]]
     """Those of the older and of the younger generation, for each participant that has any."""
-    schedule: tuple[Schedule, ScheduledPhase] | None
+    schedule: AppliedSchedule | None
     rules: int = Rules.RELEASE_1_0
     """Like every later field, it has a default because the snapshots of release 1.0 lack it."""
     connections: ConnectionTracker | None = None
@@ -222,9 +221,16 @@ def _encode_state(market: Market) -> bytes:
 
 def _snapshot_order(order: Order) -> OrderSnapshot:
     return OrderSnapshot(
-        order.participant, order.session, order.route, order.position, order.cl_ord_id, order.attributes, order.leaves,
-        pack_notional(order.notional), order.price,
-    )  # fmt: skip
+        order.participant,
+        order.session,
+        order.route,
+        order.position,
+        order.cl_ord_id,
+        order.attributes,
+        order.leaves,
+        pack_notional(order.notional),
+        order.price,
+    )
 
 
 def _snapshot_instrument(instrument: TradedInstrument) -> InstrumentSnapshot:
@@ -278,7 +284,8 @@ def _restore_instrument(market: Market, state: InstrumentSnapshot, share_name: _
     market.instruments[state.symbol] = instrument
     instrument.enter_phase(state.phase, state.auction_end)
     if instrument.auction is not None and state.indicated is not None:
-        instrument.auction.indicated = AuctionPrice(state.indicated[0], *map(int, state.indicated[1:]))
+        price, volume, surplus = state.indicated
+        instrument.auction.indicated = AuctionPrice(price, int(volume), int(surplus))
     if instrument.auction is not None:
         instrument.auction.starter = state.starter
     instrument.barred = state.barred

@@ -137,10 +137,24 @@ class TapeWriter:
         This runs for every order, so it inlines `_order_fields` and `_append`.
         """
         self._last = record = OrderAccepted(
-            self.cause, self._ordinal, self.now, order.participant, order.session, order.route, order.position,
-            order.cl_ord_id, order.attributes, request.units, 0, order.leaves, 0, request.sequence_index,
-            request.msg_seq_num, display=display, ends_event=display is not None,
-        )  # fmt: skip
+            self.cause,
+            self._ordinal,
+            self.now,
+            order.participant,
+            order.session,
+            order.route,
+            order.position,
+            order.cl_ord_id,
+            order.attributes,
+            request.units,
+            0,  # cum_qty
+            order.leaves,
+            0,  # notional
+            request.sequence_index,
+            request.msg_seq_num,
+            display=display,
+            ends_event=display is not None,
+        )
         _encode_into(record, self._buffer)
         self._outputs.append((self._destination, b"" + self._buffer))
         self._ordinal += 1
@@ -149,39 +163,79 @@ class TapeWriter:
     def write_trade(self, fill: MakerFill, taker: Order, units: Units, fees: Fees, is_auction: bool = False) -> bytes:
         """Write a Trade, which takes one ordinal for each side. Both orders must already include the fill."""
         maker, price, lots, leaves, notional = fill
+        maker_fee, taker_fee = fees
         self._trades += 1
         activity, symbol = self.activity, maker.attributes.symbol
         activity.trades[symbol] += 1
         activity.lots[symbol, units] += lots
         maker_half = TradeHalf(
-            maker.participant, maker.session, maker.route, maker.position, maker.cl_ord_id, maker.attributes,
-            maker.attributes.quantity - leaves, leaves, pack_notional(notional), fees[0],
-        )  # fmt: skip
+            maker.participant,
+            maker.session,
+            maker.route,
+            maker.position,
+            maker.cl_ord_id,
+            maker.attributes,
+            maker.attributes.quantity - leaves,
+            leaves,
+            pack_notional(notional),
+            maker_fee,
+        )
         taker_half = TradeHalf(
-            taker.participant, taker.session, taker.route, taker.position, taker.cl_ord_id, taker.attributes,
-            taker.attributes.quantity - taker.leaves, taker.leaves, pack_notional(taker.notional), fees[1],
-        )  # fmt: skip
+            taker.participant,
+            taker.session,
+            taker.route,
+            taker.position,
+            taker.cl_ord_id,
+            taker.attributes,
+            taker.attributes.quantity - taker.leaves,
+            taker.leaves,
+            pack_notional(taker.notional),
+            taker_fee,
+        )
         record = Trade(
-            self.cause, self._ordinal, self.now, self._trades, units, price, lots, maker_half, taker_half, is_auction,
+            self.cause,
+            self._ordinal,
+            self.now,
+            self._trades,
+            units,
+            price,
+            lots,
+            maker_half,
+            taker_half,
+            is_auction,
             maker_display=_find_display(maker) if leaves else None,
             taker_display=_find_display(taker) if is_auction else None,
             ends_event=not (is_auction or taker.leaves),
-        )  # fmt: skip
+        )
         payload = self._append(record, 2)
         self._remember_trade(symbol, payload)
         return payload
 
     def write_late_trade(self, ended: Order, other: Order, units: Units) -> None:
         """Write a sandbox's Trade of an order that has ended, for all of `other`. Both must include the fill."""
-        halves = (
+        maker, taker = (
             TradeHalf(
-                it.participant, it.session, it.route, it.position, it.cl_ord_id, it.attributes, it.cum_qty, 0,
-                pack_notional(it.notional),
+                participant=it.participant,
+                session=it.session,
+                route=it.route,
+                order_position=it.position,
+                cl_ord_id=it.cl_ord_id,
+                attributes=it.attributes,
+                cum_qty=it.cum_qty,
+                leaves_qty=0,
+                notional=pack_notional(it.notional),
             )
             for it in (ended, other)
-        )  # fmt: skip
+        )
         record = Trade(
-            *self._header(), 1, units, other.price, other.cum_qty, next(halves), next(halves), ends_event=True
+            *self._header(),
+            number=1,
+            units=units,
+            price=other.price,
+            quantity=other.cum_qty,
+            maker=maker,
+            taker=taker,
+            ends_event=True,
         )
         self._remember_trade(record.symbol, self._append(record, 2))
 
@@ -191,10 +245,23 @@ class TapeWriter:
         """Write an OrderCanceled. A mass cancel calls this for every order, so it inlines `_order_fields`."""
         attributes = order.attributes
         record = OrderCanceled(
-            self.cause, self._ordinal, self.now, order.participant, order.session, order.route, order.position,
-            order.cl_ord_id, attributes, self._instruments[attributes.symbol].units, attributes.quantity - order.leaves,
-            0, pack_notional(order.notional), requester, reason, ends_event=ends_event,
-        )  # fmt: skip
+            self.cause,
+            self._ordinal,
+            self.now,
+            order.participant,
+            order.session,
+            order.route,
+            order.position,
+            order.cl_ord_id,
+            attributes,
+            self._instruments[attributes.symbol].units,
+            attributes.quantity - order.leaves,
+            0,  # leaves_qty
+            pack_notional(order.notional),
+            requester,
+            reason,
+            ends_event=ends_event,
+        )
         return self._append(record)
 
     def write_replaced(
@@ -257,11 +324,24 @@ class TapeWriter:
             attributes = order.attributes
             cum_qty = attributes.quantity - order.leaves
             record = OrderListed(
-                self.cause, self._ordinal, self.now, order.participant, source.session, request.route, order.position,
-                order.cl_ord_id, attributes, self._instruments[attributes.symbol].units, cum_qty, order.leaves,
-                pack_notional(order.notional), request.sequence_index, request.msg_seq_num, request.request_id,
+                self.cause,
+                self._ordinal,
+                self.now,
+                order.participant,
+                source.session,
+                request.route,
+                order.position,
+                order.cl_ord_id,
+                attributes,
+                self._instruments[attributes.symbol].units,
+                cum_qty,
+                order.leaves,
+                pack_notional(order.notional),
+                request.sequence_index,
+                request.msg_seq_num,
+                request.request_id,
                 (attributes.options and attributes.options.status) or (partly_filled if cum_qty else new),
-            )  # fmt: skip
+            )
             self._outputs.append((self._destination, encode(record)))
             self._ordinal += 1
         self._last = None
@@ -366,8 +446,10 @@ class TapeWriter:
         side = None
         if surplus:
             side = Side.BUY if surplus > 0 else Side.SELL
-        quantities = pack_notional(volume), pack_notional(abs(surplus))
-        self._append(AuctionIndicated(*self._header(), symbol, price, *quantities, side), 0)
+        record = AuctionIndicated(
+            *self._header(), symbol, price, pack_notional(volume), pack_notional(abs(surplus)), side
+        )
+        self._append(record, 0)
 
     def write_listing(self, instrument: TradedInstrument, listing: Instrument) -> None:
         """Write a ListingChanged with the instrument's current settings."""
@@ -396,8 +478,17 @@ class TapeWriter:
 
     def write_scripted_message(self, step: SendMessage) -> None:
         """Write a ScriptedMessage."""
-        head = *self._header(), step.participant, step.session, step.route
-        self._append(ScriptedMessage(*head, step.message, step.overrides, step.is_verbatim, step.is_copied))
+        record = ScriptedMessage(
+            *self._header(),
+            step.participant,
+            step.session,
+            step.route,
+            step.message,
+            step.overrides,
+            step.is_verbatim,
+            step.is_copied,
+        )
+        self._append(record)
 
     def write_command_rejected(self, reason: RejectReason, detail: str) -> None:
         """Write a CommandRejected."""
@@ -425,8 +516,16 @@ class TapeWriter:
 
     def write_position_settled(self, converted: PositionConverted) -> None:
         """Write a PositionSettled."""
-        amounts = converted.position, converted.price, converted.payment
-        self._append(PositionSettled(*self._header(), converted.account, converted.asset, *amounts, converted.quote))
+        record = PositionSettled(
+            *self._header(),
+            converted.account,
+            converted.asset,
+            converted.position,
+            converted.price,
+            converted.payment,
+            converted.quote,
+        )
+        self._append(record)
 
     def _append(self, record: TapeRecord, reports: int = 1) -> bytes:
         # `encode` returns bytes with up to 50% spare capacity, which the ClOrdID history would keep.
@@ -446,9 +545,15 @@ class TapeWriter:
     ) -> tuple[int, int, int, str, str, Route, int, int]:
         """Return the fields of Response."""
         return (
-            self.cause, self._ordinal, self.now, source.participant, source.session, request.route,
-            request.sequence_index, request.msg_seq_num,
-        )  # fmt: skip
+            self.cause,
+            self._ordinal,
+            self.now,
+            source.participant,
+            source.session,
+            request.route,
+            request.sequence_index,
+            request.msg_seq_num,
+        )
 
     def _order_fields(
         self, order: Order, leaves_qty: int
@@ -456,10 +561,20 @@ class TapeWriter:
         """Return the fields of OrderReport."""
         attributes = order.attributes
         return (
-            self.cause, self._ordinal, self.now, order.participant, order.session, order.route, order.position,
-            order.cl_ord_id, attributes, self._instruments[attributes.symbol].units,
-            attributes.quantity - order.leaves, leaves_qty, pack_notional(order.notional),
-        )  # fmt: skip
+            self.cause,
+            self._ordinal,
+            self.now,
+            order.participant,
+            order.session,
+            order.route,
+            order.position,
+            order.cl_ord_id,
+            attributes,
+            self._instruments[attributes.symbol].units,
+            attributes.quantity - order.leaves,
+            leaves_qty,
+            pack_notional(order.notional),
+        )
 
 
 def _find_display(order: Order) -> Display | None:

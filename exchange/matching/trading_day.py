@@ -45,11 +45,13 @@ class TradingDay(msgspec.Struct, forbid_unknown_fields=True):
 
     def find_date(self, now: UtcNs) -> int:
         """Return the trading day that contains a time, as the number YYYYMMDD."""
-        return to_date_number(self._rule.find_day(now)[0])
+        day, _ = self._rule.find_day(now)
+        return to_date_number(day)
 
     def find_end(self, now: UtcNs) -> UtcNs:
         """Return the end of the trading day that contains a time. Without a day end, it is local midnight."""
-        return self._rule.find_day(now)[1]
+        _, end = self._rule.find_day(now)
+        return end
 
     @property
     def _rule(self) -> DayRule:

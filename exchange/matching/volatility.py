@@ -75,7 +75,7 @@ def _outlasts_auction(market: Market, instrument: TradedInstrument, order: Order
     if options is not None and options.expire_time:
         return end < options.expire_time
     if market.schedule is not None:  # the close can come first, and then the order stays for the last uncross
-        end = min(end, market.schedule[1].end)
+        end = min(end, market.schedule.period.end)
     if options is not None and options.expire_date:
         return market.day.find_date(end) <= options.expire_date
     return order.attributes.time_in_force in OVERNIGHT or market.day.next_end is None or end < market.day.next_end

@@ -78,7 +78,8 @@ class Scope:
 
     def reads(self, stream: str) -> bool:
         """Return whether a user stream may contain events in scope."""
-        return stream.partition("/")[2] in self.owners()
+        _, _, participant = stream.partition("/")
+        return participant in self.owners()
 
     def owners(self) -> frozenset[str]:
         """Return the participants that own anything in scope."""

@@ -32,7 +32,7 @@ class PublishedCalendar(msgspec.Struct, frozen=True):
 
 def read_calendar(history: History) -> PublishedCalendar:
     """Read the calendar of the oldest symbol partition, because one that was added later lacks the earlier changes."""
-    calendars: list[tuple[UtcNs, TradingCalendar]] = []
+    by_start: dict[UtcNs, TradingCalendar] = {}
     for partition in PartitionKind.SYMBOL.select(history.partitions):
         calendar = TradingCalendar()
         streams = (history.stream_records(partition, name) for name in (reference_data.STREAM, venue_time.STREAM))
@@ -42,7 +42,7 @@ def read_calendar(history: History) -> PublishedCalendar:
                     calendar.set_back(record.sequencing_time)
                 continue
             if not record.stream_position:
-                calendars.append((record.sequencing_time, calendar))
+                by_start.setdefault(record.sequencing_time, calendar)
             if isinstance(entry := decode_reference_data(record.payload), CalendarSet):
                 calendar.apply(entry, record.sequencing_time)
-    return PublishedCalendar(min(calendars, key=lambda each: each[0])[1] if calendars else TradingCalendar())
+    return PublishedCalendar(by_start[min(by_start)] if by_start else TradingCalendar())

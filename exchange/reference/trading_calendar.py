@@ -43,8 +43,10 @@ class DayRule(NamedTuple):
 
     def find_day(self, time: UtcNs) -> tuple[int, UtcNs]:
         """Return the trading day that contains a time, and the end of that day."""
-        if self.carried is not None and time < self.carried[1]:
-            return self.carried
+        if self.carried is not None:
+            day, end = self.carried
+            if time < end:
+                return day, end
         day = time // DAY_NS - 1  # an offset is less than a day, so all earlier days have ended
         while (end := self._find_regular_end(day)) <= time:
             day += 1
@@ -96,7 +98,8 @@ class TradingCalendar(msgspec.Struct):
 
     def find_day(self, time: UtcNs) -> int:
         """Return the trading day that contains a time."""
-        return self.rules[bisect_right(self.changes, time)].find_day(time)[0]
+        day, _ = self.rules[bisect_right(self.changes, time)].find_day(time)
+        return day
 
     def find_span(self, day: int) -> tuple[UtcNs, UtcNs]:
         """Return the start and the end of a trading day. They are equal for a date that a change skipped."""

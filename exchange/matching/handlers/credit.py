@@ -415,8 +415,8 @@ class CreditHandler:
             budget.refused_through = -1  # the ledger has free funds again, so the next order may ask for them
             if self._funds.credit[participant].estimates:
                 self._funds.changed[participant, asset] = None
-        amounts = pack_amount(returned), pack_amount(budget.reserved)
-        self._tape.write_budget_report(BudgetReturned(participant, asset, *amounts, recall))
+        report = BudgetReturned(participant, asset, pack_amount(returned), pack_amount(budget.reserved), recall)
+        self._tape.write_budget_report(report)
 
     def _apply_grant(self, grant: GrantBudget, budget: Budget) -> None:
         budget.amount += int(grant.amount)
@@ -476,6 +476,7 @@ def _build_reject(budget: Budget, asset: str, required: int, available: int) -> 
     if budget.is_frozen:
         return Reject(RejectReason.INSUFFICIENT_CREDIT, "the operator has frozen the ledger account")
     unit = to_exact(1, budget.scale)
-    amounts = round_up(required, unit), max(0, available) // unit
-    texts = (f"{decimal_text(amount, budget.scale).decode()} {asset}" for amount in amounts)
-    return Reject(RejectReason.INSUFFICIENT_CREDIT, "required {}, available {}".format(*texts))
+    required_text = decimal_text(round_up(required, unit), budget.scale).decode()
+    available_text = decimal_text(max(0, available) // unit, budget.scale).decode()
+    detail = f"required {required_text} {asset}, available {available_text} {asset}"
+    return Reject(RejectReason.INSUFFICIENT_CREDIT, detail)

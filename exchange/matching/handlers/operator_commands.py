@@ -8,12 +8,11 @@ from ordinal.exchange.matching.cl_ord_ids import AmendedTotals, ResolvedOrder, r
 from ordinal.exchange.matching.fees import amend_carried
 from ordinal.exchange.matching.handlers.credit import CreditHandler
 from ordinal.exchange.matching.handlers.phases import PhaseHandler
-from ordinal.exchange.matching.instrument import TradedInstrument
+from ordinal.exchange.matching.instrument import TradedInstrument, find_lot_quantity
 from ordinal.exchange.matching.live_orders import LiveOrders
 from ordinal.exchange.matching.market import Market
 from ordinal.exchange.matching.order_validation import explain_end
 from ordinal.exchange.matching.tape_writer import TapeWriter
-from ordinal.exchange.records.amounts import to_exact
 from ordinal.exchange.records.codec import MAX_INT, decimal_text
 from ordinal.exchange.records.platform.epochs import RecordsLost
 from ordinal.exchange.records.trading.entities import Units
@@ -172,7 +171,8 @@ class AmendmentHandler:
             return reject
         if terms == (latest.price, latest.quantity):
             return Reject(RejectReason.NOTHING_TO_DO, f"{trade_id} has this price and quantity already")
-        self._amend(trade, latest, *terms, scripted_status)
+        price, quantity = terms
+        self._amend(trade, latest, price, quantity, scripted_status)
         return None
 
     def _amend(
@@ -204,7 +204,7 @@ class AmendmentHandler:
         amend_carried(self._market, amended, (latest.maker, latest.taker))
         self._market.trades.add_amendment(amended)
         self._tape.write_trade_amended(amended)
-        change = -removed * to_exact(*trade.units[2:])
+        change = -removed * find_lot_quantity(trade.units)
         for half in (trade.maker, trade.taker):
             self._market.positions.add(trade.symbol, half.participant, half.attributes.side, change, trade.cause)
         for half in (trade.maker, trade.taker):  # only now, because the two changes of a self-trade cancel out

@@ -9,7 +9,7 @@ from ordinal.exchange.matching.executor import Executor
 from ordinal.exchange.matching.handlers.stops import StopHandler
 from ordinal.exchange.matching.instrument import TradedInstrument
 from ordinal.exchange.matching.live_orders import LiveOrders
-from ordinal.exchange.matching.market import Market
+from ordinal.exchange.matching.market import AppliedSchedule, Market
 from ordinal.exchange.matching.max_notional import count_excess
 from ordinal.exchange.matching.order_types import AT_THE_CLOSE, AT_THE_OPENING
 from ordinal.exchange.matching.tape_writer import TapeWriter
@@ -40,7 +40,7 @@ class PhaseHandler:
         self.apply_deadlines()
         market = self._market
         previous = market.scheduled_phase
-        market.schedule = None if schedule is None else (schedule, find_period(schedule, self._tape.now))
+        market.schedule = None if schedule is None else AppliedSchedule(schedule, find_period(schedule, self._tape.now))
         if market.scheduled_phase is not previous:
             self._enter_scheduled_phase(self._list_active())
 
@@ -63,7 +63,7 @@ class PhaseHandler:
                 instrument.auction.end = max(self._tape.now, instrument.auction.end - step_ns)
             self.follow_terms(instrument)
         if self._market.schedule is not None:
-            self.on_schedule(self._market.schedule[0])
+            self.on_schedule(self._market.schedule.hours)
 
     def on_command(self, command: PhaseSet, named: TradedInstrument | None) -> None:
         """Apply or reject a command. `named` is its instrument, or None if it is for all."""
@@ -126,9 +126,9 @@ class PhaseHandler:
     def _apply_due_changes(self, now: UtcNs) -> None:
         """Apply the transition that is due, or else end the auctions whose time limit has passed."""
         market = self._market
-        if market.schedule is not None and market.schedule[1].end <= now:
-            schedule, _ = market.schedule
-            market.schedule = schedule, find_period(schedule, now)
+        if market.schedule is not None and market.schedule.period.end <= now:
+            schedule = market.schedule.hours
+            market.schedule = AppliedSchedule(schedule, find_period(schedule, now))
             self._enter_scheduled_phase(self._list_active())
         if market.is_in_safe_mode:
             return

@@ -7,13 +7,13 @@ from ordinal.exchange.matching.executor import Executor
 from ordinal.exchange.matching.handlers.mass_requests import MassRequestHandler
 from ordinal.exchange.matching.handlers.operator_commands import AmendmentHandler
 from ordinal.exchange.matching.handlers.orders import OrderHandler
+from ordinal.exchange.matching.instrument import find_lot_quantity
 from ordinal.exchange.matching.live_orders import LiveOrders
 from ordinal.exchange.matching.market import Market, OrderSource
 from ordinal.exchange.matching.order_book import Order
 from ordinal.exchange.matching.order_types import IMMEDIATE_OR_CANCEL, LIMIT
 from ordinal.exchange.matching.order_validation import explain_end
 from ordinal.exchange.matching.tape_writer import TapeWriter
-from ordinal.exchange.records.amounts import to_exact
 from ordinal.exchange.records.trading.order_entry import (
     BOOK_SIDES,
     CancelOrder,
@@ -156,7 +156,7 @@ class ScriptHandler:
         order.leaves -= step.quantity
         order.notional += other.notional
         self._tape.write_late_trade(order, other, target.terminal_units)
-        quantity = step.quantity * to_exact(*target.terminal_units[2:])
+        quantity = step.quantity * find_lot_quantity(target.terminal_units)
         self._market.positions.add(terms.symbol, order.participant, order.attributes.side, quantity, self._tape.cause)
         self._market.positions.add(terms.symbol, COUNTERPARTY, side, quantity, self._tape.cause)
         self._amend_totals(order, target.terminal_status)

@@ -179,9 +179,7 @@ class Instrument(Table, frozen=True, kw_only=True):
     price_band: _Percent | None = None
     base: Symbol | None = None
     quote: Symbol | None = None
-    price_protection: Annotated[_Protection, Since(Rules.RELEASE_1_2, only=lambda text: text.endswith("%"))] | None = (
-        None
-    )
+    price_protection: Annotated[_Protection, Since(Rules.RELEASE_1_2, only=lambda it: it.endswith("%"))] | None = None
     reference_price: DecimalText | None = None
     volatility_auction_s: Annotated[int, Meta(ge=1, le=86_400, description="seconds, 1 to 86400")] | None = None
     min_notional: _Notional | None = None
@@ -197,7 +195,7 @@ class Instrument(Table, frozen=True, kw_only=True):
 
     def find_problems(self) -> Iterator[Problem]:
         for key in ("tick", "lot", "price_band"):
-            if (value := getattr(self, key)) is not None and not parse_decimal(value)[0]:
+            if (value := getattr(self, key)) is not None and not _parse_mantissa(value):
                 yield Problem(key, "zero; allowed: a decimal above zero in quotes")
         yield from self.check_quantity("largest_order", self.largest_order, MAX_INT)
         if self.price_protection is not None and not (self.protection_ticks or self.protection_bps):
@@ -321,7 +319,7 @@ class InstrumentDefaults(Table, frozen=True, kw_only=True):
 
     def find_problems(self) -> Iterator[Problem]:
         for key in ("price_protection", "max_position"):
-            if (value := getattr(self, key)) is not None and not parse_decimal(value.removesuffix("%"))[0]:
+            if (value := getattr(self, key)) is not None and not _parse_mantissa(value.removesuffix("%")):
                 yield Problem(key, "zero; allowed: a value above zero")
 
 
@@ -387,12 +385,21 @@ class Account(Table, frozen=True, kw_only=True):
 
 _KEYS_BY_PURPOSE = {
     "order_entry": (
-        "cancel_on_disconnect", "disconnect_grace_s", "cancel_good_till_cancel", "cancel_on_logout", "mass_cancel",
-        "throttle", "default_account", "stale_after_s", "orders_at_logon", "self_trade_prevention", "echo_tags",
+        "cancel_on_disconnect",
+        "disconnect_grace_s",
+        "cancel_good_till_cancel",
+        "cancel_on_logout",
+        "mass_cancel",
+        "throttle",
+        "default_account",
+        "stale_after_s",
+        "orders_at_logon",
+        "self_trade_prevention",
+        "echo_tags",
         "read_only",
     ),
     "drop_copy": ("scope_participants", "scope_accounts", "scope_sessions", "feed_heartbeat_s", "occasional_reader"),
-}  # fmt: skip
+}
 """The keys of a session that apply to only one purpose, by purpose."""
 
 
@@ -600,6 +607,11 @@ def parse_rate(percent: str) -> int:
     return mantissa * factor
 
 
+def _parse_mantissa(text: str) -> int:
+    mantissa, _ = parse_decimal(text)
+    return mantissa
+
+
 def _count_steps(text: str, step_text: str) -> int:
     """Divide two decimals. Return 0 unless the result is a whole number."""
     (value, decimals), (step, step_decimals) = parse_decimal(text), parse_decimal(step_text)
@@ -610,7 +622,7 @@ def _count_steps(text: str, step_text: str) -> int:
 
 
 def _check_notional(key: str, text: str | None) -> Iterator[Problem]:
-    if text is not None and not 0 < parse_decimal(text)[0] < 10**18:
+    if text is not None and not 0 < _parse_mantissa(text) < 10**18:
         yield not_allowed(key, text, _NOTIONAL_TEXT)
 
 

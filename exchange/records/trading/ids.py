@@ -49,11 +49,15 @@ def split_order_id(order_id: str) -> tuple[str, int]:
 
 def split_exec_id(exec_id: str) -> tuple[str, int, int] | None:
     """Return the partition, the cause and the ordinal in an ExecID; None if it is malformed."""
-    match = _EXEC_ID.fullmatch(exec_id)
-    return None if match is None else (match[1], int(match[2]), int(match[3]))
+    if (match := _EXEC_ID.fullmatch(exec_id)) is None:
+        return None
+    partition, cause, ordinal = match.groups()
+    return partition, int(cause), int(ordinal)
 
 
 def split_trade_id(trade_id: str) -> tuple[str, int, int] | None:
     """Return the partition, the cause and the number in a trade ID; None if it is malformed."""
-    match = _TRADE_ID.fullmatch(trade_id)
-    return None if match is None else (match[1], int(match[2]), int(match[3]))
+    if (match := _TRADE_ID.fullmatch(trade_id)) is None:
+        return None
+    partition, cause, number = match.groups()
+    return partition, int(cause), int(number)

@@ -48,7 +48,7 @@ class ZoneOffsets(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid
     def between(self, start: UtcSeconds, end: UtcSeconds) -> "ZoneOffsets":
         """Return the offsets from `start` to `end` inclusive."""
         earlier = [offset for time, offset in self.transitions if time <= start]
-        transitions = tuple(each for each in self.transitions if start < each[0] <= end)
+        transitions = tuple((time, offset) for time, offset in self.transitions if start < time <= end)
         return ZoneOffsets(self.name, earlier[-1] if earlier else self.first_offset, transitions)
 
 

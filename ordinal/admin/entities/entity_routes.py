@@ -269,7 +269,8 @@ def _merge_entity(context: Context, old: _Table, body: _Body, replaced: str) -> 
     # A patch names every key that it changes, so it omits no risk control. Its nulls must not become defaults.
     removed = {name: None for name, key in list_keys(model).items() if key.default is None}
     patched = body._replace(table=removed | merge_patch(model, kept, body.table))
-    return _read_entity(context, model, patched)[0]
+    entity, _ = _read_entity(context, model, patched)
+    return entity
 
 
 def _reject_taken(context: Context, only_new: bool, key: str, problem: str) -> None:

@@ -20,9 +20,15 @@ from ordinal.exchange.records.trading.entities import Participant, Token
 from ordinal.exchange.reference.venue_state import VenueState
 
 _HARMLESS_KEYS = (
-    "name", "display_name", "user_partition", "leaderboard", "max_notional", "max_open_orders", "self_trade_prevention",
+    "name",
+    "display_name",
+    "user_partition",
+    "leaderboard",
+    "max_notional",
+    "max_open_orders",
+    "self_trade_prevention",
     "credit_check",
-)  # fmt: skip
+)
 
 
 def _forbid(key: str, action: str) -> ApiError:

@@ -70,7 +70,8 @@ def _is_widened_or_removed(old: tuple[str, ...], new: tuple[str, ...]) -> bool:
 
 def _allows_more_addresses(old: tuple[str, ...], new: tuple[str, ...]) -> bool:
     before, after = ([ip_network(it) for it in addresses] for addresses in (old, new))
-    return bool(old) and not (new and all(any(it[0] in wide and it[-1] in wide for wide in before) for it in after))
+    were_allowed = (any(it.network_address in wide and it.broadcast_address in wide for wide in before) for it in after)
+    return bool(old) and not (new and all(were_allowed))
 
 
 def find_open_order_limit(state: VenueState) -> int:

@@ -87,7 +87,8 @@ def load_digests(file: Path | None) -> list[Digest]:
     digests: dict[tuple[str, int], Digest] = {}
     for number, line in enumerate(map(str.strip, lines), 1):
         if match := _LINE.fullmatch(line):
-            digest = Digest(match[1], int(match[2]), match[3])
+            partition, end, sha256 = match.groups()
+            digest = Digest(partition, int(end), sha256)
             if digests.setdefault((digest.partition, digest.end), digest) != digest:
                 problem = f"has two different digests of {digest.partition} that end at {digest.end}"
                 raise CheckFailedError(f"{file}: {problem}; ask their publisher which is right")

@@ -337,9 +337,13 @@ def published_input_end(log: History, spec: DecoderSpec, partition: str, suspect
 
 def _run_of(record: Record) -> ReadRun:
     return ReadRun(
-        record.stream, record.position, record.stream_position, record.event_time, record.sequencing_time,
+        record.stream,
+        record.position,
+        record.stream_position,
+        record.event_time,
+        record.sequencing_time,
         [record.payload],
-    )  # fmt: skip
+    )
 
 
 def _anchor_at(checkpoint: LoggedCheckpoint | None) -> Anchor:
@@ -417,8 +421,9 @@ class _Source:
 
     def has_other_filter(self, version: str) -> bool:
         """Return whether `version` is this projection with another filter, which is part of its state."""
-        own, other = (each.partition("+")[2] for each in (self.version, version))
-        return own not in ("", other)
+        _, _, own_filter = self.version.partition("+")
+        _, _, other_filter = version.partition("+")
+        return own_filter not in ("", other_filter)
 
     def _find_continuation(self, previous: PreviousAudit) -> Iterable[LoggedCheckpoint]:
         """Return the anchor, or earlier checkpoints if a new record refers to input before it."""
@@ -527,7 +532,10 @@ class _Replay:
             return 0
         index, cause = start, 0
         if self._next_outputs[stream] == run.first + start:
-            while index < stop and waiting and waiting[0][0] == payloads[index]:
+            while index < stop and waiting:
+                derived, _ = waiting[0]
+                if derived != payloads[index]:
+                    break
                 _, cause = waiting.popleft()
                 index += 1
         if index > start:
@@ -622,7 +630,8 @@ class _Replay:
                 for destination, payload in derived:
                     if destination is not last:  # consecutive outputs usually share it
                         last = destination
-                        waiting = self._waiting[destination] if destination[0] in self._source.targets else None
+                        target, _ = destination
+                        waiting = self._waiting[destination] if target in self._source.targets else None
                     if waiting is not None:
                         waiting.append((payload, cause))
 
