@@ -150,14 +150,17 @@ class Executor:
         fee, _ = fees
         self._finish_fill(instrument, order, price, lots, fee, trade)
 
-    def replace(self, order: Order, attributes: OrderAttributes, requester: Requester, is_plain: bool) -> None:
+    def replace(
+        self, order: Order, attributes: OrderAttributes, requester: Requester, is_plain: bool, keeps_priority: bool
+    ) -> None:
         """Give a live order new attributes and the requester's ClOrdID. The quantity must cover its fills.
 
-        `is_plain` allows a shortcut for a limit order without options in continuous trading.
+        `is_plain` allows a shortcut for a limit order without options in continuous trading. `keeps_priority` is the
+        result of `Order.keeps_priority`.
         """
         instrument = self._market.instruments[attributes.symbol]
         ids, side = self._market.participants[order.participant], order.level.side
-        orig_cl_ord_id, keeps_priority = order.cl_ord_id, order.keeps_priority(attributes)
+        orig_cl_ord_id = order.cl_ord_id
         leaves = attributes.quantity - order.cum_qty
         displayed = order.displayed if attributes.options is not None and not isinstance(side, OrderQueue) else 0
         if instrument.auction is not None:

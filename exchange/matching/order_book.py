@@ -114,7 +114,7 @@ class Order:
     def keeps_priority(self, new: OrderAttributes) -> bool:
         """Return whether a replace with these attributes keeps the order's place in its queue, or ends the order."""
         old = self.attributes
-        if new.quantity <= self.cum_qty:
+        if new.quantity <= old.quantity - self.leaves:  # `cum_qty`, without the cost of a property
             return True
         before, after = old.options, new.options
         if before and after and (after.stop_price != before.stop_price or 0 < before.max_floor < after.max_floor):

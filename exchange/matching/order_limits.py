@@ -47,19 +47,19 @@ class OrderLimits:
         attributes: OrderAttributes,
         instrument: TradedInstrument,
         is_plain: bool,
-        replaced: Order | None,
-        parked: ParkedRequest | None = None,
+        parked: ParkedRequest | None,
+        replaced: Order | None = None,
+        keeps_priority: bool = False,
     ) -> Reject | None:
         """Return the first reason to reject a request that would give an order these attributes, or None.
 
-        `replaced` is the live order that a replace changes. `parked` is given for a new order that has waited for
-        funds. This runs for every order, so a limit that is not set must cost no call.
+        `parked` is given for a new order that has waited for funds. `replaced` is the live order that a replace
+        changes. One that `keeps_priority` adds nothing to the book, and is exempt from most checks: a member must be
+        able to reduce an order even during a halt, or after a limit was lowered.
+
+        This runs for every order, so a limit that is not set must cost no call.
         """
         market, participant, account = self._market, source.participant, attributes.account
-        # A replace that keeps time priority adds nothing to the book. A member must be able to reduce an order even
-        # during a halt, or after a limit was lowered.
-        enters = replaced is None or not replaced.keeps_priority(attributes)
-
         if not is_plain and (reject := self._check_options(request, attributes, instrument)):
             return reject
         if instrument.max_price is not None and (reject := check_max_price(attributes, instrument)):
@@ -72,7 +72,7 @@ class OrderLimits:
             reason = validate_against_market(attributes if replaced is None else _as_priced(attributes), instrument)
         elif not instrument.lowest_price <= (attributes.price or 0) <= instrument.highest_price:
             reason = validate_halt_and_band(attributes.price, instrument)
-        if reason is not None and enters:
+        if reason is not None and not keeps_priority:
             stated = request if isinstance(request, ReplaceOrder) else attributes
             return build_reject(reason, instrument, stated.quantity, stated.price)
 
@@ -84,7 +84,7 @@ class OrderLimits:
             return reject
 
         max_open_orders = market.max_open_orders
-        if market.limits and enters and (own_limits := market.limits.get(participant)):
+        if market.limits and not keeps_priority and (own_limits := market.limits.get(participant)):
             if reject := check_max_notional(market, participant, attributes, self._tape.now, replaced):
                 return reject
             max_open_orders = own_limits.max_open_orders or max_open_orders

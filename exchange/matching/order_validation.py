@@ -37,7 +37,9 @@ from ordinal.exchange.records.trading.reject_reasons import Reject, RejectReason
 from ordinal.runtime.times import UtcNs
 
 _AUCTION_ONLY = (AT_THE_OPENING, AT_THE_CLOSE)
+_BUY = Side.BUY  # looking up an enum member is slow
 _HALTED = TradingPhase.HALTED
+_CONTINUOUS = TradingPhase.CONTINUOUS
 _DELISTED = TradingPhase.DELISTED
 
 NO_OPTIONS = OrderOptions()
@@ -121,7 +123,7 @@ def _validate_phase(attributes: OrderAttributes, phase: TradingPhase) -> RejectR
     if attributes.time_in_force not in ACCEPTED[phase][attributes.order_type]:
         return RejectReason.WRONG_PHASE
     options = attributes.options
-    if phase is not TradingPhase.CONTINUOUS and options is not None and (options.min_qty or options.post_only):
+    if phase is not _CONTINUOUS and options is not None and (options.min_qty or options.post_only):
         return RejectReason.WRONG_PHASE
     return None
 
@@ -189,10 +191,10 @@ def validate_against_market(attributes: OrderAttributes, instrument: TradedInstr
     if instrument.has_ended:
         return RejectReason.CONTRACT_CLOSED
     reason = _validate_phase(attributes, instrument.phase)
-    if reason is not None or instrument.phase is not TradingPhase.CONTINUOUS:
+    if reason is not None or instrument.phase is not _CONTINUOUS:
         return reason
     options, price = attributes.options or NO_OPTIONS, attributes.price
-    sign = 1 if attributes.side is Side.BUY else -1
+    sign = 1 if attributes.side is _BUY else -1
     if attributes.order_type in STOP_TYPES:
         last = instrument.last_trade_price
         return None if last is None or sign * last < sign * options.stop_price else RejectReason.STOP_PRICE_REACHED
@@ -215,11 +217,11 @@ def check_min_notional(attributes: OrderAttributes, instrument: TradedInstrument
     # The book counts only if the order meets it now: in an auction, one extreme order would block all others.
     waits = attributes.order_type in STOP_TYPES or attributes.time_in_force == AT_THE_CLOSE
     best = None
-    if instrument.phase is TradingPhase.CONTINUOUS and not waits:
+    if instrument.phase is _CONTINUOUS and not waits:
         _, opposite = instrument.sides[attributes.side]
         best = opposite.best()
     price = find_likely_price(attributes, instrument, best)
-    if best is not None and attributes.side is Side.BUY:  # a buy at a very high limit would trade at the offers
+    if best is not None and attributes.side is _BUY:  # a buy at a very high limit would trade at the offers
         price = min(price, best)
     peak = find_peak(attributes)
     value = find_value(instrument, price, peak)
@@ -240,7 +242,7 @@ def can_stay_open(attributes: OrderAttributes, instrument: TradedInstrument) -> 
     """Return whether a new order can still be live after its entry, and so counts against `max_open_orders`."""
     if attributes.order_type in STOP_TYPES or attributes.time_in_force == AT_THE_CLOSE:
         return True
-    is_market_order = attributes.order_type == MARKET and instrument.phase is TradingPhase.CONTINUOUS
+    is_market_order = attributes.order_type == MARKET and instrument.phase is _CONTINUOUS
     return not is_market_order and attributes.time_in_force not in IMMEDIATE
 
 

@@ -125,7 +125,8 @@ class OrderHandler:
             return
 
         order_type, quantity, price = attributes.order_type, attributes.quantity, attributes.price
-        if order_type not in LIMIT_TYPES:
+        is_plain = _is_plain(attributes, instrument)
+        if not is_plain and order_type not in LIMIT_TYPES:
             price = find_market_limit(attributes, instrument) if order_type == MARKET_TO_LIMIT else None
             attributes = structs.replace(attributes, price=price)
         if request.units != instrument.units or instrument.phase is _DELISTED:
@@ -136,8 +137,7 @@ class OrderHandler:
             self._reject_order(source, request, build_reject(reason, instrument, quantity, price), parked)
             return
 
-        is_plain = _is_plain(attributes, instrument)
-        if reject := self._limits.check(source, request, attributes, instrument, is_plain, None, parked):
+        if reject := self._limits.check(source, request, attributes, instrument, is_plain, parked):
             self._reject_order(source, request, reject, parked)
             return
         position = self._tape.cause if parked is None else parked.position
@@ -317,13 +317,13 @@ class OrderHandler:
         assert target is not None
         order, instrument = target.order, self._market.instruments[request.symbol]
         attributes = _merge_attributes(order, request)
-        is_plain = _is_plain(attributes, instrument)
+        is_plain, keeps_priority = _is_plain(attributes, instrument), order.keeps_priority(attributes)
         obstacle: Reject | Wait | None
-        obstacle = self._limits.check(source, request, attributes, instrument, is_plain, order)
+        obstacle = self._limits.check(source, request, attributes, instrument, is_plain, None, order, keeps_priority)
         if obstacle is None and order.participant in self._market.credit:
             obstacle = self._credit.check(order.participant, attributes, position, order)
         if obstacle is None:
-            self._executor.replace(order, attributes, _accept_change(source, request, order), is_plain)
+            self._executor.replace(order, attributes, _accept_change(source, request, order), is_plain, keeps_priority)
             if instrument.has_stops:
                 self._stops.run(instrument)
         return obstacle
@@ -351,10 +351,10 @@ class OrderHandler:
             return Reject(RejectReason.UNKNOWN_PARTICIPANT)
         if source.ids.is_used(cl_ord_id):
             return Reject(RejectReason.DUPLICATE_CL_ORD_ID)
-        quotas, is_free = self._market.quotas, is_cancel or is_charged
-        if not is_free and (reject := quotas.admit(source.participant, _ORDERS, ORDER_RECORDS, self._tape.now)):
+        market, is_free = self._market, is_cancel or is_charged
+        if not is_free and (reject := market.quotas.admit(source.participant, _ORDERS, ORDER_RECORDS, self._tape.now)):
             return reject
-        limit = self._market.stall_timeout_ns
+        limit = market.stall_timeout_ns
         if delay_ns > limit:
             return Reject(
                 RejectReason.LATE_ORDER, f"delay {delay_ns // MILLISECOND_NS} ms, limit {limit // MILLISECOND_NS} ms"
@@ -363,9 +363,9 @@ class OrderHandler:
             return Reject(RejectReason.CLOCK_NOT_ACCEPTED)
         if stale:
             return Reject(RejectReason.STALE_ORDER)
-        if self._market.kill_switches and not is_cancel and (switch := self._market.find_kill_switch(source)):
+        if market.kill_switches and not is_cancel and (switch := market.find_kill_switch(source)):
             return Reject(RejectReason.KILL_SWITCH, switch.target)
-        if self._market.is_in_safe_mode and not is_cancel:
+        if market.is_in_safe_mode and not is_cancel:
             return _SAFE_MODE
         return None
 
