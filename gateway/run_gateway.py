@@ -61,6 +61,7 @@ from ordinal.gateway.sessions.ports.registry import Application, SessionRegistry
 from ordinal.gateway.transport.hop import serve_hop
 from ordinal.gateway.transport.intake import Intake
 from ordinal.gateway.transport.turns import get_turns
+from ordinal.gateway.withdrawal import withdraw_while_congested
 from ordinal.runtime.tasks import log_failure, spawn, start_awaited
 from ordinal.runtime.times import MILLISECOND_NS, SECOND_NS, Instant, UtcNs
 
@@ -340,6 +341,11 @@ class Gateway:
             self.order_entry.check_stalls(cut_off, now)
             self.market_data.check_staleness(now)
 
+    async def monitor_link(self) -> None:
+        """Withdraw the ports that another node has too, whenever this node's link is congested."""
+        acceptors = [port.acceptor for purpose, port in self.ports.items() if purpose in self._entry.served_elsewhere]
+        await withdraw_while_congested(self._config, acceptors, self._find_problem)
+
     def _create_reader(self, partition: str) -> OperatorReader:
         client = self._clients[partition]
         has_script = any(row.partition == partition and scripts.STREAM in row.writes for row in self._config.access)
@@ -500,6 +506,7 @@ async def run_gateway(config: ProcessConfig, service: Service, adapt: Adapt | No
     unread = start_awaited(gateway.unread.run())
     awake_ms = config.limits.select(GatewayLimits).cpus_awake_ms
     awake = spawn(keep_awake_while_busy(lambda: gateway.order_entry.requests, awake_ms), log_failure)
+    link = spawn(gateway.monitor_link(), log_failure)
     numbers: asyncio.Task[None] | None = None
     try:
         async with gateway.open_hop():
@@ -516,6 +523,7 @@ async def run_gateway(config: ProcessConfig, service: Service, adapt: Adapt | No
             numbers.cancel()
         opening.cancel()
         awake.cancel()
+        link.cancel()
         schedule.cancel()
         stalls.cancel()
         unread.cancel()

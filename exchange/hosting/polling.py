@@ -27,6 +27,8 @@ from ordinal.exchange.telemetry.status import (
     RecordInProgress,
     RejectedLogon,
     SequencerStatus,
+    SlowCause,
+    SlowServer,
     StallResponse,
     StoreStatus,
     find_part,
@@ -46,7 +48,7 @@ _HEAD_START_S = 0.25
 _RUNBOOK = "docs/venue/cluster.md"
 _STALL_RUNBOOK = f"({_RUNBOOK}, A stalled disk)"
 _STALL_RESPONSES = {
-    StallResponse.SUSPENDED: "the server is suspended until the disk works again, so that the others go on without it",
+    StallResponse.SUSPENDED: "the server is suspended until the {} works again, so that the others go on without it",
     StallResponse.NEEDED: "the server keeps running, because the others are not known to be a quorum without it",
     StallResponse.OUT_OF_REACH: "its node cannot suspend the server: kill it, so that the others go on without it",
 }
@@ -211,6 +213,12 @@ def list_stalls(polled: Mapping[str, PollResult]) -> list[DiskStall]:
     return [status.stall for status in select_statuses(polled, IndexerStatus).values() if status.stall is not None]
 
 
+def list_slow_servers(polled: Mapping[str, PollResult]) -> list[SlowServer]:
+    """Return the slow servers that any indexer knows of, each once."""
+    indexers = select_statuses(polled, IndexerStatus).values()
+    return list({slow.server: slow for status in indexers for slow in status.slow_servers}.values())
+
+
 def list_damage(polled: Mapping[str, PollResult]) -> list[LogDamage]:
     """Return what any indexer has found, once for each partition and server."""
     indexers = select_statuses(polled, IndexerStatus).values()
@@ -231,11 +239,14 @@ def explain_no_leader(polled: Mapping[str, PollResult], suspect: str | None) -> 
 
 
 def check_stores(polled: Mapping[str, PollResult]) -> Iterator[Check]:
-    """Yield a failing check for each NATS server whose store is short of space, stalled or damaged."""
+    """Yield a failing check for each NATS server that is slow, or whose store is short of space, stalled or damaged."""
     reasons = {store.server: [reason] for store in list_stores(polled) if (reason := _describe_space(store))}
     for stall in list_stalls(polled):
         problem = f"the disk of {stall.directory} on node {stall.server} has stalled"
-        reasons.setdefault(stall.server, []).append(f"{problem}; {_STALL_RESPONSES[stall.response]} {_STALL_RUNBOOK}")
+        response = _STALL_RESPONSES[stall.response].format("disk")
+        reasons.setdefault(stall.server, []).append(f"{problem}; {response} {_STALL_RUNBOOK}")
+    for slow in list_slow_servers(polled):
+        reasons.setdefault(slow.server, []).append(f"{_describe_slowness(slow)} ({_RUNBOOK}, A slow node)")
     for damage in list_damage(polled):
         if damage.server is not None:
             reasons.setdefault(damage.server, []).append(
@@ -244,6 +255,15 @@ def check_stores(polled: Mapping[str, PollResult]) -> Iterator[Check]:
             )
     for server in sorted(reasons):
         yield Check.from_fault(f"server {server}", "; ".join(reasons[server]))
+
+
+def _describe_slowness(slow: SlowServer) -> str:
+    if slow.response is not None:
+        response = _STALL_RESPONSES[slow.response].format("link")
+        return f"node {slow.server} is slow: its link to the other nodes cannot carry the traffic; {response}"
+    operation = "a sync of its disk" if slow.cause is SlowCause.SYNC else "a round trip to its server"
+    times = f"takes {slow.own_ms} ms, against {slow.others_ms} ms for the others"
+    return f"node {slow.server} is slow: {operation} {times}; the server hands over its leaderships"
 
 
 def _describe_space(store: StoreStatus) -> str:

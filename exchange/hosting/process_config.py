@@ -141,6 +141,8 @@ class GatewayEntry:
     """The published password, if the venue may use it. A Logon without Password(554) then counts as having it."""
     venue_ports: Mapping[str, tuple[int, ...]] = field(default_factory=dict)
     """The port numbers of all gateways by session purpose, to name the right one for a Logon on another."""
+    served_elsewhere: tuple[str, ...] = ()
+    """The session purposes for which a gateway on another node has a port."""
 
     @property
     def serves_reports(self) -> bool:

@@ -164,7 +164,7 @@ class StoreStatus(Struct, frozen=True):
 
 
 class StallResponse(StrEnum):
-    """What a node has done about its NATS server, whose disk has stalled."""
+    """What a node has done about its NATS server, whose disk has stalled or whose link is congested."""
 
     SUSPENDED = "suspended"
     NEEDED = "needed"
@@ -181,6 +181,24 @@ class DiskStall(Struct, frozen=True):
     response: StallResponse
 
 
+class SlowCause(StrEnum):
+    """The way in which a NATS server is slower than the others."""
+
+    ROUND_TRIP = "round_trip"
+    SYNC = "sync"
+    CONGESTION = "congestion"
+
+
+class SlowServer(Struct, frozen=True):
+    """A NATS server that its node has found slow. A congestion has a `response`, and the other causes have times."""
+
+    server: str
+    cause: SlowCause
+    own_ms: int = 0
+    others_ms: int = 0
+    response: StallResponse | None = None
+
+
 class IndexerStatus(ProcessStatus, tag="indexer"):
     """The status of an indexer: the partitions of a JetStream venue, as seen from its node."""
 
@@ -194,6 +212,8 @@ class IndexerStatus(ProcessStatus, tag="indexer"):
     store: StoreStatus | None = None
     """None if the node has no server of its own."""
     stall: DiskStall | None = None
+    slow_servers: list[SlowServer] = []
+    """Of any node, because a slow node's own status may not arrive."""
     index_failure: str = ""
     """Why index entries or excerpts keep failing to be stored, or ""."""
     retention_failure: str = ""

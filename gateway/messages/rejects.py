@@ -70,6 +70,12 @@ class GatewayRejectReason(RejectCode):
         NO_REPLY, NO_REASON, "the venue could not answer the Logon within {} s",
         "Log on again. A venue component is starting or unavailable.",
     )  # fmt: skip
+    NODE_CONGESTED = (
+        NO_REPLY,
+        NO_REASON,
+        "this gateway has fallen behind, because its link to the other nodes is too slow",
+        "Connect to another gateway.",
+    )
     LOGON_REJECTED = (
         LOGOUT, NO_REASON, "credentials do not match",
         "Check Username(553), which may be absent, and Password(554). Only the first failure gets a Logout; "

@@ -139,6 +139,7 @@ class Acceptor:
         self._rejected = rejected
         self._create_handler = create_handler
         self._message_log = message_log
+        self._is_withdrawn = False
         self._second = 0
         self._recent_connections: Counter[str] = Counter()
         """Connections accepted in the current second, by source address."""
@@ -199,6 +200,13 @@ class Acceptor:
             connection.abort()
         self.stop_listening()
 
+    def set_withdrawn(self, is_withdrawn: bool) -> None:
+        """Abort all connections and reject new ones, so that the clients use another gateway, or end that."""
+        self._is_withdrawn = is_withdrawn
+        if is_withdrawn:
+            for connection in list(self.connections):
+                connection.abort()
+
     def admit(self, connection: FixConnection, transport: asyncio.BaseTransport) -> bool:
         """Register an accepted connection. Return False if it was aborted instead.
 
@@ -208,6 +216,9 @@ class Acceptor:
         connection.address = peer[0] if peer else ""  # the peer has already disconnected
         if peer:
             connection.peer = f"[{peer[0]}]:{peer[1]}" if ":" in peer[0] else f"{peer[0]}:{peer[1]}"
+        if self._is_withdrawn:
+            self._evict(connection, GatewayRejectReason.NODE_CONGESTED)
+            return False
         if self._is_too_fast(connection.address):
             self._evict(connection, GatewayRejectReason.CONNECTING_TOO_FAST)
             return False

@@ -386,6 +386,7 @@ def _sequencers(venue: Venue, process: Process, data_dir: Path) -> dict[str, Seq
 
 
 def _gateway_entry(venue: Venue, process: Process) -> GatewayEntry:
+    ports_elsewhere = {name for other in venue.processes.values() if other.node != process.node for name in other.ports}
     return GatewayEntry(
         comp_id=venue.comp_id,
         host=venue.listen_host(process),
@@ -395,6 +396,7 @@ def _gateway_entry(venue: Venue, process: Process) -> GatewayEntry:
         message_log=venue.message_log,
         demo_password=find_demo_password(venue),
         venue_ports={purpose: _list_ports(venue, purpose) for purpose in PURPOSES},
+        served_elsewhere=tuple(purpose for purpose in PURPOSES if purpose in ports_elsewhere),
     )
 
 

@@ -71,6 +71,17 @@ class Host:
         """Return a command line that runs `command` on this host, and kills it if the calling thread exits."""
         return ["nsenter", f"--target={self._holder}", "--net", "setpriv", "--pdeathsig=KILL", *command]
 
+    def configure(self, *commands: str) -> None:
+        """Run commands of `ip` on this host."""
+        _configure(self.wrap_command("ip"), *commands)
+
+    @contextmanager
+    def enter(self) -> Iterator[None]:
+        """Move this thread to the host during the block."""
+        with Path(f"/proc/{self._holder}/ns/net").open("rb") as namespace, _restore_namespace():
+            _call_libc("setns", namespace.fileno(), _CLONE_NEWNET)
+            yield
+
     def list_pids(self) -> list[int]:
         """Return the processes on this host."""
         namespace, pids = Path(f"/proc/{self._holder}/ns/net").readlink(), []
@@ -102,7 +113,8 @@ class Host:
 def bridged_hosts(names: Sequence[str]) -> Iterator[dict[str, Host]]:
     """Create the hosts, and move this thread to the bridge's namespace. New threads and processes inherit it."""
     with ExitStack() as stack:
-        stack.enter_context(_new_namespace())
+        stack.enter_context(_restore_namespace())
+        _call_libc("unshare", _CLONE_NEWNET)
         _configure(["ip"], "link add bridge0 type bridge", *_bring_up("bridge0", _CLIENTS))
         hosts = {}
         for number, name in enumerate(names, 1):
@@ -113,19 +125,21 @@ def bridged_hosts(names: Sequence[str]) -> Iterator[dict[str, Host]]:
             stack.callback(host.signal_all, signal.SIGKILL)
             link = f"link add veth{number} up master bridge0 type veth peer name eth0 netns {holder.pid}"
             _configure(["ip"], link)
-            _configure(host.wrap_command("ip"), *_bring_up("eth0", host.address))
+            host.configure(*_bring_up("eth0", host.address))
         yield hosts
 
 
 @contextmanager
-def _new_namespace() -> Iterator[None]:
-    libc = ctypes.CDLL(None, use_errno=True)
+def _restore_namespace() -> Iterator[None]:
     with Path("/proc/thread-self/ns/net").open("rb") as original:
-        assert libc.unshare(_CLONE_NEWNET) == 0, os.strerror(ctypes.get_errno())
         try:
             yield
         finally:
-            assert libc.setns(original.fileno(), _CLONE_NEWNET) == 0, os.strerror(ctypes.get_errno())
+            _call_libc("setns", original.fileno(), _CLONE_NEWNET)
+
+
+def _call_libc(function: str, *arguments: int) -> None:
+    assert ctypes.CDLL(None, use_errno=True)[function](*arguments) == 0, os.strerror(ctypes.get_errno())
 
 
 def _bring_up(device: str, address: str) -> tuple[str, ...]:

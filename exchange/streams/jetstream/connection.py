@@ -95,10 +95,11 @@ def _find_final_server(message: Msg) -> str | None:
 class Connection:
     """Connects as the NATS user `process`. `instance` distinguishes this connection from all others of that user.
 
+    It moves to another server when nothing has arrived for `silence_s`.
     `failed` completes with a StreamClientError if a server is too old, or rejects the user or one of its subjects.
     """
 
-    def __init__(self, address: JetStreamAddress, process: str) -> None:
+    def __init__(self, address: JetStreamAddress, process: str, silence_s: int = 2) -> None:
         self.address = address
         self.process = process
         self.instance = secrets.token_hex(8)
@@ -122,7 +123,7 @@ class Connection:
         self._outgoing: list[tuple[str, bytes, str, Headers]] = []
         self._has_work = asyncio.Event()
         self._tasks: set[asyncio.Task[None]] = set()
-        self._chooser = ServerChooser(address, process, self.inbox, self._has_work.set, self.fail)
+        self._chooser = ServerChooser(address, process, self.inbox, silence_s, self._has_work.set, self.fail)
         self._resends = ResendPolicy()
         self._link: ServerLink | None = None
         self._is_doubted = asyncio.Event()
@@ -288,8 +289,6 @@ class Connection:
         return str(_find_final_server(trace.replies[-1])), replies
 
     async def _on_reply(self, reply: Msg) -> None:
-        if self._link is not None:
-            self._link.note_reply()
         request = self._requests.get(reply.subject)
         if request is None or request.complete.done():
             return
@@ -347,6 +346,7 @@ class Connection:
             # The client reports no event for a connection whose send buffer does not drain.
             while client.is_connected and not any(task.done() for task in tasks):
                 await asyncio.wait(tasks, timeout=PING_INTERVAL_S, return_when=asyncio.FIRST_COMPLETED)
+                link.note_progress()
         finally:
             for task in tasks:
                 task.cancel()

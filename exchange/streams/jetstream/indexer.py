@@ -23,7 +23,7 @@ from ordinal.exchange.streams.jetstream.log_admin import (
 from ordinal.exchange.streams.jetstream.log_reader import STORED_OVERHEAD_BYTES
 from ordinal.exchange.streams.jetstream.messages import Append, Difference, NatsLogEntry
 from ordinal.exchange.streams.jetstream.retainer import NatsRetainer, PlanLogTest
-from ordinal.exchange.streams.jetstream.stall_guard import StallGuard
+from ordinal.exchange.streams.jetstream.server_guard import ServerGuard
 from ordinal.exchange.streams.jetstream.store_checks import NatsScrubber, StoreWatcher
 from ordinal.exchange.streams.jetstream.tailer import RETRY_S, LogTailer
 from ordinal.exchange.streams.limits import StreamLimits
@@ -221,7 +221,7 @@ class Indexer:
         self._retainer = NatsRetainer(self._connection, self._tailers, retention, allows_release_1_2)
         self._scrubber: NatsScrubber | None = None
         self._watcher: StoreWatcher | None = None
-        self._guard: StallGuard | None = None
+        self._guard: ServerGuard | None = None
         self._reason = "the logs are not checked yet"
         self.failed = self._connection.failed
 
@@ -231,14 +231,14 @@ class Indexer:
         self._connection.spawn(self._run(partitions))
 
     def watch_store(self, server: str, directory: Path, config: Path, name_indexer: Callable[[str], str]) -> None:
-        """Watch the disk of the node's own server, whose config file is `config`, and act if it is full or stalled.
+        """Watch the node's own server, whose config file is `config`, and act if it is full, stalled or slow.
 
         `name_indexer` returns the name of the indexer on a server's node.
         """
         self._watcher = StoreWatcher(self._connection, server, directory, self._limits.log_free_bytes)
-        self._guard = StallGuard(self._connection, self._tailers, self._watcher, config, name_indexer)
+        self._guard = ServerGuard(self._connection, self._watcher, config, name_indexer)
         self._connection.spawn(self._watcher.run())
-        self._connection.spawn(self._guard.run())
+        self._guard.start()
 
     async def close(self) -> None:
         """Disconnect."""
@@ -317,7 +317,8 @@ class Indexer:
             replication={name: partition.replication() for name, partition in opened.items()},
             damage=[] if self._scrubber is None else self._scrubber.list_damage(),
             store=self._store,
-            stall=None if self._guard is None else self._guard.status,
+            stall=None if self._guard is None else self._guard.stall,
+            slow_servers=[] if self._guard is None else self._guard.list_slow_servers(),
             index_failure="; ".join(
                 f"{name}: {failure}"
                 for name, partition in opened.items()

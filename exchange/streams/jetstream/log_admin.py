@@ -107,6 +107,12 @@ async def call_api(connection: Connection, action: str, request: object, timeout
     return decode_api_error(await connection.request(f"$JS.API.{action}", payload, timeout_s))
 
 
+async def hand_over_leadership(connection: Connection, partition: str, successor: str) -> None:
+    """Ask a log's leader to step down in favour of the server `successor`. Raises ConnectionError."""
+    action = f"STREAM.LEADER.STEPDOWN.{connection.subjects.log_name(partition)}"
+    await call_api(connection, action, {"placement": {"preferred": successor}}, _TIMEOUT_S)
+
+
 async def store_in_index(connection: Connection, partition: str, data: bytes) -> int:
     """Store a message on a log's index subject, and return its sequence number. Raises ConnectionError."""
     reply = await connection.request(connection.subjects.index(partition), data, _STORE_TIMEOUT_S)

@@ -83,6 +83,22 @@ class LogInfo(msgspec.Struct):
         """Whether the answer can only have come from a server that is in touch with a quorum."""
         return self.is_missing or (self.is_from_leader and not self.is_leader_isolated(LEASE_S))
 
+    @property
+    def leader(self) -> str | None:
+        """The server that leads the log, or None if there is none or no cluster."""
+        return None if self.cluster is None else self.cluster.leader
+
+    def list_servers(self) -> set[str]:
+        """Return the leader and its followers."""
+        if self.cluster is None or self.leader is None:
+            return set()
+        return {self.leader, *(follower.name for follower in self.cluster.followers)}
+
+    def list_current(self) -> set[str]:
+        """Return the leader and the followers that have caught up with it."""
+        followers = [] if self.cluster is None else self.cluster.followers
+        return self.list_servers() - {follower.name for follower in followers if not follower.current}
+
     def is_leader_isolated(self, silence_s: float) -> bool:
         """Return whether the leader has heard from too few followers for a quorum in the last `silence_s`."""
         return self.cluster is not None and 2 * self.count_active_followers(silence_s) < len(self.cluster.followers)

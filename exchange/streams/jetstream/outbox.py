@@ -39,6 +39,11 @@ _STANDBY_DELAY_S = 0.25
 
 A shorter delay elapses under saturation too, and the duplicates then add to the load.
 """
+_CHALLENGE_DELAY_S, _CHALLENGE_PAUSE_S = 0.02, 5.0
+"""A lead on a distant node is always late, but by less than that. So a standby challenges it after this shorter delay.
+
+Unless its copy arrives first, it does not try again for this pause, which bounds the duplicates.
+"""
 _RESENDS_UNTIL_UNAVAILABLE = 4
 log = logger()
 
@@ -76,6 +81,7 @@ class Outbox:
         self._progressed: dict[JetStreamPublication, None] = {}
         self._rounds: deque[_Round] = deque()
         self._progressed_at: MonotonicSeconds = 0.0
+        self._next_challenge_at: MonotonicSeconds = 0.0
         self._resends = 0
         self._rejection = ""
         self._is_flush_due = self._is_standby_timer_set = False
@@ -128,7 +134,10 @@ class Outbox:
         state = self._tailer.fold.streams[stream]
         if state.fencing_token == publication.fencing_token:
             if runs:
+                was_standby = publication.is_standby
                 publication.advance(state, runs)
+                if was_standby and not publication.is_standby:
+                    self._next_challenge_at = 0.0  # the other streams may have the same slow lead
                 self._progressed[publication] = None
             return
         publication.mark_lost()
@@ -168,10 +177,12 @@ class Outbox:
                 return
             now = time.monotonic()
             if all(publication.is_standby for publication in waiting):
-                delay_s = min(waiting.values()) + _STANDBY_DELAY_S - now
+                patience_s = _STANDBY_DELAY_S if now < self._next_challenge_at else _CHALLENGE_DELAY_S
+                delay_s = min(waiting.values()) + patience_s - now
                 if delay_s > 0:
                     self._set_standby_timer(delay_s)
                     return
+                self._next_challenge_at = now + _CHALLENGE_PAUSE_S
             if not self._rounds:
                 self._progressed_at = now
                 self._has_rounds.set()

@@ -12,6 +12,7 @@ import time
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
+from typing import Any
 
 import msgspec
 from nats.aio.client import Client
@@ -27,14 +28,17 @@ from ordinal.exchange.telemetry.log import logger
 from ordinal.runtime.reasons import reason_of
 from ordinal.runtime.tasks import start_awaited
 
-PING_INTERVAL_S, _MISSED_PINGS = 0.5, 3
+PING_INTERVAL_S = 0.5
 CLOSE_TIMEOUT_S = 1.0
-_CONNECT_TIMEOUT_S, _BACKLOG_TIMEOUT_S = 2, 60
+_BACKLOG_TIMEOUT_S = 60
 _HEAD_START_S = 0.25
 """How long a server is tried alone, before the next one is tried as well."""
 _SURVEY_TIMEOUT_S = 1.0
 _SURVEY_REQUEST = b"{" + b" " * 1500 + b"}"
-"""An empty request that fills a packet, so that it fails on a path that loses only large packets."""
+"""An empty request that fills a packet, so that it fails on a path that loses only large packets.
+
+It is a survey's first request. The others wait behind it, and stay small, because each reaches every server.
+"""
 _CANCEL_RETRY_S = _DISCARD_TIMEOUT_S = 0.05
 log = logger()
 
@@ -48,10 +52,14 @@ class ServerLink:
     socket_error: OSError | None = None
     """The cause of a failed attempt, which nats-py does not raise."""
     surveyed_at: float = float("-inf")
+    _received: tuple[int, int] = (0, 0)
 
-    def note_reply(self) -> None:
-        """Count a reply as the answer to a ping, which waits behind all replies on a slow link."""
-        self.client._pings_outstanding = 0  # nats-py has no public way
+    def note_progress(self) -> None:
+        """Count anything that has arrived since the last call as the answer to a ping, which waits behind it."""
+        # nats-py has no public way to see part of a message, or to reset its count.
+        before, self._received = self._received, (self.client.stats["in_msgs"], len(self.client._ps.buf))
+        if self._received != before:
+            self.client._pings_outstanding = 0
 
     async def receive_backlog(self, *unless: asyncio.Future[bool]) -> None:
         """Wait until all that the server has sent so far has arrived, the link is lost, or one of `unless` is done."""
@@ -74,17 +82,26 @@ class ServerLink:
                 async with asyncio.timeout(timeout_s):
                     await self.client.close()
         finally:
-            # nats-py has no public way to abort, and leaves the socket open after some failures.
-            writer = getattr(self.client._transport, "_io_writer", None)
-            if writer is not None:
-                with suppress(AttributeError):  # Python 3.11 raises it for a TLS transport that was closed twice
-                    writer.transport.abort()
+            self._abort()
+
+    def _abort(self) -> None:
+        """End what nats-py leaves behind if it closes while its output is stuck. It has no public way to abort."""
+        client = self.client
+        handlers = [subscription._wait_for_msgs_task for subscription in client._subs.values()]
+        for task in filter(None, (client._ping_interval_task, client._reading_task, client._flusher_task, *handlers)):
+            task.cancel()
+            task.add_done_callback(_ignore_error)
+        writer = getattr(client._transport, "_io_writer", None)
+        if writer is not None:
+            with suppress(AttributeError):  # Python 3.11 raises it for a TLS transport that was closed twice
+                writer.transport.abort()
 
 
 class ServerChooser:
     """Connects the NATS user `process`, whose reply subjects start with `inbox`.
 
-    It calls `on_closed` when any link closes, and `on_denied` when a server rejects a subject.
+    A server is given up when nothing has come from it for `silence_s`.
+    The chooser calls `on_closed` when any link closes, and `on_denied` when a server rejects a subject.
     """
 
     def __init__(
@@ -92,12 +109,14 @@ class ServerChooser:
         address: JetStreamAddress,
         process: str,
         inbox: str,
+        silence_s: int,
         on_closed: Callable[[], None],
         on_denied: Callable[[StreamClientError], None],
     ) -> None:
         self._address = address
         self._process = process
         self._inbox = inbox
+        self._silence_s = silence_s
         self._on_closed = on_closed
         self._on_denied = on_denied
         self._subjects = Subjects(address.venue)
@@ -111,7 +130,7 @@ class ServerChooser:
         accepts, and StreamClientError if retrying cannot succeed.
         """
         links = [ServerLink(url) for url in sorted(self._address.servers, key=lambda url: url == lost)]
-        needs_survey = lost is None and len(links) > 1
+        needs_survey = lost is None and len(links) > 1 and bool(self._address.partitions)
         failures: dict[str, str] = {}
         rejections: list[StreamClientError] = []
 
@@ -146,7 +165,7 @@ class ServerChooser:
             except (OSError, NatsError, TimeoutError, StreamClientError):
                 return False
             offered = await self._survey(link)
-            if link.url == servers[0] and offered:
+            if link.url == servers[0] and (offered or is_complete):
                 return offered >= reached
             # Both are asked again, because an election may have begun or ended between the two surveys.
             return offered > reached and await self._survey(current) < await self._survey(link)
@@ -156,6 +175,8 @@ class ServerChooser:
     async def _survey(self, link: ServerLink, enough: int | None = None) -> set[str]:
         """Return the partitions whose leaders answer through a server. Stop waiting once `enough` of them have."""
         partitions, inbox = self._address.partitions, f"{self._inbox}.survey.{next(self._survey_ids)}"
+        if not partitions:
+            return set()
         answers: dict[str, bool] = {}
         is_complete = asyncio.Event()
 
@@ -169,7 +190,7 @@ class ServerChooser:
             subscription = await link.client.subscribe(f"{inbox}.*", cb=on_reply)
             for name in partitions:
                 subject = f"{INFO_API}.{self._subjects.log_name(name)}"
-                await link.client.publish(subject, _SURVEY_REQUEST, f"{inbox}.{name}")
+                await link.client.publish(subject, _SURVEY_REQUEST if name == partitions[0] else b"", f"{inbox}.{name}")
             with suppress(TimeoutError):
                 async with asyncio.timeout(_SURVEY_TIMEOUT_S):
                     await is_complete.wait()
@@ -190,13 +211,23 @@ class ServerChooser:
 
         # Rebuilt for each connection, to pick up renewed certificates.
         tls = None if address.authorities is None else ssl.create_default_context(cafile=address.authorities)
-        async with asyncio.timeout(_CONNECT_TIMEOUT_S):
+        async with asyncio.timeout(self._silence_s):
             await client.connect(
-                link.url, on_error, closed_cb=on_closed, name=self._process, allow_reconnect=False, tls=tls,
-                max_reconnect_attempts=1, reconnect_time_wait=0, ping_interval=PING_INTERVAL_S,  # type: ignore[arg-type]
-                max_outstanding_pings=_MISSED_PINGS, user=self._process, password=address.password or "",
+                link.url,
+                name=self._process,
+                user=self._process,
+                password=address.password or "",
+                tls=tls,
+                error_cb=on_error,
+                closed_cb=on_closed,
+                connect_timeout=self._silence_s,
+                allow_reconnect=False,
+                max_reconnect_attempts=1,
+                reconnect_time_wait=0,
+                ping_interval=PING_INTERVAL_S,  # type: ignore[arg-type]
+                max_outstanding_pings=round(self._silence_s / PING_INTERVAL_S) - 1,
                 skip_subject_validation=True,
-            )  # fmt: skip
+            )
         version = client.connected_server_version
         if (version.major, version.minor) < OLDEST_SERVER:
             raise StreamClientError(
@@ -291,8 +322,12 @@ async def _cancel_all(tasks: Iterable[asyncio.Future[bool]]) -> None:
             task.cancel()
         await asyncio.wait(running, timeout=_CANCEL_RETRY_S)
     for task in tasks:
-        if not task.cancelled():
-            task.exception()
+        _ignore_error(task)
+
+
+def _ignore_error(task: asyncio.Future[Any]) -> None:
+    if not task.cancelled():
+        task.exception()
 
 
 async def _discard(links: Iterable[ServerLink]) -> None:

@@ -11,6 +11,8 @@ on each other, and disks that are all slow suspend nobody.
 Suspending and resuming can each cost an election. A server is therefore resumed only after its disk has been prompt
 for a while, and that time doubles if the disk stalls again soon. It is resumed sooner if the others need it.
 
+A congested link, as `slow_policy.py` finds it, counts as a stall. No round is prompt while it lasts.
+
 Time is counted in rounds, so that a pause of the process or of the machine does not look like a stall.
 """
 
@@ -22,9 +24,9 @@ _STALLED_ROUNDS = 4
 _SOUND_ROUNDS = 3
 """The prompt syncs in a row after which the disk counts as sound."""
 _FIRST_HOLD_ROUNDS, _LONGEST_HOLD_ROUNDS = 10, 320
-"""The prompt syncs in a row after which a suspended server is resumed."""
+"""The prompt rounds in a row after which a suspended server is resumed."""
 _FORGET_ROUNDS = 600
-"""After this many prompt syncs in a row, the next stall counts as the first."""
+"""After this many prompt rounds in a row, the next stall counts as the first."""
 _NEEDED_ROUNDS = 10
 """The rounds without a quorum of other servers after which a suspended one is resumed. An election takes fewer."""
 
@@ -40,15 +42,18 @@ def is_dispensable(server: str, groups: Collection[Collection[str]], sound: Iter
 
 
 class StallPolicy:
-    """Call `observe_disk` once per round, and then `decide` if `needs_decision`."""
+    """Call `observe` once per round, and then `decide` if `needs_decision`."""
 
     def __init__(self) -> None:
         self.is_stalled = False
         """Whether the disk has stalled, and has not been sound since."""
         self.suspends = False
         """Whether the server should be suspended now."""
+        self.blames_link = False
+        """Whether the latest fault is that of the link, and not of the disk."""
+        self._is_congested = False
         self._waited_rounds = self._prompt_rounds = self._needed_rounds = 0
-        self._hold_rounds = 0
+        self._hold_rounds = self._prompt_syncs = 0
 
     @property
     def is_sound(self) -> bool:
@@ -58,22 +63,30 @@ class StallPolicy:
     @property
     def needs_decision(self) -> bool:
         """Whether the state of the other servers matters in this round."""
-        return self.suspends or self._waited_rounds >= _STALLED_ROUNDS
+        return self.suspends or self._is_congested or self._waited_rounds >= _STALLED_ROUNDS
 
-    def observe_disk(self, has_synced: bool) -> None:
-        """Record whether the latest sync had returned by the end of a round."""
-        self._prompt_rounds = self._prompt_rounds + 1 if has_synced and not self._waited_rounds else 0
+    def observe(self, has_synced: bool, is_congested: bool = False) -> None:
+        """Record whether the latest sync had returned by the end of a round, and whether the link is congested."""
+        self._prompt_syncs = self._prompt_syncs + 1 if has_synced and not self._waited_rounds else 0
+        self._prompt_rounds = self._prompt_rounds + 1 if self._prompt_syncs and not is_congested else 0
         self._waited_rounds = 0 if has_synced else self._waited_rounds + 1
+        self._is_congested = is_congested
         if self._waited_rounds >= _STALLED_ROUNDS:
             self.is_stalled = True
-        elif self._prompt_rounds >= _SOUND_ROUNDS:
+        elif self._prompt_syncs >= _SOUND_ROUNDS:
             self.is_stalled = False
+        if self.is_stalled or is_congested:
+            self.blames_link = not self.is_stalled
         if self._prompt_rounds >= _FORGET_ROUNDS:
             self._hold_rounds = 0
 
-    def decide(self, has_quorum_without: bool) -> None:
-        """Update `suspends`, given whether the other servers are a quorum without this one."""
-        self._needed_rounds = 0 if has_quorum_without else self._needed_rounds + 1
+    def decide(self, has_quorum_without: bool | None) -> None:
+        """Update `suspends`, given whether the other servers are a quorum without this one.
+
+        That is None if the node reaches none of them. Its server would then be of no use to them.
+        """
+        if has_quorum_without is not None:
+            self._needed_rounds = 0 if has_quorum_without else self._needed_rounds + 1
         if self.suspends:
             self.suspends = self._prompt_rounds < self._hold_rounds and self._needed_rounds < _NEEDED_ROUNDS
         elif has_quorum_without:

@@ -20,8 +20,7 @@ import msgspec
 
 from ordinal.exchange.streams.jetstream.connection import Connection
 from ordinal.exchange.streams.jetstream.fold import PartitionFold
-from ordinal.exchange.streams.jetstream.log_admin import call_api
-from ordinal.exchange.streams.jetstream.log_info import LogInfo
+from ordinal.exchange.streams.jetstream.log_admin import hand_over_leadership
 from ordinal.exchange.streams.jetstream.log_reader import STORED_OVERHEAD_BYTES
 from ordinal.exchange.streams.jetstream.tailer import LogTailer
 from ordinal.exchange.telemetry.log import logger
@@ -99,12 +98,11 @@ class _ScrubbedLog:
         for sequence in {finding.sequence for finding in self._findings.values()}:
             await self._examine(sequence, is_review=True)
         info, damaged = self._tailer.info, {damage.server for damage in self.list_damage()}
-        if info is None or info.cluster is None or info.cluster.leader not in damaged - {None}:
+        if info is None or info.leader not in damaged - {None}:
             return
         # A server that catches up copies the leader's log, including its holes.
-        if intact := sorted(_list_current(info) - self._findings.keys()):
-            action, request = f"STREAM.LEADER.STEPDOWN.{self._tailer.log.name}", {"placement": {"preferred": intact[0]}}
-            await call_api(self._connection, action, request, _TIMEOUT_S)
+        if intact := sorted(info.list_current() - self._findings.keys()):
+            await hand_over_leadership(self._connection, self._tailer.log.partition, intact[0])
 
     async def _examine(self, sequence: int, *, is_review: bool) -> None:
         """Ask every server for one message, and update the findings."""
@@ -118,7 +116,7 @@ class _ScrubbedLog:
         lacking: set[str | None] = set()
         if holders:
             self._drop((*holders, None), sequence)
-            lacking |= (copies.keys() - holders) & _list_current(await reader.fetch_info())
+            lacking |= (copies.keys() - holders) & (await reader.fetch_info()).list_current()
         elif len(copies) >= self._connection.address.replicas:
             lacking.add(None)
         for server in lacking:
@@ -171,11 +169,10 @@ def _find_next_kept(floor: PartitionFold, sequence: int) -> int:
     return floor.placements[index].sequence if index < len(floor.placements) else floor.sequence
 
 
-def _list_current(info: LogInfo) -> set[str]:
-    """Return the leader and the followers that have caught up with it."""
-    if info.cluster is None or info.cluster.leader is None:
-        return set()
-    return {info.cluster.leader, *(follower.name for follower in info.cluster.followers if follower.current)}
+async def ask_server(connection: Connection, server: str, timeout_s: float) -> bytes:
+    """Return the JSZ response of one of the venue's own servers. Raises ConnectionError."""
+    request = msgspec.json.encode({"server_name": server, "exact_match": True})
+    return await connection.request(connection.subjects.stores, request, timeout_s)
 
 
 class _Identity(msgspec.Struct):
@@ -225,9 +222,8 @@ class StoreWatcher:
             await asyncio.sleep(_POLL_S)
 
     async def _fetch_report(self) -> _Report | None:
-        request = msgspec.json.encode({"server_name": self.server, "exact_match": True})
         try:
-            reply = await self._connection.request(self._connection.subjects.stores, request, _TIMEOUT_S)
+            reply = await ask_server(self._connection, self.server, _TIMEOUT_S)
         except ConnectionError:
             return None  # the partitions' checks report a server that is down
         return msgspec.json.decode(reply, type=_Report)

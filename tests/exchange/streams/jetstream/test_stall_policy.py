@@ -22,7 +22,7 @@ def play(**disks: str) -> dict[str, str]:
         # Answers are one round old, so that no node knows what another is deciding.
         sound = [name for name in SERVERS if policies[name].is_sound and timelines[name][index] != "x"]
         for name, policy in policies.items():
-            policy.observe_disk(timelines[name][index] != "w")
+            policy.observe(timelines[name][index] != "w")
             if policy.needs_decision:
                 policy.decide(is_dispensable(name, [SERVERS], sound))
             played[name] += "S" if policy.suspends else "-"
@@ -75,7 +75,7 @@ def test_two_servers_are_never_suspended_together(n1: str, n2: str, n3: str) -> 
 def test_disk_counts_as_stalled_until_it_is_sound() -> None:
     policy, seen = StallPolicy(), ""
     for state in "wwww.w.....":
-        policy.observe_disk(state == ".")
+        policy.observe(state == ".")
         seen += "!" if policy.is_stalled else "-"
     assert seen == "---!!!!!!--"
 

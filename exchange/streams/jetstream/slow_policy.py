@@ -1,0 +1,155 @@
+"""Decides whether a node's own NATS server is much slower than the others (decision 268). Sans-I/O.
+
+Raft replaces only a leader that is silent. A slow one stays, and every order waits for it. Each node therefore compares
+its own server with the others once per round, in two ways: how long a round trip from another server takes, and how
+long its disk takes to sync.
+
+A server becomes **slow** when even its best recent time is far above the bad times of a majority. Load makes some
+rounds slow, but distance and a queue that never empties make all of them slow. And since the measure is relative, no
+server is slow when all are equally far apart or equally busy. One good round does not end the finding.
+A slow server hands over its leaderships, and goes on as a follower.
+
+That is not enough if its link cannot carry the traffic. The leaders' heartbeats then wait in a growing queue, until the
+server calls an election, and it does so again and again. Such a link is **congested**, and `stall_policy.py` treats it
+like a stalled disk. Two findings must agree for that: the server's answers are overdue, and a test transfer over the
+link fails. A server that is only starting or busy has a link that passes, so it is left to catch up. The transfer does
+not need the server, so it also shows when a suspension can end, without the election that a trial would cost.
+
+A leader has the most traffic. If all links are narrow, it is therefore the first to look slow, and so would be its
+successor. So a node blames its link only after another node's link has passed the same test.
+"""
+
+import math
+from collections import deque
+from collections.abc import Collection
+from statistics import median_high
+
+_WINDOW_ROUNDS = 10
+_LATEST_ROUNDS = 3
+"""The good rounds in a row that show that a fault is over."""
+_OUTLIERS = 2
+"""The worst rounds of the other servers in the window, which do not count."""
+_MARGIN_S, _FACTOR = 0.02, 3
+"""A slow server takes this much longer than this multiple of the others' time."""
+_OVERDUE_ROUNDS = 3
+"""The rounds of the window in which a server behind a congested link has not answered in time."""
+_FAILED_TRANSFERS, _PASSED_TRANSFERS = 2, 3
+"""The results in a row with which a congestion begins and ends."""
+
+
+def find_majority_time(others_s: Collection[float]) -> float:
+    """Return the seconds within which enough of the other servers are done to be a majority of all servers."""
+    majority = (len(others_s) + 1) // 2 + 1
+    return sorted(others_s)[majority - 1] if majority <= len(others_s) else math.inf
+
+
+def _is_far_above(own_s: float, majority_s: float) -> bool:
+    return own_s > _MARGIN_S + _FACTOR * majority_s
+
+
+class Comparison:
+    """The recent times of one operation, in seconds. A time is infinite if it is overdue or unknown."""
+
+    def __init__(self) -> None:
+        self.is_slow = False
+        self._own = deque([0.0] * _WINDOW_ROUNDS, _WINDOW_ROUNDS)
+        self._majority = deque([math.inf] * _WINDOW_ROUNDS, _WINDOW_ROUNDS)
+
+    def observe(self, own_s: float, others_s: Collection[float]) -> None:
+        """Record one round: the time of the node's own server, and that of each other server."""
+        self._own.append(own_s)
+        self._majority.append(find_majority_time(others_s))
+        if self.is_slow:
+            self.is_slow = _is_far_above(min(self.own_s, self._latest_s), self.majority_s)
+        else:
+            self.is_slow = _is_far_above(min(self._own), sorted(self._majority)[-1 - _OUTLIERS])
+
+    @property
+    def own_s(self) -> float:
+        """The median time of the node's own server."""
+        return median_high(self._own)
+
+    @property
+    def majority_s(self) -> float:
+        """The median time of a majority."""
+        return median_high(self._majority)
+
+    @property
+    def is_in_time(self) -> bool:
+        """Whether the node's own server has been overdue in none of the latest rounds."""
+        return math.isfinite(self._latest_s)
+
+    def count_overdue(self) -> int:
+        """Return the rounds in which the node's own server was overdue and a majority was not, unless that is over."""
+        if self.is_in_time:
+            return 0
+        rounds = zip(self._own, self._majority, strict=True)
+        return sum(math.isinf(own_s) and math.isfinite(majority_s) for own_s, majority_s in rounds)
+
+    @property
+    def _latest_s(self) -> float:
+        return max(list(self._own)[-_LATEST_ROUNDS:])
+
+
+class LinkPolicy:
+    """Judges a node's link. Report the round trips of each round, and the transfers that the policy needs."""
+
+    def __init__(self) -> None:
+        self.round_trips = Comparison()
+        self.is_congested = False
+        self._has_other_passed = False
+        self._rounds_since_other_passed = 0
+        self._failed = self._passed = 0
+
+    @property
+    def needs_comparison(self) -> bool:
+        """Whether the other nodes should try a transfer."""
+        return not self._has_other_passed and (self.round_trips.is_slow or self.round_trips.count_overdue() > 0)
+
+    @property
+    def needs_transfer(self) -> bool:
+        """Whether this node should try a transfer."""
+        return self.is_congested or (self._has_other_passed and self.round_trips.count_overdue() > 0)
+
+    @property
+    def is_cleared(self) -> bool:
+        """Whether the latest transfers have shown that the link is not congested."""
+        return self._passed >= _PASSED_TRANSFERS
+
+    @property
+    def is_distant(self) -> bool:
+        """Whether the round trips are slow, and would not be for another leader."""
+        # The other node may have passed only because a fault of the whole network has just ended.
+        return self.round_trips.is_slow and self._rounds_since_other_passed > _LATEST_ROUNDS
+
+    @property
+    def is_slow(self) -> bool:
+        """Whether the server should not lead. The first failed transfer counts, because the queue is still growing."""
+        return self.is_distant or (self.needs_transfer and self._failed > 0)
+
+    def observe_round_trips(self, own_s: float, others_s: Collection[float]) -> None:
+        """Record one round, as `Comparison.observe` does."""
+        self.round_trips.observe(own_s, others_s)
+        self._rounds_since_other_passed = self._rounds_since_other_passed + 1 if self._has_other_passed else 0
+        self._judge()
+
+    def observe_other_passed(self) -> None:
+        """Record that another node's link has carried a transfer in time."""
+        self._has_other_passed = True
+
+    def observe_transfer(self, has_passed: bool) -> None:
+        """Record whether this node's link has carried a transfer in time."""
+        self._passed = self._passed + 1 if has_passed else 0
+        self._failed = 0 if has_passed else self._failed + 1
+        self._judge()
+
+    def _judge(self) -> None:
+        if self.round_trips.is_in_time:
+            self.is_congested = False
+            self._failed = self._passed = 0
+            if not self.round_trips.is_slow:
+                self._has_other_passed = False
+        elif self.is_cleared:
+            self.is_congested = False
+        elif self._failed >= _FAILED_TRANSFERS and self.round_trips.count_overdue() >= _OVERDUE_ROUNDS:
+            self.is_congested = True

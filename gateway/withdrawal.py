@@ -1,0 +1,51 @@
+"""Sends a gateway's clients to another node while its own node's link cannot carry the traffic.
+
+Such a gateway is never quite cut off. It gets enough through to keep its sessions alive, while it rejects their orders
+and delays their reports without end. A member's engine fails over only when it is disconnected.
+
+Neither finding is enough alone. A gateway also falls behind when the whole venue does, and one on a narrow link may
+still keep up. So it accepts clients again once it does, which also serves those that have no other gateway left.
+"""
+
+import asyncio
+from collections.abc import Callable, Collection
+from pathlib import Path
+
+from ordinal.exchange.hosting.polling import poll_statuses
+from ordinal.exchange.hosting.process_config import ProcessConfig, name_indexer
+from ordinal.exchange.hosting.status_client import StatusClient
+from ordinal.exchange.telemetry.log import logger
+from ordinal.exchange.telemetry.status import IndexerStatus, StallResponse
+from ordinal.gateway.transport.acceptor import Acceptor
+
+_CHECK_S = 1.0
+_CALM_CHECKS = 10
+"""The checks in a row that must find no reason to withdraw, before clients are accepted again."""
+log = logger()
+
+
+async def withdraw_while_congested(
+    config: ProcessConfig, acceptors: Collection[Acceptor], find_problem: Callable[[], str]
+) -> None:
+    """Withdraw and restore the ports of `acceptors`, until cancelled. `find_problem` says why the gateway is behind."""
+    calm_checks = _CALM_CHECKS
+    while acceptors:
+        await asyncio.sleep(_CHECK_S)
+        was_withdrawn, problem = calm_checks < _CALM_CHECKS, find_problem()
+        calm_checks = 0 if problem and await _is_node_congested(config) else calm_checks + 1
+        is_withdrawn = calm_checks < _CALM_CHECKS
+        if is_withdrawn and not was_withdrawn:
+            log.error("clients disconnected because this node's link is congested", problem=problem)
+        elif was_withdrawn and not is_withdrawn:
+            log.info("clients accepted again")
+        for acceptor in acceptors:
+            acceptor.set_withdrawn(is_withdrawn)
+
+
+async def _is_node_congested(config: ProcessConfig) -> bool:
+    """Return whether the node's indexer has found that the other nodes are better off without this one."""
+    assert config.node is not None
+    indexer = name_indexer(config.node)
+    statuses = await poll_statuses(StatusClient(Path(config.run_dir)), [indexer], IndexerStatus)
+    responses = {slow.server: slow.response for status in statuses.values() for slow in status.slow_servers}
+    return responses.get(config.node) in (StallResponse.SUSPENDED, StallResponse.OUT_OF_REACH)
