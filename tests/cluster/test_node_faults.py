@@ -1,4 +1,4 @@
-"""Whole nodes of a JetStream venue are killed, paused, partitioned and stalled while stock FIX clients trade.
+"""Whole nodes of a JetStream venue are killed, paused, partitioned, stalled and slowed while stock FIX clients trade.
 
 During each fault, a kill switch must work on every node that trades. While a node is paused or cut off, so must the
 member API of the others.
@@ -13,6 +13,7 @@ import os
 import re
 import shutil
 import signal
+import subprocess
 import time
 from collections.abc import AsyncIterator, Iterator
 from contextlib import ExitStack, asynccontextmanager
@@ -34,6 +35,7 @@ from tests.kit.disks import StallableDisk, stallable_disk
 from tests.kit.fix_client import LOGON, FixClient
 from tests.kit.hosts import Loss, find_missing_feature
 from tests.kit.program import assert_audit_passes
+from tests.kit.slow_network import Link
 from tests.processes.logged_reports import expected_drop_copies, expected_reports, render_reports
 
 Fault = Literal["kill", "pause", "hang", "replace"] | Loss
@@ -51,6 +53,8 @@ _FIRST_PARTITION = ROUND.index(("all", "n1"))
 """Up to this fault, kill switches are tried only by HTTP, which saves the starts of commands."""
 _TWO_ELECTIONS_S = 18
 """After this time alone, a server has a higher term than the others."""
+_CONGESTED = "is slow: its link to the other nodes cannot carry the traffic; the server"
+_HAND_OVER = "handing over a slow server's leadership"
 CANCEL_ON_DISCONNECT = ('comp_id = "BOLT-1"', 'comp_id = "BOLT-1"\ncancel_on_disconnect = true')
 LIMITS = ("[partition.sym-1]", "[limits]\ncheckpoint_records = 2_000\nmax_open_orders = 100_000\n\n[partition.sym-1]")
 """Restarted decoders restore a checkpoint. ACME never cancels, and would reach the default limit in 15 minutes."""
@@ -101,6 +105,74 @@ async def test_each_disk_stalls_alone_and_then_with_another(
                 reason = f"{_describe_stall(cluster.nodes[name])}; the server keeps running"
                 await cluster.nodes["n2"].wait_for_reason(f"server {name}", reason)
         await cluster.wait_until_healthy()
+
+
+@pytest.mark.long
+async def test_others_take_over_from_a_distant_node_and_from_one_with_a_narrow_link(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    async with trading_through_faults(cluster, tmp_path) as faults:
+        await faults.move_away(cluster.nodes["n3"], Link(round_trip_s=0.2))  # far more than a busy host's own delays
+        await faults.narrow_link(cluster.nodes["n1"], Link(bits_per_s=0.5e6))
+
+
+@pytest.mark.long
+@pytest.mark.soak
+@pytest.mark.parametrize(("name", "bits_per_s"), [("n1", 2e6), ("n2", 1e6), ("n3", 1e6)])
+async def test_lasting_slow_link_causes_no_further_election(
+    cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str, bits_per_s: float
+) -> None:
+    monkeypatch.setattr("tests.cluster.members.ORDER_INTERVAL_S", 0.008)
+    async with trading_through_faults(cluster, tmp_path) as faults:
+        await faults.move_away(cluster.nodes[name], Link(round_trip_s=0.06))
+        await faults.narrow_link(cluster.nodes[name], Link(bits_per_s=bits_per_s), lasts_s=60)
+
+
+@pytest.mark.long
+@pytest.mark.soak
+async def test_nothing_moves_while_all_links_are_equally_slow(cluster: Cluster, tmp_path: Path) -> None:
+    nodes = cluster.nodes.values()
+    async with trading_through_faults(cluster, tmp_path):
+        await cluster.make_leader(cluster.nodes["n1"], *cluster.venue.partitions)
+        for link in (Link(round_trip_s=0.06), Link(bits_per_s=4e6)):
+            with cluster.slow_links(nodes, link):
+                await asyncio.sleep(25)
+                assert [node.count_events(_HAND_OVER) + node.count_events("server slow") for node in nodes] == [0, 0, 0]
+        await cluster.wait_until_healthy()
+
+
+@pytest.mark.long
+@pytest.mark.soak
+async def test_congested_server_is_resumed_when_another_is_lost(cluster: Cluster, tmp_path: Path) -> None:
+    lost, other, slow = cluster.nodes.values()
+    async with trading_through_faults(cluster, tmp_path):
+        with cluster.slow_links([slow], Link(bits_per_s=1e6)):
+            await other.wait_for_reason("server n3", f"node n3 {_CONGESTED} is suspended")
+            lost.kill()
+            await other.wait_for_reason("server n3", f"node n3 {_CONGESTED} keeps running")
+        await other.wait_for_health("degraded")
+        lost.start()
+        await cluster.wait_until_healthy()
+
+
+@pytest.mark.long
+@pytest.mark.soak
+async def test_killed_node_catches_up_on_a_busy_host(cluster: Cluster, tmp_path: Path) -> None:
+    node = cluster.nodes["n2"]
+    async with trading_through_faults(cluster, tmp_path):
+        node.kill()
+        await asyncio.sleep(30)
+        with ExitStack() as stack:
+            for _ in range(6 * os.cpu_count()):
+                stack.callback(stack.enter_context(_start_busy_loop(node)).kill)
+            node.start()
+            await cluster.wait_until_healthy()
+    for event in (_HAND_OVER, "unexpected error"):
+        assert [each.count_events(event) for each in cluster.nodes.values()] == [0, 0, 0], event
+
+
+def _start_busy_loop(node: Node) -> subprocess.Popen[bytes]:
+    return subprocess.Popen(node.host.wrap_command("sh", "-c", "while :; do :; done"))
 
 
 def _describe_stall(node: Node) -> str:
@@ -199,6 +271,38 @@ class FaultInjector:
                 for other in others:
                     await other.wait_for_health("degraded")
                 await Operator(self._cluster, others).check_kill_switches(only_http=True)
+
+    async def move_away(self, node: Node, link: Link) -> None:
+        """Delay a leader's packets. It must hand over, and no client may be disconnected."""
+        other = self._list_others(node)[0]
+        await self._cluster.make_leader(node, "sym-1")
+
+        async def find_obstacle() -> object:
+            return node.name in await self._cluster.list_leaders(other) and f"{node.name} still leads"
+
+        async with self._check_isolation(f"move {node.name} away", None):
+            with self._cluster.slow_links([node], link):
+                await other.wait_for_reason(f"server {node.name}", f"node {node.name} is slow: a round trip")
+                await until_clear(find_obstacle)
+                await self._flow.wait_until_trading(self._flow.clients)
+
+    async def narrow_link(self, node: Node, link: Link, lasts_s: float = 0) -> None:
+        """Narrow a leader's links. All clients must trade again, and then see no election for `lasts_s`."""
+        others = self._list_others(node)
+        await self._cluster.make_leader(node, "sym-1")
+        async with self._check_isolation(f"narrow {node.name}", node):
+            with self._cluster.slow_links([node], link):
+                narrowed_at = time.monotonic()
+                for other in others:
+                    await other.wait_for_reason(f"server {node.name}", f"node {node.name} {_CONGESTED} is suspended")
+                await self._flow.wait_until_trading(self._flow.clients)
+                print(f", trading after {time.monotonic() - narrowed_at:.1f} s", end="", flush=True)
+                for other in others:
+                    await other.wait_for_health("degraded")
+                await Operator(self._cluster, others).check_kill_switches(only_http=True)
+                before = [other.count_step_downs() for other in others]
+                await asyncio.sleep(lasts_s)
+                assert [other.count_step_downs() for other in others] == before
 
     async def _replace_leader(self, partition: str, number: signal.Signals) -> None:
         node = await self._cluster.find_leader(partition)

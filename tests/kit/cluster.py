@@ -4,17 +4,21 @@ import asyncio
 import json
 import signal
 import subprocess
-from collections.abc import Awaitable, Callable, Iterator, Mapping
-from contextlib import contextmanager, suppress
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Mapping
+from contextlib import AbstractContextManager, asynccontextmanager, contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
 import aiohttp
 
 from ordinal.config.loader import load_venue
-from ordinal.config.process_plan import peer_config
+from ordinal.config.process_plan import peer_config, plan_processes
 from ordinal.config.venue import Venue
+from ordinal.exchange.hosting.process_config import name_indexer
+from ordinal.exchange.streams.api import retry_until_connected
 from ordinal.exchange.streams.jetstream.connection import Connection
+from ordinal.exchange.streams.jetstream.log_admin import hand_over_leadership
+from ordinal.exchange.streams.jetstream.log_info import LogInfo
 from ordinal.exchange.streams.jetstream.log_reader import NatsLogReader
 from ordinal.exchange.telemetry.status_socket import read_status
 from ordinal.supervisor.data_directory import prepare_data_dir
@@ -22,6 +26,7 @@ from ordinal.supervisor.nats_server import find_server, write_server_config
 from tests.kit.configs import CLUSTER, CONFIGS, remove_accept_clock, remove_opening_balances, replace_once
 from tests.kit.hosts import Host, bridged_hosts
 from tests.kit.program import ORDINAL
+from tests.kit.slow_network import Link, slow_links
 
 RECOVERY_S = 300
 """NATS can take minutes to catch up a former leader that was cut off (docs/venue/cluster.md, "Failures")."""
@@ -78,6 +83,10 @@ class Node:
     def count_step_downs(self) -> int:
         """Return how often this node's server has given up a leadership because another had a higher term."""
         return self.log.with_suffix(".nats.log").read_text().count("Detected another leader with higher term")
+
+    def count_events(self, event: str) -> int:
+        """Return how often the node's processes have logged an event."""
+        return self.log.read_text().count(f'"event": "{event}"')
 
     async def fetch_pids(self) -> dict[str, int]:
         """Return the pids of the supervised processes, by name."""
@@ -141,20 +150,44 @@ class Cluster:
 
     async def find_leader(self, partition: str) -> Node:
         """Return the node whose NATS server leads a partition, once both followers have caught up."""
-        address = self.observer.jetstream
-        assert address is not None
-        connection = Connection(address, self.observer.name)
+        async with self._connect(NODES[0]) as connection:
+            while len((info := await _fetch_info(connection, partition)).list_current()) < len(NODES):  # noqa: ASYNC110
+                await asyncio.sleep(0.1)
+            return self.nodes[info.leader]
+
+    async def list_leaders(self, via: Node) -> list[str]:
+        """Return the leader of each partition, once all have one."""
+        async with self._connect(via.name) as connection:
+            return [(await _fetch_info(connection, partition)).leader for partition in self.venue.partitions]
+
+    async def make_leader(self, node: Node, *partitions: str) -> None:
+        """Have a node's server lead these partitions."""
+        async with self._connect(node.name) as connection:
+            for partition in partitions:
+                while (await _fetch_info(connection, partition)).leader != node.name:
+                    with suppress(ConnectionError):
+                        await hand_over_leadership(connection, partition, node.name)
+                    await asyncio.sleep(0.3)
+
+    def slow_links(self, nodes: Iterable[Node], link: Link) -> AbstractContextManager[None]:
+        """Return a context in which these nodes reach each other node over `link`."""
+        return slow_links([node.host for node in nodes], [node.host for node in self.nodes.values()], link)
+
+    @asynccontextmanager
+    async def _connect(self, node: str) -> AsyncIterator[Connection]:
+        """Connect with the rights of a node's indexer. The block must end within RECOVERY_S."""
+        indexer = plan_processes(self.venue, self.nodes[node].data, node)[name_indexer(node)]
+        connection = Connection(indexer.jetstream, indexer.name)
         connection.start()
         try:
             async with asyncio.timeout(RECOVERY_S):
-                while True:
-                    with suppress(ConnectionError):  # an election is in progress
-                        group = (await NatsLogReader(connection, partition).fetch_info()).cluster
-                        if all(follower.current for follower in group.followers):
-                            return self.nodes[group.leader]
-                    await asyncio.sleep(0.1)
+                yield connection
         finally:
             await connection.close()
+
+
+async def _fetch_info(connection: Connection, partition: str) -> LogInfo:
+    return await retry_until_connected(NatsLogReader(connection, partition).fetch_info)
 
 
 @contextmanager

@@ -49,7 +49,7 @@ def find_missing_feature() -> str:
     for program, package in _PROGRAMS.items():
         if shutil.which(program) is None:
             return f"{program} is not on PATH (install {package})"
-    script = "ip link add bridge0 type bridge && ip link add type veth && nft -f -"
+    script = "ip link add bridge0 type bridge && ip link add type veth && ip tuntap add mode tun && nft -f -"
     probe = subprocess.run(
         ["unshare", "--net", "sh", "-c", script],
         input=_format_rules("large"),

@@ -91,11 +91,12 @@ class OutsideView:
         """Whether another transfer would have to wait."""
         return self._transfer.locked()
 
-    async def try_transfer(self) -> bool:
-        """Return whether the link has about 8 Mbit/s to spare in each direction."""
+    async def try_transfer(self, *, is_strict: bool = False) -> bool:
+        """Return whether the link has about 8 Mbit/s to spare in each direction, or twice that if `is_strict`."""
+        ticks = _TRANSFER_TICKS // 2 if is_strict else _TRANSFER_TICKS
         async with self._transfer:
             for size_kib in _TRANSFER_KIB:
-                if not await self._is_echoed_in_time(os.urandom(size_kib * 1024)):
+                if not await self._is_echoed_in_time(os.urandom(size_kib * 1024), ticks):
                     return False
         return True
 
@@ -103,9 +104,9 @@ class OutsideView:
     def _echo_subject(self) -> str:
         return f"{self.connection.inbox}.transfer.echo"
 
-    async def _is_echoed_in_time(self, payload: bytes) -> bool:
+    async def _is_echoed_in_time(self, payload: bytes, ticks: int) -> bool:
         self.connection.publish(self._echo_subject, payload)
-        for _ in range(_TRANSFER_TICKS):
+        for _ in range(ticks):
             self._has_echo.clear()
             with suppress(TimeoutError):
                 async with asyncio.timeout(_TICK_S):

@@ -43,7 +43,6 @@ _GROUPS_S = 30.0
 """The interval at which the servers of each log are looked up."""
 _CHECK_S, _PAUSE_S = 0.25, 5.0
 """How soon a finding is acted on, and the pause before a lasting one is acted on again."""
-_COMPARISON_PAUSE_S = 2.0
 log = logger()
 
 
@@ -135,8 +134,9 @@ class ServerGuard:
 
     async def _ask(self, connection: Connection, server: str, topic: str, timeout_s: float) -> bool:
         """Return whether another server's node answers that all is well."""
+        own_url = self._connection.address.servers[0]
         try:
-            return await connection.request(self._name_subject(server, topic), b"", timeout_s) == _SOUND
+            return await connection.request(self._name_subject(server, topic), own_url.encode(), timeout_s) == _SOUND
         except ConnectionError:
             return False
 
@@ -193,17 +193,15 @@ class ServerGuard:
     async def _test_links_forever(self) -> None:
         while True:
             await asyncio.sleep(_CHECK_S)
-            if self._link.needs_comparison:
-                if await self._has_any_other_passed():
-                    self._link.observe_other_passed()
-                else:
-                    await asyncio.sleep(_COMPARISON_PAUSE_S)
-            if self._link.needs_transfer and self._view.connection.connected:
-                self._link.observe_transfer(await self._view.try_transfer())
+            if self._link.needs_transfers and self._view.connection.connected:
+                has_passed, have_others_passed = await asyncio.gather(self._view.try_transfer(), self._test_others())
+                self._link.observe_transfers(has_passed, have_others_passed)
                 await asyncio.sleep(_PAUSE_S if self._link.is_cleared else ROUND_S)
 
-    async def _has_any_other_passed(self) -> bool:
-        """Have the other nodes try a transfer over their links."""
+    async def _test_others(self) -> bool:
+        """Return whether any other node passes a transfer that does not involve this one."""
+        if self._policy.suspends:
+            return False  # only this node's own result can end a congestion, so their links are spared
         connection = self._view.connection
         asked = [start_awaited(self._ask(connection, it, _TRANSFER, _TRANSFER_TIMEOUT_S)) for it in self._list_others()]
         try:
@@ -215,8 +213,10 @@ class ServerGuard:
             for task in asked:
                 task.cancel()
 
-    async def _answer_transfer(self, _: bytes) -> bytes:
-        return _SOUND if not self._view.is_transferring and await self._view.try_transfer() else _UNSOUND
+    async def _answer_transfer(self, asker_url: bytes) -> bytes:
+        if self._view.is_transferring or self._view.connection.url.encode() == asker_url:
+            return _UNSOUND
+        return _SOUND if await self._view.try_transfer(is_strict=True) else _UNSOUND
 
     async def _hand_over_forever(self) -> None:
         while True:

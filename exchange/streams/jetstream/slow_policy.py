@@ -15,8 +15,8 @@ like a stalled disk. Two findings must agree for that: the server's answers are 
 link fails. A server that is only starting or busy has a link that passes, so it is left to catch up. The transfer does
 not need the server, so it also shows when a suspension can end, without the election that a trial would cost.
 
-A leader has the most traffic. If all links are narrow, it is therefore the first to look slow, and so would be its
-successor. So a node blames its link only after another node's link has passed the same test.
+A leader has the most traffic. So it is the first to look slow when all links are narrow, or when that of a follower is,
+and so would be its successor. A node therefore blames its own link only while two other nodes pass a stricter test.
 """
 
 import math
@@ -92,24 +92,19 @@ class Comparison:
 
 
 class LinkPolicy:
-    """Judges a node's link. Report the round trips of each round, and the transfers that the policy needs."""
+    """Judges a node's link. Report the round trips of each round, and test transfers while `needs_transfers`."""
 
     def __init__(self) -> None:
         self.round_trips = Comparison()
         self.is_congested = False
-        self._has_other_passed = False
-        self._rounds_since_other_passed = 0
-        self._failed = self._passed = 0
+        self._passed = self._failed_alone = self._others_passed = 0
+        """The latest transfers in a row with each outcome."""
 
     @property
-    def needs_comparison(self) -> bool:
-        """Whether the other nodes should try a transfer."""
-        return not self._has_other_passed and (self.round_trips.is_slow or self.round_trips.count_overdue() > 0)
-
-    @property
-    def needs_transfer(self) -> bool:
-        """Whether this node should try a transfer."""
-        return self.is_congested or (self._has_other_passed and self.round_trips.count_overdue() > 0)
+    def needs_transfers(self) -> bool:
+        """Whether the link is in doubt. Otherwise it is spared that traffic."""
+        is_unconfirmed = self.round_trips.is_slow and not self.is_distant
+        return self.is_congested or is_unconfirmed or self.round_trips.count_overdue() > 0
 
     @property
     def is_cleared(self) -> bool:
@@ -119,37 +114,33 @@ class LinkPolicy:
     @property
     def is_distant(self) -> bool:
         """Whether the round trips are slow, and would not be for another leader."""
-        # The other node may have passed only because a fault of the whole network has just ended.
-        return self.round_trips.is_slow and self._rounds_since_other_passed > _LATEST_ROUNDS
+        # The others also pass when a fault of the whole network has just ended, which the next rounds will show.
+        return self.round_trips.is_slow and self._others_passed > _LATEST_ROUNDS
 
     @property
     def is_slow(self) -> bool:
         """Whether the server should not lead. The first failed transfer counts, because the queue is still growing."""
-        return self.is_distant or (self.needs_transfer and self._failed > 0)
+        return self.is_distant or (self._failed_alone > 0 and self.round_trips.count_overdue() > 0)
 
     def observe_round_trips(self, own_s: float, others_s: Collection[float]) -> None:
         """Record one round, as `Comparison.observe` does."""
         self.round_trips.observe(own_s, others_s)
-        self._rounds_since_other_passed = self._rounds_since_other_passed + 1 if self._has_other_passed else 0
         self._judge()
 
-    def observe_other_passed(self) -> None:
-        """Record that another node's link has carried a transfer in time."""
-        self._has_other_passed = True
-
-    def observe_transfer(self, has_passed: bool) -> None:
-        """Record whether this node's link has carried a transfer in time."""
+    def observe_transfers(self, has_passed: bool, have_others_passed: bool) -> None:
+        """Record two simultaneous transfers: over this node's link, and between two other nodes."""
         self._passed = self._passed + 1 if has_passed else 0
-        self._failed = 0 if has_passed else self._failed + 1
+        self._failed_alone = self._failed_alone + 1 if have_others_passed and not has_passed else 0
+        self._others_passed = self._others_passed + 1 if have_others_passed else 0
         self._judge()
 
     def _judge(self) -> None:
         if self.round_trips.is_in_time:
             self.is_congested = False
-            self._failed = self._passed = 0
+            self._passed = self._failed_alone = 0
             if not self.round_trips.is_slow:
-                self._has_other_passed = False
+                self._others_passed = 0
         elif self.is_cleared:
             self.is_congested = False
-        elif self._failed >= _FAILED_TRANSFERS and self.round_trips.count_overdue() >= _OVERDUE_ROUNDS:
+        elif self._failed_alone >= _FAILED_TRANSFERS and self.round_trips.count_overdue() >= _OVERDUE_ROUNDS:
             self.is_congested = True

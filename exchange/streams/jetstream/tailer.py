@@ -196,6 +196,7 @@ class LogTailer:
     async def _catch_up(self) -> None:
         if not self.is_open and not self.fold.sequence:
             self.fold = await self.log.find_fold()
+        first_target = self._target  # a slow reader of a busy log may never reach the latest one
         while True:
             if self._needs_verifying:
                 generation = self._connection.generation
@@ -205,13 +206,14 @@ class LogTailer:
             while self._early and self._early[0].sequence <= self.fold.sequence + 1:
                 self._early_bytes -= self._early[0].size + _ENTRY_BYTES
                 self._apply(self._early.popleft())
+            if self.fold.sequence >= first_target:
+                self.is_open = True
+                self.wake_waiters()
             if self.fold.sequence >= self._target:
-                break
+                return
             last = self._early[0].sequence - 1 if self._early else self._target
             for entry in await self.log.fetch_next(self.fold.sequence, last):
                 self._apply(entry)
-        self.is_open = True
-        self.wake_waiters()
 
     def _apply(self, entry: NatsLogEntry) -> None:
         if entry.sequence <= self.fold.sequence:

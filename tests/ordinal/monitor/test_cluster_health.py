@@ -26,6 +26,8 @@ from ordinal.exchange.telemetry.status import (
     ProcessStatus,
     ReplicaDifference,
     ReplicationStatus,
+    SlowCause,
+    SlowServer,
     StallResponse,
     StoreStatus,
 )
@@ -200,6 +202,31 @@ def test_stalled_disk_is_named_on_every_node(response: str, advice: str) -> None
     watch.advance(stall, replicate("indexer-n1", None))
     assert watch.health.status == "failed"
     assert watch.pipeline.problems["sym-1"] == "has no leader: the disk has stalled on n2"
+
+
+@pytest.mark.parametrize(
+    ("slow", "reason"),
+    [
+        (
+            SlowServer("n3", SlowCause.ROUND_TRIP, 61, 2),
+            "a round trip to its server takes 61 ms, against 2 ms for the others; "
+            "the server hands over its leaderships",
+        ),
+        (
+            SlowServer("n3", SlowCause.SYNC, 200, 4),
+            "a sync of its disk takes 200 ms, against 4 ms for the others; the server hands over its leaderships",
+        ),
+        (
+            SlowServer("n3", SlowCause.CONGESTION, response=StallResponse.SUSPENDED),
+            "its link to the other nodes cannot carry the traffic; "
+            "the server is suspended until the link works again, so that the others go on without it",
+        ),
+    ],
+)
+def test_slow_node_is_named_once_from_the_reports_of_the_others(slow: SlowServer, reason: str) -> None:
+    watch = Watch().advance(report("indexer-n1", slow_servers=[slow]), report("indexer-n2", slow_servers=[slow]))
+    assert watch.health.status == "degraded"
+    assert watch.pipeline.problems == {"server n3": f"node n3 is slow: {reason} (docs/venue/cluster.md, A slow node)"}
 
 
 def test_overdue_election_points_to_the_disk_of_the_last_leader() -> None:

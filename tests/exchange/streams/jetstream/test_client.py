@@ -24,6 +24,7 @@ from ordinal.exchange.streams.jetstream.client import JetStreamClient
 from ordinal.exchange.streams.jetstream.connection import Connection, Headers
 from ordinal.exchange.streams.jetstream.log_reader import NatsLogReader
 from ordinal.exchange.streams.jetstream.messages import Append, Attempt, Difference, encode_attempt
+from ordinal.exchange.streams.jetstream.publication import JetStreamPublication
 from ordinal.exchange.streams.jetstream.tailer import LogTailer
 from ordinal.exchange.streams.limits import StreamLimits
 from tests.kit.local_streams import Recorder, started
@@ -135,6 +136,7 @@ async def test_standby_replica_does_not_send_what_the_lead_appends(
     venue: Venue, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(outbox, "_STANDBY_DELAY_S", 3600)
+    monkeypatch.setattr(outbox, "_CHALLENGE_DELAY_S", 3600)
     async with venue.client("one") as one, venue.client("two") as two:
         lead, standby = one.publication("sym-1", "tape", "a"), two.publication("sym-1", "tape", "b")
         lead.stage([b"0"])
@@ -159,11 +161,45 @@ async def test_standby_replica_becomes_the_lead_when_the_lead_stops(venue: Venue
         assert (lead.is_standby, standby.is_standby) == (True, False)
 
 
+async def test_standby_replica_challenges_a_late_lead_until_it_loses(
+    venue: Venue, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(outbox, "_STANDBY_DELAY_S", 3600)
+    monkeypatch.setattr(outbox, "_CHALLENGE_PAUSE_S", 3600)
+    monkeypatch.setattr(outbox, "_CHALLENGE_DELAY_S", 0)
+    monkeypatch.setattr(outbox, "RESEND_S", 3600)
+    async with venue.client("one") as one, venue.client("two") as two:
+
+        async def open_pair(stream: str) -> tuple[JetStreamPublication, JetStreamPublication]:
+            lead, standby = one.publication("sym-1", stream, "a"), two.publication("sym-1", stream, "b")
+            lead.stage([b"0"])
+            await until(lambda: standby.is_standby)
+            return lead, standby
+
+        for stream in ("first", "second"):
+            lead, standby = await open_pair(stream)
+            standby.stage([b"0", b"1"])
+            await until(lambda: lead.is_standby)  # noqa: B023
+        lead, standby = await open_pair("third")
+        with monkeypatch.context() as patch:
+            patch.setattr(two._connection, "publish", lambda *_: None)  # this challenge never arrives
+            standby.stage([b"0", b"1"])
+            lead.stage([b"1"])
+            await standby.wait_settled()
+        standby.stage([b"2"])
+        await (await two.claim("sym-1", "later")).wait_settled()
+        lead.stage([b"2"])
+        await standby.wait_settled()
+    appends = [each for each in await venue.attempts() if isinstance(each, Append)]
+    assert [each.stream for each in appends if each.tag == "b"] == ["first", "second"]
+
+
 @pytest.mark.parametrize("standby_is_first", [False, True])
 async def test_standby_replica_reports_a_difference(
     venue: Venue, monkeypatch: pytest.MonkeyPatch, standby_is_first: bool
 ) -> None:
     monkeypatch.setattr(outbox, "_STANDBY_DELAY_S", 3600)
+    monkeypatch.setattr(outbox, "_CHALLENGE_DELAY_S", 3600)
     async with venue.client("one") as one, venue.client("two") as two:
         lead, standby = one.publication("sym-1", "tape", "a"), two.publication("sym-1", "tape", "b")
         await standby.wait_open()

@@ -1,6 +1,7 @@
 """A request is repeated if it is lost, but not while it is being answered."""
 
 import asyncio
+import gc
 import time
 from pathlib import Path
 
@@ -9,6 +10,8 @@ from nats.aio.msg import Msg
 
 from ordinal.exchange.streams.jetstream.connection import Connection
 from ordinal.exchange.streams.jetstream.log_reader import NatsLogReader
+from ordinal.exchange.streams.jetstream.messages import NatsLogEntry
+from ordinal.exchange.streams.jetstream.tailer import LogTailer
 from tests.exchange.streams.jetstream.logs import (
     PARTITIONS,
     Venue,
@@ -18,6 +21,7 @@ from tests.exchange.streams.jetstream.logs import (
     restore,
     save,
 )
+from tests.kit.waiting import until
 
 pytestmark = pytest.mark.long
 
@@ -53,7 +57,7 @@ async def test_lost_request_makes_the_next_ones_repeat_sooner(admin: Connection)
 
 @pytest.mark.parametrize(
     ("readers", "size", "bits_per_s", "round_trip_s"),
-    [(8, 100_000, 2e6, 0), (1, 200_000, 1.6e6, 0), (1, 50_000, 1e9, 0.6)],
+    [(8, 100_000, 2e6, 0), (1, 200_000, 0.55e6, 0), (1, 50_000, 1e9, 0.6)],
     ids=["behind other replies", "one large message", "far away"],
 )
 async def test_read_is_answered_once_over_a_slow_link(
@@ -107,3 +111,51 @@ async def test_backup_and_restore_move_each_message_once_over_20_mbit(venue: Ven
         assert (link.delivered_bytes // 10**6, link.connections) == (6, 1)
         await restore(next_generation(address), tmp_path)
         assert (link.delivered_bytes // 10**6, link.connections) == (12, 2)
+
+
+async def test_connection_outlasts_a_backlog_of_messages_that_are_no_replies(admin: Connection) -> None:
+    received: list[Msg] = []
+
+    async def on_message(message: Msg) -> None:
+        received.append(message)
+
+    async with behind_link(admin.address, 1e6) as (address, link):
+        connection = await connect(address)
+        connection.subscribe("news", on_message)
+        await connection.request("$JS.API.INFO", b"", 30)  # the subscription is then in place
+        for _ in range(40):
+            admin.publish("news", bytes(10_000))
+        await until(lambda: len(received) == 40 or link.connections > 1)
+        await connection.close()
+    assert (len(received), link.connections) == (40, 1)
+
+
+async def test_connection_that_goes_stale_with_stuck_output_is_no_unexpected_error(admin: Connection) -> None:
+    errors: list[str] = []
+    asyncio.get_running_loop().set_exception_handler(lambda _, context: errors.append(context["message"]))
+    async with behind_link(admin.address) as (address, link):
+        connection = await connect(address)
+        link.bits_per_s = 1
+        for _ in range(20):
+            connection.publish("stuck", bytes(500_000))
+        await until(lambda: not connection.connected)
+        link.bits_per_s = 1e12
+        await until(lambda: connection.connected)
+        await connection.close()
+    gc.collect()
+    assert errors == []
+
+
+async def test_log_opens_for_a_reader_that_never_reaches_its_end(venue: Venue) -> None:
+    writer = venue.writers["sym-1"]
+    await writer.append("tape", [b"first"])
+    tailer = LogTailer(venue.admin, "sym-1", venue, poll_s=0.1)
+    fetch_next = tailer.log.fetch_next
+
+    async def fetch_slowly(sequence: int, last: int) -> list[NatsLogEntry]:
+        await writer.append("tape", [b"more"])
+        await until(lambda: tailer.info is not None and tailer.info.state.last_seq > last)
+        return await fetch_next(sequence, last)
+
+    tailer.log.fetch_next = fetch_slowly
+    await until(lambda: tailer.is_open)

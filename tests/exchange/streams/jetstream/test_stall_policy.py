@@ -13,7 +13,8 @@ def play(**disks: str) -> dict[str, str]:
     """Return each node's timeline, in which `S` is a round with its server suspended.
 
     In a disk's timeline, a sync has returned by the end of a round `.`, and is pending in a round `w`. In a round `x`,
-    the server is down or catching up. A disk without a timeline is prompt. All start after some prompt rounds.
+    the server is down or catching up, and in a round `c` its link is congested.
+    A disk without a timeline is prompt. All start after some prompt rounds.
     """
     rounds = max(map(len, disks.values()))
     timelines = {name: "..." + disks.get(name, "").ljust(rounds, ".") for name in SERVERS}
@@ -22,7 +23,7 @@ def play(**disks: str) -> dict[str, str]:
         # Answers are one round old, so that no node knows what another is deciding.
         sound = [name for name in SERVERS if policies[name].is_sound and timelines[name][index] != "x"]
         for name, policy in policies.items():
-            policy.observe(timelines[name][index] != "w")
+            policy.observe(timelines[name][index] != "w", is_congested=timelines[name][index] == "c")
             if policy.needs_decision:
                 policy.decide(is_dispensable(name, [SERVERS], sound))
             played[name] += "S" if policy.suspends else "-"
@@ -62,6 +63,23 @@ def test_server_is_suspended_once_the_other_has_caught_up() -> None:
 def test_suspended_server_is_resumed_if_another_is_lost_but_not_for_an_election() -> None:
     assert play(n1="w" * 20, n2="....." + "x" * 9) == {"n1": "---" + "S" * 17}
     assert play(n1="w" * 20, n2="....." + "x" * 15) == {"n1": "---SSSSSSSSSSS------"}
+
+
+def test_server_stays_suspended_for_as_long_as_its_link_is_congested() -> None:
+    assert play(n1="c" * 1000 + "." * 12) == {"n1": "S" * 1009 + "---"}
+
+
+def test_congested_server_runs_while_the_quorum_needs_it() -> None:
+    assert play(n1="c" * 22, n2="....." + "x" * 15) == {"n1": "SSSSSSSSSSSSSS------SS"}
+
+
+def test_node_that_reaches_no_other_server_changes_nothing() -> None:
+    policy, seen = StallPolicy(), ""
+    for has_quorum in [None, None, True, *[None] * 20]:
+        policy.observe(True, is_congested=True)
+        policy.decide(has_quorum)
+        seen += "S" if policy.suspends else "-"
+    assert seen == "--" + "S" * 21
 
 
 _TIMELINES = st.lists(st.sampled_from([".", "....", "w", "wwwww"]), min_size=1, max_size=20).map("".join)
