@@ -221,7 +221,7 @@ class Connection:
     async def request_many(
         self,
         subject: str,
-        payload: bytes,
+        payload: bytes | Callable[[int], bytes],
         timeout_s: float,
         is_last: Callable[[Msg], bool],
         max_sends: int = 1,
@@ -230,7 +230,7 @@ class Connection:
         """Return the replies to a request up to the last one. Raises ConnectionError after `timeout_s` without any.
 
         A request that seems lost is repeated, about `max_sends` times in all. Time in which replies arrive, or may be
-        waiting behind other messages, does not count.
+        waiting behind other messages, does not count. For a batch, `payload` takes the divisor of its size.
         """
         if self.reason:
             raise ConnectionError(self.reason)
@@ -239,11 +239,14 @@ class Connection:
             for wait_s in self._resends.plan_waits(timeout_s, max_sends, time.monotonic()):
                 inbox = f"{self.inbox}.{next(self._request_ids)}"
                 self._requests[inbox], sent_at[inbox] = request, time.monotonic()
-                self.publish(subject, payload, inbox, headers)
+                data = payload if isinstance(payload, bytes) else payload(self._resends.batch_divisor)
+                self.publish(subject, data, inbox, headers)
                 await self._wait_for_replies(request, wait_s)
                 if request.replies or request.complete.done():
                     await self._wait_for_replies(request, timeout_s - wait_s)
                     break
+                if max_sends > 1:
+                    self._resends.on_silence()
         finally:
             for inbox in sent_at:
                 del self._requests[inbox]

@@ -208,7 +208,7 @@ class NatsLogReader:
     async def _get(self, **request: int | str) -> list[Msg]:
         """Return the messages that a direct get selects, without the status message that ends a batch."""
         is_last = _ends_batch if "batch" in request else (lambda _: True)
-        subject, payload = self._get_subject, msgspec.json.encode(request)
+        subject, payload = self._get_subject, partial(_encode_get, request)
         try:
             replies = await self._connection.request_many(subject, payload, _READ_TIMEOUT_S, is_last, _READ_SENDS)
         except ConnectionError as error:
@@ -300,7 +300,7 @@ class NatsLogReader:
 
         The caller must know that such an entry exists. Raises NothingFoundError if the servers lack it.
         """
-        batch = {"batch": count, "max_bytes": BATCH_BYTES} if count > 1 else {}
+        batch = {"batch": count} if count > 1 else {}
         for _ in range(_LAG_RETRIES):
             if found := await self._get(seq=first, next_by_subj=subject or _ANY_SUBJECT, **batch):
                 return [self.parse(message) for message in found]
@@ -480,6 +480,14 @@ class NatsLogReader:
     async def _decode_entry(self, message: Msg) -> PartitionFold | None:
         fold = decode_index_entry(await self._join(message))
         return fold if fold is not None and fold.partition == self.partition else None
+
+
+def _encode_get(request: dict[str, int | str], divisor: int) -> bytes:
+    """Encode a direct get. If it is for a batch, the limits of a full one are divided by `divisor`."""
+    if "batch" in request:
+        count = min(int(request["batch"]), BATCH_MESSAGES // divisor)
+        request = request | {"batch": count, "max_bytes": BATCH_BYTES // divisor}
+    return msgspec.json.encode(request)
 
 
 def _ends_batch(reply: Msg) -> bool:

@@ -2,6 +2,9 @@
 
 A read goes to a random server. A failed one never answers and a busy one answers late, and a reader cannot tell which
 it has met. It therefore goes by its recent reads: it waits longer after late replies, and less after a lost read.
+
+The reply may also be waiting on a full route between two servers, where the reader cannot see it. Each repetition would
+then add another batch to that queue, until no read is answered in time. So batches shrink while sends go unanswered.
 """
 
 from ordinal.runtime.times import MonotonicSeconds
@@ -19,12 +22,15 @@ _MARGIN = 2
 """A read gets this many times as long as the slowest recent one has taken."""
 _LEAST_SENDS = 3
 """A server may also fail just after a slow reply, and orders may wait for the read."""
+_LARGEST_DIVISOR = 64
 
 
 class ResendPolicy:
     """The policy of one connection."""
 
     def __init__(self) -> None:
+        self.batch_divisor = 1
+        """The next send asks for only this fraction of a full batch."""
         self._lossy_until = self._slow_until = float("-inf")
         self._slowest_s = 0.0
 
@@ -39,8 +45,13 @@ class ResendPolicy:
         saved = [timeout_s / max_sends] * (max_sends - sends)
         return [max(least_s, wait_s) for wait_s in early] + [timeout_s / sends] * sends + saved
 
+    def on_silence(self) -> None:
+        """Note that a send of a read has had no reply within its wait."""
+        self.batch_divisor = min(2 * self.batch_divisor, _LARGEST_DIVISOR)
+
     def on_reply(self, first_sent_at: MonotonicSeconds, sent_at: MonotonicSeconds, now: MonotonicSeconds) -> None:
         """Note the first reply to a read, which answers the send at `sent_at`."""
+        self.batch_divisor = max(self.batch_divisor // 2, 1)
         if sent_at - first_sent_at >= _LOST_S:
             self._lossy_until = now + _MEMORY_S
         if now - sent_at >= self._slowest_s or now >= self._slow_until:

@@ -26,7 +26,7 @@ from ordinal.exchange.streams.jetstream.log_reader import NatsLogReader
 from ordinal.exchange.streams.jetstream.outside_view import OutsideView
 from ordinal.exchange.streams.jetstream.slow_policy import Comparison, LinkPolicy
 from ordinal.exchange.streams.jetstream.stall_policy import ROUND_S, StallPolicy, is_dispensable
-from ordinal.exchange.streams.jetstream.store_checks import StoreWatcher
+from ordinal.exchange.streams.jetstream.store_checks import StoreWatcher, list_led_logs
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.status import DiskStall, SlowCause, SlowServer, StallResponse
 from ordinal.runtime.tasks import start_awaited
@@ -37,6 +37,8 @@ _SOUNDNESS, _TRANSFER, _BULLETINS = "disk", "transfer", "bulletin"
 """Each takes the place of a connection's instance in the subject of a probe, which every NATS user may already send."""
 _SOUND, _UNSOUND = b"sound", b"unsound"
 _TIMEOUT_S, _TRANSFER_TIMEOUT_S = 1.0, 4.0
+_SLOW_SERVER_TIMEOUT_S = 30.0
+"""A server with a slow disk answers only after several syncs."""
 _BULLETIN_S = 10.0
 """How long a bulletin counts."""
 _GROUPS_S = 30.0
@@ -180,6 +182,10 @@ class ServerGuard:
 
     # --- a slow server
 
+    @property
+    def _is_slow(self) -> bool:
+        return self._link.is_slow or self._syncs.is_slow
+
     def _compare_syncs(self, own_s: float) -> None:
         reported = {bulletin.server: bulletin.sync_s for bulletin in self._list_bulletins()}
         self._syncs.observe(own_s, [reported.get(server, math.inf) for server in self._list_others()])
@@ -221,20 +227,19 @@ class ServerGuard:
     async def _hand_over_forever(self) -> None:
         while True:
             await asyncio.sleep(_CHECK_S)
-            if (self._link.is_slow or self._syncs.is_slow) and self._watcher.is_storing:
-                await asyncio.gather(*map(self._hand_over, self._groups))
+            if self._is_slow and self._response is not StallResponse.SUSPENDED:
+                with suppress(ConnectionError):
+                    led = await list_led_logs(self._connection, self._server, _SLOW_SERVER_TIMEOUT_S)
+                    partitions = [name for name in self._groups if self._connection.subjects.log_name(name) in led]
+                    await asyncio.gather(*map(self._hand_over, partitions))
                 await asyncio.sleep(_PAUSE_S)
 
     async def _hand_over(self, partition: str) -> None:
-        """Have another server lead a partition, if this one does."""
-        with suppress(ConnectionError, LogError):
-            info = await NatsLogReader(self._connection, partition).fetch_info()
-            fast = self._answering - {slowness.server for slowness in self.list_slow_servers()}
-            # Behind a full link, a leader finds no follower current.
-            successors = fast & info.list_current() or fast & info.list_servers()
-            if info.leader == self._server and successors:
-                successor = random.choice(sorted(successors))
-                log.warning("handing over a slow server's leadership", partition=partition, successor=successor)
+        fast = self._answering - {slowness.server for slowness in self.list_slow_servers()}
+        if self._is_slow and (successors := sorted(fast & self._groups[partition])):
+            successor = random.choice(successors)
+            log.warning("handing over a slow server's leadership", partition=partition, successor=successor)
+            with suppress(ConnectionError):
                 await hand_over_leadership(self._connection, partition, successor)
 
     # --- suspending the server

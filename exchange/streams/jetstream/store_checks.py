@@ -169,10 +169,23 @@ def _find_next_kept(floor: PartitionFold, sequence: int) -> int:
     return floor.placements[index].sequence if index < len(floor.placements) else floor.sequence
 
 
-async def ask_server(connection: Connection, server: str, timeout_s: float) -> bytes:
+async def ask_server(connection: Connection, server: str, timeout_s: float, **options: bool) -> bytes:
     """Return the JSZ response of one of the venue's own servers. Raises ConnectionError."""
-    request = msgspec.json.encode({"server_name": server, "exact_match": True})
+    request = msgspec.json.encode({"server_name": server, "exact_match": True, **options})
     return await connection.request(connection.subjects.stores, request, timeout_s)
+
+
+class _Group(msgspec.Struct):
+    leader: str | None = None
+
+
+class _StoredLog(msgspec.Struct):
+    name: str
+    cluster: _Group = msgspec.field(default_factory=_Group)
+
+
+class _Account(msgspec.Struct):
+    stream_detail: list[_StoredLog] = []
 
 
 class _Identity(msgspec.Struct):
@@ -187,13 +200,24 @@ class _Usage(msgspec.Struct):
     disabled: bool = False
     storage: int = 0
     config: _Limits = msgspec.field(default_factory=_Limits)
+    account_details: list[_Account] = []
 
 
 class _Report(msgspec.Struct):
-    """The fields of a server's JSZ response that the watcher uses."""
+    """The fields of a server's JSZ response that the engine uses."""
 
     server: _Identity
     data: _Usage = msgspec.field(default_factory=_Usage)
+
+
+async def list_led_logs(connection: Connection, server: str, timeout_s: float) -> set[str]:
+    """Return the names of the logs that a server leads. Raises ConnectionError.
+
+    A slow server answers this long before a request for a log's info, which waits behind those of every process.
+    """
+    reply = await ask_server(connection, server, timeout_s, accounts=True, streams=True)
+    accounts = msgspec.json.decode(reply, type=_Report).data.account_details
+    return {stored.name for account in accounts for stored in account.stream_detail if stored.cluster.leader == server}
 
 
 class StoreWatcher:

@@ -2,6 +2,7 @@
 
 import asyncio
 import gc
+import json
 import time
 from pathlib import Path
 
@@ -159,3 +160,17 @@ async def test_log_opens_for_a_reader_that_never_reaches_its_end(venue: Venue) -
 
     tailer.log.fetch_next = fetch_slowly
     await until(lambda: tailer.is_open)
+
+
+async def test_batches_shrink_while_reads_go_unanswered_and_then_grow_again(admin: Connection) -> None:
+    log, sizes = NatsLogReader(admin, "absent"), []
+
+    async def answer_from_the_eighth(request: Msg) -> None:
+        sizes.append(json.loads(request.data)["max_bytes"] // 1024)
+        if len(sizes) >= 8:
+            admin.publish(request.reply, b"", headers={"Status": "404"})
+
+    admin.subscribe(f"$JS.API.DIRECT.GET.{log.name}", answer_from_the_eighth)
+    admin.spawn(log.fetch(1))
+    await until(lambda: sizes.count(1024) > 1)
+    assert sizes[:8] == [1024, 512, 256, 128, 64, 32, 16, 16]
