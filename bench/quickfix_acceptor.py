@@ -74,10 +74,20 @@ class Acknowledger(fix.Application):
 
 def _settings(port: int, store: Path, comp_ids: list[str]) -> str:
     default = [
-        "[DEFAULT]", "ConnectionType=acceptor", "BeginString=FIX.4.4", f"SenderCompID={VENUE}",
-        f"SocketAcceptPort={port}", "SocketAcceptHost=127.0.0.1", "SocketReuseAddress=Y", "SocketNodelay=Y",
-        "UseDataDictionary=N", "StartTime=00:00:00", "EndTime=00:00:00", f"FileStorePath={store}", "CheckLatency=N",
-    ]  # fmt: skip
+        "[DEFAULT]",
+        "ConnectionType=acceptor",
+        "BeginString=FIX.4.4",
+        f"SenderCompID={VENUE}",
+        f"SocketAcceptPort={port}",
+        "SocketAcceptHost=127.0.0.1",
+        "SocketReuseAddress=Y",
+        "SocketNodelay=Y",
+        "UseDataDictionary=N",
+        "StartTime=00:00:00",
+        "EndTime=00:00:00",
+        f"FileStorePath={store}",
+        "CheckLatency=N",
+    ]
     for comp_id in comp_ids:
         default += ["[SESSION]", f"TargetCompID={comp_id}"]
     return "\n".join(default) + "\n"

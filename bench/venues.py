@@ -34,9 +34,13 @@ def plan_members(sessions: int, subscribers: int = 1) -> VenueLayout:
     """Return the demo's partitions, with participants that each have two order-entry sessions and a drop copy."""
     members = sessions // 2
     return VenueLayout(
-        2, participants=members, gateways=1, drop_copy_count=members, drop_copy_gateways=0,
+        2,
+        participants=members,
+        gateways=1,
+        drop_copy_count=members,
+        drop_copy_gateways=0,
         market_data_count=subscribers,
-    )  # fmt: skip
+    )
 
 
 def read_limits(tree: Path) -> dict[str, int]:

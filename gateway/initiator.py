@@ -118,11 +118,14 @@ class Initiator:
         It does not wait for the handler, so use it only with a handler that neither stores numbers nor waits. The
         caller must bound the messages that the peer has not read.
         """
-        if self._streams is None or not self._session.established or self._streams[1].is_closing():
+        if self._streams is None or not self._session.established:
+            return None
+        _, writer = self._streams
+        if writer.is_closing():
             return None
         msg_seq_num = self._session.next_out
         self._session.send_transient(msg_type, body, _now())
-        self._streams[1].write(self._session.data_to_send())
+        writer.write(self._session.data_to_send())
         return msg_seq_num
 
     def logout(self, acknowledge: bool = False) -> None:

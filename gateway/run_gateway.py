@@ -109,7 +109,13 @@ class Gateway:
         self.intake = Intake(get_turns(), self._stall_timeout_ms, limits.in_flight_orders)
         converter, levels = RequestConverter(self._references), CommitLevels(clients)
         self.order_entry = OrderEntryApplication(
-            config.name, clients, entry.symbol_partitions, self._dispatchers, converter, levels, limits
+            gateway=config.name,
+            clients=clients,
+            symbol_partitions=entry.symbol_partitions,
+            dispatchers=self._dispatchers,
+            converter=converter,
+            levels=levels,
+            limits=limits,
         )
         amendments = {name: reader.amendments for name, reader in self._references.items()}
         self._drop_copy = DropCopyApplication(
@@ -132,12 +138,12 @@ class Gateway:
     def _create_unread_meter(self) -> UnreadMeter:
         port = self.ports.get("drop_copy")
         return UnreadMeter(
-            {} if port is None else port.registry.sessions,
-            self._clients[SESSION],
-            self._drop_copy.create_reader,
-            self._scopes_of,
-            lambda session: self._references[session.home_partition].state.calendar.schedule,
-            self._read_venue_time,
+            sessions={} if port is None else port.registry.sessions,
+            client=self._clients[SESSION],
+            create_reader=self._drop_copy.create_reader,
+            scopes_of=self._scopes_of,
+            schedule_of=lambda session: self._references[session.home_partition].state.calendar.schedule,
+            read_venue_time=self._read_venue_time,
         )
 
     def _create_port(self, purpose: str, application: Application) -> FixPort:
@@ -221,7 +227,13 @@ class Gateway:
             return
         stalls = StallDetector(self._references)
         dispatcher = ReportDispatcher(
-            name, self._clients[name], self._feed_names, stalls, self.intake, self._limits, self._dates
+            partition=name,
+            client=self._clients[name],
+            feed_names=self._feed_names,
+            stalls=stalls,
+            intake=self.intake,
+            limits=self._limits,
+            dates=self._dates,
         )
         self._dispatchers[name] = dispatcher
 

@@ -185,9 +185,15 @@ def _write_config(directory: Path, age: Age, contracts: Sequence[str]) -> Path:
         tables.append(f"history_s = {CheckpointLimits().checkpoint_s}\n")
     durability = f'history = "{age.history}"\nsettle_level = {2 if age.has_second_disk else 1}'
     config = write_demo(
-        directory, DISTANT_DAY_END, ("settle_level = 1", durability), append="".join(tables), clearing=True,
-        market_data=True, funded=True, layout=age.layout,
-    )  # fmt: skip
+        directory,
+        DISTANT_DAY_END,
+        ("settle_level = 1", durability),
+        append="".join(tables),
+        clearing=True,
+        market_data=True,
+        funded=True,
+        layout=age.layout,
+    )
     passwords = "".join(f'{member}-1 = "{PASSWORD_HASH}"\n' for member in age.active_members)
     edit_config(directory / "demo.credentials.toml", ("[passwords]\n", f"[passwords]\n{passwords}"))
     return config

@@ -252,9 +252,15 @@ class DecoderDriver:
     def _stop_crashed(self, crash: DecoderCrashedError) -> None:
         kind, partition, position = self.decoder.kind, self.partition, crash.position
         log.error(
-            "decoder crashed", decoder=kind, partition=partition, tag=self._tag, position=position,
-            stream=crash.stream, reason=str(crash), exc_info=crash,
-        )  # fmt: skip
+            "decoder crashed",
+            decoder=kind,
+            partition=partition,
+            tag=self._tag,
+            position=position,
+            stream=crash.stream,
+            reason=str(crash),
+            exc_info=crash,
+        )
         record = RecordInProgress(kind, partition, position, crash.stream)
         self._stop_before(record, f"crashed by {record} ({crash}): {record.quarantine_command}")
 

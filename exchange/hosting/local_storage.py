@@ -399,11 +399,11 @@ def find_misleading_file(data_dir: Path, progress: Progress = ignore_progress, t
                 continue
             if skipped is not None:
                 before, skipped = load_index(DISK, skipped), None
-                table = None if before is None else before[1]
+                _, table = before or (None, None)
             stored = load_index(DISK, segment)
             index = None if table is None else _index_if_intact(segment, stop, table)
             if index is None or table is None:
-                table = None if stored is None else stored[1]
+                _, table = stored or (None, None)
             elif stored is not None and not _is_same_index(*stored, index, table):
                 return (
                     f"{segment.index_path}: does not match its segment; use a backup, or delete it from a stopped venue"
@@ -492,7 +492,10 @@ def _compare_blocks(segment: Segment, original: Segment, first: int, end: int) -
     """Return whether `original` has each readable block between two log offsets. Raises LogError if one differs."""
 
     def read_intact(source: Segment) -> Iterator[tuple[int, bytes]]:
-        return ((it[0], it[2]) for it in verify_segment(DISK, source, first, end) if not isinstance(it, Damage))
+        for found in verify_segment(DISK, source, first, end):
+            if not isinstance(found, Damage):
+                offset, _, block = found
+                yield offset, block
 
     expected, has_all = dict(read_intact(original)), True
     for offset, block in read_intact(segment):

@@ -120,9 +120,13 @@ class PendingFeed:
                 ends[appender] = appender.end
                 appended.add(pending)
                 log.warning(
-                    "pending command sequenced", command=pending.subject, partition=partition,
-                    age_s=pending.measure_age_s(self._wall_clock()), who=command.who, why=command.why,
-                )  # fmt: skip
+                    "pending command sequenced",
+                    command=pending.subject,
+                    partition=partition,
+                    age_s=pending.measure_age_s(self._wall_clock()),
+                    who=command.who,
+                    why=command.why,
+                )
         if appended:
             self._appended |= appended
             self._waiting = [pending for pending in self._waiting if pending not in appended]

@@ -95,7 +95,8 @@ class StatusClient:
 
     async def fetch(self, name: str) -> StatusDocument:
         """Fetch a process's status. Raises OSError if it does not respond, and ValueError if it is malformed."""
-        node, socket_name = self.find_other_node(name), self._locate(name)[1]
+        node = self.find_other_node(name)
+        _, socket_name = self._locate(name)
         if node is None:
             return decode_status(await read_status(self._run_dir / f"{socket_name}.sock", TIMEOUT_S))
         try:
@@ -111,7 +112,8 @@ class StatusClient:
         """
         statuses = {}
         with suppress(OSError, ValueError):
-            reply = await self._request(node, _PromptRequest([self._locate(name)[1] for name in names]), _PROMPT_S)
+            socket_names = [socket_name for _, socket_name in map(self._locate, names)]
+            reply = await self._request(node, _PromptRequest(socket_names), _PROMPT_S)
             for name, document in zip(names, msgspec.msgpack.decode(reply, type=list[bytes]), strict=True):
                 with suppress(ValueError):
                     statuses[name] = decode_status(document)
@@ -119,7 +121,8 @@ class StatusClient:
 
     async def is_absent(self, name: str) -> bool:
         """Return whether it is certain that nothing listens for a process's status. A silent process is not absent."""
-        node, socket_name = self.find_other_node(name), self._locate(name)[1]
+        node = self.find_other_node(name)
+        _, socket_name = self._locate(name)
         try:
             if node is None:
                 await read_status(self._run_dir / f"{socket_name}.sock", _PROMPT_S)

@@ -331,8 +331,17 @@ class MarketDataDecoder:
             definition = _define(record, record.min_notional)
             self._emit(InstrumentRedefined(definition, record.cause, record.transact_time, record.phase))
         elif isinstance(record, AuctionIndicated) and record.symbol in self._state.instruments:
-            outcome = record.price, record.volume, record.surplus, record.surplus_side
-            self._emit(IndicationChanged(record.symbol, record.cause, record.transact_time, *outcome))
+            self._emit(
+                IndicationChanged(
+                    symbol=record.symbol,
+                    cause=record.cause,
+                    time=record.transact_time,
+                    price=record.price,
+                    volume=record.volume,
+                    imbalance=record.surplus,
+                    imbalance_side=record.surplus_side,
+                )
+            )
         elif isinstance(record, TermsSet) and record.symbol in self._state.instruments:
             self._emit(TermsChanged(record.symbol, record.transact_time, record.terms))
         elif isinstance(record, OpenInterestCounted) and record.symbol in self._state.instruments:
@@ -465,5 +474,12 @@ def publish_trade(trade: Trade) -> PublicTrade:
 def publish_amended_trade(record: TradeAmended) -> PublicTrade:
     """Return a trade as it stands after a bust or correction, without its parties."""
     aggressor = None if record.is_auction else _public_side(record.taker.attributes.side)
-    terms = record.price, record.quantity, aggressor, record.units
-    return PublicTrade(record.trade_cause, record.trade_number, record.trade_time, *terms)
+    return PublicTrade(
+        record.trade_cause,
+        record.trade_number,
+        record.trade_time,
+        record.price,
+        record.quantity,
+        aggressor,
+        record.units,
+    )

@@ -99,7 +99,8 @@ class _RecentTrades(msgspec.Struct, array_like=True):
         with localcontext(EXACT):
             sizes = [sum(minute.volumes.values(), _ZERO) for minute in self.minutes]
             needed = sum(nlargest(BUSIEST_MINUTES, sizes))
-            count, volume = next(it for it in enumerate(accumulate(reversed(sizes)), 1) if it[1] >= needed)
+            totals = enumerate(accumulate(reversed(sizes)), 1)
+            count, volume = next((minutes, total) for minutes, total in totals if total >= needed)
             price = f"{_find_median(self.minutes[-count:], volume):f}" if volume else None
         return MarkChanged(symbol, self.time, price, f"{volume:f}", f"{self.traded:f}")
 

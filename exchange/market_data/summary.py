@@ -153,15 +153,19 @@ class TradeSummary(msgspec.Struct):
     def find_factors(self, other: Units) -> tuple[int, int]:
         """Return the size in `units` of a tick and of a lot of other units, which must not have more decimals."""
         tick, tick_decimals, lot, lot_decimals = other
-        return tick * 10 ** (self.units[1] - tick_decimals), lot * 10 ** (self.units[3] - lot_decimals)
+        _, price_decimals, _, quantity_decimals = self.units
+        return tick * 10 ** (price_decimals - tick_decimals), lot * 10 ** (quantity_decimals - lot_decimals)
 
     def refine_units(self, other: Units) -> None:
         """Give `units` at least the decimals of other units."""
         _, price_decimals, _, quantity_decimals = self.units
-        if other[1] > price_decimals or other[3] > quantity_decimals:
-            self.units = 1, max(price_decimals, other[1]), 1, max(quantity_decimals, other[3])
+        _, tick_decimals, _, lot_decimals = other
+        if tick_decimals > price_decimals or lot_decimals > quantity_decimals:
+            added_to_price = max(0, tick_decimals - price_decimals)
+            added_to_quantity = max(0, lot_decimals - quantity_decimals)
+            self.units = 1, price_decimals + added_to_price, 1, quantity_decimals + added_to_quantity
             for candle in filter(None, chain([self.statistics], *self.candles.values())):
-                candle.scale(10 ** (self.units[1] - price_decimals), 10 ** (self.units[3] - quantity_decimals))
+                candle.scale(10**added_to_price, 10**added_to_quantity)
 
     def _open_candle(self, interval_s: int, start: UtcNs, price: int) -> Candle:
         candles, candle = self.candles[interval_s], Candle.opened_at(start, price)

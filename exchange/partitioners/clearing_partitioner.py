@@ -129,13 +129,31 @@ class ClearingPartitioner:
         buyer_is_maker = trade.maker.attributes.side is _BUY
         buyer, seller = (trade.maker, trade.taker) if buyer_is_maker else (trade.taker, trade.maker)
         any_fee = buyer.fee or seller.fee
+        price = pack_amount(trade.price * tick)
+        quantity = pack_amount(lots * lot)
+        buyer_fee = 0 if buyer.fee is None else buyer.fee.amount
+        seller_fee = 0 if seller.fee is None else seller.fee.amount
+        fee_decimals = 0 if any_fee is None else any_fee.decimals
         # Positional, because CPython passes more than 15 keyword arguments through a temporary dict.
         return schema(
-            cause, number, time, instrument.symbol, instrument.base, instrument.quote, pack_amount(trade.price * tick),
-            price_decimals, pack_amount(lots * lot), quantity_decimals, buyer.participant, seller.participant,
-            buyer_is_maker, trade.is_auction, 0 if buyer.fee is None else buyer.fee.amount,
-            0 if seller.fee is None else seller.fee.amount, 0 if any_fee is None else any_fee.decimals,
-        )  # fmt: skip
+            cause,
+            number,
+            time,
+            instrument.symbol,
+            instrument.base,
+            instrument.quote,
+            price,
+            price_decimals,
+            quantity,
+            quantity_decimals,
+            buyer.participant,
+            seller.participant,
+            buyer_is_maker,
+            trade.is_auction,
+            buyer_fee,
+            seller_fee,
+            fee_decimals,
+        )
 
     def _on_reference_data(self, payload: bytes) -> MarketRecord | None:
         record = decode_reference_data(payload)

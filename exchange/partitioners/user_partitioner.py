@@ -220,7 +220,22 @@ def split_trade(trade: Trade) -> tuple[Fill, Fill]:
 def _build_fill(trade: Trade, half: TradeHalf, ordinal: int, liquidity: Liquidity) -> Fill:
     # Positional, because CPython passes more than 15 keyword arguments through a temporary dict.
     return Fill(
-        trade.cause, ordinal, trade.transact_time, half.participant, half.session, half.route, half.order_position,
-        half.cl_ord_id, half.attributes, trade.units, half.cum_qty, half.leaves_qty, half.notional, trade.price,
-        trade.quantity, liquidity, trade.number, half.fee,
-    )  # fmt: skip
+        trade.cause,
+        ordinal,
+        trade.transact_time,
+        half.participant,
+        half.session,
+        half.route,
+        half.order_position,
+        half.cl_ord_id,
+        half.attributes,
+        trade.units,
+        half.cum_qty,
+        half.leaves_qty,
+        half.notional,
+        trade.price,
+        trade.quantity,
+        liquidity,
+        trade.number,
+        half.fee,
+    )

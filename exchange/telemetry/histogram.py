@@ -7,9 +7,23 @@ from msgspec import Struct, field
 from ordinal.runtime.times import MICROSECOND_NS
 
 _BOUNDS_US = (
-    50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000, 1_000_000, 2_500_000,
+    50,
+    100,
+    250,
+    500,
+    1_000,
+    2_500,
+    5_000,
+    10_000,
+    25_000,
+    50_000,
+    100_000,
+    250_000,
+    500_000,
+    1_000_000,
+    2_500_000,
     10_000_000,
-)  # fmt: skip
+)
 BOUNDS_NS = tuple(bound * MICROSECOND_NS for bound in _BOUNDS_US)
 """The inclusive upper bounds of the buckets."""
 

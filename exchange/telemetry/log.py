@@ -17,11 +17,21 @@ from ordinal.runtime.output import queue_output, write_stderr
 _STDERR = 2
 _ROUTINE_EVENTS = frozenset(
     (
-        "NATS connected", "decoder resumed", "epoch started", "logs ready", "port open", "process ready",
-        "process started", "process stopped", "reference data published", "sequencer connected", "venue open",
-        "version activated", "waiting for reference data",
+        "NATS connected",
+        "decoder resumed",
+        "epoch started",
+        "logs ready",
+        "port open",
+        "process ready",
+        "process started",
+        "process stopped",
+        "reference data published",
+        "sequencer connected",
+        "venue open",
+        "version activated",
+        "waiting for reference data",
     )
-)  # fmt: skip
+)
 """The info events of which every start or stop of a venue has dozens."""
 _LEVEL_COLOURS = {"warning": "\x1b[33m", "error": "\x1b[31m"}
 

@@ -261,7 +261,7 @@ class DropCopyHandler(SessionHandler):
         cost = 1 + BULK_COST if isinstance(request, MassStatusRequest) else 1
         self._status_requests.append(_StatusRequest(key, targets, participant, payload, cost))
         if not self._connection.is_paused_for(PauseReason.STATUS_REQUESTS):
-            self._connection.pause_reading(PauseReason.STATUS_REQUESTS)
+            self._connection.pause_processing(PauseReason.STATUS_REQUESTS)
             self._connection.run(self._publish_status_requests())
 
     def _convert_mass_status(self, message: ApplicationMessage) -> tuple[tuple[str, ...], MassRequest] | SessionReject:
@@ -295,7 +295,7 @@ class DropCopyHandler(SessionHandler):
                     )
                 self._session.in_flight += 1  # count it only now: an unpublished request gets no response
                 self._session.check_in_flight()
-        self._connection.resume_reading(PauseReason.STATUS_REQUESTS)
+        self._connection.resume_processing(PauseReason.STATUS_REQUESTS)
 
     async def _order_stream(self, request: _StatusRequest, target: str) -> ExclusivePublication:
         key = f"{target}/{request.participant}"

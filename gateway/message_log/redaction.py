@@ -7,7 +7,7 @@ from ordinal.gateway.fix.dictionary.tags import CREDENTIAL_TAGS, DATA_TAGS, Tag
 _MASK = b"*"
 _LENGTH_TAGS = {data: length for length, data in DATA_TAGS.items() if data in CREDENTIAL_TAGS}
 """The tag that gives the length of each credential whose value may contain SOH."""
-_LENGTH = re.compile(rb"(\d+)=0*(\d{1,9})\D(\d+)=\Z")
+_LENGTH = re.compile(rb"(?P<length_tag>\d+)=0*(?P<bytes>\d{1,9})\D(?P<data_tag>\d+)=\Z")
 _CONTEXT_BYTES = 32
 """Enough for a length field and the tag that follows it."""
 _FIELD_START = re.compile(rb"\x01\d{1,6}=")
@@ -101,8 +101,8 @@ class Redactor:
         self._sum_change = self._sum_change or 0
         self._end = _TRAILER if before[:-1].endswith(tuple(_LENGTH_TAGS)) else _FIELD_START
         length = _LENGTH.search(before)
-        if length is not None and _LENGTH_TAGS.get(length[3]) == length[1]:
-            self._data_bytes = int(length[2])
+        if length is not None and _LENGTH_TAGS.get(length["data_tag"]) == length["length_tag"]:
+            self._data_bytes = int(length["bytes"])
 
     def _mask(self, text: bytes, at: int, output: bytearray) -> tuple[int, bool]:
         """Mask the next part of a credential. Return the new offset, and whether input is needed."""

@@ -132,7 +132,8 @@ def parse_trade_request(fields: Fields, dates: TradeDates) -> TradeRequest | Tra
         span = _parse_time_range(group_entries(fields, Tag.NO_DATES), dates)
         if span is None:
             return TradeRejectReason.MALFORMED_DATES
-        request = request._replace(since=span[0], until=span[1])
+        since, until = span
+        request = request._replace(since=since, until=until)
     if Tag.SYMBOL in fields:
         request = request._replace(symbol=fields[Tag.SYMBOL].decode("latin-1"))
     if Tag.EXEC_ID in fields or Tag.TRD_MATCH_ID in fields:
@@ -168,9 +169,11 @@ def _add_id_filter(
 ) -> TradeRequest | TradeRejectReason:
     """Restrict a request to either an ExecID or a trade ID."""
     if exec_id and not trade_id and (parts := split_exec_id(exec_id.decode("latin-1"))):
-        return request._replace(symbol_partition=parts[0], cause=parts[1], ordinal=parts[2])
+        partition, cause, ordinal = parts
+        return request._replace(symbol_partition=partition, cause=cause, ordinal=ordinal)
     if trade_id and not exec_id and (parts := split_trade_id(trade_id.decode("latin-1"))):
-        return request._replace(symbol_partition=parts[0], cause=parts[1], number=parts[2])
+        partition, cause, number = parts
+        return request._replace(symbol_partition=partition, cause=cause, number=number)
     return TradeRejectReason.MALFORMED_ID
 
 

@@ -206,7 +206,10 @@ def admit(
         if reject_reason is None and message.msg_type in _ORDERS and _has_gone_stale(entry, message, delay.total_ns):
             reject_reason = RejectReason.STALE_ORDER
         outcome = converter.convert_slow_path(home, message, entry.stale_after_s, reject_reason, route, echo_tags)
-        request = outcome if isinstance(outcome, SessionReject) else ((outcome[0],), outcome[1])
+        if isinstance(outcome, SessionReject):
+            return outcome, False
+        partition, payload = outcome
+        request = (partition,), payload
     if isinstance(request, SessionReject):
         return request, False
     if route and (routing_reject := converter.validate_routing(message.fields)):

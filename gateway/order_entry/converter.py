@@ -562,11 +562,19 @@ def _build_invalid_request(
         return InvalidReplace(*_parse_change_fields(partition, message, route), side, reject_reason, detail)
     assert msg_type == NEW_ORDER_SINGLE, "a status request is not subject to admission"
     cl_ord_id, symbol = fields[Tag.CL_ORD_ID].decode("latin-1"), fields[Tag.SYMBOL].decode("latin-1")
-    header = message.sequence_index, message.msg_seq_num, route
     # An admission reject is no ExecutionReport, and repeats nothing.
     amounts = b"" if reject_reason in ADMISSION_REJECTS else _encode_amounts(fields)
     return InvalidOrder(
-        *header, cl_ord_id, _get_text(fields, Tag.ACCOUNT), symbol, side, reject_reason, detail, amounts
+        sequence_index=message.sequence_index,
+        msg_seq_num=message.msg_seq_num,
+        route=route,
+        cl_ord_id=cl_ord_id,
+        account=_get_text(fields, Tag.ACCOUNT),
+        symbol=symbol,
+        side=side,
+        reject_reason=reject_reason,
+        detail=detail,
+        amounts=amounts,
     )
 
 

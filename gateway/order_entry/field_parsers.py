@@ -69,8 +69,12 @@ PRICE_REJECTIONS = _NumberRejections(
 QUANTITY_REJECTIONS = _NumberRejections(
     RejectReason.QUANTITY_MISSING, RejectReason.QUANTITY_MALFORMED, RejectReason.QUANTITY_OFF_LOT, b"lot"
 )
-STOP_PRICE_REJECTIONS = _NumberRejections(*(RejectReason.INVALID_STOP_PRICE,) * 3, b"tick")
-MAX_FLOOR_REJECTIONS = _NumberRejections(*(RejectReason.INVALID_MAX_FLOOR,) * 3, b"lot")
+STOP_PRICE_REJECTIONS = _NumberRejections(
+    RejectReason.INVALID_STOP_PRICE, RejectReason.INVALID_STOP_PRICE, RejectReason.INVALID_STOP_PRICE, b"tick"
+)
+MAX_FLOOR_REJECTIONS = _NumberRejections(
+    RejectReason.INVALID_MAX_FLOOR, RejectReason.INVALID_MAX_FLOOR, RejectReason.INVALID_MAX_FLOOR, b"lot"
+)
 
 
 class UnitParser(dict[bytes | None, int]):

@@ -154,9 +154,13 @@ class SessionAcquirer:
         while True:
             try:
                 return await self._clients[SESSION].claim(
-                    SESSION, entry.comp_id, acknowledged=True, is_wanted=is_wanted, preempts=preempts,
+                    SESSION,
+                    entry.comp_id,
+                    acknowledged=True,
+                    is_wanted=is_wanted,
+                    preempts=preempts,
                     participant=participant,
-                )  # fmt: skip
+                )
             except ClaimRejectedError as error:
                 is_releasing = (
                     error.reject_reason == ClaimRejectReason.HELD and asyncio.get_running_loop().time() <= deadline

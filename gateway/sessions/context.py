@@ -145,9 +145,9 @@ class SessionContext:
         if connection is None or intake is None:
             return
         if self.in_flight >= intake.session_limit:
-            connection.pause_reading(PauseReason.IN_FLIGHT_ORDERS)
+            connection.pause_processing(PauseReason.IN_FLIGHT_ORDERS)
         elif connection.is_paused and self.in_flight * 2 <= intake.session_limit:
-            connection.resume_reading(PauseReason.IN_FLIGHT_ORDERS)
+            connection.resume_processing(PauseReason.IN_FLIGHT_ORDERS)
 
     def log_out(self, reason: Reason, end: ConnectionEnd) -> None:
         """Send a Logout if the client is logged on, otherwise close its connection, if any."""

@@ -56,6 +56,10 @@ TOKEN_HASH_PREFIX = "$sha256$"
 """Precedes a token's hash in the password hash of its session."""
 
 
+class WrongCredentialsError(Exception):
+    """The username or the password is wrong. The message says which, and is only for the operator."""
+
+
 class NotCheckedError(Exception):
     """The password was not verified, for the given `reject_reason`."""
 
@@ -173,19 +177,25 @@ class Authenticator:
         password: bytes | None,
         address: str,
         queued: Callable[[], None],
-    ) -> str:
+    ) -> None:
         """Check Username(553), which is absent or the SenderCompID, and Password(554), sent from `address`.
 
-        Return an error text for the operator only, or an empty string if the credentials are valid. A missing password
-        is checked like any other, so timing does not reveal the error. `queued` is called when the check enters a
-        queue. Raises NotCheckedError if the thread pool's queue is full or the address has failed too often.
+        Raises WrongCredentialsError unless they are valid, and NotCheckedError if the thread pool's queue is full or
+        the address has failed too often. `queued` is called when the check enters a queue.
         """
-        fault = ""
+        # The password is checked in every case, so that timing does not reveal which field is wrong.
+        is_correct = await self._is_password_correct(name, password_hash, password or b"", address, queued)
         if password is None:
-            fault = "Password(554) is missing"
-        elif username not in (None, name.encode("latin-1")):
-            fault = "Username(553) is not the SenderCompID"
-        password, site = password or b"", site_of(address)
+            raise WrongCredentialsError("Password(554) is missing")
+        if username not in (None, name.encode("latin-1")):
+            raise WrongCredentialsError("Username(553) is not the SenderCompID")
+        if not is_correct:
+            raise WrongCredentialsError("Password(554) is wrong")
+
+    async def _is_password_correct(
+        self, name: str, password_hash: str, password: bytes, address: str, queued: Callable[[], None]
+    ) -> bool:
+        site = site_of(address)
         valid = self._valid.get(name)
         if valid is not None and valid.password_hash == password_hash and site in valid.addresses:
             was_limited = self._is_limited(address, name)
@@ -195,7 +205,7 @@ class Authenticator:
                 async with valid.addresses[site]:
                     await asyncio.sleep(1 / SHORT_PASSWORD_CHECKS_PER_S)
             if hmac.compare_digest(valid.digest, self._digest(password)):
-                return fault
+                return True
             if was_limited:
                 raise NotCheckedError(GatewayRejectReason.TOO_MANY_FAILED_LOGONS)
         else:
@@ -207,9 +217,9 @@ class Authenticator:
                 queued()
                 if await self.pool.run(site, verify_password, password_hash, password):
                     self._remember(name, password_hash, password, site)
-                    return fault
+                    return True
         self._failed.count(address, name)
-        return fault or "Password(554) is wrong"
+        return False
 
     async def hash_new_password(self, password: bytes) -> str:
         """Hash a new password in the thread pool."""

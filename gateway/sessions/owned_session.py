@@ -369,7 +369,7 @@ class OwnedSession:
             case ResetReceived():
                 self._logon_seq_num = 1
                 self.connection.charge(BULK_COST)
-                self.connection.pause_reading(PauseReason.RESET)
+                self.connection.pause_processing(PauseReason.RESET)
                 self.suspend()
                 self.connection.run(self._reset_in_session())
             case LoggedOn():
@@ -445,7 +445,7 @@ class OwnedSession:
         self._unsettled_changes -= 1
         if self.active:
             self.on_data(b"", instant())  # pipelined messages, now that their sequence index is durable
-            self.connection.resume_reading(PauseReason.RESET)
+            self.connection.resume_processing(PauseReason.RESET)
 
     # --- output
 
@@ -483,12 +483,12 @@ class OwnedSession:
             connection.abort()
             return
         if store.held_bytes > limits.outbound_bytes:
-            connection.pause_reading(PauseReason.JOURNAL)  # or replies would accumulate while the journal lags
+            connection.pause_processing(PauseReason.JOURNAL)  # or replies would accumulate while the journal lags
         if (unsettled := store.count_unsettled()) > self._max_journal_lag:
             if self.live:
                 self.catch_up()
             if fix.established and unsettled * 5 > limits.unsettled_seq_nums * 4:
-                connection.pause_reading(PauseReason.UNSETTLED_SEQ_NUMS)  # each reply consumes a MsgSeqNum
+                connection.pause_processing(PauseReason.UNSETTLED_SEQ_NUMS)  # each reply consumes a MsgSeqNum
         if fix.progress.is_closing:
             self._pending_close_reason = fix.close_reason
         elif not has_only_reports or fix.progress.acks.early_request_at != self._timed_early_request_at:
@@ -511,7 +511,7 @@ class OwnedSession:
             self.latency.on_written(self.store.writer.appended, instant().monotonic)
         if not self.store.held_bytes:
             if self.connection.is_paused:
-                self.connection.resume_reading(PauseReason.JOURNAL)
+                self.connection.resume_processing(PauseReason.JOURNAL)
             if self._pending_close_reason is not None:
                 self.connection.close(self._pending_close_reason)
 
@@ -578,7 +578,7 @@ class OwnedSession:
         await self.connection.writable.wait()
         if self.active and self._is_journal_lagging():
             await self.store.writer.drain()
-        self.connection.resume_reading(PauseReason.UNSETTLED_SEQ_NUMS)
+        self.connection.resume_processing(PauseReason.UNSETTLED_SEQ_NUMS)
 
     def _is_journal_lagging(self) -> bool:
         return self.store.count_unsettled() > self._max_journal_lag

@@ -87,9 +87,11 @@ class ScheduledResets:
 
     def following(self, now: UtcSeconds) -> UtcSeconds:
         """Return the next reset time, or 0 if there is none."""
-        return self._instants(now)[1]
+        _, following = self._instants(now)
+        return following
 
     def _instants(self, now: UtcSeconds) -> tuple[UtcSeconds, UtcSeconds]:
-        if self._schedule is not None and not self._around[0] <= now < self._around[1]:
+        last, following = self._around
+        if self._schedule is not None and not last <= now < following:
             self._around = self._schedule.around(now)
         return self._around

@@ -47,6 +47,7 @@ class RejectedLogons:
         """
         version, msg_seq_num = (None, None) if logon is None else (logon.begin_string.decode(), logon.msg_seq_num)
         now = instant()
+        next_in, next_out = numbers
         rejected = RejectedLogon(
             time=now.wall,
             session=session,
@@ -54,8 +55,8 @@ class RejectedLogons:
             peer=peer,
             version=version,
             msg_seq_num=msg_seq_num,
-            next_in=numbers[0],
-            next_out=numbers[1],
+            next_in=next_in,
+            next_out=next_out,
         )
         self.counts[reason.code.name] += 1
         self._history.add(rejected, now.monotonic, reason.code.name)
@@ -207,7 +208,8 @@ class Acceptor:
         peer = transport.get_extra_info("peername")
         connection.address = peer[0] if peer else ""  # the peer has already disconnected
         if peer:
-            connection.peer = f"[{peer[0]}]:{peer[1]}" if ":" in peer[0] else f"{peer[0]}:{peer[1]}"
+            host, port = peer[:2]
+            connection.peer = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
         if self._is_too_fast(connection.address):
             self._evict(connection, GatewayRejectReason.CONNECTING_TOO_FAST)
             return False

@@ -192,7 +192,7 @@ class FixConnection(asyncio.Protocol):
         if self._session_name is None:
             self.charge(_ANONYMOUS_READ_COST)
             if self.handler is None and self._allowance.is_overdrawn(instant().monotonic):
-                self.pause_reading(PauseReason.ALLOWANCE)  # until the linger timer aborts the connection
+                self.pause_processing(PauseReason.ALLOWANCE)  # until the linger timer aborts the connection
         if self.handler is None:
             return
         now = instant()
@@ -216,7 +216,7 @@ class FixConnection(asyncio.Protocol):
     def _limit_output(self, waiting_bytes: int) -> None:
         if waiting_bytes > self._outbound_bytes and not self.is_paused_for(PauseReason.OUTBOUND_BYTES):
             log.warning("client reads too slowly", session=self._session_name, limit="outbound_bytes")
-            self.pause_reading(PauseReason.OUTBOUND_BYTES)
+            self.pause_processing(PauseReason.OUTBOUND_BYTES)
 
     # --- closing
 
@@ -435,24 +435,24 @@ class FixConnection(asyncio.Protocol):
         except Exception as error:
             self.failed(error)
         if self.handler is not None and self._allowance.wait_ns(now.monotonic):
-            self.pause_reading(PauseReason.ALLOWANCE)
+            self.pause_processing(PauseReason.ALLOWANCE)
             self.run(self._resume_with_allowance())
 
     async def _resume_with_allowance(self) -> None:
         await self.wait_for_allowance()
-        self.resume_reading(PauseReason.ALLOWANCE)
+        self.resume_processing(PauseReason.ALLOWANCE)
 
     def is_paused_for(self, reason: PauseReason) -> bool:
         """Return whether `reason` is one of the reasons for which processing is paused."""
         return reason in self._pause_reasons
 
-    def pause_reading(self, reason: PauseReason) -> None:
-        """Process no input until `resume_reading` is called with the same reason."""
+    def pause_processing(self, reason: PauseReason) -> None:
+        """Process no input until `resume_processing` is called with the same reason."""
         self._pause_reasons.add(reason)
         self.is_paused = True
         self._pause_or_resume_socket()
 
-    def resume_reading(self, reason: PauseReason) -> None:
+    def resume_processing(self, reason: PauseReason) -> None:
         """Clear one pause reason. If none remains, processing resumes in the loop's next iteration."""
         if reason not in self._pause_reasons:
             return
@@ -486,7 +486,7 @@ class FixConnection(asyncio.Protocol):
     def resume_writing(self) -> None:
         self._is_writable = True
         self.writable.set()
-        self.resume_reading(PauseReason.OUTBOUND_BYTES)
+        self.resume_processing(PauseReason.OUTBOUND_BYTES)
         if self.handler is not None:
             self.handler.on_writable(is_writable=True)
 

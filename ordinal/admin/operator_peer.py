@@ -282,7 +282,8 @@ class OperatorPeer:
 
     async def read(self, partition: str, stream: str) -> list[bytes]:
         """Return every payload of a stream. Raise UnreachableError if the sequencer does not respond."""
-        return (await self.read_from(partition, stream, 0))[1]
+        _, records = await self.read_from(partition, stream, 0)
+        return records
 
     async def read_from(self, partition: str, stream: str, first: int) -> tuple[Epoch | None, list[bytes]]:
         """Return a partition's epoch, and a stream's payloads from `first`. Raises as `read` does."""

@@ -197,7 +197,8 @@ class OperatorService:
         await self._lists.close()
         await self._checks.close()
         while self._readers:
-            await self._readers.popitem()[1].close()
+            _, reader = self._readers.popitem()
+            await reader.close()
 
     async def complete_plans(self, committed: asyncio.Event) -> None:
         """Publish any plan that a partition lacks, until cancelled. Set `committed` whenever the log has a new plan."""

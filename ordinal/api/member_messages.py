@@ -29,17 +29,47 @@ TimeInForce = Literal["day", "gtc", "gtd", "ioc", "fok", "at_the_opening", "at_t
 SelfTradePrevention = Literal["cancel_newest", "cancel_oldest", "cancel_both", "decrement"]
 ShortSale = Literal["no", "yes", "exempt"]
 OrderStatus = Literal[
-    "new", "partially_filled", "filled", "canceled", "expired", "rejected",
-    "pending_new", "pending_cancel", "pending_replace", "done_for_day",
-]  # fmt: skip
+    "new",
+    "partially_filled",
+    "filled",
+    "canceled",
+    "expired",
+    "rejected",
+    "pending_new",
+    "pending_cancel",
+    "pending_replace",
+    "done_for_day",
+]
 EventKind = Literal[
-    "accepted", "rejected", "fill", "correction", "bust", "replaced", "canceled", "expired", "restated", "triggered",
-    "reduced", "cancel_rejected", "replace_rejected", "settlement",
-]  # fmt: skip
+    "accepted",
+    "rejected",
+    "fill",
+    "correction",
+    "bust",
+    "replaced",
+    "canceled",
+    "expired",
+    "restated",
+    "triggered",
+    "reduced",
+    "cancel_rejected",
+    "replace_rejected",
+    "settlement",
+]
 EntryKind = Literal[
-    "trade", "fee", "bust", "correction", "settlement", "deposit", "withdrawal", "transfer", "reversal", "hold",
-    "release", "other",
-]  # fmt: skip
+    "trade",
+    "fee",
+    "bust",
+    "correction",
+    "settlement",
+    "deposit",
+    "withdrawal",
+    "transfer",
+    "reversal",
+    "hold",
+    "release",
+    "other",
+]
 STATEMENT_TRANSACTIONS = 200
 """The largest `limit` of a page of a statement."""
 

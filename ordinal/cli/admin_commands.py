@@ -146,13 +146,29 @@ async def add_instrument(
     A new instrument gets the venue's instrument_defaults for the options that you omit.
     """
     table = {
-        "symbol": symbol, "partition": partition, "tick": tick, "lot": lot, "largest_order": largest_order,
-        "price_band": price_band, "base": base, "quote": quote, "price_protection": price_protection,
-        "reference_price": reference_price, "volatility_auction_s": volatility_auction_s, "min_notional": min_notional,
-        "name": name, "maker_fee": maker_fee, "taker_fee": taker_fee, "cash_settled": cash_settled,
-        "max_price": max_price, "max_position": max_position, "description": description, "closes_at": closes_at,
-        "min_settlement_delay_s": min_settlement_delay_s, "fee_basis": fee_basis,
-    }  # fmt: skip
+        "symbol": symbol,
+        "partition": partition,
+        "tick": tick,
+        "lot": lot,
+        "largest_order": largest_order,
+        "price_band": price_band,
+        "base": base,
+        "quote": quote,
+        "price_protection": price_protection,
+        "reference_price": reference_price,
+        "volatility_auction_s": volatility_auction_s,
+        "min_notional": min_notional,
+        "name": name,
+        "maker_fee": maker_fee,
+        "taker_fee": taker_fee,
+        "cash_settled": cash_settled,
+        "max_price": max_price,
+        "max_position": max_position,
+        "description": description,
+        "closes_at": closes_at,
+        "min_settlement_delay_s": min_settlement_delay_s,
+        "fee_basis": fee_basis,
+    }
     instrument = _read_table(Instrument, f"instrument[{symbol}]", table)
     is_delisted = symbol in (await admin.list_instruments()).delisted
     return await admin.set_instrument(instrument, why, only_new=not is_delisted, confirm=confirm)
@@ -269,10 +285,13 @@ async def add_participant(
 ) -> Result:
     """Add a participant. Add its sessions afterwards."""
     table = {
-        "name": name, "user_partition": user_partition, "max_notional": max_notional,
-        "max_open_orders": max_open_orders, "self_trade_prevention": self_trade_prevention,
+        "name": name,
+        "user_partition": user_partition,
+        "max_notional": max_notional,
+        "max_open_orders": max_open_orders,
+        "self_trade_prevention": self_trade_prevention,
         **({"credit_check": True} if credit_check else {}),
-    } | _parse_assignments(Participant, options or ())  # fmt: skip
+    } | _parse_assignments(Participant, options or ())
     _read_table(Participant, f"participant[{name}]", table)
     return await admin.add_participant(name, table | ({"confirm": True} if confirm else {}), why)
 
@@ -307,8 +326,11 @@ async def add_session(
 ) -> Result:
     """Add a FIX session. Prompts for the password or reads it from a pipe, and stores only its argon2 hash."""
     table = _parse_assignments(Session, options or ()) | {
-        "comp_id": comp_id, "participant": participant, "purpose": purpose, "home_partition": home_partition,
-    }  # fmt: skip
+        "comp_id": comp_id,
+        "participant": participant,
+        "purpose": purpose,
+        "home_partition": home_partition,
+    }
     session = _read_table(Session, f"session[{comp_id}]", table)
     password = read_password("session add", f"Password for {comp_id}")
     return await admin.set_session(session, password, why, only_new=True, confirm=confirm)

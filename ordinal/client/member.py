@@ -52,10 +52,29 @@ from ordinal.runtime.reasons import reason_of
 from ordinal.runtime.tasks import limit_time
 
 __all__ = [
-    "ApiError", "AsyncClient", "Balance", "Book", "Candle", "Client", "Fill", "Instrument", "Level", "MemberIdentity",
-    "News", "NewsEvent", "Order", "OrderEvent", "Position", "Positions", "RejectError", "Settlement", "Statement",
-    "StatementEntry", "Trade", "to_frame",
-]  # fmt: skip
+    "ApiError",
+    "AsyncClient",
+    "Balance",
+    "Book",
+    "Candle",
+    "Client",
+    "Fill",
+    "Instrument",
+    "Level",
+    "MemberIdentity",
+    "News",
+    "NewsEvent",
+    "Order",
+    "OrderEvent",
+    "Position",
+    "Positions",
+    "RejectError",
+    "Settlement",
+    "Statement",
+    "StatementEntry",
+    "Trade",
+    "to_frame",
+]
 
 _Result = TypeVar("_Result")
 _Arguments = ParamSpec("_Arguments")

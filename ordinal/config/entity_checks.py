@@ -392,7 +392,8 @@ def resolve_scales(state: VenueState, given: Entities, facts: VenueFacts) -> dic
     scales: dict[str, int] = {}
     for instrument in given.instruments:
         base, quote = instrument.base_asset, instrument.quote_asset
-        scales[base] = max(scales.get(base, 0), instrument.units[3])
+        _, _, _, lot_decimals = instrument.units
+        scales[base] = max(scales.get(base, 0), lot_decimals)
         scales[quote] = max(scales.get(quote, 0), DEFAULT_QUOTE_SCALE)
     scales |= {asset.name: asset.scale for asset in given.assets}
     return {

@@ -217,9 +217,24 @@ def parse_toml(file: Path) -> dict[str, Any]:
 
 
 TABLES = (
-    "venue", "durability", "limits", "partition", "process", "instrument", "participant", "account", "session",
-    "projection", "tls", "asset", "bots", "jetstream", "node", "schedule", "instrument_defaults",
-)  # fmt: skip
+    "venue",
+    "durability",
+    "limits",
+    "partition",
+    "process",
+    "instrument",
+    "participant",
+    "account",
+    "session",
+    "projection",
+    "tls",
+    "asset",
+    "bots",
+    "jetstream",
+    "node",
+    "schedule",
+    "instrument_defaults",
+)
 _Model = TypeVar("_Model", bound=Table)
 
 
@@ -426,8 +441,15 @@ def _parse_process(
     for committer_key in ("directory", "replicates"):
         if getattr(table, committer_key) is not None and "committer" not in services:
             errors.add(f"{key}.{committer_key}", "unused; applies only to a process that runs committer")
-    settings = (table.sequencer_transport, table.directory, table.replicates, table.node)
-    return Process(name, tuple(roles), table.ports, *settings)
+    return Process(
+        name=name,
+        roles=tuple(roles),
+        ports=table.ports,
+        sequencer_transport=table.sequencer_transport,
+        directory=table.directory,
+        replicates=table.replicates,
+        node=table.node,
+    )
 
 
 def _parse_role(text: str, projections: Mapping[str, ProjectionTable]) -> Role | None:

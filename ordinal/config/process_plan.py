@@ -338,14 +338,14 @@ def _jetstream_address(
     password = nats_password(venue, process.name)
     partitions = tuple(row.partition for row in access if row.process == process.name)
     return JetStreamAddress(
-        venue.name,
-        tuple(servers),
-        password,
-        settings.authorities,
-        settings.replicas,
-        partitions,
-        settings.generation,
-        venue.id,
+        venue=venue.name,
+        servers=tuple(servers),
+        password=password,
+        authorities=settings.authorities,
+        replicas=settings.replicas,
+        partitions=partitions,
+        generation=settings.generation,
+        venue_id=venue.id,
     )
 
 

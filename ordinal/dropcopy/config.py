@@ -47,10 +47,21 @@ _WEEKDAYS: tuple[Weekday, ...] = get_args(Weekday)
 _SAMPLE_WEEK: UtcNs = 20_458 * DAY_NS  # 5 January 2026
 _UNIX_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _SESSION_TAGS = (
-    Tag.BEGIN_STRING, Tag.BODY_LENGTH, Tag.CHECK_SUM, Tag.MSG_SEQ_NUM, Tag.MSG_TYPE, Tag.POSS_DUP_FLAG,
-    Tag.SENDER_COMP_ID, Tag.SENDING_TIME, Tag.TARGET_COMP_ID, Tag.ENCRYPT_METHOD, Tag.HEART_BT_INT,
-    Tag.ORIG_SENDING_TIME, Tag.RESET_SEQ_NUM_FLAG, Tag.DEFAULT_APPL_VER_ID,
-)  # fmt: skip
+    Tag.BEGIN_STRING,
+    Tag.BODY_LENGTH,
+    Tag.CHECK_SUM,
+    Tag.MSG_SEQ_NUM,
+    Tag.MSG_TYPE,
+    Tag.POSS_DUP_FLAG,
+    Tag.SENDER_COMP_ID,
+    Tag.SENDING_TIME,
+    Tag.TARGET_COMP_ID,
+    Tag.ENCRYPT_METHOD,
+    Tag.HEART_BT_INT,
+    Tag.ORIG_SENDING_TIME,
+    Tag.RESET_SEQ_NUM_FLAG,
+    Tag.DEFAULT_APPL_VER_ID,
+)
 SESSION_TAGS = frozenset(map(int, _SESSION_TAGS))
 """The tags that the FIX session sets itself."""
 _ROUTING_TAGS = sorted(map(int, ROUTING_TAGS))

@@ -120,8 +120,9 @@ def _describe_site(monitoring: Monitoring) -> Site:
     # An order management system on another machine may use any name, and would treat a 403 as a closed gate.
     if not names and not _is_loopback(host):
         names = (ANY_HOST,)
-    remedies = "add the name to monitoring.http_hosts", "web pages cannot use this port"
-    return Site(list_hosts((host, *names)), (), *remedies)
+    return Site(
+        list_hosts((host, *names)), (), "add the name to monitoring.http_hosts", "web pages cannot use this port"
+    )
 
 
 def _is_loopback(host: str) -> bool:

@@ -158,13 +158,13 @@ def assess_health(facts: Facts, config: DropCopyConfig, now: UtcNs) -> Ingestion
     else:
         status = "ok"
     return IngestionHealth(
-        status,
-        checks,
-        facts.source.last_position,
-        facts.consumers,
-        facts.holes,
-        _find_resend_window(config.profile, facts.source.in_sync_at or now, now),
-        facts.order_mismatches,
+        status=status,
+        checks=checks,
+        last_position=facts.source.last_position,
+        consumers=facts.consumers,
+        holes=facts.holes,
+        resend_window=_find_resend_window(config.profile, facts.source.in_sync_at or now, now),
+        order_mismatches=facts.order_mismatches,
     )
 
 
@@ -217,7 +217,15 @@ def _check_source(facts: Facts, config: DropCopyConfig, now: UtcNs) -> Component
         code, reason = "RECOVERING", source.reason or "a resend or replay is in progress"
     elif not current:
         code, reason = "STALE", _describe_stale_source(facts, config, now)
-    return ComponentCheck("source", connected, caught_up, current, _age_s(source.current_at, now), code, reason)
+    return ComponentCheck(
+        name="source",
+        connected=connected,
+        caught_up=caught_up,
+        current=current,
+        age_s=_age_s(source.current_at, now),
+        code=code,
+        reason=reason,
+    )
 
 
 def _check_consumer(consumer: ConsumerFacts, facts: Facts, config: DropCopyConfig, now: UtcNs) -> ComponentCheck:
@@ -244,7 +252,15 @@ def _check_consumer(consumer: ConsumerFacts, facts: Facts, config: DropCopyConfi
         code, reason = "LAGGING", f"at log position {consumer.watermark} of {facts.source.last_position}"
     elif not current:
         code, reason = "STALE", _describe_staleness(consumer.current_at, limit_s, now)
-    return ComponentCheck(consumer.name, running, caught_up, current, _age_s(consumer.current_at, now), code, reason)
+    return ComponentCheck(
+        name=consumer.name,
+        connected=running,
+        caught_up=caught_up,
+        current=current,
+        age_s=_age_s(consumer.current_at, now),
+        code=code,
+        reason=reason,
+    )
 
 
 def _find_resend_window(profile: VenueProfile, in_sync_at: UtcNs, now: UtcNs) -> ResendWindow | None:

@@ -200,7 +200,16 @@ class _Trial:
         sent_at = parse_timestamp(header.get(Tag.SENDING_TIME, b""))
         received_at = sent_at if 0 < sent_at < self._now else self._now
         msg_type = header.get(Tag.MSG_TYPE, b"").decode("latin-1") or None
-        self._rows.append(LogRow(self.result.messages, 1, number, msg_type, received_at, message.raw))
+        self._rows.append(
+            LogRow(
+                position=self.result.messages,
+                epoch=1,
+                msg_seq_num=number,
+                msg_type=msg_type,
+                received_at=received_at,
+                raw=message.raw,
+            )
+        )
         self._lines[self.result.messages] = message.line
         if len(self._rows) >= self._page_rows:
             self._book_rows()

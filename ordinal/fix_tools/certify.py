@@ -166,7 +166,7 @@ async def play_all(certification: Certification, script: Path) -> AsyncIterator[
         for file, text, steps in read:
             name = file.relative_to(script).as_posix() if script.is_dir() else file.name
             digest = sha256(text.encode("latin-1")).hexdigest()
-            yield TranscriptResult(name, digest, await _play(certification, steps, accepted))
+            yield TranscriptResult(name, digest, await _find_failure(certification, steps, accepted))
 
 
 def _read(file: Path, text: str) -> list[Step]:
@@ -311,10 +311,11 @@ async def _listen(certification: Certification) -> AsyncIterator[AcceptQueue]:
     finally:
         server.close()  # since Python 3.12, `async with server` would wait for every peer to disconnect
         while not accepted.empty():
-            accepted.get_nowait()[1].close()
+            _, writer = accepted.get_nowait()
+            writer.close()
 
 
-async def _play(certification: Certification, steps: list[Step], accepted: AcceptQueue) -> str:
+async def _find_failure(certification: Certification, steps: list[Step], accepted: AcceptQueue) -> str:
     """Play one transcript. Return the failure, or an empty string if it passed."""
     connections: dict[int, _Connection] = {}
     first_id = time.time_ns() // MICROSECOND_NS

@@ -59,9 +59,14 @@ class ClientSession:
         self._logon = logon
         self._on_message = on_message
         self._on_logon = on_logon
-        comp_ids = logon.session.encode(), logon.target.encode()
         dictionary = DataDictionary(b"FIX.4.4", groups=groups or {})
-        settings = SessionSettings(*comp_ids, dictionary, application_types, time_decimals=MICROSECOND_DECIMALS)
+        settings = SessionSettings(
+            logon.session.encode(),
+            logon.target.encode(),
+            dictionary,
+            application_types,
+            time_decimals=MICROSECOND_DECIMALS,
+        )
         self._initiator = Initiator(settings, self._on_events, stored_messages=_STORED_MESSAGES)
         self._changed = asyncio.Event()
         self._logout_text = ""

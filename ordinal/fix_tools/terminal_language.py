@@ -77,9 +77,14 @@ _SIDE_NAMES = {side: name for name, side in _SIDES.items()}
 _UNPRICED_TYPES = ("1", "3")
 """OrdType(40) of market and stop orders."""
 _STATES = {
-    "0": "live", "1": "partially filled", "2": "filled", "4": "canceled", "8": "rejected", "A": "pending",
+    "0": "live",
+    "1": "partially filled",
+    "2": "filled",
+    "4": "canceled",
+    "8": "rejected",
+    "A": "pending",
     "C": "expired",
-}  # fmt: skip
+}
 """Display names by OrdStatus(39)."""
 _LIVE = ("0", "1")
 _NO_ID = "NONE"
@@ -109,9 +114,10 @@ def _parse_option(word: str, value: str) -> dict[bytes, str]:
     if word == "gtd":
         if (expiry := _EXPIRY.fullmatch(value)) is None:
             raise InvalidCommandError("gtd needs a date or a UTC time, such as 2030-01-31 or 2030-01-31T15:30")
-        date = "".join(expiry.group(1, 2, 3))
-        if expiry[4]:
-            return {Tag.TIME_IN_FORCE: "6", Tag.EXPIRE_TIME: f"{date}-{expiry[4]}{expiry[5] or ':00'}"}
+        year, month, day, time_of_day, seconds = expiry.groups()
+        date = year + month + day
+        if time_of_day:
+            return {Tag.TIME_IN_FORCE: "6", Tag.EXPIRE_TIME: f"{date}-{time_of_day}{seconds or ':00'}"}
         return {Tag.TIME_IN_FORCE: "6", Tag.EXPIRE_DATE: date}
     if word in TIMES_IN_FORCE:
         return {Tag.TIME_IN_FORCE: TIMES_IN_FORCE[word]}
@@ -373,9 +379,16 @@ def _table(orders: list[TerminalOrder]) -> Table:
     for order in orders:
         side = _SIDE_NAMES[order.side]
         cells = (
-            str(order.number), side, order.quantity, order.symbol, order.price or "market", order.options, order.leaves,
-            order.average, order.order_id or "unacknowledged",
-        )  # fmt: skip
+            str(order.number),
+            side,
+            order.quantity,
+            order.symbol,
+            order.price or "market",
+            order.options,
+            order.leaves,
+            order.average,
+            order.order_id or "unacknowledged",
+        )
         table.add_row(*(Text(printable(cell)) for cell in cells), style="green" if side == "buy" else "red")
     return table
 

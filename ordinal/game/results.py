@@ -72,7 +72,18 @@ def compute_results(observer: Observer, case: Case, record: GameRecord) -> Resul
         own = [it[player] for it in scores]
         volume = sum(it.volume for it in own)
         others = sorted({names[it] for group in groups if player in group for it in group if it != player})
-        players.append(PlayerResult(ranks[player], player, name, pnls[player], volume, own, flags[player], others))
+        players.append(
+            PlayerResult(
+                rank=ranks[player],
+                participant=player,
+                name=name,
+                pnl=pnls[player],
+                volume=volume,
+                rounds=own,
+                flags=flags[player],
+                same_address=others,
+            )
+        )
     players.sort(key=lambda it: (it.rank, it.name))
     histories = [_describe_round(observer, case, record, it) for it in rounds]
     return Results(case.settings.title, CURRENCY, record.number, players, histories)

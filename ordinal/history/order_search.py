@@ -41,7 +41,7 @@ from ordinal.history.effects import MIN_WINDOW, NEAR_POSITIONS, encode_needle, r
 from ordinal.history.venue_log import Notify, VenueLayout, ignore_notice
 from ordinal.runtime.times import DAY_NS, MICROSECOND_NS, UtcNs
 
-_VENUE_ID = re.compile(r"-(0|[1-9][0-9]{0,18})(?:-(T?)(0|[1-9][0-9]{0,18}))?")
+_VENUE_ID = re.compile(r"-(?P<position>0|[1-9][0-9]{0,18})(?:-(?P<trade>T?)(?P<number>0|[1-9][0-9]{0,18}))?")
 """What follows the partition in an OrderID, an ExecID or a trade ID."""
 
 
@@ -118,15 +118,15 @@ def find_orders(
     venue_id = remove_run_suffix(venue.name, identifier)
     for partition, end in ends.items():
         parts = _VENUE_ID.fullmatch(venue_id, len(partition)) if venue_id.startswith(partition) else None
-        if parts is not None and int(parts[1]) < end:
-            position = Position(int(parts[1]))
+        if parts is not None and int(parts["position"]) < end:
+            position = Position(int(parts["position"]))
             if skip_lost(log.partitions[partition].lost_ranges, position) > position:
                 raise CheckFailedError(f"{identifier}: its position was lost in a restore or an accepted loss")
-            if parts[3] is None:
+            if parts["number"] is None:
                 found = [_find_by_position(log, partition, position)]
             else:
-                number, reports = int(parts[3]), _read_reports(log, partition, position, end)
-                if parts[2]:
+                number, reports = int(parts["number"]), _read_reports(log, partition, position, end)
+                if parts["trade"]:
                     sides = islice((it for it in reports if isinstance(it, Fill) and it.trade_number == number), 2)
                     # In a sandbox, the other side of a dictated fill has no order.
                     entered = (it for it in sides if _find_by_position(log, partition, Position(it.order_position)))
@@ -220,7 +220,8 @@ def _find_by_position(log: History, partition: str, position: Position) -> Order
         payload = try_decode(decode_record, record.payload)
         if isinstance(unwrap_request(payload), NewOrder | InvalidOrder | CloseOut):
             order_id = format_order_id(partition, position)
-            return OrderMatch(record.sequencing_time, order_id, find_sender(record, payload)[1], position)
+            _, session = find_sender(record, payload)
+            return OrderMatch(record.sequencing_time, order_id, session, position)
     return None
 
 

@@ -105,7 +105,9 @@ async def _fetch_last(
     while True:
         first = max(query.first, end - lookback)
         found: deque[Record] = deque(maxlen=last)
-        await _Follower(venue, data_dir, replace(query, first=first), level, end, found.append).run()
+        await _Follower(
+            venue=venue, data_dir=data_dir, query=replace(query, first=first), level=level, stop=end, show=found.append
+        ).run()
         if len(found) == last or first == query.first:
             return found
         lookback *= LOOKBACK_FACTOR

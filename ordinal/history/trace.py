@@ -107,13 +107,39 @@ _WIDTH = 1_000
 """Console width for piped output, so that each record stays on one line."""
 
 _REQUEST_FIELDS = (
-    "kind", "id", "cl_ord_id", "side", "symbol", "order_type", "time_in_force", "quantity", "price",
-    *OrderOptions.__struct_fields__, "reject_reason", "detail", "who", "why", "status",
-)  # fmt: skip
+    "kind",
+    "id",
+    "cl_ord_id",
+    "side",
+    "symbol",
+    "order_type",
+    "time_in_force",
+    "quantity",
+    "price",
+    *OrderOptions.__struct_fields__,
+    "reject_reason",
+    "detail",
+    "who",
+    "why",
+    "status",
+)
 _RESPONSE_FIELDS = (
-    "last_qty", "last_px", "old_quantity", "old_price", "quantity", "price", "fee", "liquidity", "cum_qty",
-    "leaves_qty", "keeps_priority", "ord_status", "reason", "reject_reason", "detail",
-)  # fmt: skip
+    "last_qty",
+    "last_px",
+    "old_quantity",
+    "old_price",
+    "quantity",
+    "price",
+    "fee",
+    "liquidity",
+    "cum_qty",
+    "leaves_qty",
+    "keeps_priority",
+    "ord_status",
+    "reason",
+    "reject_reason",
+    "detail",
+)
 """Fields shown in the table, in this order. `--json` prints all fields."""
 _QUANTITIES = ("quantity", "old_quantity", "last_qty", "cum_qty", "leaves_qty", "min_qty", "max_floor")
 _PRICES = ("price", "old_price", "last_px", "stop_price")
@@ -371,7 +397,14 @@ class _Search:
         causes = {response.cause for response in self._list_responses() if isinstance(response, Fill | FillAmended)}
         with self._tolerating_removal("ledger transactions"):
             for record, booked in read_bookings(self._log, self._partition, self._trades, causes, self._ends[CLEARING]):
-                entry = TraceEntry(CLEARING, record, booked.kind.name.lower(), None, None, booked)
+                entry = TraceEntry(
+                    partition=CLEARING,
+                    record=record,
+                    kind=booked.kind.name.lower(),
+                    exec_id=None,
+                    request=None,
+                    subject=booked,
+                )
                 self._found[CLEARING, record.position] = entry
 
     def _add_messages(self, timelines: Mapping[str, Timeline]) -> None:
@@ -456,7 +489,8 @@ class _Search:
             self._add_needle(subject.cl_ord_id)
         request = None
         if isinstance(subject, SessionRecord):
-            request = TracedRequest(find_sender(record, payload)[1], subject.sequence_index, subject.msg_seq_num)
+            _, session = find_sender(record, payload)
+            request = TracedRequest(session, subject.sequence_index, subject.msg_seq_num)
             self._sent_requests.add(request)
         entry = TraceEntry(self._partition, record, payload.kind.name.lower(), None, request, subject)
         self._found[self._partition, record.position] = entry
@@ -542,9 +576,15 @@ def _rows(traced: list[TraceEntry], units: Units | None) -> Iterator[tuple[str, 
         location = f"{record.stream}[{record.stream_position}]"
         details = " ".join(f"{name}={text}" for name, text in entry.describe(units).items())
         yield (
-            partition, str(record.position), location, time_text(record.sequencing_time), kind, exec_id or "-",
-            *(("-", "-", "-") if request is None else map(str, request)), details,
-        )  # fmt: skip
+            partition,
+            str(record.position),
+            location,
+            time_text(record.sequencing_time),
+            kind,
+            exec_id or "-",
+            *(("-", "-", "-") if request is None else map(str, request)),
+            details,
+        )
 
 
 def _text(name: str, value: object, units: Units | None) -> str:

@@ -58,9 +58,13 @@ class HttpConnection(MeteredSocket):
     """
 
     def __init__(
-        self, server: web.Server, accepted: socket.socket, address: str, tls: ssl.SSLContext | None,
+        self,
+        server: web.Server,
+        accepted: socket.socket,
+        address: str,
+        tls: ssl.SSLContext | None,
         table: "ConnectionTable",
-    ) -> None:  # fmt: skip
+    ) -> None:
         self.peer_address = address
         self.is_from_proxy = table.proxies.is_trusted(address)
         self.address = address

@@ -96,7 +96,8 @@ class ReplicaStates:
             self.differences.pop(pair, None)
         elif pair not in self.differences:
             equal_at = max((end for end in common if end < differing[0]), default=None)
-            self.differences[pair] = StateDifference(pair[0], str(pair[1]), differing[0], equal_at)
+            kind, partition = pair
+            self.differences[pair] = StateDifference(kind, str(partition), differing[0], equal_at)
 
 
 _OVERLOADED_MS = 10_000
@@ -490,7 +491,7 @@ def _disconnected_check(name: str, tracker: _PositionTracker, reason: str, now: 
 
 def _connection_check(name: str, reason: str) -> Check:
     """Return the check of a component that has no position."""
-    return Check(name, not reason, not reason, not reason, 0.0, reason)
+    return Check(name=name, connected=not reason, caught_up=not reason, current=not reason, age_s=0.0, reason=reason)
 
 
 def _describe_silence(tracker: _PositionTracker, now: MonotonicSeconds) -> str:

@@ -217,17 +217,21 @@ def _histogram(name: str, text: str, label: str, histograms: Mapping[str, Histog
 
 def _health_metrics(health: Health) -> Iterator[Metric]:
     yield _gauge(
-        "health", "1 for the venue's current status.", ("status",),
+        "health",
+        "1 for the venue's current status.",
+        ("status",),
         (((status,), float(status == health.status)) for status in (OK, DEGRADED, FAILED)),
-    )  # fmt: skip
+    )
     yield _gauge(
-        "check", "1 if this condition of a health check is met.", ("check", "condition"),
+        "check",
+        "1 if this condition of a health check is met.",
+        ("check", "condition"),
         (
             ((check.name, condition), float(getattr(check, condition)))
             for check in health.checks
             for condition in ("connected", "caught_up", "current")
         ),
-    )  # fmt: skip
+    )
 
 
 def _process_metrics(polled: Mapping[str, PollResult], supervisors: Container[str]) -> Iterator[Metric]:
@@ -235,34 +239,46 @@ def _process_metrics(polled: Mapping[str, PollResult], supervisors: Container[st
     processes = select_statuses(results, ProcessStatus)
     label = ("process",)
     yield _gauge(
-        "process_up", "1 for a process that answered the last poll.", label,
+        "process_up",
+        "1 for a process that answered the last poll.",
+        label,
         (((name,), float(result.status is not None)) for name, result in results.items()),
-    )  # fmt: skip
+    )
     yield _gauge(
-        "process_resident_bytes", "Resident memory.", label,
+        "process_resident_bytes",
+        "Resident memory.",
+        label,
         (((name,), status.rss_bytes) for name, status in processes.items()),
-    )  # fmt: skip
+    )
     yield _counter(
-        "process_cpu_seconds", "CPU time used.", label,
+        "process_cpu_seconds",
+        "CPU time used.",
+        label,
         (((name,), status.cpu_us * MICROSECOND_NS / SECOND_NS) for name, status in processes.items()),
-    )  # fmt: skip
+    )
     yield _counter(
-        "log_lines_dropped", "Lines that a process or a supervisor could not write to stderr or stdout.", label,
+        "log_lines_dropped",
+        "Lines that a process or a supervisor could not write to stderr or stdout.",
+        label,
         (((name,), status.dropped_lines) for name, status in select_statuses(polled, ProcessStatus).items()),
-    )  # fmt: skip
+    )
     yield _gauge(
-        "service_start_time_seconds", "When a service of a process started, in seconds UTC.", (*label, "service"),
+        "service_start_time_seconds",
+        "When a service of a process started, in seconds UTC.",
+        (*label, "service"),
         (
             ((name, service), status.started / SECOND_NS)
             for name, host in select_statuses(results, HostStatus).items()
             for service, status in host.services.items()
         ),
-    )  # fmt: skip
+    )
     supervised = [child for node in select_statuses(polled, NodeStatus).values() for child in node.processes]
     yield _counter(
-        "process_deaths", "Unexpected exits since the venue was started on this node.", label,
+        "process_deaths",
+        "Unexpected exits since the venue was started on this node.",
+        label,
         (((process.name,), process.deaths) for process in supervised),
-    )  # fmt: skip
+    )
 
 
 def _cluster_metrics(
@@ -270,9 +286,11 @@ def _cluster_metrics(
 ) -> Iterator[Metric]:
     """Export one indexer's view: every indexer sees the same records."""
     yield _gauge(
-        "node_up", "1 for a node whose supervisor answered the last poll.", ("node",),
+        "node_up",
+        "1 for a node whose supervisor answered the last poll.",
+        ("node",),
         (((node.name,), node.running) for node in list_nodes(config, polled)),
-    )  # fmt: skip
+    )
     stores = list_stores(polled)
     yield _gauge("log_free_bytes", _FREE_BYTES, ("sequencer",), (((it.server,), it.free_bytes) for it in stores))
     faults = {(it.server, "stopped"): it.is_stopped for it in stores} | {(it.server, "damaged"): False for it in stores}
@@ -280,9 +298,11 @@ def _cluster_metrics(
     faults |= {(it.server, "stalled"): True for it in list_stalls(polled)}
     faults |= {(it.server, "damaged"): True for it in list_damage(polled) if it.server is not None}
     yield _gauge(
-        "server_store_fault", "1 for a NATS server whose store has stopped, has stalled or is damaged.",
-        ("server", "fault"), faults.items(),
-    )  # fmt: skip
+        "server_store_fault",
+        "1 for a NATS server whose store has stopped, has stalled or is damaged.",
+        ("server", "fault"),
+        faults.items(),
+    )
     indexer = select_indexer(config, polled)
     if indexer is None:
         return
@@ -294,30 +314,40 @@ def _cluster_metrics(
     )
     rows, label = indexer.replication.items(), ("partition",)
     yield _gauge(
-        "partition_has_leader", "1 if this node reaches the partition's leader.", label,
+        "partition_has_leader",
+        "1 if this node reaches the partition's leader.",
+        label,
         (((name,), row.leader is not None) for name, row in rows),
-    )  # fmt: skip
+    )
     yield _gauge(
-        "partition_leader", "1 for the NATS server that leads the partition.", (*label, "server"),
+        "partition_leader",
+        "1 for the NATS server that leads the partition.",
+        (*label, "server"),
         (((name, row.leader), 1) for name, row in rows if row.leader is not None),
-    )  # fmt: skip
+    )
     yield _gauge(
-        "partition_follower_caught_up", "1 for a follower that has caught up with the leader.", (*label, "server"),
+        "partition_follower_caught_up",
+        "1 for a follower that has caught up with the leader.",
+        (*label, "server"),
         (((name, server), caught_up) for name, row in rows for server, caught_up in row.followers.items()),
-    )  # fmt: skip
+    )
     yield _gauge(
-        "partition_bytes", "Bytes of the partition's log on each NATS server.", label,
+        "partition_bytes",
+        "Bytes of the partition's log on each NATS server.",
+        label,
         (((name,), row.bytes) for name, row in rows),
-    )  # fmt: skip
+    )
 
 
 def _partition_metrics(statuses: Iterable[SequencerStatus | IndexerStatus]) -> Iterator[Metric]:
     partitions = [partition for status in statuses for partition in status.partitions]
     label = ("partition",)
     yield _gauge(
-        "position", "End of a partition at a level: a count of records.", ("partition", "level"),
+        "position",
+        "End of a partition at a level: a count of records.",
+        ("partition", "level"),
         (((p.name, level), end) for p in partitions for level, end in p.levels.items()),
-    )  # fmt: skip
+    )
     yield _gauge("epoch", "The partition's current epoch.", label, (((p.name,), p.epoch) for p in partitions))
     yield _gauge("streams", "Streams in the partition.", label, (((p.name,), p.streams) for p in partitions))
 
@@ -362,35 +392,49 @@ def _log_metrics(sequencers: Mapping[str, SequencerStatus]) -> Iterator[Metric]:
     yield _gauge("log_segments", "Segments of the log.", label, ((key, log.segments) for key, log in logs))
     yield _gauge("log_bytes", "Bytes of the log.", label, ((key, log.bytes) for key, log in logs))
     yield _gauge(
-        "log_unsettled_bytes", "Bytes appended and not yet synced.", label,
+        "log_unsettled_bytes",
+        "Bytes appended and not yet synced.",
+        label,
         ((key, log.unsettled_bytes) for key, log in logs),
-    )  # fmt: skip
+    )
     yield _gauge("log_free_bytes", _FREE_BYTES, label, ((key, log.free_bytes) for key, log in logs))
     yield _gauge(
-        "log_sync_seconds_median", "Median time of the last syncs.", label,
+        "log_sync_seconds_median",
+        "Median time of the last syncs.",
+        label,
         (((name,), status.log.sync_us_p50 * MICROSECOND_NS / SECOND_NS) for name, status in sequencers.items()),
-    )  # fmt: skip
+    )
     yield _histogram(
-        "log_sync_seconds", "Time to write and sync each group of blocks.", "sequencer",
+        "log_sync_seconds",
+        "Time to write and sync each group of blocks.",
+        "sequencer",
         {name: status.log.sync_times for name, status in sequencers.items()},
-    )  # fmt: skip
+    )
     retained = [(name, status.retention) for name, status in sequencers.items() if status.retention is not None]
     yield _gauge(
-        "log_free_point_bytes", "Oldest log offset still needed, as of the last time history was due for retention.",
-        label, (((name,), retention.free_point) for name, retention in retained),
-    )  # fmt: skip
+        "log_free_point_bytes",
+        "Oldest log offset still needed, as of the last time history was due for retention.",
+        label,
+        (((name,), retention.free_point) for name, retention in retained),
+    )
     yield _gauge(
-        "log_segments_retained", "Segments processed by retention since start-up.", label,
+        "log_segments_retained",
+        "Segments processed by retention since start-up.",
+        label,
         (((name,), retention.segments) for name, retention in retained),
-    )  # fmt: skip
+    )
     yield _counter(
-        "rejected_peers", "Peers rejected for a protocol or authorization error.", label,
+        "rejected_peers",
+        "Peers rejected for a protocol or authorization error.",
+        label,
         (((name,), status.rejected_peers) for name, status in sequencers.items()),
-    )  # fmt: skip
+    )
     yield _counter(
-        "replica_differences", _REPLICA_DIFFERENCES, label,
+        "replica_differences",
+        _REPLICA_DIFFERENCES,
+        label,
         (((name,), len(status.replica_differences)) for name, status in sequencers.items()),
-    )  # fmt: skip
+    )
 
 
 def _decoder_metrics(statuses: Iterable[DecoderHostStatus], health: Health) -> Iterator[Metric]:
@@ -398,42 +442,54 @@ def _decoder_metrics(statuses: Iterable[DecoderHostStatus], health: Health) -> I
     labels = ("decoder", "partition", "tag")
     keys = [(decoder.kind, decoder.partition, decoder.tag or "") for decoder in decoders]
     yield _gauge(
-        "decoder_position", "Records of its partition that a decoder has read; for a clock, its stream end.", labels,
+        "decoder_position",
+        "Records of its partition that a decoder has read; for a clock, its stream end.",
+        labels,
         ((key, decoder.position) for key, decoder in zip(keys, decoders, strict=True)),
-    )  # fmt: skip
+    )
     yield _counter(
-        "decoder_rewinds", "Times a decoder rewound because an epoch ended below its read position.", labels,
+        "decoder_rewinds",
+        "Times a decoder rewound because an epoch ended below its read position.",
+        labels,
         ((key, decoder.rewinds) for key, decoder in zip(keys, decoders, strict=True)),
-    )  # fmt: skip
+    )
     differing = {(difference.decoder, difference.partition) for difference in health.state_differences}
     pairs = {(entry.kind, entry.partition) for entry in decoders if entry.checkpoint is not None} | differing
     yield _gauge(
-        "replica_states_differ", "1 if the replicas of a decoder have different states.", ("decoder", "partition"),
+        "replica_states_differ",
+        "1 if the replicas of a decoder have different states.",
+        ("decoder", "partition"),
         ((pair, float(pair in differing)) for pair in sorted(pairs)),
-    )  # fmt: skip
+    )
     yield _gauge(
-        "checkpoint_hold_seconds_longest", "Longest decoder pause caused by a checkpoint.", labels,
+        "checkpoint_hold_seconds_longest",
+        "Longest decoder pause caused by a checkpoint.",
+        labels,
         (
             (key, decoder.checkpoint.longest_pause_ns / SECOND_NS)
             for key, decoder in zip(keys, decoders, strict=True)
             if decoder.checkpoint is not None  # clocks have no checkpoints
         ),
-    )  # fmt: skip
+    )
     yield _counter(
-        "checkpoint_child_failures", "Checkpoints whose child process could not start, died or was stuck.", labels,
+        "checkpoint_child_failures",
+        "Checkpoints whose child process could not start, died or was stuck.",
+        labels,
         (
             (key, decoder.checkpoint.child_failures)
             for key, decoder in zip(keys, decoders, strict=True)
             if decoder.checkpoint is not None
         ),
-    )  # fmt: skip
+    )
 
 
 def _audit_metric(hosts: Iterable[DecoderHostStatus], mismatches: set[str]) -> Metric:
     return _gauge(
-        "audit_difference", "1 if an auditor found published output that differs from replay.", ("partition",),
+        "audit_difference",
+        "1 if an auditor found published output that differs from replay.",
+        ("partition",),
         (((partition,), partition in mismatches) for partition in sorted(_list_audited(hosts) | mismatches)),
-    )  # fmt: skip
+    )
 
 
 def _trading_metrics(totals: Mapping[str, PartitionTotals], symbols: _SymbolLabels) -> Iterator[Metric]:
@@ -453,24 +509,30 @@ def _market_metrics(
 ) -> Iterator[Metric]:
     markets = {partition: total.latest for partition, total in totals.items() if total.latest is not None}
     yield _gauge(
-        "resting_orders", "Live orders, in the books or waiting.", ("partition",),
+        "resting_orders",
+        "Live orders, in the books or waiting.",
+        ("partition",),
         (((partition,), market.resting_orders) for partition, market in markets.items()),
-    )  # fmt: skip
+    )
     phases = {partition: dict.fromkeys(halted, TradingPhase.HALTED.name) for partition, halted in faults.halted.items()}
     phases |= {partition: market.phases for partition, market in markets.items()}
     yield _gauge(
-        "instrument_status", "1 for an instrument's current status.", ("partition", "symbol", "status"),
+        "instrument_status",
+        "1 for an instrument's current status.",
+        ("partition", "symbol", "status"),
         _list_statuses(phases, symbols),
-    )  # fmt: skip
+    )
     yield _gauge(
-        "kill_switches", "Active kill switches.", ("partition", "scope"),
+        "kill_switches",
+        "Active kill switches.",
+        ("partition", "scope"),
         (
             ((partition, scope), counts[scope])
             for partition, counts in faults.kill_switches.items()
             for scope in map(str.lower, KillScope.__members__)
             if counts[scope] or partition in markets
         ),
-    )  # fmt: skip
+    )
 
 
 def _list_statuses(markets: Mapping[str, Mapping[str, str]], symbols: _SymbolLabels) -> Samples:
@@ -494,9 +556,11 @@ def _list_statuses(markets: Mapping[str, Mapping[str, str]], symbols: _SymbolLab
 
 def _delivery_metrics(gateways: Mapping[str, GatewayStatus]) -> Iterator[Metric]:
     yield _histogram(
-        "order_latency_seconds", "Time from reading a new order to writing its first report.", "gateway",
+        "order_latency_seconds",
+        "Time from reading a new order to writing its first report.",
+        "gateway",
         {name: status.order_latency for name, status in gateways.items()},
-    )  # fmt: skip
+    )
     waits = (((name,), status.input_wait_ms / 1000) for name, status in gateways.items())
     yield _gauge("input_wait_seconds", "Age of the oldest order that waits for its turn.", ("gateway",), waits)
     yield from _drop_copy_metrics(gateways)
@@ -508,30 +572,38 @@ def _drop_copy_metrics(gateways: Mapping[str, GatewayStatus]) -> Iterator[Metric
     unread, logged_on = select_unread(rows), {row.name for row in rows if row.connected}
     ages = sorted(((name, it.age_ms / 1000) for name, it in unread.items()), key=lambda age: -age[1])
     yield _gauge(
-        "drop_copy_unread_seconds", "Age of the oldest report that any drop copy is not known to have received.", (),
+        "drop_copy_unread_seconds",
+        "Age of the oldest report that any drop copy is not known to have received.",
+        (),
         [((), age) for _, age in ages[:1]],
-    )  # fmt: skip
+    )
     yield _gauge(
-        "session_drop_copy_unread_seconds", "Age of a drop-copy session's oldest unread report.",
-        ("session",), (((name,), age) for name, age in ages[:NAMED_SESSIONS]),
-    )  # fmt: skip
+        "session_drop_copy_unread_seconds",
+        "Age of a drop-copy session's oldest unread report.",
+        ("session",),
+        (((name,), age) for name, age in ages[:NAMED_SESSIONS]),
+    )
     lags = {
         (row.gateway, row.name): lag
         for row in rows
         if (row.connected or row.name not in logged_on) and (lag := _count_lag(row, unread.get(row.name))) is not None
     }
     yield _gauge(
-        "drop_copy_lag_records", "The largest backlog of a drop-copy session.", ("gateway",),
+        "drop_copy_lag_records",
+        "The largest backlog of a drop-copy session.",
+        ("gateway",),
         (
             ((name,), max((lags.get((row.gateway, row.name), 0) for row in status.sessions), default=0))
             for name, status in gateways.items()
             if "drop_copy" in status.purposes
         ),
-    )  # fmt: skip
+    )
     yield _gauge(
-        "session_drop_copy_lag_records", "User stream records by which a drop-copy session is behind.",
-        ("gateway", "session"), sorted(lags.items(), key=lambda lag: -lag[1])[:NAMED_SESSIONS],
-    )  # fmt: skip
+        "session_drop_copy_lag_records",
+        "User stream records by which a drop-copy session is behind.",
+        ("gateway", "session"),
+        sorted(lags.items(), key=lambda lag: -lag[1])[:NAMED_SESSIONS],
+    )
 
 
 def _count_lag(row: SessionStatus, unread: UnreadReports | None) -> int | None:
@@ -547,23 +619,27 @@ def _count_lag(row: SessionStatus, unread: UnreadReports | None) -> int | None:
 
 def _client_metrics(gateways: Mapping[str, GatewayStatus]) -> Iterator[Metric]:
     yield _counter(
-        "client_events", "Rejects, resend requests and other events of FIX clients.", ("gateway", "purpose", "event"),
+        "client_events",
+        "Rejects, resend requests and other events of FIX clients.",
+        ("gateway", "purpose", "event"),
         (
             ((name, purpose, event.value), counts.get(event, 0))
             for name, status in gateways.items()
             for purpose, counts in status.client_events.items()
             for event in ClientEvent
         ),
-    )  # fmt: skip
+    )
     yield _counter(
-        "session_events", "What a session's clients have done.", ("gateway", "session", "purpose", "event"),
+        "session_events",
+        "What a session's clients have done.",
+        ("gateway", "session", "purpose", "event"),
         (
             ((*key, row.purpose, event.value), row.events.get(event, 0))
             for key, row in _select_sessions(gateways)
             if row.connected or row.events
             for event in ClientEvent
         ),
-    )  # fmt: skip
+    )
     yield from _rejected_logon_metrics(gateways)
 
 
@@ -588,50 +664,63 @@ def _rejected_logon_metrics(gateways: Mapping[str, GatewayStatus]) -> Iterator[M
 def _select_sessions(gateways: Mapping[str, GatewayStatus]) -> list[tuple[tuple[str, str], SessionStatus]]:
     """Return the sessions that get series, with their labels. Those that reject reports come first."""
     rows = [((name, session.name), session) for name, status in gateways.items() for session in status.sessions]
-    rejected = ClientEvent.REPORT_REJECTED
-    rows.sort(key=lambda row: (rejected not in row[1].events, not row[1].connected, row[1].next_in in (None, 1)))
-    return rows[:NAMED_SESSIONS]
+
+    def rank(row: tuple[object, SessionStatus]) -> tuple[bool, bool, bool]:
+        _, session = row
+        return ClientEvent.REPORT_REJECTED not in session.events, not session.connected, session.next_in in (None, 1)
+
+    return sorted(rows, key=rank)[:NAMED_SESSIONS]
 
 
 def _gateway_metrics(gateways: Mapping[str, GatewayStatus]) -> Iterator[Metric]:
     rows, labels = _select_sessions(gateways), ("gateway", "session")
     yield _gauge(
-        "sessions_logged_on", "Sessions that are logged on.", ("gateway",),
+        "sessions_logged_on",
+        "Sessions that are logged on.",
+        ("gateway",),
         (((name,), sum(row.connected for row in status.sessions)) for name, status in gateways.items()),
-    )  # fmt: skip
+    )
     yield _gauge(
-        "session_connected", "1 for a session that is logged on.", labels,
+        "session_connected",
+        "1 for a session that is logged on.",
+        labels,
         ((key, row.connected) for key, row in rows),
-    )  # fmt: skip
+    )
     yield _gauge(
-        "session_in_flight", "Orders sequenced for a session and not yet answered.", labels,
+        "session_in_flight",
+        "Orders sequenced for a session and not yet answered.",
+        labels,
         ((key, row.in_flight) for key, row in rows),
-    )  # fmt: skip
+    )
     yield _gauge(
-        "session_next_in", "Next expected inbound MsgSeqNum.", labels,
+        "session_next_in",
+        "Next expected inbound MsgSeqNum.",
+        labels,
         ((key, row.next_in) for key, row in rows),
-    )  # fmt: skip
+    )
     yield _gauge("session_next_out", "Next outbound MsgSeqNum.", labels, ((key, row.next_out) for key, row in rows))
     yield _gauge(
-        "gateway_position", "Records of a user partition that a gateway has read.", ("gateway", "partition"),
+        "gateway_position",
+        "Records of a user partition that a gateway has read.",
+        ("gateway", "partition"),
         (
             ((name, partition), reading.position)
             for name, status in gateways.items()
             for partition, reading in status.user_partitions.items()
         ),
-    )  # fmt: skip
+    )
     yield _counter(
-        "rejects", "Rejects of client messages, by the code in Text(58).", ("gateway", "code"),
-        (
-            ((name, code), status.rejections.get(code, 0))
-            for name, status in gateways.items()
-            for code in CODES
-        ),
-    )  # fmt: skip
+        "rejects",
+        "Rejects of client messages, by the code in Text(58).",
+        ("gateway", "code"),
+        (((name, code), status.rejections.get(code, 0)) for name, status in gateways.items() for code in CODES),
+    )
     yield _counter(
-        "gateway_events", "Gateway events, by name.", ("gateway", "event"),
+        "gateway_events",
+        "Gateway events, by name.",
+        ("gateway", "event"),
         (((name, event), n) for name, status in gateways.items() for event, n in asdict(status.counters).items()),
-    )  # fmt: skip
+    )
 
 
 def _http_metrics(servers: Iterable[HttpServerStatus]) -> Iterator[Metric]:
@@ -652,35 +741,49 @@ def _ledger_metrics(ledgers: Mapping[str, LedgerStatus]) -> Iterator[Metric]:
     # Values that come from the view would fall and rise again while a restarted service catches up.
     ready = [(key, row) for key, row in rows if row.ready]
     yield _gauge(
-        "ledger_index", "Id of the last transaction at a stage of the pipeline.", (*label, "index"),
+        "ledger_index",
+        "Id of the last transaction at a stage of the pipeline.",
+        (*label, "index"),
         (((*key, index), value) for key, row in rows for index, value in asdict(row.indexes).items()),
-    )  # fmt: skip
+    )
     yield _gauge(
-        "ledger_in_flight", "Submitted operations that are not committed yet.", label,
+        "ledger_in_flight",
+        "Submitted operations that are not committed yet.",
+        label,
         ((key, row.in_flight) for key, row in rows),
-    )  # fmt: skip
+    )
     yield _gauge(
-        "ledger_waiting_requests", "Requests that wait for room in the pipeline.", label,
+        "ledger_waiting_requests",
+        "Requests that wait for room in the pipeline.",
+        label,
         ((key, row.waiting_requests) for key, row in rows),
-    )  # fmt: skip
+    )
     yield _gauge("ledger_accounts", "Ledger accounts.", label, ((key, row.accounts) for key, row in ready))
     yield _gauge(
-        "ledger_overdrawn_accounts", "Credit-checked participants that are beyond a line, and so blocked.", label,
+        "ledger_overdrawn_accounts",
+        "Credit-checked participants that are beyond a line, and so blocked.",
+        label,
         ((key, row.overdrawn) for key, row in ready),
-    )  # fmt: skip
+    )
     yield _gauge("ledger_holds", "Open holds.", label, ((key, row.holds) for key, row in ready))
     yield _counter(
-        "ledger_transactions", "Committed transactions, by status.", (*label, "status"),
+        "ledger_transactions",
+        "Committed transactions, by status.",
+        (*label, "status"),
         (((*key, status), count) for key, row in rows for status, count in row.transactions.items()),
-    )  # fmt: skip
+    )
     yield _counter(
-        "ledger_alerts", "Clearing alerts over the ledger's whole history, by reason.", (*label, "reason"),
+        "ledger_alerts",
+        "Clearing alerts over the ledger's whole history, by reason.",
+        (*label, "reason"),
         (((*key, kind), count) for key, row in ready for kind, count in row.alerts.items()),
-    )  # fmt: skip
+    )
     yield _counter(
-        "ledger_failed_submissions", "Requests to submit that failed, by error code.", (*label, "code"),
+        "ledger_failed_submissions",
+        "Requests to submit that failed, by error code.",
+        (*label, "code"),
         (((*key, code), count) for key, row in rows for code, count in row.failed_submissions.items()),
-    )  # fmt: skip
+    )
     yield _counter(
         "ledger_log_reads", "Reads of the log by queries.", label, ((key, row.log_reads) for key, row in rows)
     )

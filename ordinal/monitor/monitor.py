@@ -152,7 +152,15 @@ class Monitor:
         self.wrong_codes = WrongTokens(config.limits.select(GatewayLimits).failed_logons, "join code")
         """Apart from the tokens, so that mistyped join codes cannot delay an operator."""
         self._observer = PipelineObserver(config)
-        self.pipeline = Pipeline(config.venue, datetime.now(UTC), self.health.status, {}, [], [], [])
+        self.pipeline = Pipeline(
+            venue=config.venue,
+            time=datetime.now(UTC),
+            health=self.health.status,
+            problems={},
+            stages=[],
+            processes=[],
+            events=[],
+        )
 
     async def poll_once(self) -> None:
         """Poll every process once, so that the first health result is based on real data."""

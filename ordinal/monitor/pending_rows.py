@@ -54,11 +54,21 @@ def _build_rows(found: list[PendingCommand]) -> list[PendingRow]:
     rows: dict[str, PendingRow] = {}
     for pending in found:
         command = pending.command
-        details = command.who, command.why, pending.given_at, pending.measure_age_s(now)
+        action: Literal["halt", "kill"]
         if isinstance(command, InstrumentHalted):
-            row = PendingRow("halt", "instrument", command.symbol, [], *details)
+            action, scope, name = "halt", "instrument", command.symbol
         else:
-            row = PendingRow("kill", command.scope.name.lower(), command.name, [], *details)
+            action, scope, name = "kill", command.scope.name.lower(), command.name
+        row = PendingRow(
+            command=action,
+            scope=scope,
+            name=name,
+            partitions=[],
+            who=command.who,
+            why=command.why,
+            given_at=pending.given_at,
+            age_s=pending.measure_age_s(now),
+        )
         row = rows.setdefault(pending.subject, row)
         if pending.partition is not None and pending.partition not in row.partitions:
             row.partitions.append(pending.partition)

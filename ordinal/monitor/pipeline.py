@@ -374,7 +374,16 @@ class _StageBuilder:
             if status is None:
                 reason = f"{name} {self._polled[name].reason or 'is starting'}"
             rate = self._measure_rate(name, status, status.log.bytes if status else None)
-            yield Component(name, name, None, None, "down" if reason else "ok", reason, rate, None)
+            yield Component(
+                name=name,
+                process=name,
+                partition=None,
+                tag=None,
+                state="down" if reason else "ok",
+                reason=reason,
+                rate=rate,
+                lag=None,
+            )
         for process, committer in self._config.committers.items():
             name, status = self._monitor.name_check(process, "committer"), self._sequencers.get(committer.sequencer)
             link = status.committers.get(process) if status else None

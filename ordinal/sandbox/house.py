@@ -59,7 +59,7 @@ async def enter_orders(venue: SandboxVenue, orders: list[str]) -> None:
     for text, (side, quantity, _, price), symbol in zip(orders, terms, symbols, strict=True):
         units = _find_units(venue, symbol)
         try:
-            ticks, lots = _count_ticks(price, units), UnitParser(*units[2:], QUANTITY_REJECTIONS)[quantity]
+            ticks, lots = _count_ticks(price, units), _count_lots(quantity, units)
         except InvalidTermError as error:
             rejects.append(f"{text}: {error.reject_reason.name} ({from_wire_text(error.detail)})")
             continue
@@ -92,7 +92,8 @@ async def set_quote(venue: SandboxVenue, name: str, prices: QuotePrices) -> Quot
         raise ApiError("conflict", f"{name} is {phase.name.lower()}; it can be quoted only while it trades")
     units, records = _find_units(venue, symbol), [build_withdrawal(symbol)]
     instrument = (await venue.operator.read_state()).last_settings[symbol]
-    lots = min(instrument.max_order_qty, max(1, QUOTE_SIZE * 10 ** units[3] // units[2]))
+    _, _, lot, lot_decimals = units
+    lots = min(instrument.max_order_qty, max(1, QUOTE_SIZE * 10**lot_decimals // lot))
     for key, side, price in (("bid", Side.BUY, prices.bid), ("ask", Side.SELL, prices.ask)):
         try:
             if price is not None:
@@ -135,7 +136,13 @@ def _find_units(venue: SandboxVenue, symbol: str) -> Units:
 
 
 def _count_ticks(price: bytes, units: Units) -> int:
-    return UnitParser(*units[:2], PRICE_REJECTIONS)[price]
+    tick, tick_decimals, _, _ = units
+    return UnitParser(tick, tick_decimals, PRICE_REJECTIONS)[price]
+
+
+def _count_lots(quantity: bytes, units: Units) -> int:
+    _, _, lot, lot_decimals = units
+    return UnitParser(lot, lot_decimals, QUANTITY_REJECTIONS)[quantity]
 
 
 async def _wait_for_market_data(venue: SandboxVenue, symbols: Iterable[str]) -> None:

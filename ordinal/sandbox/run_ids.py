@@ -20,10 +20,18 @@ _PARTITION = DEFAULT_SYMBOL_PARTITION.encode()
 _ID_START, _STREAM_START = _PARTITION + b"-", _PARTITION + b"/"
 _DIGITS = string.digits + string.ascii_lowercase
 _RANDOM_DIGITS = 3
-_UNCHANGED_TAGS = frozenset((
-    Tag.SENDER_COMP_ID, Tag.TARGET_COMP_ID, Tag.ACCOUNT, Tag.CL_ORD_ID, Tag.ORIG_CL_ORD_ID, Tag.SYMBOL, Tag.SECURITY_ID,
-    *DATA_TAGS.values(),
-))  # fmt: skip
+_UNCHANGED_TAGS = frozenset(
+    (
+        Tag.SENDER_COMP_ID,
+        Tag.TARGET_COMP_ID,
+        Tag.ACCOUNT,
+        Tag.CL_ORD_ID,
+        Tag.ORIG_CL_ORD_ID,
+        Tag.SYMBOL,
+        Tag.SECURITY_ID,
+        *DATA_TAGS.values(),
+    )
+)
 """The fields whose values the client chooses, and those whose length is stated."""
 _COUNTED_IDS = {b"BX": Tag.APPL_RESPONSE_ID, b"BY": Tag.APPL_REPORT_ID}
 """By MsgType, the IDs that derive from sequence numbers: ApplResponseID(1353) and ApplReportID(1356)."""
@@ -63,8 +71,8 @@ class RunIds:
     def to_client(self, frame: Frame) -> Frame:
         """Add the suffix to each ID in a message, and to the ApplIDs of a drop copy, whose numbers also start again."""
         fields = [
-            it if it[1].find(_PARTITION) < 0 or it[0] in _UNCHANGED_TAGS else (it[0], self._add_suffix(it[1]))
-            for it in frame.fields
+            (tag, value if value.find(_PARTITION) < 0 or tag in _UNCHANGED_TAGS else self._add_suffix(value))
+            for tag, value in frame.fields
         ]
         if counted := _COUNTED_IDS.get(frame.msg_type):
             fields = [(tag, value + self._suffix if tag == counted else value) for tag, value in fields]
@@ -76,8 +84,8 @@ class RunIds:
         if named not in b"\x01".join(map(itemgetter(1), frame.fields)):  # as in most requests
             return frame
         fields = [
-            (it[0], it[1].replace(named, _PARTITION)) if named in it[1] and it[0] not in _UNCHANGED_TAGS else it
-            for it in frame.fields
+            (tag, value.replace(named, _PARTITION) if named in value and tag not in _UNCHANGED_TAGS else value)
+            for tag, value in frame.fields
         ]
         return Frame(frame.begin_string, fields)
 

@@ -63,9 +63,16 @@ NO_SYMBOL = b"[N/A]"
 UNPRICED_TYPES = (b"1", b"3", b"5")
 """The values of OrdType(40) that have no limit: market, stop, and market on close."""
 
-_IDENTIFYING_TAGS = frozenset((
-    Tag.CL_ORD_ID, Tag.ORIG_CL_ORD_ID, Tag.ORDER_ID, Tag.ACCOUNT, Tag.SYMBOL, Tag.SIDE,
-))  # fmt: skip
+_IDENTIFYING_TAGS = frozenset(
+    (
+        Tag.CL_ORD_ID,
+        Tag.ORIG_CL_ORD_ID,
+        Tag.ORDER_ID,
+        Tag.ACCOUNT,
+        Tag.SYMBOL,
+        Tag.SIDE,
+    )
+)
 _ORDER_TAGS = BASIC_TAGS | OPTION_TAGS
 _VENUE_TAGS = {
     NEW_ORDER_SINGLE: _ORDER_TAGS - {Tag.ORIG_CL_ORD_ID, Tag.ORDER_ID},

@@ -46,21 +46,21 @@ class Watchdog:
         """Return whether a process that has used `cpu_s` in all has done any work since the last check."""
         return cpu_s - self._cpu_s >= _IDLE_CPU_SHARE * self.interval_s
 
-    def check(self, has_progressed: bool, cpu_s: float) -> str:
-        """Return why the process is hung, or "". `cpu_s` is the CPU time of this run so far."""
+    def detect_hang(self, has_progressed: bool, cpu_s: float) -> str | None:
+        """Count a check, and return why the process is hung, if it is. `cpu_s` is the CPU time of this run so far."""
         is_idle, self._cpu_s = not self.is_working(cpu_s), cpu_s
         if has_progressed:
             self._idle_checks, self._progress_cpu_s = 0, cpu_s
             self._good_checks += 1
             if self._good_checks >= FORGET_CHECKS:
                 self._limit_s = self._first_limit_s
-            return ""
+            return None
         self._good_checks = 0
         self._idle_checks += is_idle
         if self._idle_checks >= _CHECKS:
             return f"unresponsive for {self._timeout_s} s (hang_timeout_s)"
         if cpu_s - self._progress_cpu_s < self._limit_s:
-            return ""
+            return None
         used_s, self._limit_s = self._limit_s, 2 * self._limit_s
         return f"unresponsive for {used_s:g} s of CPU time; the next attempt gets {self._limit_s:g} s"
 
@@ -82,7 +82,7 @@ async def wait_until_hung(pid: int, status_path: Path, watchdog: Watchdog, is_st
             if not has_progressed and is_starting() and watchdog.is_working(cpu_s):
                 # Restoring a snapshot blocks the event loop, and always ends. A record of the replay may not.
                 has_progressed = await fetch_record(status_path) is None
-            if reason := watchdog.check(has_progressed, cpu_s):
+            if reason := watchdog.detect_hang(has_progressed, cpu_s):
                 return reason
             previous_mark = mark
             if request.done():

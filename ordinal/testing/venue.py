@@ -231,9 +231,15 @@ class TemporaryVenue:
         """
         environment = os.environ | {"ORDINAL_CONFIG": _CONFIG}
         done = subprocess.run(
-            [*_ORDINAL, *arguments], cwd=self.directory, env=environment, stdin=subprocess.DEVNULL,
-            capture_output=True, text=True, timeout=_DEADLINE_S, check=False,
-        )  # fmt: skip
+            [*_ORDINAL, *arguments],
+            cwd=self.directory,
+            env=environment,
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            timeout=_DEADLINE_S,
+            check=False,
+        )
         if done.returncode:
             command = " ".join(arguments)
             raise CheckFailedError(f"ordinal {command}: exit code {done.returncode}: {done.stdout}{done.stderr}")

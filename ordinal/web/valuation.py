@@ -180,7 +180,14 @@ def sum_balances(participant: str, balances: Mapping[str, Balance], prices: Pric
                 unpriced += 1
         pnl = equity - deposits
     format_value = prices.format_value
-    return Standing(0, participant, format_value(equity), format_value(deposits), format_value(pnl), unpriced)
+    return Standing(
+        rank=0,
+        participant=participant,
+        equity=format_value(equity),
+        net_deposits=format_value(deposits),
+        pnl=format_value(pnl),
+        unpriced=unpriced,
+    )
 
 
 def value_balances(
@@ -192,8 +199,15 @@ def value_balances(
         quantity, price = Decimal(balance.total), prices.by_asset.get(asset)
         value = None if price is None else prices.format_sum({asset: quantity})
         price_or_none = None if price is None else f"{price:f}"
-        parts = balance.collateral, balance.available
-        position = Position(asset, balance.total, balance.net_deposits, price_or_none, value, *parts)
+        position = Position(
+            asset=asset,
+            quantity=balance.total,
+            net_deposits=balance.net_deposits,
+            price=price_or_none,
+            value=value,
+            collateral=balance.collateral,
+            available=balance.available,
+        )
         if asset in holdings:
             position = _add_pnl(position, holdings[asset], prices)
         if quantity or Decimal(balance.net_deposits):

@@ -104,6 +104,12 @@ def test_only_the_log_module_imports_structlog() -> None:
     assert users == ["ordinal.exchange.telemetry.log"]
 
 
+def test_only_the_host_imports_a_module_by_its_name() -> None:
+    """Such an import would hide a cycle from import-linter, which does see an import statement in a function."""
+    by_name = re.compile(r"importlib\.import_module|from importlib import .*import_module|__import__\(")
+    assert [name for name, path in modules().items() if by_name.search(path.read_text())] == ["ordinal.supervisor.host"]
+
+
 ENTRY_MODULES = {
     "ordinal.exchange.hosting.run_indexer",
     "ordinal.exchange.hosting.run_sequencer",
@@ -114,7 +120,6 @@ ENTRY_MODULES = {
     "ordinal.history.audit.run_auditor",
     "ordinal.game.server",
     "ordinal.web.ledger_api.run_ledger",
-    "ordinal.web.console.run_log_query",
     "ordinal.web.run_monitor",
     "ordinal.web.client_loader",  # copied into the client's wheel
     "ordinal.fix_tools.bots.run_bots",

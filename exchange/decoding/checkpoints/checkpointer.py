@@ -108,7 +108,7 @@ FROM_START = ResumePoint(Cut(End(0), {}), {})
 
 def _fits_in_record(cut: Cut) -> bool:
     """Return whether a checkpoint record can list all outputs of a cut."""
-    outputs = [OutputEnd(*destination, end, MAX_INT) for destination, end in cut.emitted.items()]
+    outputs = [OutputEnd(partition, stream, end, MAX_INT) for (partition, stream), end in cut.emitted.items()]
     return len(encode(outputs)) <= _MAX_OUTPUTS_BYTES
 
 
@@ -127,13 +127,15 @@ class Checkpointer:
         max_reuse: int,
         encode: Encode,
     ) -> None:
-        self._replica = (kind, partition, tag)
+        self._kind = kind
+        self._partition = partition
+        self._tag = tag
         self._clients = clients
         self._encode = encode
         self._checkpoints = clients[COMMAND].publication(
-            COMMAND, checkpoint_stream(*self._replica), None, from_end=True
+            COMMAND, checkpoint_stream(kind, partition, tag), None, from_end=True
         )
-        self._snapshots = clients[STATE].publication(STATE, snapshot_stream(*self._replica), None, from_end=True)
+        self._snapshots = clients[STATE].publication(STATE, snapshot_stream(kind, partition, tag), None, from_end=True)
         self._stored: dict[str, StoredPart] = {}
         self._partition_ends: dict[str, int] = {}
         """A settled end of each output partition, which covers the output of `latest`."""
@@ -194,11 +196,11 @@ class Checkpointer:
         resume(FROM_START)
 
     def _is_own(self, record: Checkpoint) -> bool:
-        return record.tag == self._replica[2]
+        return record.tag == self._tag
 
     async def _read_recent_of_other_replicas(self) -> list[Checkpoint]:
         state = await self._clients[COMMAND].state(COMMAND)
-        pair = checkpoint_stream(*self._replica[:2], "")
+        pair = checkpoint_stream(self._kind, self._partition, "")
         replicas = [
             (name, end)
             for name, end in state.stream_ends.items()
@@ -309,15 +311,17 @@ class Checkpointer:
         digest = digest_of(stored.values())
         first_part_position = min(part.at for part in stored.values())
         record = Checkpoint(
-            *self._replica,
-            version,
-            SOURCE_DIGEST,
-            cut.end,
-            outputs,
-            first_part_position,
-            contents_position,
-            len(contents),
-            digest,
+            decoder=self._kind,
+            partition=self._partition,
+            tag=self._tag,
+            version=version,
+            source_digest=SOURCE_DIGEST,
+            input_end=cut.end,
+            outputs=outputs,
+            first_part_position=first_part_position,
+            contents_position=contents_position,
+            contents_pieces=len(contents),
+            digest=digest,
         )
         self._checkpoints.stage([encode(record)])
         self.latest, self._stored = ResumePoint(cut, data), stored
@@ -341,7 +345,7 @@ class Checkpointer:
 
     async def _wait_until_settled(self, cut: Cut) -> None:
         """Wait until the cut's input and outputs are settled, and note the ends of the output partitions."""
-        await self._settled_end(self._replica[1], cut.end, {})
+        await self._settled_end(self._partition, cut.end, {})
         # An output that has not grown since `latest` is settled, and a config change may have revoked access to it.
         grown: dict[str, list[tuple[str, int]]] = {}
         for (partition, stream), end in cut.emitted.items():

@@ -225,7 +225,14 @@ class LedgerQueries:
             exact = sum(max(0, min(int(it.reserved), int(it.amount))) for it in state.list_budgets(account, asset))
             reserved, line = round_up(exact, to_exact(1, state.assets[asset])), state.find_credit_line(account, asset)
             locked, net_deposits = collateral.get(asset, 0), int(stored.net_deposits.get(asset, 0))
-            balances[asset] = Balance(int(total), int(held) - locked, reserved, line, net_deposits, locked)
+            balances[asset] = Balance(
+                total=int(total),
+                held=int(held) - locked,
+                reserved=reserved,
+                credit_line=line,
+                net_deposits=net_deposits,
+                collateral=locked,
+            )
         return balances
 
     def holdings(self, account: str) -> Mapping[str, Holding]:

@@ -172,8 +172,12 @@ class Allocator:
         """Return whether the first demand of a queue can be served. Otherwise start its recall, unless it has one."""
         builder = TransactionBuilder(self._ledger, now)
         budget = find_budget(builder, demand.source, *key)
-        if is_overdue(demand.since, now) or (budget and not choose_grant(builder, budget, demand.wanted)[1]):
+        if is_overdue(demand.since, now):
             return True
+        if budget:
+            _, is_short = choose_grant(builder, budget, demand.wanted)
+            if not is_short:
+                return True
         self._recall(key, demand, now)
         return not demand.awaited
 

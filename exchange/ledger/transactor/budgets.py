@@ -58,10 +58,16 @@ def grant_budget(builder: TransactionBuilder, budget: BudgetChanged, request: in
     builder.effects += (
         replace(budget, amount=pack_amount(int(budget.amount) + amount)),
         GrantBudget(
-            account, asset, budget.partition, request, pack_amount(amount), state.assets[asset], is_short,
-            account in state.frozen,
+            account=account,
+            asset=asset,
+            partition=budget.partition,
+            request=request,
+            amount=pack_amount(amount),
+            scale=state.assets[asset],
+            is_short=is_short,
+            is_frozen=account in state.frozen,
         ),
-    )  # fmt: skip
+    )
 
 
 def revoke_budget(builder: TransactionBuilder, budget: BudgetChanged, amount: int) -> None:

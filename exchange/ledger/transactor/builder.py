@@ -112,8 +112,8 @@ class TransactionBuilder:
     def add_entry(self, account: str, asset: str, amount: int, held_change: int = 0) -> None:
         """Add an entry with signed changes, without checking it. The account and the asset must exist."""
         key, stored = (account, asset), self.state.accounts.get(account, _NEW_ACCOUNT)
-        before = self._balances.get(key) or stored.balances.get(asset, (0, 0))
-        self._balances[key] = total, held = int(before[0]) + amount, int(before[1]) + held_change
+        old_total, old_held = self._balances.get(key) or stored.balances.get(asset, (0, 0))
+        self._balances[key] = total, held = int(old_total) + amount, int(old_held) + held_change
         if total < held:
             self._has_overdraft = True
         if abs(total) <= MAX_INT and abs(amount) <= MAX_INT and held <= MAX_INT:
@@ -162,7 +162,7 @@ class TransactionBuilder:
             total, held = self._balances[account, asset]
             old_total, old_held = earlier.get((account, asset)) or self._stored_balance(account, asset)
             if total < old_total or held > old_held:
-                pending = {key[1]: balance for key, balance in self._balances.items() if key[0] == account}
+                pending = {name: balance for (owner, name), balance in self._balances.items() if owner == account}
                 if overdrafts := self.state.find_overdrafts(account, pending):
                     amount, remedy = self.describe_overdrafts(overdrafts)
                     text = f"account {account!a} is overdrawn by {amount}; {remedy}, or force the operation"
@@ -193,9 +193,9 @@ class TransactionBuilder:
         for account, asset in self._list_changed(since):
             if self.state.list_budgets(account, asset):
                 total, held = self._balances[account, asset]
-                before = earlier.get((account, asset)) or self._stored_balance(account, asset)
+                old_total, old_held = earlier.get((account, asset)) or self._stored_balance(account, asset)
                 left = find_free(account, asset, total - held)
-                if left < 0 and total - held < before[0] - before[1]:
+                if left < 0 and total - held < old_total - old_held:
                     raise self._reject_overdraft(account, asset, round_up(-left, to_exact(1, self.scale(asset))))
 
     def _reject_overdraft(self, account: str, asset: str, shortfall: int) -> RejectedError:
@@ -235,8 +235,8 @@ class TransactionBuilder:
         for key in keys:
             total, held = self._balances[key]
             if total < held and key[0] not in RESERVED_ACCOUNTS:
-                before = earlier.get(key) or self._stored_balance(*key)
-                if total - held < before[0] - before[1]:
+                old_total, old_held = earlier.get(key) or self._stored_balance(*key)
+                if total - held < old_total - old_held:
                     yield *key, held - total
 
     def _list_changed(self, since: Savepoint) -> Iterable[tuple[str, str]]:

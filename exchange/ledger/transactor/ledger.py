@@ -119,7 +119,10 @@ class BookedTrades:
         """Return what stands of a trade, or None if it is unknown, too old or busted."""
         key = trade.cause, trade.number
         payload = self._windows[stream].find(key) if stream in self._windows else None
-        return None if payload is None else self._amended.get((stream, key), _decode_trade(payload)[1])
+        if payload is None:
+            return None
+        _, booked = _decode_trade(payload)
+        return self._amended.get((stream, key), booked)
 
     def apply(self, transaction: Transaction) -> None:
         """Remember the transaction that has booked a trade, bust or correction."""
@@ -135,20 +138,33 @@ class BookedTrades:
             if self._limit:
                 window = self._windows.get(stream) or self._open_window(stream)
                 booked = BookedTrade(
-                    trade.base, trade.quote, trade.price, trade.price_decimals, trade.quantity, trade.quantity_decimals,
+                    trade.base,
+                    trade.quote,
+                    trade.price,
+                    trade.price_decimals,
+                    trade.quantity,
+                    trade.quantity_decimals,
                     fees,
-                )  # fmt: skip
+                )
                 window.add(trade.symbol, encode((key, booked)))
             return
         previous = self.find(stream, trade)
         assert previous is not None
-        terms = trade.price, trade.price_decimals, trade.quantity, trade.quantity_decimals
-        corrected = BookedTrade(previous.base, previous.quote, *terms, fees[len(previous.fees) :])
+        corrected = BookedTrade(
+            previous.base,
+            previous.quote,
+            trade.price,
+            trade.price_decimals,
+            trade.quantity,
+            trade.quantity_decimals,
+            fees[len(previous.fees) :],
+        )
         self._amended[stream, key] = None if type(trade) is TradeBusted else corrected
         forgotten = self._windows[stream].last_forgotten
         if forgotten is not None:
-            for old in [each for each in self._amended if each[0] == stream and each[1] <= forgotten]:
-                del self._amended[old]
+            for source, trade_key in list(self._amended):
+                if source == stream and trade_key <= forgotten:
+                    del self._amended[source, trade_key]
 
     def snapshot(self) -> Iterator[Part]:
         """Yield the parts of a snapshot."""

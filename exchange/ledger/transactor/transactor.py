@@ -191,21 +191,12 @@ class Transactor:
             return None
         bucket = hash_reference(submission.reference)
         previous_use = state.last_uses.get(bucket, 0) if keys else None
-        if not is_quarantined and (entries := build_plain_movement(state, operation)):
+        plain_entries = () if is_quarantined else build_plain_movement(state, operation)
+        if plain_entries:
+            status, entries = _OK, plain_entries
             details = _SHARED if options.shared else NO_DETAILS
             if submission.memo:
                 details = replace(details, memo=submission.memo)
-            transaction = Transaction(
-                state.last_id + 1, now, stream, stream_position, submission.reference, submission.submitter,
-                operation, _OK, entries, details, previous_use,
-            )  # fmt: skip
-            if keys:
-                window.add_reference(keys, operation, transaction.id, _OK, options.created_at)
-                state.last_uses[bucket] = transaction.id
-            state.apply_entries(transaction.id, entries)
-            if state.rules < _RELEASE_1_1:
-                window.count_transactions(state.count, ledger.limits.deduplication_window)
-            self._outputs.append((self._destination, encode(transaction)))
         else:
             builder = TransactionBuilder(ledger, now)
             try:
@@ -217,11 +208,30 @@ class Transactor:
                 if reject.lacking is not None and may_wait(reject.lacking):
                     return reject.lacking
                 status, details = _reject(builder, stream, reject)
+            entries = tuple(builder.entries)
             details = replace(details, memo=submission.memo, shared=options.shared)
-            transaction = Transaction(
-                state.last_id + 1, now, stream, stream_position, submission.reference, submission.submitter,
-                operation, status, tuple(builder.entries), details, previous_use,
-            )  # fmt: skip
+        transaction = Transaction(
+            state.last_id + 1,
+            now,
+            stream,
+            stream_position,
+            submission.reference,
+            submission.submitter,
+            operation,
+            status,
+            entries,
+            details,
+            previous_use,
+        )
+        if plain_entries:
+            if keys:
+                window.add_reference(keys, operation, transaction.id, _OK, options.created_at)
+                state.last_uses[bucket] = transaction.id
+            state.apply_entries(transaction.id, entries)
+            if state.rules < _RELEASE_1_1:
+                window.count_transactions(state.count, ledger.limits.deduplication_window)
+            self._outputs.append((self._destination, encode(transaction)))
+        else:
             self._commit_submission(submission, transaction, keys)
         if state.rules >= _RELEASE_1_1:
             is_busy = options.has_more or bool(ledger.wait_list.submissions)
@@ -233,9 +243,17 @@ class Transactor:
         status, details = outcome
         details = replace(details, memo=submission.memo, shared=read_options(submission).shared)
         transaction = Transaction(
-            self.ledger.state.last_id + 1, now, stream, stream_position, submission.reference, submission.submitter,
-            submission.operation, status, (), details,
-        )  # fmt: skip
+            id=self.ledger.state.last_id + 1,
+            time=now,
+            source=stream,
+            source_position=stream_position,
+            reference=submission.reference,
+            submitter=submission.submitter,
+            operation=submission.operation,
+            status=status,
+            entries=(),
+            details=details,
+        )
         self._commit_submission(submission, transaction, ())
 
     def _commit_submission(self, submission: Submission, transaction: Transaction, new_keys: tuple[bytes, ...]) -> None:
@@ -267,8 +285,18 @@ class Transactor:
             and (plain := build_plain_trade(ledger.state, record))
         ):
             entries, details = plain
+            reference = submitter = ""
             transaction = Transaction(
-                ledger.state.last_id + 1, now, stream, stream_position, "", "", record, _OK, entries, details
+                ledger.state.last_id + 1,
+                now,
+                stream,
+                stream_position,
+                reference,
+                submitter,
+                record,
+                _OK,
+                entries,
+                details,
             )
             ledger.apply(transaction)
             self._outputs.append((self._destination, encode(transaction)))

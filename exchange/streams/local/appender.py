@@ -146,9 +146,11 @@ class RecentBlocks:
             entries = self._stream_index.get(run.stream)
             if entries is None:
                 self._stream_index[run.stream] = ([run.first], [serial])
-            elif entries[1][-1] < serial:
-                entries[0].append(run.first)
-                entries[1].append(serial)
+            else:
+                firsts, serials = entries
+                if serials[-1] < serial:
+                    firsts.append(run.first)
+                    serials.append(serial)
 
     def release(self, settled: End) -> None:
         """Evict the oldest settled blocks while the cache is over its limit."""

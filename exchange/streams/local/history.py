@@ -66,9 +66,13 @@ class LocalHistory:
                 skip = first - position if position < first else 0
                 if run.stream in names and position < end and skip < len(run.payloads):
                     yield ReadRun(
-                        names[run.stream], Position(position + skip), StreamPosition(run.first + skip),
-                        run.event_time, header.sequencing_time, run.payloads[skip : end - position],
-                    )  # fmt: skip
+                        names[run.stream],
+                        Position(position + skip),
+                        StreamPosition(run.first + skip),
+                        run.event_time,
+                        header.sequencing_time,
+                        run.payloads[skip : end - position],
+                    )
 
     def search(self, partition: str, first: Position, end: End, patterns: Collection[bytes]) -> Iterator[Record]:
         """Yield the records that contain a pattern. Blocks that contain none are not parsed."""

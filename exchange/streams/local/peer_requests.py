@@ -279,9 +279,12 @@ class PeerWriter:
 
     def _report_difference(self, appender: Appender, stream: Stream) -> None:
         log.error(
-            "replicas differ", partition=appender.name, stream=stream.name, stream_position=stream.differing_at,
+            "replicas differ",
+            partition=appender.name,
+            stream=stream.name,
+            stream_position=stream.differing_at,
             peer=self._process,
-        )  # fmt: skip
+        )
 
     def _reject_gap(self, appender: Appender, stream: Stream, first: StreamPosition) -> None:
         log.warning(

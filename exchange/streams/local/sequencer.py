@@ -11,7 +11,6 @@ import time
 from collections import deque
 from collections.abc import Callable, Container, Iterable, Sequence
 from functools import partial
-from itertools import takewhile
 from operator import attrgetter
 from typing import Protocol
 
@@ -185,7 +184,7 @@ class Sequencer:
         """Append a partition's RecordsLost. It is the first record of the epoch, so no order can precede it."""
         table = self.log.reader.partitions[appender.name]
         first, next_id = next(
-            (skipped for skipped in table.lost_ranges if End(skipped[1]) == table.end),
+            ((start, end) for start, end in table.lost_ranges if End(end) == table.end),
             (table.end, self._unused_id),
         )
         lost = epochs.RecordsLost(loss.who, loss.why, first, table.sequencing_time, next_id)
@@ -228,7 +227,11 @@ class Sequencer:
         """Return about `size` bytes of whole blocks for replication, starting at a log offset."""
         if offset < self.log.synced:
             return self.log.reader.read_raw_blocks(offset, size)
-        waiting = [entry[2].block for entry in takewhile(lambda entry: entry[0] > offset, reversed(self._unsynced))]
+        waiting = []
+        for end, _, sealed in reversed(self._unsynced):
+            if end <= offset:
+                break
+            waiting.append(sealed.block)
         blocks: list[bytes] = []
         while waiting and size > 0:
             blocks.append(waiting.pop())

@@ -178,9 +178,16 @@ class OwnedWriter(StreamWriter):
     """The local engine's `ExclusivePublication`. Once it is lost, the new owner must recover unsettled records."""
 
     __slots__ = (
-        "acknowledged", "appended", "fencing_token", "on_appended", "on_lost", "on_resumed", "on_wanted",
-        "participant", "yielded",
-    )  # fmt: skip
+        "acknowledged",
+        "appended",
+        "fencing_token",
+        "on_appended",
+        "on_lost",
+        "on_resumed",
+        "on_wanted",
+        "participant",
+        "yielded",
+    )
 
     def __init__(
         self, connection: WriterConnection, partition: str, name: str, acknowledged: bool, participant: str = ""

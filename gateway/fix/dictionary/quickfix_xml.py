@@ -50,14 +50,14 @@ def load_dictionary(path: Path, transport: Path | None = None) -> DataDictionary
     if not messages:
         raise application.error("<messages> is empty; define at least one message")
     return DataDictionary(
-        session.version.encode(),
-        None if transport is None else _APPL_VER_IDS[application.version],
-        session.fields | application.fields,
-        messages,
-        frozenset(messages) - ADMIN_MSG_TYPES,
-        header.groups,
-        frozenset(header.tags),
-        session.data_tags | application.data_tags,
+        begin_string=session.version.encode(),
+        appl_ver_id=None if transport is None else _APPL_VER_IDS[application.version],
+        fields=session.fields | application.fields,
+        messages=messages,
+        standard_types=frozenset(messages) - ADMIN_MSG_TYPES,
+        groups=header.groups,
+        header_tags=frozenset(header.tags),
+        data_tags=session.data_tags | application.data_tags,
     )
 
 

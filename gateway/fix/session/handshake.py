@@ -100,14 +100,14 @@ class UnidentifiedConnection:
         if self.framing.begin_string == FIXT and Tag.DEFAULT_APPL_VER_ID not in fields:
             return "no DefaultApplVerID(1137)"
         return LogonReceived(
-            self.framing.begin_string,
-            fields[Tag.SENDER_COMP_ID],
-            fields[Tag.TARGET_COMP_ID],
-            fields.get(Tag.USERNAME),
-            fields.get(Tag.PASSWORD),
-            parse_seq_num(fields, Tag.MSG_SEQ_NUM),
-            fields.get(Tag.RESET_SEQ_NUM_FLAG) == b"Y",
-            fields,
+            begin_string=self.framing.begin_string,
+            sender_comp_id=fields[Tag.SENDER_COMP_ID],
+            target_comp_id=fields[Tag.TARGET_COMP_ID],
+            username=fields.get(Tag.USERNAME),
+            password=fields.get(Tag.PASSWORD),
+            msg_seq_num=parse_seq_num(fields, Tag.MSG_SEQ_NUM),
+            reset_seq_num=fields.get(Tag.RESET_SEQ_NUM_FLAG) == b"Y",
+            fields=fields,
         )
 
     def on_time(self, now: Instant) -> None:

@@ -101,7 +101,12 @@ def _build_dictionary(version: Version) -> DataDictionary:
         # The report must repeat the scope of a mass cancel, and FIX 4.4 defines only these.
         fields[Tag.MASS_CANCEL_REQUEST_TYPE] = replace(fields[Tag.MASS_CANCEL_REQUEST_TYPE], values=tuple("1234567"))
     return DataDictionary(
-        version.begin_string.encode(), _FIX_5_0_SP2, fields, messages, APPLICATION_MSG_TYPES[version], GROUPS
+        begin_string=version.begin_string.encode(),
+        appl_ver_id=_FIX_5_0_SP2,
+        fields=fields,
+        messages=messages,
+        standard_types=APPLICATION_MSG_TYPES[version],
+        groups=GROUPS,
     )
 
 

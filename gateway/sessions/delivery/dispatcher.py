@@ -304,7 +304,15 @@ class ReportDispatcher:
         participant = stream.partition("/")[2]
         live, watched = self._live.setdefault(participant, {}), self._watched.setdefault(participant, {})
         drop_copies = self._drop_copies.setdefault(participant, {})
-        feed = Feed(stream, len(self._feed_names), end, live, watched, drop_copies, self.dates)
+        feed = Feed(
+            name=stream,
+            number=len(self._feed_names),
+            end=end,
+            live=live,
+            watched=watched,
+            drop_copies=drop_copies,
+            dates=self.dates,
+        )
         self._feed_names.append(stream)
         self._feeds[stream] = feed
         self._feeds_of.setdefault(participant, []).append(feed)

@@ -91,7 +91,8 @@ class _OpenRequest:
             ), None
         if not rejected:
             return b"", None
-        reject_reason, detail = rejected[0][1].reject_reason, rejected[0][1].detail
+        _, first_reject = rejected[0]
+        reject_reason, detail = first_reject.reject_reason, first_reject.detail
         assert reject_reason is not None
         if len(rejected) < len(responses):  # the other targets executed the request
             detail = ", ".join(target for target, _ in rejected)
@@ -102,7 +103,10 @@ class _OpenRequest:
         self, responses: list[tuple[str, _Response]], orders: int, reject_reason: int | None
     ) -> bytes:
         request = self.request
-        report_id = format_order_id(responses[0][0], responses[0][1].cause) if responses else "NONE"
+        report_id = "NONE"
+        if responses:
+            partition, first_response = responses[0]
+            report_id = format_order_id(partition, first_response.cause)
         done = reject_reason is None and not self.pending
         reason = b"" if done else b"532=%d\x01" % _MASS_CANCEL_REJECT_REASONS.get(reject_reason, OTHER)
         return b"37=%b\x0111=%b\x01530=%X\x01531=%d\x01%b533=%d\x01%b%b" % (

@@ -20,7 +20,13 @@ from ordinal.gateway.limits import GatewayLimits
 from ordinal.gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
 from ordinal.gateway.messages.rejects import GatewayRejectReason
 from ordinal.gateway.sessions.context import SessionContext
-from ordinal.gateway.sessions.credentials import Authenticator, NotCheckedError, Passwords, is_address_allowed
+from ordinal.gateway.sessions.credentials import (
+    Authenticator,
+    NotCheckedError,
+    Passwords,
+    WrongCredentialsError,
+    is_address_allowed,
+)
 from ordinal.gateway.sessions.journal import JournalState
 from ordinal.gateway.sessions.ports.registry import SessionRegistry
 from ordinal.gateway.transport.acceptor import RejectedLogons
@@ -83,7 +89,7 @@ class LogonHandler:
         """See ConnectionHandler."""
         if self._session_name is not None:
             self._unidentified.framing.receive(data)
-            self._pause_reading()
+            self._pause_processing()
         elif (logon := self._unidentified.receive(data, now)) is not None:
             self._identify(logon)
         elif self._unidentified.close_reason is not None:
@@ -111,10 +117,10 @@ class LogonHandler:
                 self._record_reject(None, self._unidentified.close_reason)
         return False
 
-    def _pause_reading(self) -> None:
+    def _pause_processing(self) -> None:
         if self._paused_since is None:
             self._paused_since = instant().monotonic
-        self._connection.pause_reading(PauseReason.CREDENTIALS)
+        self._connection.pause_processing(PauseReason.CREDENTIALS)
 
     # --- checks
 
@@ -146,14 +152,14 @@ class LogonHandler:
     def _start_check(self, session: SessionContext, logon: LogonReceived) -> None:
         # Keep reading until more data arrives, to detect a client that disconnects while it waits.
         if self._unidentified.framing.unread_bytes:
-            self._pause_reading()
+            self._pause_processing()
         self._session_name = session.name
         self._connection.run(self._check(session, logon))
 
     async def _check(self, session: SessionContext, logon: LogonReceived) -> None:
         """Authenticate a Logon, then accept or reject it. The session is untouched until the check completes."""
         try:
-            fault = await self._authenticate(session, logon)
+            fault = await self._find_credentials_fault(session, logon)
         except NotCheckedError as error:
             self._reject(session.name, error.reject_reason.format())
             return
@@ -163,7 +169,7 @@ class LogonHandler:
             self._reject_duplicate(session)
         elif not is_address_allowed(self._connection.address, session.entry.addresses):  # changed meanwhile
             self._reject(session.name, GatewayRejectReason.WRONG_ADDRESS.format(detail=self._connection.address))
-        elif fault:
+        elif fault is not None:
             await self._reject_credentials(session, logon, fault)
         elif reason := self._validate(session, logon):
             session.on_logon_rejected(instant().monotonic)
@@ -172,16 +178,20 @@ class LogonHandler:
         else:
             await self._accept(session, logon)
 
-    async def _authenticate(self, session: SessionContext, logon: LogonReceived) -> str:
-        """Return what is wrong with the credentials, or an empty string. The logon timeout pauses during hashing."""
+    async def _find_credentials_fault(self, session: SessionContext, logon: LogonReceived) -> str | None:
+        """Return what is wrong with the credentials, if anything. The logon timeout pauses during hashing."""
         self._restart_timer()
         password = self._policy.demo_password if logon.password is None else logon.password
         while True:
             operator_hash, connection = session.password_hash, self._connection
             current = await self._passwords.find_hash(session.entry, operator_hash)
-            fault = await self._authenticator.verify(
-                session.name, current, logon.username, password, connection.address, connection.stop_timer
-            )
+            fault = None
+            try:
+                await self._authenticator.verify(
+                    session.name, current, logon.username, password, connection.address, connection.stop_timer
+                )
+            except WrongCredentialsError as error:
+                fault = str(error)
             self._restart_timer()
             if session.password_hash == operator_hash:  # otherwise the operator has changed it during the check
                 return fault
@@ -244,7 +254,7 @@ class LogonHandler:
             owned.handler.on_input_delayed(self._paused_since)
         owned.start(logon.msg_seq_num, events, instant())
         self._registry.announce_losses(owned, instant())  # before the backlog, which a task sends
-        connection.resume_reading(PauseReason.CREDENTIALS)
+        connection.resume_processing(PauseReason.CREDENTIALS)
 
     async def _change_password(self, session: SessionContext, logon: LogonReceived) -> None:
         """Apply the Logon's NewPassword(925), if present.

@@ -151,12 +151,17 @@ def _find_cash(balances: Balances, asset: str) -> Decimal:
 
 def _select_recipient(state: VenueState, name: str, used_sessions: Container[str]) -> str:
     """Return the one FIX session that gets the reports, if any. With several, a member could book a fill twice."""
+
+    def rank(comp_id: str) -> tuple[bool, bool, bool, str]:
+        is_read_only = state.sessions[comp_id].session.read_only
+        return comp_id not in used_sessions, comp_id in state.disabled, is_read_only, comp_id
+
     candidates = (
-        (comp_id not in used_sessions, comp_id in state.disabled, it.session.read_only, comp_id)
+        comp_id
         for comp_id, it in state.sessions.items()
         if it.session.participant == name and it.session.purpose == "order_entry" and find_token_name(comp_id) is None
     )
-    return min(candidates, default=(False, False, False, ""))[3]
+    return min(candidates, key=rank, default="")
 
 
 def _select_account(state: VenueState, name: str, recipient: str) -> str | None:

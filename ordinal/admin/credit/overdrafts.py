@@ -84,7 +84,9 @@ def _estimate_changes(
     """Return the difference between a trade's `latest` terms and the command's. A bust is a quantity of 0."""
     instrument, units = state.last_settings[latest.symbol], latest.units
     base, quote, delisting = instrument.base_asset, instrument.quote_asset, state.delisted.get(latest.symbol)
-    tick, lot = Fraction(units[0], 10 ** units[1]), Fraction(units[2], 10 ** units[3])
+    tick_mantissa, tick_decimals, lot_mantissa, lot_decimals = units
+    tick = Fraction(tick_mantissa, 10**tick_decimals)
+    lot = Fraction(lot_mantissa, 10**lot_decimals)
     ticks = latest.price if command.price is None else Fraction(command.price) // tick
     lots = latest.quantity if command.quantity is None else Fraction(command.quantity) // lot
     if not latest.quantity or lots > latest.quantity or (ticks, lots) == (latest.price, latest.quantity):
@@ -202,7 +204,11 @@ async def find_lines_in_use(context: Context, peer: OperatorPeer, dropped: Mappi
         uses = dict.fromkeys(lines, "may be in use, because the ledger is not current")
     else:
         amounts = {(name, asset): it.available for name, asset in lines if (it := booked.get(name, {}).get(asset))}
-        uses = {line: f"is in use for {it[1:]} {line[1]}" for line, it in amounts.items() if it.startswith("-")}
+        uses = {
+            (name, asset): f"is in use for {available.removeprefix('-')} {asset}"
+            for (name, asset), available in amounts.items()
+            if available.startswith("-")
+        }
     remedy = "state its value, or repeat the command with `allow_overdraft` (--allow-overdraft) or `confirm`"
     problems = []
     for (name, asset), use in uses.items():

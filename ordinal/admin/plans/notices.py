@@ -65,6 +65,17 @@ async def publish_notices(peer: OperatorPeer, state: VenueState, notices: Sequen
     venue = peer.venue
     if notices and venue.symbol_partitions and state.rules >= Rules.RELEASE_1_1:
         partition, public = map(select_news_partition, (venue.symbol_partitions, venue.user_partitions))
-        items = [NewsPublished(secrets.token_hex(8), it.headline, it.text, None, public, it.who, "") for it in notices]
+        items = [
+            NewsPublished(
+                id=secrets.token_hex(8),
+                headline=it.headline,
+                text=it.text,
+                participants=None,
+                public_partition=public,
+                who=it.who,
+                key="",
+            )
+            for it in notices
+        ]
         await peer.claim(partition, news.STREAM)
         await peer.publish(partition, news.STREAM, [*map(encode, items)], repeatable=True)

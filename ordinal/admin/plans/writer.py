@@ -232,7 +232,8 @@ class VenueWriter:
         """Compare only the entities that have changed, so that a change takes no longer in a large venue."""
         logged, published, names = self.log.changed, self.folds[partition].changed, None
         if (agreed := self._agreed.get(partition)) is not None:
-            names = dict.fromkeys(logged[agreed[0] :] + published[agreed[1] :])
+            logged_end, published_end = agreed
+            names = dict.fromkeys(logged[logged_end:] + published[published_end:])
         missing = find_missing_records(self.log.state, partition, held, names)
         if not missing:
             self._agreed[partition] = len(logged), len(published)

@@ -105,7 +105,8 @@ class StreamSource:
     async def close(self) -> None:
         """End the child process, and disconnect."""
         while self._polls:
-            self._polls.popitem()[1].state.cancel()
+            _, poll = self._polls.popitem()
+            poll.state.cancel()
         if self._releasing is not None:
             self._releasing.cancel()
         if self._runner is not None:

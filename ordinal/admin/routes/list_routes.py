@@ -59,9 +59,16 @@ async def dump_config(context: Context, parameters: Request) -> VenueEntities:
     """Return the venue's entities, without passwords and tokens. Applying them changes nothing."""
     state = await context.read_state()
     held = Entities.of(state)
-    tables = held.instruments, held.participants, held.accounts, held.sessions, held.assets
     defaults = None if state.instrument_defaults == NO_INSTRUMENT_DEFAULTS else state.instrument_defaults
-    return VenueEntities(*tables, state.calendar.calendar, defaults)
+    return VenueEntities(
+        instrument=held.instruments,
+        participant=held.participants,
+        account=held.accounts,
+        session=held.sessions,
+        asset=held.assets,
+        calendar=state.calendar.calendar,
+        instrument_defaults=defaults,
+    )
 
 
 async def list_instrument_settings(context: Context, parameters: Search) -> InstrumentList:

@@ -72,7 +72,14 @@ async def list_streams(context: Context, parameters: Request) -> Streams:
         stream = projection_stream(entry.partition, name)
         problem = await _explain_end(context, entry.into, stream) or _explain_stall(context, entry.into, stream)
         projections.append(
-            ProjectionDescription(name, entry.into, stream, entry.partition, {entry.key: entry.value}, problem)
+            ProjectionDescription(
+                name=name,
+                partition=entry.into,
+                stream=stream,
+                source=entry.partition,
+                filter={entry.key: entry.value},
+                problem=problem,
+            )
         )
     return Streams(partitions, projections)
 

@@ -81,18 +81,13 @@ class Presenter:
         """Convert an account's balances by asset."""
         return {
             asset: responses.Balance(
-                *(
-                    self.format_amount(amount, asset)
-                    for amount in (
-                        it.total,
-                        it.held,
-                        it.reserved,
-                        it.available,
-                        it.credit_line,
-                        it.net_deposits,
-                        it.collateral,
-                    )
-                )
+                total=self.format_amount(it.total, asset),
+                held=self.format_amount(it.held, asset),
+                reserved=self.format_amount(it.reserved, asset),
+                available=self.format_amount(it.available, asset),
+                credit_line=self.format_amount(it.credit_line, asset),
+                net_deposits=self.format_amount(it.net_deposits, asset),
+                collateral=self.format_amount(it.collateral, asset),
             )
             for asset, it in balances.items()
         }
@@ -120,7 +115,7 @@ class Presenter:
     def present_transaction(self, transaction: Transaction) -> responses.Transaction:
         """Convert a transaction. A token that is limited to some accounts gets only their entries."""
         token, details = self._token, transaction.details
-        header = transaction.id, to_datetime(transaction.time), transaction.status.name.lower()
+        time, status = to_datetime(transaction.time), transaction.status.name.lower()
         operation = self.describe(transaction.operation)
         if trade_id := transaction.trade_id:
             operation["trade_id"] = trade_id
@@ -130,9 +125,13 @@ class Presenter:
         if token.readable_accounts is not None:
             public = {key: operation[key] for key in _PUBLIC_FIELDS if key in operation}
             own = [each for each in entries if each.account in token.readable_accounts]
-            return responses.Transaction(*header, public, own, memo=memo, reverses=reverses, reversed_by=reversed_by)
+            return responses.Transaction(
+                transaction.id, time, status, public, own, memo=memo, reverses=reverses, reversed_by=reversed_by
+            )
         return responses.Transaction(
-            *header,
+            transaction.id,
+            time,
+            status,
             operation,
             entries,
             alerts=[

@@ -56,7 +56,7 @@ class Bookkeeper:
                 return False
             if self._is_booked_in_other_form(report):
                 return False
-            report.generation = identity[1]
+            _, report.generation, _, _ = identity
             self._add(report, received_at)
             return True
 
@@ -344,7 +344,7 @@ class Bookkeeper:
         is_verified = amendment.cum_qty is not None and self._rules.profile.cum_qty == "net" and not amendment.multileg
         if len(fills) != 1 and not (amendment.action == "bust" and is_verified):
             return None
-        if len({self._rules.identify(fill)[1] for fill in fills}) != 1:
+        if len({generation for _, generation, _, _ in map(self._rules.identify, fills)}) != 1:
             return None
         *others, last = sorted(fills, key=build_sort_key)
         for fill in others:
@@ -410,7 +410,8 @@ class Bookkeeper:
         if version.reported_fee is not None:
             latest.fee = version.reported_fee
         elif latest is not fill and not was_in_force:
-            latest.fee = _compute_fee(latest, None, self._rules.find_terms(fill)[1])
+            _, fee_rate = self._rules.find_terms(fill)
+            latest.fee = _compute_fee(latest, None, fee_rate)
 
 
 def _find_latest(versions: list[JournalEntry], fill: JournalEntry) -> JournalEntry:

@@ -26,13 +26,26 @@ from ordinal.runtime.times import UtcNs
 
 _REQUIRED = ("exec_id", "transact_time", "account", "symbol", "side", "quantity", "price")
 _OPTIONAL = (
-    "liquidity", "fee", "fee_currency", "trade_id", "order_id", "action", "ref_exec_id", "ref_time", "account_hex",
-    "function_fee", "function_fee_base",
-)  # fmt: skip
+    "liquidity",
+    "fee",
+    "fee_currency",
+    "trade_id",
+    "order_id",
+    "action",
+    "ref_exec_id",
+    "ref_time",
+    "account_hex",
+    "function_fee",
+    "function_fee_base",
+)
 """The last two, from Ordinal's trade file, are not compared: no drop copy has the fees of ledger functions."""
 _ACTIONS: dict[str, Action] = {
-    "": "fill", "fill": "fill", "bust": "bust", "correction": "correction", "settlement": "settlement",
-}  # fmt: skip
+    "": "fill",
+    "fill": "fill",
+    "bust": "bust",
+    "correction": "correction",
+    "settlement": "settlement",
+}
 _SIDES = {"buy": "buy", "sell": "sell", **SIDES}
 _LIQUIDITY = {"": "", "add": "add", "remove": "remove", "1": "add", "2": "remove"}
 _HEX = re.compile(r"0x((?:[0-9a-f]{2})+)")
@@ -71,12 +84,12 @@ def parse_record(record: dict[str, str], config: DropCopyConfig) -> JournalEntry
     if action == "settlement":
         return _parse_settlement(record)
     entry = JournalEntry(
-        action,
-        parse_text("exec_id", record["exec_id"]),
-        parse_choice("side", record["side"].lower(), _SIDES),
-        parse_choice("liquidity", record.get("liquidity", "").lower(), _LIQUIDITY),
-        parse_optional_text("account", _read_account(record)) or "",
-        parse_text("symbol", record["symbol"]),
+        action=action,
+        exec_id=parse_text("exec_id", record["exec_id"]),
+        side=parse_choice("side", record["side"].lower(), _SIDES),
+        liquidity=parse_choice("liquidity", record.get("liquidity", "").lower(), _LIQUIDITY),
+        account=parse_optional_text("account", _read_account(record)) or "",
+        symbol=parse_text("symbol", record["symbol"]),
         transact_time=_parse_any_time("transact_time", record["transact_time"]),
         order_id=parse_optional_text("order_id", record.get("order_id")),
     )
@@ -103,7 +116,16 @@ def _parse_settlement(record: dict[str, str]) -> JournalEntry:
             raise build_error(name, record[name], "a settlement closes every position in its symbol; leave it empty")
     exec_id, symbol = parse_text("exec_id", record["exec_id"]), parse_text("symbol", record["symbol"])
     price, time = parse_amount("price", record["price"]), _parse_any_time("transact_time", record["transact_time"])
-    return JournalEntry("settlement", exec_id, "", "", "", symbol, price=price, transact_time=time)
+    return JournalEntry(
+        action="settlement",
+        exec_id=exec_id,
+        side="",
+        liquidity="",
+        account="",
+        symbol=symbol,
+        price=price,
+        transact_time=time,
+    )
 
 
 def _read_account(record: dict[str, str]) -> str:
@@ -127,5 +149,6 @@ def _parse_fees(text: str, default_currency: str) -> Fees:
 def _parse_any_time(name: str, value: str) -> UtcNs:
     if iso := _ISO_TIME.fullmatch(value):
         with suppress(ValueError, OverflowError):
-            value = f"{datetime.fromisoformat(iso[1] + iso[3]).astimezone(UTC):%Y%m%d-%H:%M:%S}{iso[2] or ''}"
+            seconds, fraction, zone = iso.groups("")
+            value = f"{datetime.fromisoformat(seconds + zone).astimezone(UTC):%Y%m%d-%H:%M:%S}{fraction}"
     return parse_time(name, value)

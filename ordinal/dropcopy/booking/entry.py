@@ -155,7 +155,7 @@ def sum_fees(fees: Iterable[tuple[str, Decimal]]) -> Fees:
     totals: dict[str, Decimal] = {}
     for currency, amount in fees:
         totals[currency] = EXACT.add(totals.get(currency, ZERO), amount)
-    return tuple(sorted(item for item in totals.items() if item[1]))
+    return tuple(sorted((currency, amount) for currency, amount in totals.items() if amount))
 
 
 def encode_time(time: UtcNs) -> bytes:

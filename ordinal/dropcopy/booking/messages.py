@@ -264,7 +264,13 @@ class MessageReader:
     def _build_status(self, fields: Fields, exec_id: str, last_qty: Decimal) -> JournalEntry:
         side = parse_choice("Side(54)", fields.get(Tag.SIDE), _SPREAD_SIDES)
         entry = JournalEntry(
-            "status", exec_id, side, "", self._find_account(fields), self._read_symbol(fields), last_qty
+            action="status",
+            exec_id=exec_id,
+            side=side,
+            liquidity="",
+            account=self._find_account(fields),
+            symbol=self._read_symbol(fields),
+            quantity=last_qty,
         )
         if Tag.TRANSACT_TIME in fields:
             entry.transact_time = parse_time("TransactTime(60)", fields[Tag.TRANSACT_TIME])
@@ -336,12 +342,12 @@ class MessageReader:
         """
         multileg = self._read_multileg(fields, side)
         entry = JournalEntry(
-            action,
-            parse_text("ExecID(17)", exec_id),
-            parse_choice("Side(54)", side.get(Tag.SIDE), _SPREAD_SIDES if multileg == "summary" else SIDES),
-            _read_liquidity(side),
-            self._find_account(side),
-            self._read_symbol(fields),
+            action=action,
+            exec_id=parse_text("ExecID(17)", exec_id),
+            side=parse_choice("Side(54)", side.get(Tag.SIDE), _SPREAD_SIDES if multileg == "summary" else SIDES),
+            liquidity=_read_liquidity(side),
+            account=self._find_account(side),
+            symbol=self._read_symbol(fields),
             multileg=multileg,
         )
         _read_order(entry, side)
@@ -457,7 +463,16 @@ def _read_settlement(fields: Fields) -> JournalEntry:
         raise build_error("Text(58)", fields.get(Tag.TEXT), "expected SYMBOL price P exec_id ID time T")
     exec_id, symbol = parse_text("exec_id", terms["exec_id"]), parse_text("the symbol", terms["symbol"])
     price, time = parse_amount("price", terms["price"]), parse_time("time", terms["time"])
-    return JournalEntry("settlement", exec_id, "", "", "", symbol, price=price, transact_time=time)
+    return JournalEntry(
+        action="settlement",
+        exec_id=exec_id,
+        side="",
+        liquidity="",
+        account="",
+        symbol=symbol,
+        price=price,
+        transact_time=time,
+    )
 
 
 def _is_status_answer(fields: Fields) -> bool:

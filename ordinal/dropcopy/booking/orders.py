@@ -112,7 +112,9 @@ class OrderTotals(msgspec.Struct, array_like=True, gc=False):
         known = self.last_qtys
         if known and qtys and (time == self.last_time or is_time_estimated):  # either report may be the later one
             self.last_time = max(self.last_time, time)
-            self.last_qtys = min(known[0], qtys[0]), max(known[1], qtys[1])
+            known_low, known_high = known
+            low, high = qtys
+            self.last_qtys = min(known_low, low), max(known_high, high)
         elif time > self.last_time or (time == self.last_time and qtys):
             self.last_time, self.last_qtys = time, qtys
 
@@ -354,7 +356,7 @@ class Orders:
             return True  # its fill is booked under another OrderID
         if not self._has_generations:
             return False
-        generation = self._rules.identify(report)[1]
+        _, generation, _, _ = self._rules.identify(report)
         for _ in range(_MAX_IDLE_GENERATIONS):
             generation = self._rules.find_generation(generation - 1)
             if earlier := self._find_by_key(f"{order_id} {generation} {report.side} {report.symbol}"):
@@ -375,7 +377,7 @@ class Orders:
                     spread.legs.append(leg)
 
     def _build_key(self, report: JournalEntry, order_id: str) -> str:
-        generation = self._rules.identify(report)[1]
+        _, generation, _, _ = self._rules.identify(report)
         if report.multileg == "leg":
             return f"{order_id} {generation} legs"
         return f"{order_id} {generation} {report.side} {report.symbol}"

@@ -113,7 +113,7 @@ def update_positions(connection: Connection, changes: Iterable[JournalEntry], ru
         is_among(connection, net_positions.c.account, {account for account, _ in groups}),
         is_among(connection, net_positions.c.symbol, symbols),
     )
-    stored = {(row[0], row[1]): NetPosition(*row) for row in connection.execute(query)}
+    stored = {(row.account, row.symbol): NetPosition(*row) for row in connection.execute(query)}
     positions, checkpoints = [], []
     with localcontext(EXACT):
         for key, entries in groups.items():

@@ -202,9 +202,10 @@ def _find_changed_terms(connection: Connection, old: DropCopyConfig, new: DropCo
                 booked = f"its open position was booked with multiplier {format_amount(before[0])}"
                 return f"instrument: no entry of {fill.symbol} applies to ExecID {fill.exec_id}, but {booked}"
             time = fill.transact_time
-            rules = [it.find_open_position_rule(fill.symbol, -1, time) for it in (old_rules, new_rules)]
-            if rules[0] not in (None, rules[1]):
-                return f"instrument.open_positions of {fill.symbol} is {rules[1]}, but was {rules[0]} for booked fills"
+            old_rule = old_rules.find_open_position_rule(fill.symbol, -1, time)
+            new_rule = new_rules.find_open_position_rule(fill.symbol, -1, time)
+            if old_rule not in (None, new_rule):
+                return f"instrument.open_positions of {fill.symbol} is {new_rule}, but was {old_rule} for booked fills"
             for name, was, now in zip(("multiplier", "fee_rate"), before, after, strict=True):
                 if was != now:
                     booked = f"ExecID {fill.exec_id} was booked with {format_amount(was)}"

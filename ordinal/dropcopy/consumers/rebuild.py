@@ -267,13 +267,17 @@ def rebuild(
             watermark = _check_progress(live, state, decisions)
             with scratch.read() as new:
                 _check_records(live, new, replay, watermark, settings.list_changed_keys(live))
+                positions = _compare_positions(live, new, config)
+                added, removed, changed = _compare_fills(live, new)
                 result = Rebuild(
-                    _compare_positions(live, new, config),
-                    *_compare_fills(live, new),
-                    replay.first_position,
-                    watermark,
-                    state.watermark,
-                    _describe_stop(state),
+                    positions=positions,
+                    added=added,
+                    removed=removed,
+                    changed=changed,
+                    first_position=replay.first_position,
+                    watermark_before=watermark,
+                    watermark_after=state.watermark,
+                    stop=_describe_stop(state),
                 )
         if not approve(result):
             return result
@@ -380,11 +384,12 @@ def _read_pages(connection: Connection, condition: ColumnElement[bool]) -> Itera
 
 def _compare_positions(live: Connection, new: Connection, config: DropCopyConfig) -> list[PositionChange]:
     before, after = ({(it["account"], it["symbol"]): it for it in read_positions(db, config)} for db in (live, new))
-    return [
-        {"account": key[0], "symbol": key[1], "before": before.get(key), "after": after.get(key)}
-        for key in sorted(before.keys() | after.keys())
-        if before.get(key) != after.get(key)
-    ]
+    changes: list[PositionChange] = []
+    for account, symbol in sorted(before.keys() | after.keys()):
+        old_position, new_position = before.get((account, symbol)), after.get((account, symbol))
+        if old_position != new_position:
+            changes.append({"account": account, "symbol": symbol, "before": old_position, "after": new_position})
+    return changes
 
 
 def _compare_fills(live: Connection, new: Connection) -> tuple[int, int, int]:

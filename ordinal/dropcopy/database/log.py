@@ -18,7 +18,7 @@ CONTRACT_SETTLED = b"CONTRACT_SETTLED"
 """The Headline(148) of Ordinal's News(B) of a settlement (docs/drop-copy/drop-copy.md)."""
 SETTLEMENT_TEXT = re.compile(r"(?P<symbol>.+) price (?P<price>\S+) exec_id (?P<exec_id>\S+) time (?P<time>\S+)")
 _LOSS = re.compile(r"(\S+) lost positions (\d{1,19}) to (\d{1,19}) after ([0-9:.-]+)")
-_EXEC_ID = re.compile(r"(.+)-(\d{1,18})-T?\d{1,9}")
+_EXEC_ID = re.compile(r"(?P<partition>.+)-(?P<cause>\d{1,18})-T?\d{1,9}")
 
 
 class LogRow(NamedTuple):
@@ -83,7 +83,11 @@ class VenueLoss(NamedTuple):
     def includes(self, exec_id: str) -> bool:
         """Return whether the event with this ExecID(17) is lost."""
         parts = _EXEC_ID.fullmatch(exec_id)
-        return parts is not None and parts[1] == self.partition and self.first <= int(parts[2]) <= self.last
+        return (
+            parts is not None
+            and parts["partition"] == self.partition
+            and self.first <= int(parts["cause"]) <= self.last
+        )
 
 
 def parse_losses(text: str) -> list[VenueLoss]:

@@ -206,7 +206,8 @@ class FeedVerifier:
             if name := fields.get(name_tag):
                 return decode_text(name), parse_unsigned(fields.get(number_tag, b""), 19)
         if self._is_fix_4_2 and (parts := _EXEC_ID.fullmatch(fields.get(Tag.EXEC_ID, b""))):
-            return decode_text(parts[1]), int(parts[2]) << 32 | int(parts[3])
+            partition, cause, ordinal = parts.groups()
+            return decode_text(partition), int(cause) << 32 | int(ordinal)
         return "", 0
 
     def _stream_name(self, appl_id: str) -> str:
@@ -245,7 +246,12 @@ class FeedVerifier:
         self.current_at = None
         reported = {
             self._stream_name(name): _Totals(
-                int(position), day, int(first), int(fills), int(digest, 16), int(age) * MILLISECOND_NS if age else None
+                position=int(position),
+                day=day,
+                day_first_position=int(first),
+                fills=int(fills),
+                digest=int(digest, 16),
+                tick_age_ns=int(age) * MILLISECOND_NS if age else None,
             )
             for name, position, day, first, fills, digest, age in _TOTALS.findall(text)
         }

@@ -407,7 +407,16 @@ class Recording:
     def _start_epoch(self, reason: str, hole_kind: HoleKind | None, now: UtcNs) -> None:
         state = self._state
         if hole_kind:
-            self._add_hole(Hole(state.last_position + 1, hole_kind, state.epoch, now, reason, state.next_in))
+            self._add_hole(
+                Hole(
+                    position=state.last_position + 1,
+                    kind=hole_kind,
+                    epoch=state.epoch,
+                    detected_at=now,
+                    detail=reason,
+                    first_seq_num=state.next_in,
+                )
+            )
         state.epoch += 1
         state.next_in, self._highest_queued, self._epoch_started_at = 1, 0, now
         self._is_epoch_unused, self._is_reset_due, self._is_resuming = True, False, False

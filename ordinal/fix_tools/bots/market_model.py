@@ -84,11 +84,13 @@ class BotInstrument(Struct, frozen=True):
 
     def parse_price(self, text: str) -> int:
         """Convert a price from the venue to ticks."""
-        return round(float(text) * 10 ** self.units[1] / self.units[0])  # type: ignore[no-any-return]
+        tick, tick_decimals, _, _ = self.units
+        return round(float(text) * 10**tick_decimals / tick)  # type: ignore[no-any-return]
 
     def parse_quantity(self, text: str) -> int:
         """Convert a quantity from the venue to lots."""
-        return round(float(text) * 10 ** self.units[3] / self.units[2])  # type: ignore[no-any-return]
+        _, _, lot, lot_decimals = self.units
+        return round(float(text) * 10**lot_decimals / lot)  # type: ignore[no-any-return]
 
 
 class MarketModel:

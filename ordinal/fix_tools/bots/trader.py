@@ -68,8 +68,16 @@ class Trader:
             return
         cl_ord_id = self._next_id()
         self._orders[cl_ord_id] = BotOrder(cl_ord_id, market, side, price, lots)
-        texts = instrument.format_quantity(lots), instrument.format_price(price)
-        self._requests.append(NewOrderSingle(cl_ord_id, instrument.symbol, side, *texts, time_in_force))
+        self._requests.append(
+            NewOrderSingle(
+                cl_ord_id,
+                instrument.symbol,
+                side,
+                instrument.format_quantity(lots),
+                instrument.format_price(price),
+                time_in_force,
+            )
+        )
 
     def cancel(self, order: BotOrder) -> None:
         """Cancel an order."""
@@ -154,5 +162,10 @@ def _learn_from_reject(market: MarketModel, code: str, text: str) -> None:
     elif code == "CONTRACT_CLOSED" or (code == "INSTRUMENT_DELISTED" and instrument.max_price):
         market.on_contract_end()
     elif code in ("PRICE_OFF_TICK", "QUANTITY_OFF_LOT") and (unit := _UNIT.search(text)):
-        size, units = (int(unit[2] + unit[3]), len(unit[3])), instrument.units
-        market.on_units((*size, *units[2:]) if unit[1] == "tick" else (*units[:2], *size))
+        name, whole, fraction = unit.groups()
+        tick, tick_decimals, lot, lot_decimals = instrument.units
+        if name == "tick":
+            tick, tick_decimals = int(whole + fraction), len(fraction)
+        else:
+            lot, lot_decimals = int(whole + fraction), len(fraction)
+        market.on_units((tick, tick_decimals, lot, lot_decimals))

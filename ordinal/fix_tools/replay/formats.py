@@ -127,17 +127,18 @@ class LobsterFormat:
         if len(cells) not in (6, 7):  # the seventh identifies the market participant
             allowed = "6 or 7, as in a LOBSTER message file (not its orderbook file); any other CSV needs a header"
             raise FieldError("number of fields", str(len(cells)), allowed)
-        time_s, kind = parse_time(cells[0]), cells[1]
+        time_cell, kind, id_cell, size_cell, price_cell, direction = cells[:6]
+        time_s = parse_time(time_cell)
         if kind in _SKIPPED_TYPES:
             return time_s, _SKIPPED_TYPES[kind]
         if kind not in (_SUBMISSION, _PARTIAL_CANCEL, _DELETION, _EXECUTION):
             raise FieldError("type", kind, "1 to 7")
-        order_id = check_field("order id", cells[2], _ORDER_ID, "an integer")
-        size = int(check_field("size", cells[3], _POSITIVE, "a positive integer"))
-        price = int(check_field("price", cells[4], _POSITIVE, "the price times 10000, as a positive integer"))
-        side = _SIDES.get(cells[5])
+        order_id = check_field("order id", id_cell, _ORDER_ID, "an integer")
+        size = int(check_field("size", size_cell, _POSITIVE, "a positive integer"))
+        price = int(check_field("price", price_cell, _POSITIVE, "the price times 10000, as a positive integer"))
+        side = _SIDES.get(direction)
         if side is None:
-            raise FieldError("direction", cells[5], "1 (buy) or -1 (sell)")
+            raise FieldError("direction", direction, "1 (buy) or -1 (sell)")
         if kind != _SUBMISSION:
             return time_s, self._reduce(kind, order_id, size)
         order = self._orders[order_id] = _RecordedOrder(side, decimal_text(price, _PRICE_DECIMALS).decode(), size, size)
@@ -154,7 +155,13 @@ class LobsterFormat:
         if kind == _EXECUTION:
             completes = "" if order.remaining else order_id
             return NewEvent(
-                "", self._symbol, order.side.opposite, str(size), order.price, FixTimeInForce.IOC, completes
+                order_id="",
+                symbol=self._symbol,
+                side=order.side.opposite,
+                quantity=str(size),
+                price=order.price,
+                time_in_force=FixTimeInForce.IOC,
+                completes=completes,
             )
         order.total -= size
         return ReplaceEvent(order_id, str(order.total)) if order.remaining else CancelEvent(order_id)
@@ -197,7 +204,14 @@ class OrderCsvFormat:
             raise FieldError("time_in_force", row["time_in_force"], "day, gtc, ioc, fok or empty")
         if not row["quantity"]:
             raise FieldError("quantity", "", _DECIMAL_TEXT)
-        return NewEvent(row["order_id"], symbol, side, row["quantity"], row["price"], time_in_force)
+        return NewEvent(
+            order_id=row["order_id"],
+            symbol=symbol,
+            side=side,
+            quantity=row["quantity"],
+            price=row["price"],
+            time_in_force=time_in_force,
+        )
 
 
 def _parse_change(action: str, row: dict[str, str]) -> ReplaceEvent | CancelEvent:

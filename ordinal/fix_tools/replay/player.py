@@ -105,8 +105,9 @@ class Player:
             self.summary.skipped[_NOT_OPEN] += 1
         elif isinstance(event, ReplaceEvent):
             order.is_replacing = True
-            target = order.cl_ord_id, order.symbol, order.side
-            self._queue(Replace(self._next_id(), *target, event.quantity, event.price), order)
+            self._queue(
+                Replace(self._next_id(), order.cl_ord_id, order.symbol, order.side, event.quantity, event.price), order
+            )
         else:
             self._cancel(order)
 

@@ -174,8 +174,15 @@ class MergedTape:
                 f"{self._held_back} tape records are held back until {slowest} has passed their sequencing time; "
                 "repeat the command, or continue from the end cut with --after"
             )
-        cuts = format_cut(self._start), format_cut(self._merge.cut)
-        return Coverage(self.day, *cuts, not unfinished, self._held_back, notes, earlier is not None)
+        return Coverage(
+            day=self.day,
+            start_cut=format_cut(self._start),
+            end_cut=format_cut(self._merge.cut),
+            complete=not unfinished,
+            held_back=self._held_back,
+            notes=notes,
+            omits_earlier_days=earlier is not None,
+        )
 
     def _describe_earlier_days(self, participant: str | None) -> str | None:
         """Return what the tapes have before the start and how to get it, or None if that would give no row."""

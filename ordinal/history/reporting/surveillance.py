@@ -90,7 +90,11 @@ def analyze_events(events: Iterable[TapeEvent]) -> Findings:
             if key not in activities:
                 activities[key] = _Activity(event.partition, report.units)
             activities[key].apply(event.position, report)
-    ratios = [activity.summarize(*key[:2]) for key, activity in activities.items() if activity.last_position]
+    ratios = [
+        activity.summarize(participant, symbol)
+        for (participant, symbol, _, _), activity in activities.items()
+        if activity.last_position
+    ]
     return Findings(self_trades, sorted(ratios, key=lambda ratio: (ratio.participant, ratio.symbol)))
 
 
@@ -189,9 +193,16 @@ def print_findings(findings: Findings, console: Console) -> None:
     table.add_column("positions", overflow="fold")
     for it in findings.order_to_trade_ratios:
         cells = (
-            it.participant, it.symbol, it.orders, it.transactions, it.count_ratio or "-", it.order_volume,
-            it.traded_volume, it.volume_ratio or "-", f"{it.partition} {it.first_position}..{it.last_position}",
-        )  # fmt: skip
+            it.participant,
+            it.symbol,
+            it.orders,
+            it.transactions,
+            it.count_ratio or "-",
+            it.order_volume,
+            it.traded_volume,
+            it.volume_ratio or "-",
+            f"{it.partition} {it.first_position}..{it.last_position}",
+        )
         table.add_row(*(Text(printable(str(cell))) for cell in cells))
     if table.row_count:
         console.print(table)

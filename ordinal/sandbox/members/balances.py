@@ -53,7 +53,9 @@ class SandboxValuer(Valuer):
         for asset in sorted({*traded, *deposits}):
             deposited = deposits.get(asset, Decimal(0))
             total = _format(EXACT.add(deposited, EXACT.scaleb(traded[asset], -EXACT_DECIMALS)))
-            balances[asset] = Balance(total, "0", "0", total, "0", _format(deposited))
+            balances[asset] = Balance(
+                total=total, held="0", reserved="0", available=total, credit_line="0", net_deposits=_format(deposited)
+            )
         return Booked(Balances(participant, balances), {}, {}, None, holdings)
 
 

@@ -33,4 +33,5 @@ def format_amount(amount: int) -> bytes:
 @lru_cache(maxsize=1_024)
 def measure_units(units: Units) -> tuple[int, int]:
     """Return the tick size and the lot size."""
-    return to_exact(*units[:2]), to_exact(*units[2:])
+    tick, tick_decimals, lot, lot_decimals = units
+    return to_exact(tick, tick_decimals), to_exact(lot, lot_decimals)

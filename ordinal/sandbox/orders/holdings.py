@@ -50,7 +50,15 @@ class Holdings:
             traded.add(report, report.old_quantity, report.old_price, -1)
             traded.add(report, report.quantity, ticks, 1)
         tick, tick_decimals, _, _ = report.units
-        lot = Lot("", cause, report.trade_number, traded.bought - before, ticks * tick, tick_decimals, "")
+        lot = Lot(
+            stream="",
+            cause=cause,
+            number=report.trade_number,
+            quantity=traded.bought - before,
+            price=ticks * tick,
+            price_decimals=tick_decimals,
+            quote="",
+        )
         is_second_side = bool(recent) and (recent[-1].cause, recent[-1].number) == (lot.cause, lot.number)
         if is_second_side or isinstance(report, FillAmended):  # the two sides of a self-trade cancel out
             traded.lots.restate(lot)

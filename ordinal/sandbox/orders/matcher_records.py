@@ -104,12 +104,21 @@ def build_record(order: Order, event: Event, settings: Settings, is_latest: bool
     if event.type is ExecType.FILL:
         assert event.execution is not None
         lots, ticks = event.execution.quantity // lot, event.execution.price // tick
-        return FillOrder(participant, position, _encode(step, fields), status, lots, ticks, after.ending is not None)
+        return FillOrder(
+            participant=participant,
+            order_position=position,
+            overrides=_encode(step, fields),
+            status=status,
+            quantity=lots,
+            price=ticks,
+            is_late=after.ending is not None,
+        )
     if event.execution is not None:
         new = after.fills[event.fill_index]
         price = step.price and price_text(new.price // tick, matched.units)
-        terms = price, quantity_text(new.quantity // lot, matched.units)
-        amendment = AmendTrade(*identify_trade(matched.fills[event.fill_index]), *terms, Origin.SANDBOX.value, "")
+        quantity = quantity_text(new.quantity // lot, matched.units)
+        cause, number = identify_trade(matched.fills[event.fill_index])
+        amendment = AmendTrade(cause, number, price, quantity, Origin.SANDBOX.value, "")
         return AmendFill(participant, position, b"", status, amendment)
     if after.ending is not None:
         return EndOrder(participant, position, _encode(step, fields), after.ending)
@@ -177,21 +186,49 @@ def _release(
     assert isinstance(subject, MemberRequest)
     record = replace(request.record, request=subject) if isinstance(request.record, PossDupRequest) else subject
     return ReleaseRequest(
-        request.participant, None, overrides, status, request.session, request.position, record, is_rejected
+        participant=request.participant,
+        order_position=None,
+        overrides=overrides,
+        status=status,
+        session=request.session,
+        held=request.position,
+        request=record,
+        is_rejected=is_rejected,
     )
 
 
 def _mark_duplicate(request: Request, subject: SessionRecord) -> SessionRecord:
     """Return a request that the matcher rejects as a duplicate, even if its ClOrdID's first use has no answer yet."""
-    head = subject.sequence_index, subject.msg_seq_num, request.route, request.cl_ord_id
     reason = RejectReason.DUPLICATE_CL_ORD_ID
     if isinstance(subject, NewOrder):
         terms = subject.attributes
         amounts = encode_all((tag, request.fields[tag]) for tag in _REPEATED_IN_REJECT if tag in request.fields)
-        return InvalidOrder(*head, terms.account, terms.symbol, terms.side, reason, "", amounts)
+        return InvalidOrder(
+            sequence_index=subject.sequence_index,
+            msg_seq_num=subject.msg_seq_num,
+            route=request.route,
+            cl_ord_id=request.cl_ord_id,
+            account=terms.account,
+            symbol=terms.symbol,
+            side=terms.side,
+            reject_reason=reason,
+            detail="",
+            amounts=amounts,
+        )
     if isinstance(subject, ChangeRequest):
         schema = InvalidCancel if request.kind == "cancel" else InvalidReplace
-        return schema(*head, subject.orig_cl_ord_id, subject.order_position, subject.symbol, Side.BUY, reason, "")
+        return schema(
+            subject.sequence_index,
+            subject.msg_seq_num,
+            request.route,
+            request.cl_ord_id,
+            subject.orig_cl_ord_id,
+            subject.order_position,
+            subject.symbol,
+            Side.BUY,
+            reason,
+            "",
+        )
     return subject
 
 
@@ -210,12 +247,35 @@ def _point_at_order(request: Request, order: Order, event: Event) -> SessionReco
         return subject
     if isinstance(subject, StatusRequest):
         return replace(subject, cl_ord_id=cl_ord_id, order_position=position, symbol=terms.symbol, side=terms.side)
-    head = subject.sequence_index, subject.msg_seq_num, subject.route, subject.cl_ord_id, cl_ord_id, position
     if request.kind == "cancel":
-        return CancelOrder(*head, terms.symbol, terms.side)
+        return CancelOrder(
+            subject.sequence_index,
+            subject.msg_seq_num,
+            subject.route,
+            subject.cl_ord_id,
+            cl_ord_id,
+            position,
+            terms.symbol,
+            terms.side,
+        )
     is_for_token = request.is_from_token or order.entry.is_from_token
     if event.type is ExecType.CHANGE_REJECTED and not (matched.is_in_book or is_for_token):  # its terms do not matter
-        return ReplaceOrder(*head, terms.symbol, None, terms.side, terms.order_type, None, None, None, matched.units)
+        return ReplaceOrder(
+            sequence_index=subject.sequence_index,
+            msg_seq_num=subject.msg_seq_num,
+            route=subject.route,
+            cl_ord_id=subject.cl_ord_id,
+            orig_cl_ord_id=cl_ord_id,
+            order_position=position,
+            symbol=terms.symbol,
+            account=None,
+            side=terms.side,
+            order_type=terms.order_type,
+            time_in_force=None,
+            quantity=None,
+            price=None,
+            units=matched.units,
+        )
     return replace(subject, orig_cl_ord_id=cl_ord_id, order_position=position, symbol=terms.symbol)
 
 

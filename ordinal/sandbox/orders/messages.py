@@ -26,9 +26,20 @@ from ordinal.sandbox.run_ids import new_id
 from ordinal.sandbox.wire import NO_SYMBOL, encode_all, list_echoed, to_fix_4_4
 
 _TERMS = (
-    Tag.ACCOUNT, Tag.SYMBOL, Tag.SIDE, Tag.ORDER_QTY, Tag.ORD_TYPE, Tag.PRICE, Tag.STOP_PX, Tag.TIME_IN_FORCE,
-    Tag.EXPIRE_DATE, Tag.EXPIRE_TIME, Tag.EXEC_INST, Tag.MIN_QTY, Tag.MAX_FLOOR,
-)  # fmt: skip
+    Tag.ACCOUNT,
+    Tag.SYMBOL,
+    Tag.SIDE,
+    Tag.ORDER_QTY,
+    Tag.ORD_TYPE,
+    Tag.PRICE,
+    Tag.STOP_PX,
+    Tag.TIME_IN_FORCE,
+    Tag.EXPIRE_DATE,
+    Tag.EXPIRE_TIME,
+    Tag.EXEC_INST,
+    Tag.MIN_QTY,
+    Tag.MAX_FLOOR,
+)
 """The terms that the venue would report itself. The others are echoed."""
 _MAX_FLOOR_TAGS = (Tag.MAX_FLOOR, Tag.DISPLAY_QTY)
 """Synonyms. An order can have both, and then that of its latest replace comes first."""

@@ -121,9 +121,19 @@ class Order:
     """An order that the request `entry` has sent. `key` identifies it from the start, in the sandbox's API."""
 
     __slots__ = (
-        "_identifiers", "_is_stale", "_late_amendments", "_state", "_taken_over", "awaits_decision", "changes", "entry",
-        "in_matcher", "key", "route", "steps_under_way",
-    )  # fmt: skip
+        "_identifiers",
+        "_is_stale",
+        "_late_amendments",
+        "_state",
+        "_taken_over",
+        "awaits_decision",
+        "changes",
+        "entry",
+        "in_matcher",
+        "key",
+        "route",
+        "steps_under_way",
+    )
 
     def __init__(self, key: str, entry: Request, state: OrderState, in_matcher: MatcherOrder | None = None) -> None:
         self.key, self.entry, self.route = key, entry, entry.route
@@ -255,14 +265,16 @@ class Order:
         if (matched := self.in_matcher or self._taken_over) is None:
             return {}
         exec_id = split_exec_id(frame.find(Tag.EXEC_ID).decode("latin-1"))
-        changes = matched.find_ids(exec_id and exec_id[1])
+        _, cause, ordinal = exec_id or (None, None, 0)
+        changes = matched.find_ids(cause)
         if reference := split_exec_id(frame.find(Tag.EXEC_REF_ID).decode("latin-1")):
-            changes[Tag.EXEC_REF_ID] = matched.find_exec_id(*reference[1:])
-        if exec_id:  # a TradeCaptureReport has no patch
-            changes[Tag.EXEC_ID] = matched.find_exec_id(*exec_id[1:])
+            _, referenced_cause, referenced_ordinal = reference
+            changes[Tag.EXEC_REF_ID] = matched.find_exec_id(referenced_cause, referenced_ordinal)
+        if cause is not None:  # a TradeCaptureReport has no patch
+            changes[Tag.EXEC_ID] = matched.find_exec_id(cause, ordinal)
         if frame.msg_type == EXECUTION_REPORT and self.in_matcher is None:
-            if exec_id:
-                changes |= (self._late_amendments or {}).get(exec_id[1], {})
+            if cause is not None:
+                changes |= (self._late_amendments or {}).get(cause, {})
             elif frame.find(Tag.ORD_STATUS) == b"%X" % OrdStatus.CANCELED:  # a drop copy has asked the matcher
                 changes |= self._describe()
             if Tag.ORD_STATUS in changes and frame.find(Tag.EXEC_TYPE) == ExecType.CANCELED:  # FIX 4.2 repeats it

@@ -267,8 +267,19 @@ class ClientOrders:
             answered, key = next(named, None), order.key
         else:
             return step
-        head = step.participant, step.order_position, step.overrides, None
-        return SendMessage(*head, "", b"", message, is_verbatim=True, is_copied=True, held=answered, order_key=key)
+        return SendMessage(
+            participant=step.participant,
+            order_position=step.order_position,
+            overrides=step.overrides,
+            status=None,
+            session="",
+            route=b"",
+            message=message,
+            is_verbatim=True,
+            is_copied=True,
+            held=answered,
+            order_key=key,
+        )
 
     def _mark_answered(self, request: Request | None) -> None:
         if request is not None and not request.is_answered:
@@ -457,12 +468,15 @@ class ClientOrders:
         )
         self._by_position = {key: it for key, it in self._by_position.items() if it.key in self.orders}
         self._by_cl_ord_id = {
-            key: it
-            for key, it in self._by_cl_ord_id.items()
-            if it.key in self.orders and (key[1] == it.cl_ord_id or any(key[1] == c.cl_ord_id for c in it.changes))
+            (owner, cl_ord_id): it
+            for (owner, cl_ord_id), it in self._by_cl_ord_id.items()
+            if it.key in self.orders
+            and (cl_ord_id == it.cl_ord_id or any(cl_ord_id == change.cl_ord_id for change in it.changes))
         }
         self._by_order_id = {
-            key: it for key, it in self._by_order_id.items() if it.key in self.orders and key[1] == it.order_id
+            (owner, order_id): it
+            for (owner, order_id), it in self._by_order_id.items()
+            if it.key in self.orders and order_id == it.order_id
         }
         self._capacity = max(2 * _ENDED_ORDERS, len(self._by_cl_ord_id) + len(self._by_order_id) + len(orders))
 

@@ -81,26 +81,81 @@ class HouseBook:
         """Yield the records that restore the full size of each quote that has traded."""
         for (symbol, side), report in self._traded.items():
             if report.leaves_qty:
-                yield _release(CancelOrder(0, 0, b"", _create_id(), report.cl_ord_id, None, symbol, side))
-            yield _release(NewOrder(0, 0, b"", _create_id(_QUOTE_PREFIX), report.attributes, report.units))
+                yield _release(
+                    CancelOrder(
+                        sequence_index=0,
+                        msg_seq_num=0,
+                        route=b"",
+                        cl_ord_id=_create_id(),
+                        orig_cl_ord_id=report.cl_ord_id,
+                        order_position=None,
+                        symbol=symbol,
+                        side=side,
+                    )
+                )
+            yield _release(
+                NewOrder(
+                    sequence_index=0,
+                    msg_seq_num=0,
+                    route=b"",
+                    cl_ord_id=_create_id(_QUOTE_PREFIX),
+                    attributes=report.attributes,
+                    units=report.units,
+                )
+            )
 
 
 def build_order(symbol: str, side: Side, lots: int, ticks: int, units: Units, is_quote: bool) -> ReleaseRequest:
     """Return the record that enters a GTC limit order of HOUSE."""
-    attributes = OrderAttributes(None, symbol, side, OrderType.LIMIT, TimeInForce.GOOD_TILL_CANCEL, lots, ticks)
-    return _release(NewOrder(0, 0, b"", _create_id(_QUOTE_PREFIX if is_quote else ""), attributes, units))
+    attributes = OrderAttributes(
+        account=None,
+        symbol=symbol,
+        side=side,
+        order_type=OrderType.LIMIT,
+        time_in_force=TimeInForce.GOOD_TILL_CANCEL,
+        quantity=lots,
+        price=ticks,
+    )
+    return _release(
+        NewOrder(
+            sequence_index=0,
+            msg_seq_num=0,
+            route=b"",
+            cl_ord_id=_create_id(_QUOTE_PREFIX if is_quote else ""),
+            attributes=attributes,
+            units=units,
+        )
+    )
 
 
 def build_withdrawal(symbol: str) -> ReleaseRequest:
     """Return the record that cancels all orders of HOUSE in an instrument."""
     targets = (DEFAULT_SYMBOL_PARTITION,)
     return _release(
-        MassCancel(0, 0, b"", _create_id(), MassScope.SYMBOL, symbol, None, whole_participant=True, targets=targets)
+        MassCancel(
+            sequence_index=0,
+            msg_seq_num=0,
+            route=b"",
+            request_id=_create_id(),
+            scope=MassScope.SYMBOL,
+            symbol=symbol,
+            side=None,
+            whole_participant=True,
+            targets=targets,
+        )
     )
 
 
 def _release(request: MemberRequest) -> ReleaseRequest:
-    return ReleaseRequest(COUNTERPARTY, None, b"", None, COUNTERPARTY, None, request)
+    return ReleaseRequest(
+        participant=COUNTERPARTY,
+        order_position=None,
+        overrides=b"",
+        status=None,
+        session=COUNTERPARTY,
+        held=None,
+        request=request,
+    )
 
 
 def _create_id(prefix: str = "") -> str:

@@ -60,9 +60,14 @@ MAX_MESSAGE_BYTES = 60_000
 _SINGLE_LEG = b"2"
 """MultiLegReportingType(442) of a report about one leg."""
 _CHANGING_TYPES = (
-    ExecType.FILL, ExecType.CORRECTION, ExecType.BUST, ExecType.CANCELED, ExecType.EXPIRED, ExecType.REJECTED,
+    ExecType.FILL,
+    ExecType.CORRECTION,
+    ExecType.BUST,
+    ExecType.CANCELED,
+    ExecType.EXPIRED,
+    ExecType.REJECTED,
     ExecType.DONE_FOR_DAY,
-)  # fmt: skip
+)
 
 
 class Publication(NamedTuple):

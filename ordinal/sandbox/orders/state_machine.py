@@ -280,7 +280,14 @@ def _answer(order: OrderState, step: Step, request: Request, context: Context) -
         else:
             reason = _UNKNOWN_ORDER if order.is_unknown else _TOO_LATE_TO_CANCEL
             step = ACCEPT  # its text and tags were meant for the report of a success
-        return Event(ExecType.CHANGE_REJECTED, order, after, step, request, {Tag.CXL_REJ_REASON: reason})
+        return Event(
+            type=ExecType.CHANGE_REJECTED,
+            before=order,
+            after=after,
+            step=step,
+            request=request,
+            reason={Tag.CXL_REJ_REASON: reason},
+        )
     if request.kind == "cancel":
         return Event(ExecType.CANCELED, order, replace(after, ending=OrdStatus.CANCELED), step, request)
     after = _convert_cash(apply_replace(after, request), None, context)

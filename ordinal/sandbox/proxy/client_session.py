@@ -22,10 +22,18 @@ MAX_KEPT_SUBSCRIPTIONS = 5_000
 SUB_ID_TAGS = (Tag.SENDER_SUB_ID, Tag.SENDER_LOCATION_ID, Tag.TARGET_SUB_ID, Tag.TARGET_LOCATION_ID)
 """The header fields of a Logon that tell sessions with the same CompIDs apart."""
 _REPLY_TAGS = (*SUB_ID_TAGS[2:], *SUB_ID_TAGS[:2])
-_NOT_REPEATED = frozenset((
-    Tag.MSG_TYPE, Tag.MSG_SEQ_NUM, Tag.SENDING_TIME, Tag.POSS_DUP_FLAG, Tag.ORIG_SENDING_TIME, Tag.RESET_SEQ_NUM_FLAG,
-    Tag.NEXT_EXPECTED_MSG_SEQ_NUM, Tag.LAST_MSG_SEQ_NUM_PROCESSED,
-))  # fmt: skip
+_NOT_REPEATED = frozenset(
+    (
+        Tag.MSG_TYPE,
+        Tag.MSG_SEQ_NUM,
+        Tag.SENDING_TIME,
+        Tag.POSS_DUP_FLAG,
+        Tag.ORIG_SENDING_TIME,
+        Tag.RESET_SEQ_NUM_FLAG,
+        Tag.NEXT_EXPECTED_MSG_SEQ_NUM,
+        Tag.LAST_MSG_SEQ_NUM_PROCESSED,
+    )
+)
 _MARKET_DATA_REQUEST_REJECT = b"Y"
 _DUPLICATE_ID = b"1"
 """The MDReqRejReason(281) with which the subscription that has the ID continues."""

@@ -11,10 +11,16 @@ from ordinal.gateway.messages.dictionary.wire_format import Dialect
 from ordinal.sandbox.groups import Field
 from ordinal.sandbox.wire import Frame
 
-_UNSERVED_TAGS = frozenset((
-    *UNSUPPORTED_TAGS, Tag.TRADING_SESSION_ID, Tag.TRADING_SESSION_SUB_ID, Tag.MARKET_ID, Tag.MARKET_SEGMENT_ID,
-    Tag.MD_ENTRY_SIZE,
-))  # fmt: skip
+_UNSERVED_TAGS = frozenset(
+    (
+        *UNSUPPORTED_TAGS,
+        Tag.TRADING_SESSION_ID,
+        Tag.TRADING_SESSION_SUB_ID,
+        Tag.MARKET_ID,
+        Tag.MARKET_SEGMENT_ID,
+        Tag.MD_ENTRY_SIZE,
+    )
+)
 """The filters of a MarketDataRequest that the venue lacks, with the members of those that are groups."""
 _UNSERVED_VALUES = ((Tag.AGGREGATED_BOOK, b"N"), (Tag.MD_BOOK_TYPE, b"3"))
 """Both ask for a book by order. The venue's is by price."""
@@ -28,7 +34,7 @@ def omit_unserved(request: Frame) -> tuple[Frame, list[Field]]:
     if request.msg_type != MARKET_DATA_REQUEST:
         return request, []
     types = [field for field in request.fields if field[0] == Tag.MD_ENTRY_TYPE]
-    absent = [field for field in types if field[1] not in _list_entry_types(request.begin_string)]
+    absent = [(tag, value) for tag, value in types if value not in _list_entry_types(request.begin_string)]
     if len(absent) == len(types) or parse_unsigned(request.find(Tag.NO_MD_ENTRY_TYPES), 9) != len(types):
         absent = []
     omitted = [it for it in request.fields if it in absent or it[0] in _UNSERVED_TAGS or it in _UNSERVED_VALUES]

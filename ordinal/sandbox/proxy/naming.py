@@ -81,7 +81,7 @@ def add_qualifiers(answer: Frame, find_qualifiers: Callable[[bytes], Sequence[Fi
 
 
 def _list_qualified(answer: Frame, find_qualifiers: Callable[[bytes], Sequence[Field]]) -> Iterator[Field]:
-    for field, (next_tag, _) in zip(answer.fields, [*answer.fields[1:], (b"", b"")], strict=True):
-        yield field
-        if field[0] == Tag.SYMBOL and next_tag not in _OWN_QUALIFIERS and (values := dict(find_qualifiers(field[1]))):
-            yield from ((tag, values[tag]) for tag in _COMPONENT_ORDERS[answer.begin_string] if tag in values)
+    for (tag, value), (next_tag, _) in zip(answer.fields, [*answer.fields[1:], (b"", b"")], strict=True):
+        yield tag, value
+        if tag == Tag.SYMBOL and next_tag not in _OWN_QUALIFIERS and (qualifiers := dict(find_qualifiers(value))):
+            yield from ((it, qualifiers[it]) for it in _COMPONENT_ORDERS[answer.begin_string] if it in qualifiers)

@@ -297,8 +297,19 @@ class Proxy:
             return False
         if context.owned is None or not context.is_logged_on:
             raise StepError(f"session {session} is not logged on")
-        now, content = instant(), (record.message, record.overrides, record.is_verbatim, False)
-        message = ScriptedMessage(0, 0, now.wall, record.participant, session, record.route, *content)
+        now = instant()
+        message = ScriptedMessage(
+            cause=0,
+            ordinal=0,
+            transact_time=now.wall,
+            participant=record.participant,
+            session=session,
+            route=record.route,
+            message=record.message,
+            overrides=record.overrides,
+            is_verbatim=record.is_verbatim,
+            is_copied=False,
+        )
         context.owned.fix.send_stored(*render(message, "", session), now)
         context.owned.flush()
         return True

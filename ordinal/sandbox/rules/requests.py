@@ -178,8 +178,16 @@ class Request:
     def ask_for_status(self) -> None:
         """Turn an order into a request for the status of the earlier one with its ClOrdID."""
         subject, self.kind = self.subject, "status"
-        head = subject.sequence_index, subject.msg_seq_num, self.route
-        self.record = StatusRequest(*head, None, self.cl_ord_id, None, self.symbol, Side.BUY)
+        self.record = StatusRequest(
+            sequence_index=subject.sequence_index,
+            msg_seq_num=subject.msg_seq_num,
+            route=self.route,
+            request_id=None,
+            cl_ord_id=self.cl_ord_id,
+            order_position=None,
+            symbol=self.symbol,
+            side=Side.BUY,
+        )
 
 
 def parse_message(message: bytes) -> tuple[Sequence[Field], Fields]:
@@ -205,7 +213,7 @@ def read_request(position: int, stream: str, record: HeldRequest) -> Request:
     if request.message and request.kind != "status" and Tag.CL_ORD_ID not in request.fields:
         request.kind = "other"
     if isinstance(wrapper := record.request, StatusRequest) and wrapper.cl_ord_id == WRAPPER_ID.decode():
-        request.problem = "" if request.kind == "other" else _check_size(request)
+        request.problem = "" if request.kind == "other" else _explain_excess_size(request)
         request.kind = "other" if request.problem else request.kind
         request.is_unreadable, request.record = True, _build_record(request, wrapper)
     if not request.message:
@@ -213,7 +221,7 @@ def read_request(position: int, stream: str, record: HeldRequest) -> Request:
     return request
 
 
-def _check_size(request: Request) -> str:
+def _explain_excess_size(request: Request) -> str:
     """Return why the reports of a request's orders would be too large, or an empty string."""
     is_list = request.msg_type == NEW_ORDER_LIST
     entries = split_group(request.terms, Tag.NO_ORDERS, is_last=True)[0] if is_list else []
@@ -228,21 +236,47 @@ def _check_size(request: Request) -> str:
 
 def build_unlogged_request(sender: Address, frame: Frame) -> Request:
     """Return the request of a message that does not pass through the log."""
-    record = StatusRequest(0, 0, sender.route, None, "", None, "", Side.BUY)
+    record = StatusRequest(
+        sequence_index=0,
+        msg_seq_num=0,
+        route=sender.route,
+        request_id=None,
+        cl_ord_id="",
+        order_position=None,
+        symbol="",
+        side=Side.BUY,
+    )
     return Request(-1, sender.participant, sender.session, record, encode_original(frame), is_unreadable=True)
 
 
 def _build_record(request: Request, wrapper: StatusRequest) -> MemberRequest:
     """Return the record with which the matcher answers a request that the gateway could not read."""
-    head = wrapper.sequence_index, wrapper.msg_seq_num, wrapper.route
     cl_ord_id, original = request.cl_ord_id, request.fields.get(Tag.ORIG_CL_ORD_ID, b"").decode("latin-1")
     symbol = request.fields.get(Tag.SYMBOL, NO_SYMBOL).decode("latin-1")
     side = Side.SELL if request.fields.get(Tag.SIDE) == b"%d" % Side.SELL else Side.BUY
     if request.kind == "cancel":
-        return CancelOrder(*head, cl_ord_id, original, None, symbol, side)
+        return CancelOrder(
+            sequence_index=wrapper.sequence_index,
+            msg_seq_num=wrapper.msg_seq_num,
+            route=wrapper.route,
+            cl_ord_id=cl_ord_id,
+            orig_cl_ord_id=original,
+            order_position=None,
+            symbol=symbol,
+            side=side,
+        )
     if request.kind == "status":
         request_id = request.fields.get(Tag.ORD_STATUS_REQ_ID, b"").decode("latin-1") or None
-        return StatusRequest(*head, request_id, cl_ord_id, None, symbol, side)
+        return StatusRequest(
+            sequence_index=wrapper.sequence_index,
+            msg_seq_num=wrapper.msg_seq_num,
+            route=wrapper.route,
+            request_id=request_id,
+            cl_ord_id=cl_ord_id,
+            order_position=None,
+            symbol=symbol,
+            side=side,
+        )
     if request.kind == "other":
         return wrapper
     tag = find_unreadable_tag(Frame(request.version, request.terms)) or Tag.MSG_TYPE
@@ -251,5 +285,26 @@ def _build_record(request: Request, wrapper: StatusRequest) -> MemberRequest:
         f"the real book does not support {tag.decode()}={value}" if value else f"the real book needs tag {int(tag)}"
     )
     if request.kind == "replace":
-        return InvalidReplace(*head, cl_ord_id, original, None, symbol, side, RejectReason.UNSUPPORTED_TERM, detail)
-    return InvalidOrder(*head, cl_ord_id, None, symbol, side, RejectReason.UNSUPPORTED_TERM, detail)
+        return InvalidReplace(
+            sequence_index=wrapper.sequence_index,
+            msg_seq_num=wrapper.msg_seq_num,
+            route=wrapper.route,
+            cl_ord_id=cl_ord_id,
+            orig_cl_ord_id=original,
+            order_position=None,
+            symbol=symbol,
+            side=side,
+            reject_reason=RejectReason.UNSUPPORTED_TERM,
+            detail=detail,
+        )
+    return InvalidOrder(
+        sequence_index=wrapper.sequence_index,
+        msg_seq_num=wrapper.msg_seq_num,
+        route=wrapper.route,
+        cl_ord_id=cl_ord_id,
+        account=None,
+        symbol=symbol,
+        side=side,
+        reject_reason=RejectReason.UNSUPPORTED_TERM,
+        detail=detail,
+    )

@@ -53,9 +53,26 @@ MAX_DELAY_S = 3_600
 _MAX_STEPS = 1_000
 
 Action = Literal[
-    "accept", "pending", "reject", "silent", "match", "fill", "cancel", "expire", "done_for_day", "restate", "bust",
-    "correct", "send", "skip", "duplicate", "garble", "delay", "disconnect", "logout",
-]  # fmt: skip
+    "accept",
+    "pending",
+    "reject",
+    "silent",
+    "match",
+    "fill",
+    "cancel",
+    "expire",
+    "done_for_day",
+    "restate",
+    "bust",
+    "correct",
+    "send",
+    "skip",
+    "duplicate",
+    "garble",
+    "delay",
+    "disconnect",
+    "logout",
+]
 FAULT_ACTIONS = ("skip", "duplicate", "garble", "delay", "disconnect", "logout")
 """The steps that affect the FIX session instead of an order."""
 
@@ -91,8 +108,12 @@ SERVED_TYPES = frozenset((*REQUEST_ID_TAGS, ORDER_MASS_CANCEL_REQUEST, ORDER_MAS
 """The requests that the venue answers by itself, unless a rule names their MsgType."""
 _SIDES = {"buy": (b"1",), "sell": (b"2", b"5", b"6")}
 _COMPARISONS: Mapping[str, Callable[[Decimal, Decimal], bool]] = {
-    "": operator.eq, "<": operator.lt, "<=": operator.le, ">": operator.gt, ">=": operator.ge,
-}  # fmt: skip
+    "": operator.eq,
+    "<": operator.lt,
+    "<=": operator.le,
+    ">": operator.gt,
+    ">=": operator.ge,
+}
 _NOT_IN_BODY = HEADER_TAGS.union(DATA_TAGS, DATA_TAGS.values(), [Tag.CHECK_SUM, PATCH_TAG])
 
 _NUMBER = r"[0-9]{1,12}(\.[0-9]{1,9})?"

@@ -46,14 +46,28 @@ _BRACES = re.compile(rb"\{\{[^{}]*\}\}|\{ *\w[^{}]*\}")
 """What is meant as a placeholder. Other braces, such as those of JSON, are text."""
 _DIRECTIVE = re.compile(rb"\{(each|group) ([1-9]\d{0,8})\}")
 _TAG = re.compile(rb"[1-9]\d{0,8}")
-_WRITTEN_BY_SANDBOX = frozenset((
-    Tag.BEGIN_STRING, Tag.BODY_LENGTH, Tag.CHECK_SUM, Tag.SENDER_COMP_ID, Tag.TARGET_COMP_ID, Tag.MSG_SEQ_NUM,
-    Tag.SENDING_TIME,
-))  # fmt: skip
-_OF_LOGGED_SESSION = _WRITTEN_BY_SANDBOX.union((
-    Tag.POSS_DUP_FLAG, Tag.ORIG_SENDING_TIME, Tag.LAST_MSG_SEQ_NUM_PROCESSED, Tag.SENDER_SUB_ID, Tag.TARGET_SUB_ID,
-    Tag.SENDER_LOCATION_ID, Tag.TARGET_LOCATION_ID,
-))  # fmt: skip
+_WRITTEN_BY_SANDBOX = frozenset(
+    (
+        Tag.BEGIN_STRING,
+        Tag.BODY_LENGTH,
+        Tag.CHECK_SUM,
+        Tag.SENDER_COMP_ID,
+        Tag.TARGET_COMP_ID,
+        Tag.MSG_SEQ_NUM,
+        Tag.SENDING_TIME,
+    )
+)
+_OF_LOGGED_SESSION = _WRITTEN_BY_SANDBOX.union(
+    (
+        Tag.POSS_DUP_FLAG,
+        Tag.ORIG_SENDING_TIME,
+        Tag.LAST_MSG_SEQ_NUM_PROCESSED,
+        Tag.SENDER_SUB_ID,
+        Tag.TARGET_SUB_ID,
+        Tag.SENDER_LOCATION_ID,
+        Tag.TARGET_LOCATION_ID,
+    )
+)
 """The header fields of a logged message that would be wrong in another session."""
 
 

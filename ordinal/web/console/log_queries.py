@@ -1,13 +1,11 @@
 """The console's queries of the log, which `run_log_query.py` answers."""
 
 from datetime import datetime
-from importlib import import_module
 from typing import Annotated
 
 from msgspec import Meta
 
 from ordinal.api.schemas import Request
-from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.runtime.patterns import matching
 
 
@@ -65,8 +63,3 @@ class CalendarQuery(Request, frozen=True):
 
 
 LogQuery = TraceQuery | BookQuery | OrdersQuery | MessagesQuery | BalancesQuery | CalendarQuery
-
-
-def answer_log_query(config: ProcessConfig, query: LogQuery) -> object:
-    """Answer a query in a child. Only that loads the code, because it needs libraries that a monitor does not."""
-    return import_module("ordinal.web.console.run_log_query").run_query(config, query)

@@ -32,7 +32,7 @@ from ordinal.monitor.idle_sessions import list_all_sessions
 from ordinal.monitor.market_state import list_active_switches, select_markets
 from ordinal.monitor.monitor import Monitor
 from ordinal.monitor.pipeline import Pipeline
-from ordinal.web.console.log_queries import BookQuery, MessagesQuery, OrdersQuery, TraceQuery, answer_log_query
+from ordinal.web.console.log_queries import BookQuery, MessagesQuery, OrdersQuery, TraceQuery
 from ordinal.web.console.operator_responses import (
     AccountRow,
     InstrumentRow,
@@ -48,6 +48,7 @@ from ordinal.web.console.operator_responses import (
     Trace,
     Unready,
 )
+from ordinal.web.console.query_child import answer_log_query
 from ordinal.web.valuation import MonitorLedger, read_member_balances
 
 _ACCOUNTS_PER_PAGE = 25
@@ -121,17 +122,17 @@ def _present_rejects(rejects: list[RejectedLogon]) -> list[RejectedLogonRow]:
 def _present_session(row: SessionStatus, unread: UnreadReports | None, rejected_reports: int) -> SessionRow:
     gateway = row.gateway if row.connected else None
     return SessionRow(
-        row.name,
-        row.participant,
-        row.purpose,
-        gateway,
-        row.next_in,
-        row.next_out,
-        row.in_flight,
-        row.disabled,
-        None if unread is None else unread.age_ms,
-        unread is not None and unread.age_ms > OVERDUE_MS,
-        rejected_reports,
+        name=row.name,
+        participant=row.participant,
+        purpose=row.purpose,
+        gateway=gateway,
+        next_in=row.next_in,
+        next_out=row.next_out,
+        in_flight=row.in_flight,
+        disabled=row.disabled,
+        unread_ms=None if unread is None else unread.age_ms,
+        is_overdue=unread is not None and unread.age_ms > OVERDUE_MS,
+        rejected_reports=rejected_reports,
     )
 
 
@@ -167,11 +168,23 @@ async def list_phases(context: ConsoleContext, parameters: Search) -> Instrument
         closes_at = None if it.closing_time is None else time_text(it.closing_time)
         found = context.monitor.entities.announced.get(it.symbol)
         settles_at = None if found is None or isinstance(found, PaymentHeld) else time_text(found.settles_at)
-        result = None if found is None else found.price, settles_at
-        terms = it.quote_asset, it.max_price, closes_at, it.min_settlement_delay_s or 0
-        listing = it.symbol, it.name, it.description, it.partition, it.cash_settled, phase.lower()
         privilege = find_result_privilege(context.monitor.entities, it.symbol)
-        rows.append(InstrumentRow(*(*listing, *terms, *result), "administrator" if privilege else "market_operator"))
+        row = InstrumentRow(
+            symbol=it.symbol,
+            name=it.name,
+            description=it.description,
+            partition=it.partition,
+            cash_settled=it.cash_settled,
+            status=phase.lower(),
+            quote=it.quote_asset,
+            max_price=it.max_price,
+            closes_at=closes_at,
+            min_settlement_delay_s=it.min_settlement_delay_s or 0,
+            announced_price=None if found is None else found.price,
+            settles_at=settles_at,
+            settling_role="administrator" if privilege else "market_operator",
+        )
+        rows.append(row)
     return InstrumentRows(rows, total, context.monitor.entities.instrument_defaults)
 
 

@@ -75,10 +75,13 @@ async def convert_batch(
                 if isinstance(operation, api.AdminOperation) and not may_freeze:
                     check_role(token, "administrator")
                 record = _convert_operation(operation, scales)
-            fields = record, submission.reference or "", token.name, submission.memo
             options = convert_options(submission.created_at, len(converted) + 1 < len(batch))
             converted.append(
-                records.Submission(*fields) if options is None else records.SubmissionWithOptions(*fields, options)
+                records.Submission(record, submission.reference or "", token.name, submission.memo)
+                if options is None
+                else records.SubmissionWithOptions(
+                    record, submission.reference or "", token.name, submission.memo, options
+                )
             )
     except ApiError as error:
         if len(batch) == 1:

@@ -231,8 +231,15 @@ class _Statement:
                 self._writer.writerow(self._build_row(row_type, name, asset, total, held))
 
     def _build_row(self, row_type: str, account: str, asset: str, total: Amount, held: Amount) -> _Row:
-        balance = self._format_amount(total, asset), self._format_amount(held, asset)
-        return _Row(self._day, escape_cell(account), escape_cell(asset), row_type, "", *balance)
+        return _Row(
+            date=self._day,
+            account=escape_cell(account),
+            asset=escape_cell(asset),
+            type=row_type,
+            amount="",
+            total=self._format_amount(total, asset),
+            held=self._format_amount(held, asset),
+        )
 
     def _format_amount(self, amount: Amount, asset: str) -> str:
         return decimal_text(int(amount), self._state.assets[asset]).decode()

@@ -91,9 +91,12 @@ class MemberConnection:
         self._timeout_s = timeout_ms / 1000
         # aiohttp's size limit is exclusive.
         self._socket = MeteredWebSocket(
-            timeout=_CLOSE_S, compress=False, max_msg_size=MEMBER_MESSAGE_BYTES + 1, writer_limit=_BUFFER_BYTES,
+            timeout=_CLOSE_S,
+            compress=False,
+            max_msg_size=MEMBER_MESSAGE_BYTES + 1,
+            writer_limit=_BUFFER_BYTES,
             autoping=False,
-        )  # fmt: skip
+        )
         self._tasks: set[asyncio.Future[None]] = set()
         self._slots = asyncio.Semaphore(MEMBER_SOCKET_REQUESTS)
         self._silent_s = 0

@@ -77,9 +77,13 @@ class OrderDesk:
     """
 
     def __init__(
-        self, reports: MemberReports, session: TokenSession, attempts: dict[str, Attempt],
-        charge: Callable[[int], None], arrived_s: MonotonicSeconds | None = None,
-    ) -> None:  # fmt: skip
+        self,
+        reports: MemberReports,
+        session: TokenSession,
+        attempts: dict[str, Attempt],
+        charge: Callable[[int], None],
+        arrived_s: MonotonicSeconds | None = None,
+    ) -> None:
         self._arrived_s = arrived_s
         self.reports = reports
         self._session = session
@@ -217,7 +221,7 @@ class OrderDesk:
             return Lookup([], is_used=outcome is not None)
         while not (responses := await self._send(requests.encode_lookup(stream.partition, cl_ord_id))):
             pass  # the connection was lost
-        status = responses[0][1]
+        _, status = responses[0]
         if is_pending(status):
             return Lookup([], is_used=False)  # it has no outcome yet
         if isinstance(status, tape.OrderStatus):

@@ -21,9 +21,17 @@ _EARLIEST_EXPIRY, _LATEST_EXPIRY = datetime(2000, 1, 1, tzinfo=UTC), datetime(22
 _CHANGEABLE = Amendment.__struct_fields__[1:]
 """All but the client_order_id."""
 _NOT_INSTRUCTIONS = (
-    "client_order_id", "require_cancel_on_disconnect", "symbol", "side", "short_sale", "account", "quantity", "price",
-    "stop_price", "type",
-)  # fmt: skip
+    "client_order_id",
+    "require_cancel_on_disconnect",
+    "symbol",
+    "side",
+    "short_sale",
+    "account",
+    "quantity",
+    "price",
+    "stop_price",
+    "type",
+)
 _INSTRUCTIONS = tuple(name for name in NewOrder.__struct_fields__ if name not in _NOT_INSTRUCTIONS)
 """Any field that is added to an order, so that a request that differs only in it does not count as a retry."""
 

@@ -112,32 +112,50 @@ def present_order(partition: str, record: OrderState) -> Order:
         reason = record.reason.name if type(record) is tape.OrderCanceled else ""
         if filled:
             average = as_number(average_price(record.notional, filled, units))
+    order_id = format_order_id(partition, record.order_position)
+    side: Literal["buy", "sell"] = "buy" if attributes.side == _BUY else "sell"
+    order_type = ORDER_TYPES.get(attributes.order_type)
+    time_in_force = TIMES_IN_FORCE.get(attributes.time_in_force)
+    quantity = as_number(texts.quantities[attributes.quantity])
+    price = None if attributes.price is None else as_number(texts.prices[attributes.price])
+    stop_price = as_number(texts.prices[options.stop_price]) if options.stop_price else None
+    status = derive_status(record)
+    filled_quantity = as_number(texts.quantities[filled])
+    open_quantity = as_number(texts.quantities[leaves])
+    time = _present_time(record.transact_time)
+    display_quantity = as_number(texts.quantities[options.max_floor]) if options.max_floor else None
+    min_quantity = as_number(texts.quantities[options.min_qty]) if options.min_qty else None
+    expire_time = _present_time(options.expire_time) if options.expire_time else None
+    expire_date = _present_date(options.expire_date) if options.expire_date else None
+    self_trade_prevention = None if options.self_trade_mode is None else SELF_TRADE_MODES[options.self_trade_mode]
+    short_sale = SELL_SIDES.get(attributes.side, "no")
+    # Positional, because CPython passes more than 15 keyword arguments through a temporary dict.
     return Order(
-        format_order_id(partition, record.order_position),
+        order_id,
         record.cl_ord_id,
         attributes.symbol,
-        "buy" if attributes.side == _BUY else "sell",
-        ORDER_TYPES.get(attributes.order_type),
-        TIMES_IN_FORCE.get(attributes.time_in_force),
-        as_number(texts.quantities[attributes.quantity]),
-        None if attributes.price is None else as_number(texts.prices[attributes.price]),
-        as_number(texts.prices[options.stop_price]) if options.stop_price else None,
+        side,
+        order_type,
+        time_in_force,
+        quantity,
+        price,
+        stop_price,
         options.post_only,
         attributes.account,
-        derive_status(record),
-        as_number(texts.quantities[filled]),
-        as_number(texts.quantities[leaves]),
+        status,
+        filled_quantity,
+        open_quantity,
         average,
         reason or None,
         record.session,
-        _present_time(record.transact_time),
-        as_number(texts.quantities[options.max_floor]) if options.max_floor else None,
-        as_number(texts.quantities[options.min_qty]) if options.min_qty else None,
-        _present_time(options.expire_time) if options.expire_time else None,
-        _present_date(options.expire_date) if options.expire_date else None,
-        None if options.self_trade_mode is None else SELF_TRADE_MODES[options.self_trade_mode],
+        time,
+        display_quantity,
+        min_quantity,
+        expire_time,
+        expire_date,
+        self_trade_prevention,
         options.self_trade_id,
-        SELL_SIDES.get(attributes.side, "no"),
+        short_sale,
     )
 
 
@@ -241,7 +259,19 @@ def present_settlement(record: tape.PositionSettled) -> Settlement:
 def _present_settlement_event(partition: str, record: tape.PositionSettled, cursor: str) -> OrderEvent:
     settlement = present_settlement(record)
     exec_id, time = format_exec_id(partition, record.cause, record.ordinal), _present_time(record.transact_time)
-    return OrderEvent("settlement", cursor, exec_id, time, None, "", None, None, None, None, settlement)
+    return OrderEvent(
+        event="settlement",
+        cursor=cursor,
+        exec_id=exec_id,
+        time=time,
+        order_id=None,
+        client_order_id="",
+        order=None,
+        fill=None,
+        code=None,
+        message=None,
+        settlement=settlement,
+    )
 
 
 def present_event(partition: str, record: user_feed.UserFeedPayload, cursor: str) -> OrderEvent | None:

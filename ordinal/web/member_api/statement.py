@@ -26,7 +26,8 @@ from ordinal.exchange.reference.published_calendar import PublishedCalendar
 from ordinal.exchange.telemetry.log import logger
 from ordinal.http.child_query import QUERIES_PER_HOLDER, QueryRunner
 from ordinal.runtime.patterns import matching
-from ordinal.web.console.log_queries import BalancesQuery, CalendarQuery, answer_log_query
+from ordinal.web.console.log_queries import BalancesQuery, CalendarQuery
+from ordinal.web.console.query_child import answer_log_query
 from ordinal.web.ledger_api.statements import PastBalances
 from ordinal.web.member_api.presenter import as_number
 from ordinal.web.valuation import MonitorLedger
@@ -141,7 +142,16 @@ class StatementReader:
         balances = ({asset: as_number(total) for asset, total in sorted(it.items())} for it in (opening, closing))
         next_cursor = str(previous) if previous else None
         time_zone = self._get_version().record.zone.name
-        return Statement(start, end, time_zone, next(balances), entries, next(balances), next_cursor, is_removed)
+        return Statement(
+            start=start,
+            end=end,
+            time_zone=time_zone,
+            opening=next(balances),
+            entries=entries,
+            closing=next(balances),
+            next=next_cursor,
+            history_removed=is_removed,
+        )
 
     async def _find_range(self, account: str, query: StatementQuery) -> tuple[datetime | None, datetime | None]:
         if query.first_day is None and query.last_day is None:

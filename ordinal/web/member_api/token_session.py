@@ -168,8 +168,13 @@ class TokenSession:
 
     async def _connect(self) -> None:
         gateways = self._gateways
-        comp_ids = self._comp_id.encode(), gateways.comp_id.encode()
-        settings = SessionSettings(*comp_ids, _DICTIONARY, limits=_LIMITS, time_decimals=MICROSECOND_DECIMALS)
+        settings = SessionSettings(
+            self._comp_id.encode(),
+            gateways.comp_id.encode(),
+            _DICTIONARY,
+            limits=_LIMITS,
+            time_decimals=MICROSECOND_DECIMALS,
+        )
         # A gateway is silent while it is busy or waits for the log. `gateways` ends the connection to one that is lost.
         initiator = self._initiator = Initiator(settings, self._on_events, is_patient=True)
         try:

@@ -45,9 +45,15 @@ class WebSocketConnection:
     """Serves one client. The feed never waits for it: its messages wait in a backlog."""
 
     def __init__(
-        self, request: web.Request, token: Token | None, books: WholeBooks, limits: HttpLimits,
-        disconnects: Disconnects, output: SharedOutput, pacer: Pacer,
-    ) -> None:  # fmt: skip
+        self,
+        request: web.Request,
+        token: Token | None,
+        books: WholeBooks,
+        limits: HttpLimits,
+        disconnects: Disconnects,
+        output: SharedOutput,
+        pacer: Pacer,
+    ) -> None:
         self._pacer = pacer
         self.address = request.remote or ""
         self.holder = None if token is None else name_holder(token)

@@ -214,7 +214,15 @@ def _read_candles(history: History, query: TapeQuery, interval: messages.Interva
                 start = find_period(place.time, seconds).start
             # As in the feed, a candle is void if venue time was set back to before it.
             if trade is not None and find_period(trade.time, stored_seconds).start <= place.time:
-                candle = Candle(start, trade.price, trade.price, trade.price, trade.price, trade.quantity, 1)
+                candle = Candle(
+                    start=start,
+                    open=trade.price,
+                    high=trade.price,
+                    low=trade.price,
+                    close=trade.price,
+                    volume=trade.quantity,
+                    trades=1,
+                )
                 candle.scale(*summary.find_factors(trade.units))
             if candle is not None:
                 candle.start = start
@@ -227,7 +235,12 @@ def _read_candles(history: History, query: TapeQuery, interval: messages.Interva
             candles.pop()  # its first trades may be missing
     presented = [present_candle(candle, query.units) for candle in reversed(candles)] + query.later_candles
     return messages.Candles(
-        query.page.symbol, interval, presented, is_removed or cursor is not None, cursor, is_removed
+        symbol=query.page.symbol,
+        interval=interval,
+        candles=presented,
+        has_more=is_removed or cursor is not None,
+        next=cursor,
+        history_removed=is_removed,
     )
 
 

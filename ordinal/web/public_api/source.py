@@ -68,7 +68,12 @@ class MarketDataSource:
             raise ApiError("not_ready", self._reason)
         stale = self._feed.stale_partitions(time.time_ns(), MonotonicNs(time.monotonic_ns()))
         return MarketPresenter(
-            self._feed.instruments, self._feed.markets, stale, self._get_state(), None, self.run_suffix
+            instruments=self._feed.instruments,
+            partitions=self._feed.markets,
+            stale_partitions=stale,
+            venue=self._get_state(),
+            later=None,
+            run_suffix=self.run_suffix,
         )
 
     async def query_tapes(self, holder: str, query: TapeQuery) -> bytes:

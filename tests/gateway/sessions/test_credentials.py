@@ -5,11 +5,11 @@ import os
 import subprocess
 import sys
 import threading
-from contextlib import closing
+from contextlib import closing, suppress
 
 import pytest
 
-from ordinal.gateway.sessions.credentials import Authenticator, HashingPool, hashed_password
+from ordinal.gateway.sessions.credentials import Authenticator, HashingPool, WrongCredentialsError, hashed_password
 
 
 async def list_priorities(attempts: list[tuple[str, bool]]) -> list[str]:
@@ -53,7 +53,10 @@ async def test_first_logon_overtakes_the_guesses_of_another_address() -> None:
     password_hash, checked = hashed_password("right"), []
 
     async def log_on(password: bytes, address: str) -> None:
-        await authenticator.verify("ACME-1", password_hash, None, password, address, lambda: checked.append(password))
+        with suppress(WrongCredentialsError):
+            await authenticator.verify(
+                "ACME-1", password_hash, None, password, address, lambda: checked.append(password)
+            )
 
     with closing(Authenticator(500, 30)) as authenticator:
         await asyncio.gather(*(log_on(b"wrong", "10.0.0.1") for _ in range(3)), log_on(b"right", "10.0.0.2"))

@@ -134,10 +134,10 @@ async def test_guesser_at_the_members_address_cannot_try_short_passwords_quickly
         check = asyncio.create_task(authenticator.verify("ACME-1", password_hash, None, guess, "::1", lambda: None))
         await asyncio.sleep(0)
         check.cancel()
-        return await asyncio.gather(check, return_exceptions=True) == [""]
+        return await asyncio.gather(check, return_exceptions=True) == [None]
 
     with closing(Authenticator(500, 3)) as authenticator:
-        assert await authenticator.verify("ACME-1", password_hash, None, password, "::1", lambda: None) == ""
+        await authenticator.verify("ACME-1", password_hash, None, password, "::1", lambda: None)
         guesses = (b"a", b"b", password, b"c", password)
         assert [await is_accepted_at_once(it) for it in guesses] == [False, False, True, False, not is_delayed]
 

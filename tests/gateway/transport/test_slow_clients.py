@@ -69,7 +69,7 @@ async def end_with_megabytes_unsent(running: Venue) -> FixConnection:
     stuck = running.connection()
     assert unsent(running) > 0
     running.session().log_out(GatewayRejectReason.SESSION_REMOVED.format(), ConnectionEnd.LOST)
-    stuck.resume_reading(PauseReason.OUTBOUND_BYTES)
+    stuck.resume_processing(PauseReason.OUTBOUND_BYTES)
     await acme.send(acme.frame("5"))
     await running.released()
     return stuck

@@ -12,7 +12,7 @@ IDLE = "unresponsive for 15 s (hang_timeout_s)"
 def run_until_hung(watchdog: Watchdog, cpu_s_per_check: float) -> tuple[int, str]:
     """Start a run that never answers, and return the number of checks and the verdict."""
     watchdog.start()
-    verdicts = ((number, watchdog.check(False, number * cpu_s_per_check)) for number in count(1))
+    verdicts = ((number, watchdog.detect_hang(False, number * cpu_s_per_check)) for number in count(1))
     return next(it for it in verdicts if it[1])
 
 
@@ -40,8 +40,8 @@ def test_a_process_that_is_short_of_cpu_gets_longer(cpu_s_per_check: float, chec
 
 def test_progress_renews_both_limits() -> None:
     watchdog = Watchdog(15, has_decoders=False)
-    assert {watchdog.check(number % 5 == 0, 0) for number in range(50)} == {""}
-    assert {watchdog.check(number % 5 == 0, 3 * number) for number in range(50)} == {""}
+    assert {watchdog.detect_hang(number % 5 == 0, 0) for number in range(50)} == {None}
+    assert {watchdog.detect_hang(number % 5 == 0, 3 * number) for number in range(50)} == {None}
 
 
 @pytest.mark.parametrize(("answers", "checks"), [(1_199, 10), (1_200, 5)])
@@ -50,5 +50,5 @@ def test_a_raised_limit_is_forgotten_after_an_hour_of_answers(answers: int, chec
     run_until_hung(watchdog, 3)
     watchdog.start()
     for _ in range(answers):
-        watchdog.check(True, 0)
+        watchdog.detect_hang(True, 0)
     assert run_until_hung(watchdog, 3)[0] == checks

@@ -177,9 +177,14 @@ def filter_block(block: bytes, streams: frozenset[int]) -> bytes | None:
     if not runs:
         return None
     return seal_block(
-        header.partition, header.epoch, header.first, header.sequencing_time, header.record_count, header.synced,
+        header.partition,
+        header.epoch,
+        header.first,
+        header.sequencing_time,
+        header.record_count,
+        header.synced,
         encode_runs(runs),
-    )  # fmt: skip
+    )
 
 
 class BlockReader:

@@ -26,7 +26,7 @@ from ordinal.exchange.streams.local.storage.segment import (
 from ordinal.runtime.reasons import reason_of
 
 _SEARCH_BYTES = 64 * 1024
-_MARKER = re.compile(r"\.lost-(\d+)-(\d+)")
+_MARKER = re.compile(r"\.lost-(?P<offset>\d+)-(?P<end>\d+)")
 _READ_ERRORS = (DamagedBlockError, LogError, OSError)
 _TRANSIENT = (errno.EMFILE, errno.ENFILE, errno.ENOMEM)
 
@@ -55,7 +55,9 @@ class Damage:
         """Return whether the operator has accepted the loss of the whole range."""
         path = self.segment.path
         markers = (_MARKER.fullmatch(file.suffix) for file in disk.files(path.parent, f"{path.stem}.lost-*"))
-        return any(marker and int(marker[1]) <= self.offset < self.end <= int(marker[2]) for marker in markers)
+        return any(
+            marker and int(marker["offset"]) <= self.offset < self.end <= int(marker["end"]) for marker in markers
+        )
 
 
 def salvage_blocks(disk: Disk, segment: Segment, offset: int, stop: int) -> Iterator[LoggedBlock | Damage]:
@@ -66,9 +68,9 @@ def salvage_blocks(disk: Disk, segment: Segment, offset: int, stop: int) -> Iter
     while offset < stop:
         reason = "the file is truncated"
         try:
-            for block in read_blocks(disk, segment, offset, stop):
-                yield block
-                offset += len(block[2])
+            for start, header, block in read_blocks(disk, segment, offset, stop):
+                yield start, header, block
+                offset += len(block)
         except _READ_ERRORS as error:
             if not _is_damage(error):
                 raise
@@ -94,7 +96,11 @@ def verify_segment(disk: Disk, segment: Segment, offset: int, stop: int) -> Iter
         try:
             for found in salvage_blocks(disk, segment, offset, stop):
                 yield found
-                offset = found.end if isinstance(found, Damage) else offset + len(found[2])
+                if isinstance(found, Damage):
+                    offset = found.end
+                else:
+                    _, _, block = found
+                    offset += len(block)
         except HistoryRemovedError:
             # Kept ranges begin with a block. A search for an intact one would pass over their damage.
             in_file = SEGMENT_HEADER_SIZE - segment.base

@@ -156,9 +156,14 @@ class Log:
             skipped_to = (position for each in table.partitions.values() for _, position in each.lost_ranges)
             end = End(max([end, min_position, *skipped_to] if known is None else [end, min_position]))
         block = seal_block(
-            number, start.epoch, Position(end), start.time, Count(0), start.offset,
+            number,
+            start.epoch,
+            Position(end),
+            start.time,
+            Count(0),
+            start.offset,
             msgpack.packb((name, start.settle_level)),
-        )  # fmt: skip
+        )
         self.append(block, parse_header(block), [])
 
     def commit_now(self) -> None:

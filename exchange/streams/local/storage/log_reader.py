@@ -91,7 +91,7 @@ def load_log(directory: Path, disk: Disk = DISK, rebuild_indexes: bool = False) 
     The log's owner may pass `rebuild_indexes` to rewrite the missing indexes of the last segments.
     """
     segments = list_segments(disk, directory)
-    loaded = LoadedLog(disk, LogTable(), segments, SegmentIndex(), 0, None)
+    loaded = LoadedLog(disk=disk, table=LogTable(), segments=segments, active_index=SegmentIndex(), end=0, torn=None)
     known = _last_indexed(disk, segments)
     if known is not None:
         segment_idx, loaded.table = known
@@ -516,7 +516,8 @@ class LogReader:
         """Return the bytes of a sealed segment's index file, by scanning from the nearest earlier index."""
         start, table = 0, LogTable()
         if known := _last_indexed(self.disk, self.segments[: segment_idx + 1]):
-            start, table = known[0] + 1, known[1]
+            last_indexed, table = known
+            start = last_indexed + 1
         index = SegmentIndex()
         for segment, following in pairwise(self.segments[start : segment_idx + 2]):
             check_index_is_rebuildable(self.disk, segment)
@@ -554,7 +555,8 @@ class LogReader:
         self.read_cost += _OPEN_COST
         for found in salvage_blocks(self.disk, segment, offset, stop):
             if not isinstance(found, Damage):
-                self.read_cost += len(found[2])
+                _, _, block = found
+                self.read_cost += len(block)
                 yield found
                 continue
             self.report_damage(found)
@@ -568,7 +570,7 @@ def _join_by_grain(ranges: Iterable[Range], start: int) -> Iterator[Range]:
 
     The bytes between the ranges are not included, because retention may have removed them.
     """
-    wanted = sorted(found for found in ranges if found[1] > start)
+    wanted = sorted((first, end) for first, end in ranges if end > start)
     for _, in_grain in groupby(wanted, key=lambda found: found[0] // INDEX_GRAIN):
         yield from merge_ranges(in_grain)
 
@@ -586,8 +588,12 @@ def records_of(header: BlockHeader, block: bytes, names: dict[int, str]) -> Iter
         position, stream_position = header.first + run.offset, int(run.first)
         for payload in run.payloads:
             yield Record(
-                Position(position), names[run.stream], StreamPosition(stream_position), run.event_time,
-                header.sequencing_time, payload,
-            )  # fmt: skip
+                Position(position),
+                names[run.stream],
+                StreamPosition(stream_position),
+                run.event_time,
+                header.sequencing_time,
+                payload,
+            )
             position += 1
             stream_position += 1

@@ -233,13 +233,15 @@ class LogTable:
         table.starts = [SequencerStart(*start) for start in starts]
         for name, number, end, epochs, streams, time, *lost_ranges in partitions:
             table.partitions[number] = LoggedPartition(
-                name,
-                number,
-                End(end),
-                [(Epoch(epoch), Position(start)) for epoch, start in epochs],
-                {key: LoggedStream(stream, key, StreamEnd(last), token) for stream, key, last, token in streams},
-                LogTimeNs(time),
-                [(End(first), Position(following)) for first, following in lost_ranges],
+                name=name,
+                number=number,
+                end=End(end),
+                epochs=[(Epoch(epoch), Position(start)) for epoch, start in epochs],
+                streams={
+                    key: LoggedStream(stream, key, StreamEnd(last), token) for stream, key, last, token in streams
+                },
+                sequencing_time=LogTimeNs(time),
+                lost_ranges=[(End(first), Position(following)) for first, following in lost_ranges],
             )
         return table
 

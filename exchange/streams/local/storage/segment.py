@@ -59,7 +59,8 @@ def merge_ranges(ranges: Iterable[Range]) -> list[Range]:
     merged: list[Range] = []
     for start, end in sorted(ranges):
         if merged and start <= merged[-1][1]:
-            merged[-1] = merged[-1][0], max(merged[-1][1], end)
+            last_start, last_end = merged[-1]
+            merged[-1] = last_start, max(last_end, end)
         else:
             merged.append((start, end))
     return merged

@@ -267,12 +267,12 @@ async def test_a_tunnel_keeps_the_order_of_messages_while_the_gateway_does_not_r
     name = "acme@monitor-3"
     async with tunnelled(cluster, tmp_path) as (running, gateways), logging_on(gateways, name) as link:
         await link.reader.readuntil(b"\x0135=A\x01")
-        running.connection(name).pause_reading(PauseReason.RESET)
+        running.connection(name).pause_processing(PauseReason.RESET)
         link.writer.write(b"".join(frame(name, number, "0", "") for number in range(2, 2_000)))  # several chunks
         link.writer.write(frame(name, 2_000, "1", "112=last|"))
         await asyncio.sleep(0.1)
         assert running.fix(name).next_in == 2
-        running.connection(name).resume_reading(PauseReason.RESET)
+        running.connection(name).resume_processing(PauseReason.RESET)
         assert b"35=2\x01" not in await link.reader.readuntil(b"\x01112=last\x01")
 
         running.connection(name).abort()

@@ -1,0 +1,11 @@
+"""The function that a monitor sends to its child process with each query of the console (decision 176)."""
+
+from ordinal.exchange.hosting.process_config import ProcessConfig
+from ordinal.web.console.log_queries import LogQuery
+
+
+def answer_log_query(config: ProcessConfig, query: LogQuery) -> object:
+    """Answer a query in a child. Only that loads the code, because it needs libraries that a monitor does not."""
+    from ordinal.web.console.run_log_query import run_query
+
+    return run_query(config, query)
