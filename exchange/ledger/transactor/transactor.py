@@ -34,6 +34,7 @@ from ordinal.exchange.records.ledger.operations import (
     MAX_CLOCK_LEAD_S,
     Forced,
     FreezeAccount,
+    Operation,
     Submission,
     decode_ledger_refdata,
     decode_submission,
@@ -200,10 +201,7 @@ class Transactor:
         else:
             builder = TransactionBuilder(ledger, now)
             try:
-                if is_quarantined:
-                    raise RejectedError(*_QUARANTINED)
-                execute_operation(builder, operation)
-                status, details = _OK, builder.details()
+                status, details = _OK, _run_operation(builder, operation, is_quarantined)
             except RejectedError as reject:
                 if reject.lacking is not None and may_wait(reject.lacking):
                     return reject.lacking
@@ -458,6 +456,14 @@ def _list_reference_keys(submission: Submission, is_shared: bool) -> tuple[bytes
         return (encode((UNIX_USERS, reference)),)
     own = encode((submitter, reference))
     return (own, encode((UNIX_USERS, reference))) if is_shared else (own,)
+
+
+def _run_operation(builder: TransactionBuilder, operation: Operation, is_quarantined: bool) -> Details:
+    """Add an operation's entries and effects to `builder`, and return its details. Raises RejectedError."""
+    if is_quarantined:
+        raise RejectedError(*_QUARANTINED)
+    execute_operation(builder, operation)
+    return builder.details()
 
 
 def _check_age(created_at: UtcNs, horizon: UtcNs | None, now: UtcNs) -> _Outcome | None:
