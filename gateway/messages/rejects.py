@@ -98,6 +98,12 @@ class GatewayRejectReason(RejectCode):
         "the venue could not answer the Logon within {} s",
         "Log on again. A venue component is starting or unavailable.",
     )
+    NODE_CONGESTED = (
+        NO_REPLY,
+        NO_REASON,
+        "this gateway has fallen behind, because its link to the other nodes is too slow",
+        "Connect to another gateway.",
+    )
     LOGON_REJECTED = (
         LOGOUT,
         NO_REASON,

@@ -140,6 +140,7 @@ class Acceptor:
         self._rejected = rejected
         self._create_handler = create_handler
         self._message_log = message_log
+        self._is_withdrawn = False
         self._second = 0
         self._recent_connections: Counter[str] = Counter()
         """Connections accepted in the current second, by source address."""
@@ -200,6 +201,13 @@ class Acceptor:
             connection.abort()
         self.stop_listening()
 
+    def set_withdrawn(self, is_withdrawn: bool) -> None:
+        """Abort all connections and reject new ones, so that the clients use another gateway, or end that."""
+        self._is_withdrawn = is_withdrawn
+        if is_withdrawn:
+            for connection in list(self.connections):
+                connection.abort()
+
     def admit(self, connection: FixConnection, transport: asyncio.BaseTransport) -> bool:
         """Register an accepted connection. Return False if it was aborted instead.
 
@@ -210,6 +218,9 @@ class Acceptor:
         if peer:
             host, port = peer[:2]
             connection.peer = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+        if self._is_withdrawn:
+            self._evict(connection, GatewayRejectReason.NODE_CONGESTED)
+            return False
         if self._is_too_fast(connection.address):
             self._evict(connection, GatewayRejectReason.CONNECTING_TOO_FAST)
             return False
