@@ -102,6 +102,11 @@ def audit(
         _print_audited(audited, digests, from_checkpoint or follow)
         for name, end in proved.items():
             print(f"{name}: no difference below position {end}")
+    _raise_findings(violations, unproved)
+
+
+def _raise_findings(violations: list[Violation], unproved: list[UnprovedRange]) -> None:
+    """Raise the error for the most serious kind of finding, if there is any."""
     if violations:
         raise CheckFailedError(map(str, [*violations, *unproved]))
     if unproved:
