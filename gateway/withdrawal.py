@@ -15,7 +15,7 @@ from ordinal.exchange.hosting.polling import poll_statuses
 from ordinal.exchange.hosting.process_config import ProcessConfig, name_indexer
 from ordinal.exchange.hosting.status_client import StatusClient
 from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.status import IndexerStatus, StallResponse
+from ordinal.exchange.telemetry.status import IndexerStatus, SlowCause, StallResponse
 from ordinal.gateway.transport.acceptor import Acceptor
 
 _CHECK_S = 1.0
@@ -47,5 +47,5 @@ async def _is_node_congested(config: ProcessConfig) -> bool:
     assert config.node is not None
     indexer = name_indexer(config.node)
     statuses = await poll_statuses(StatusClient(Path(config.run_dir)), [indexer], IndexerStatus)
-    responses = {slow.server: slow.response for status in statuses.values() for slow in status.slow_servers}
-    return responses.get(config.node) in (StallResponse.SUSPENDED, StallResponse.OUT_OF_REACH)
+    findings = (slow for status in statuses.values() for slow in status.slow_servers if slow.server == config.node)
+    return any(it.cause is SlowCause.CONGESTION and it.response is not StallResponse.NEEDED for it in findings)

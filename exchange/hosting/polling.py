@@ -48,7 +48,9 @@ _HEAD_START_S = 0.25
 _RUNBOOK = "docs/venue/cluster.md"
 _STALL_RUNBOOK = f"({_RUNBOOK}, A stalled disk)"
 _STALL_RESPONSES = {
-    StallResponse.SUSPENDED: "the server is suspended until the {} works again, so that the others go on without it",
+    StallResponse.SUSPENDED: (
+        "the server is suspended until the {part} works again, so that the others go on without it"
+    ),
     StallResponse.NEEDED: "the server keeps running, because the others are not known to be a quorum without it",
     StallResponse.OUT_OF_REACH: "its node cannot suspend the server: kill it, so that the others go on without it",
 }
@@ -243,7 +245,7 @@ def check_stores(polled: Mapping[str, PollResult]) -> Iterator[Check]:
     reasons = {store.server: [reason] for store in list_stores(polled) if (reason := _describe_space(store))}
     for stall in list_stalls(polled):
         problem = f"the disk of {stall.directory} on node {stall.server} has stalled"
-        response = _STALL_RESPONSES[stall.response].format("disk")
+        response = _STALL_RESPONSES[stall.response].format(part="disk")
         reasons.setdefault(stall.server, []).append(f"{problem}; {response} {_STALL_RUNBOOK}")
     for slow in list_slow_servers(polled):
         reasons.setdefault(slow.server, []).append(f"{_describe_slowness(slow)} ({_RUNBOOK}, A slow node)")
@@ -258,8 +260,10 @@ def check_stores(polled: Mapping[str, PollResult]) -> Iterator[Check]:
 
 
 def _describe_slowness(slow: SlowServer) -> str:
+    if slow.cause is SlowCause.RECENT_CONGESTION:
+        return f"node {slow.server} was slow: its link works again, and the server is resumed if that lasts"
     if slow.response is not None:
-        response = _STALL_RESPONSES[slow.response].format("link")
+        response = _STALL_RESPONSES[slow.response].format(part="link")
         return f"node {slow.server} is slow: its link to the other nodes cannot carry the traffic; {response}"
     operation = "a sync of its disk" if slow.cause is SlowCause.SYNC else "a round trip to its server"
     times = f"takes {slow.own_ms} ms, against {slow.others_ms} ms for the others"

@@ -187,6 +187,8 @@ class SlowCause(StrEnum):
     ROUND_TRIP = "round_trip"
     SYNC = "sync"
     CONGESTION = "congestion"
+    RECENT_CONGESTION = "recent_congestion"
+    """The link works again, but the server is still suspended."""
 
 
 class SlowServer(Struct, frozen=True):

@@ -6,7 +6,7 @@ module and a TaskGroup therefore create tasks. It is in this package because the
 
 import asyncio
 import threading
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable, Iterator
 from contextlib import asynccontextmanager, contextmanager, suppress
 from functools import partial
 from typing import Any, TypeVar
@@ -66,15 +66,20 @@ def _check_outcome(on_failure: OnFailure, future: asyncio.Future[Any]) -> None:
         on_failure(error)
 
 
+def abandon(tasks: Iterable[asyncio.Future[Any]]) -> None:
+    """Cancel the tasks that are still running, without waiting for them."""
+    for task in tasks:
+        if task.cancel():
+            watch(task, log_failure)
+
+
 async def wait_for_first(*awaitables: Awaitable[object]) -> None:
     """Wait until one is done, cancel the others, and raise its exception if it has one."""
     tasks = [asyncio.ensure_future(awaitable) for awaitable in awaitables]
     try:
         done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
     finally:
-        for task in tasks:
-            if task.cancel():
-                watch(task, log_failure)
+        abandon(tasks)
     for task in tasks:
         if task in done:
             task.result()

@@ -230,7 +230,8 @@ class Connection:
         """Return the replies to a request up to the last one. Raises ConnectionError after `timeout_s` without any.
 
         A request that seems lost is repeated, about `max_sends` times in all. Time in which replies arrive, or may be
-        waiting behind other messages, does not count. For a batch, `payload` takes the divisor of its size.
+        waiting behind other messages, does not count. If `payload` is a function, it builds each send, given
+        `ResendPolicy.batch_divisor`.
         """
         if self.reason:
             raise ConnectionError(self.reason)

@@ -236,7 +236,7 @@ class Indexer:
         `name_indexer` returns the name of the indexer on a server's node.
         """
         self._watcher = StoreWatcher(self._connection, server, directory, self._limits.log_free_bytes)
-        self._guard = ServerGuard(self._connection, self._watcher, config, name_indexer)
+        self._guard = ServerGuard(self._connection, self._tailers, self._watcher, config, name_indexer)
         self._connection.spawn(self._watcher.run())
         self._guard.start()
 

@@ -94,10 +94,14 @@ class LogInfo(msgspec.Struct):
             return set()
         return {self.leader, *(follower.name for follower in self.cluster.followers)}
 
+    def list_lagging(self) -> set[str]:
+        """Return the followers that have not caught up with the leader."""
+        followers = [] if self.cluster is None else self.cluster.followers
+        return {follower.name for follower in followers if not follower.current}
+
     def list_current(self) -> set[str]:
         """Return the leader and the followers that have caught up with it."""
-        followers = [] if self.cluster is None else self.cluster.followers
-        return self.list_servers() - {follower.name for follower in followers if not follower.current}
+        return self.list_servers() - self.list_lagging()
 
     def is_leader_isolated(self, silence_s: float) -> bool:
         """Return whether the leader has heard from too few followers for a quorum in the last `silence_s`."""

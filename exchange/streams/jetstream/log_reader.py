@@ -483,9 +483,9 @@ class NatsLogReader:
 
 
 def _encode_get(request: dict[str, int | str], divisor: int) -> bytes:
-    """Encode a direct get. If it is for a batch, the limits of a full one are divided by `divisor`."""
+    """Encode a direct get. If it is for a batch, its limits are divided by `divisor`."""
     if "batch" in request:
-        count = min(int(request["batch"]), BATCH_MESSAGES // divisor)
+        count = max(2, int(request["batch"]) // divisor)
         request = request | {"batch": count, "max_bytes": BATCH_BYTES // divisor}
     return msgspec.json.encode(request)
 

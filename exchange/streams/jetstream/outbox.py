@@ -42,7 +42,7 @@ A shorter delay elapses under saturation too, and the duplicates then add to the
 _CHALLENGE_DELAY_S, _CHALLENGE_PAUSE_S = 0.02, 5.0
 """A lead on a distant node is always late, but by less than that. So a standby challenges it after this shorter delay.
 
-Unless its copy arrives first, it does not try again for this pause, which bounds the duplicates.
+Unless its copy arrives first, it does not try again for this pause, so that a busy log gets few duplicates.
 """
 _RESENDS_UNTIL_UNAVAILABLE = 4
 log = logger()

@@ -16,8 +16,8 @@ from nats.aio.msg import Msg
 
 from ordinal.exchange.streams.address import JetStreamAddress
 from ordinal.exchange.streams.jetstream.connection import Connection
-from ordinal.exchange.streams.jetstream.store_checks import ask_server
-from ordinal.runtime.tasks import start_awaited
+from ordinal.exchange.streams.jetstream.store_checks import is_server_storing
+from ordinal.runtime.tasks import abandon, start_awaited
 
 _OVERDUE_S = 1.0
 """How long after the first answer the others are waited for. Servers drop a route that is about 3 s behind."""
@@ -36,7 +36,7 @@ def _order_other_servers(address: JetStreamAddress) -> tuple[str, ...]:
     If only the link between two of three nodes is slow, then just one of them finds its own server slow.
     """
     own, *others = address.servers
-    return tuple(sorted(others, key=lambda url: (url < own, url))) or (own,)
+    return tuple(sorted(others, key=lambda url: (url < own, url)))
 
 
 class OutsideView:
@@ -64,8 +64,9 @@ class OutsideView:
             self.connection = Connection(self._address, self.connection.process, _SILENCE_S)
 
     async def measure_round_trips(self, servers: Collection[str]) -> dict[str, float]:
-        """Return the seconds of a round trip from the connected server to each of `servers`, or infinity if overdue.
+        """Return the seconds of a round trip from the connected server to each of `servers`, or infinity.
 
+        That stands for a server that is overdue or has stopped storing.
         The connected server answers first. Counting from then leaves out this connection's own delay.
         """
         answers = {server: start_awaited(self._time_answer(server)) for server in servers}
@@ -74,17 +75,13 @@ class OutsideView:
             await asyncio.wait(answers.values(), timeout=_OVERDUE_S)
             times = {server: answer.result() if answer.done() else math.inf for server, answer in answers.items()}
         finally:
-            for answer in answers.values():
-                answer.cancel()
+            abandon(answers.values())
         first = min(times.values())
         return times if math.isinf(first) else {server: answered_at - first for server, answered_at in times.items()}
 
     async def _time_answer(self, server: str) -> float:
-        try:
-            await ask_server(self.connection, server, _TIMEOUT_S + _OVERDUE_S)
-        except ConnectionError:
-            return math.inf
-        return time.monotonic()
+        is_storing = await is_server_storing(self.connection, server, _TIMEOUT_S + _OVERDUE_S)
+        return time.monotonic() if is_storing else math.inf
 
     @property
     def is_transferring(self) -> bool:

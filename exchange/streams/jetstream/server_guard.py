@@ -10,7 +10,7 @@ import os
 import random
 import tempfile
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from pathlib import Path
 
@@ -27,9 +27,10 @@ from ordinal.exchange.streams.jetstream.outside_view import OutsideView
 from ordinal.exchange.streams.jetstream.slow_policy import Comparison, LinkPolicy
 from ordinal.exchange.streams.jetstream.stall_policy import ROUND_S, StallPolicy, is_dispensable
 from ordinal.exchange.streams.jetstream.store_checks import StoreWatcher, list_led_logs
+from ordinal.exchange.streams.jetstream.tailer import LogTailer
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.status import DiskStall, SlowCause, SlowServer, StallResponse
-from ordinal.runtime.tasks import start_awaited
+from ordinal.runtime.tasks import abandon, start_awaited
 from ordinal.runtime.times import MonotonicSeconds
 
 _PROGRAM = "nats-server"
@@ -41,8 +42,10 @@ _SLOW_SERVER_TIMEOUT_S = 30.0
 """A server with a slow disk answers only after several syncs."""
 _BULLETIN_S = 10.0
 """How long a bulletin counts."""
-_GROUPS_S = 30.0
-"""The interval at which the servers of each log are looked up."""
+_LAGGING_ROUNDS = 5
+"""The rounds in a row after which a follower counts as catching up. Under load, each is behind now and then."""
+_LEAST_SERVERS = 3
+"""With fewer, the others are no majority to compare with."""
 _CHECK_S, _PAUSE_S = 0.25, 5.0
 """How soon a finding is acted on, and the pause before a lasting one is acted on again."""
 log = logger()
@@ -53,7 +56,9 @@ class _Bulletin(msgspec.Struct):
 
     server: str
     sync_s: float
-    can_store: bool
+    is_stalled: bool
+    lags_behind: set[str]
+    """The leaders with which the server is catching up."""
     slowness: SlowServer | None
 
 
@@ -64,13 +69,19 @@ class ServerGuard:
     """
 
     def __init__(
-        self, connection: Connection, watcher: StoreWatcher, server_config: Path, name_indexer: Callable[[str], str]
+        self,
+        connection: Connection,
+        tailers: Mapping[str, LogTailer],
+        watcher: StoreWatcher,
+        server_config: Path,
+        name_indexer: Callable[[str], str],
     ) -> None:
         self.stall: DiskStall | None = None
         """None unless the disk is stalled, or the server is still suspended for that."""
         self._slowness: SlowServer | None = None
         self._connection = connection
         self._view = OutsideView(connection.address, connection.process)
+        self._tailers = tailers
         self._watcher = watcher
         self._server = watcher.server
         self._server_config = server_config
@@ -81,6 +92,8 @@ class ServerGuard:
         self._response: StallResponse | None = None
         self._groups: dict[str, set[str]] = {partition: set() for partition in connection.address.partitions}
         """The servers of each log, as last reported. A stalled leader does not report them."""
+        self._lagging_rounds: dict[str, int] = {}
+        """By leader: the rounds in a row in which this server has lagged behind it."""
         self._answering: set[str] = set()
         """The other servers that have answered in time in the latest round."""
         self._bulletins: dict[str, tuple[MonotonicSeconds, _Bulletin]] = {}
@@ -90,11 +103,13 @@ class ServerGuard:
         connection = self._connection
         connection.serve(self._name_subject(self._server, _SOUNDNESS), self._answer_soundness)
         connection.subscribe(self._name_subject(self._server, _BULLETINS), self._on_bulletin)
-        connection.spawn(self._view.stay_connected(self._listen))
-        connection.spawn(self._look_up_groups_forever())
-        connection.spawn(self._test_links_forever())
-        connection.spawn(self._hand_over_forever())
         connection.spawn(self._play_rounds())
+        if len(connection.address.servers) >= _LEAST_SERVERS:
+            connection.spawn(self._view.stay_connected(self._listen))
+            connection.spawn(self._look_up_groups())
+            connection.spawn(self._measure_forever())
+            connection.spawn(self._test_links_forever())
+            connection.spawn(self._hand_over_forever())
 
     def list_slow_servers(self) -> list[SlowServer]:
         """Return the servers that this node and the others have found slow."""
@@ -106,9 +121,9 @@ class ServerGuard:
         sync = start_awaited(asyncio.to_thread(_time_sync_in, self._watcher.directory))
         try:
             while True:
-                self._connection.spawn(self._compare_round_trips())  # on a slow link, this outlasts the round
                 await asyncio.sleep(ROUND_S)
                 sync_s = sync.result() if sync.done() else ROUND_S
+                self._observe_logs()
                 self._compare_syncs(sync_s)
                 self._policy.observe(sync.done(), self._link.is_congested)
                 if sync.done():
@@ -145,30 +160,40 @@ class ServerGuard:
     def _list_others(self) -> list[str]:
         return sorted(set[str]().union(*self._groups.values()) - {self._server})
 
-    async def _look_up_groups_forever(self) -> None:
-        while True:
-            await self._fetch_infos(self._view.connection)
-            await asyncio.sleep(_GROUPS_S if all(self._groups.values()) else ROUND_S)
+    async def _look_up_groups(self) -> None:
+        """Ask for the servers of each log, because the tailers may never open on a link that is slow from the start."""
+        while unknown := [partition for partition, group in self._groups.items() if not group]:
+            await asyncio.sleep(ROUND_S)
+            for partition in unknown:
+                with suppress(ConnectionError, LogError):  # the indexer reports a log that is not this venue's
+                    info = await NatsLogReader(self._view.connection, partition).fetch_info()
+                    self._groups[partition] = info.list_servers() or {self._server}
 
-    async def _fetch_infos(self, connection: Connection) -> dict[str, LogInfo]:
-        """Return the state of each partition whose leader answers, and note its servers."""
-        infos: dict[str, LogInfo] = {}
+    def _observe_logs(self) -> None:
+        for partition, tailer in self._tailers.items():
+            if tailer.info is not None:
+                self._groups[partition] = tailer.info.list_servers()
+        leaders = {str(info.leader) for info in self._list_working_logs() if self._server in info.list_lagging()}
+        self._lagging_rounds = {leader: self._lagging_rounds.get(leader, 0) + 1 for leader in leaders}
 
-        async def fetch(partition: str) -> None:
-            with suppress(ConnectionError, LogError):  # the indexer reports a log that is not this venue's
-                info = infos[partition] = await NatsLogReader(connection, partition).fetch_info()
-                self._groups[partition] = info.list_servers() or {self._server}
+    def _list_working_logs(self) -> list[LogInfo]:
+        """Return the logs in which a follower's lag matters. The others have no quorum left to lose."""
+        return [it.info for it in self._tailers.values() if it.info is not None and it.info.shows_quorum]
 
-        await asyncio.gather(*map(fetch, self._groups))
-        return infos
+    def _list_fit(self) -> set[str]:
+        """Return the servers that could take over, without asking a question that a slow link would delay.
+
+        A server that lags only behind this one is fit, because the fault is this one's.
+        """
+        unfit = {it.server for it in self._list_bulletins() if it.is_stalled or it.lags_behind - {self._server}}
+        return self._answering - unfit
 
     def _send_bulletin(self, sync_s: float) -> None:
-        store = self._watcher.status
-        can_store = not self._policy.is_stalled and (store is None or not store.is_stopped)
-        bulletin = msgspec.msgpack.encode(_Bulletin(self._server, sync_s, can_store, self._slowness))
+        lags_behind = {leader for leader, rounds in self._lagging_rounds.items() if rounds >= _LAGGING_ROUNDS}
+        bulletin = _Bulletin(self._server, sync_s, self._policy.is_stalled, lags_behind, self._slowness)
         for server in self._list_others():
             for connection in (self._connection, self._view.connection):  # either may lead to the slow server
-                connection.publish(self._name_subject(server, _BULLETINS), bulletin)
+                connection.publish(self._name_subject(server, _BULLETINS), msgspec.msgpack.encode(bulletin))
 
     async def _on_bulletin(self, message: Msg) -> None:
         with suppress(msgspec.DecodeError, UnicodeDecodeError):
@@ -183,12 +208,17 @@ class ServerGuard:
     # --- a slow server
 
     @property
-    def _is_slow(self) -> bool:
-        return self._link.is_slow or self._syncs.is_slow
+    def _should_hand_over(self) -> bool:
+        return self._link.should_hand_over or self._syncs.is_slow
 
     def _compare_syncs(self, own_s: float) -> None:
         reported = {bulletin.server: bulletin.sync_s for bulletin in self._list_bulletins()}
         self._syncs.observe(own_s, [reported.get(server, math.inf) for server in self._list_others()])
+
+    async def _measure_forever(self) -> None:
+        while True:
+            await asyncio.sleep(ROUND_S)
+            self._connection.spawn(self._compare_round_trips())  # on a slow link, this outlasts the round
 
     async def _compare_round_trips(self) -> None:
         round_trips = await self._view.measure_round_trips([self._server, *self._list_others()])
@@ -216,27 +246,25 @@ class ServerGuard:
                     return True
             return False
         finally:
-            for task in asked:
-                task.cancel()
+            abandon(asked)
 
     async def _answer_transfer(self, asker_url: bytes) -> bytes:
         if self._view.is_transferring or self._view.connection.url.encode() == asker_url:
-            return _UNSOUND
+            return _UNSOUND  # this node cannot vouch for another link now
         return _SOUND if await self._view.try_transfer(is_strict=True) else _UNSOUND
 
     async def _hand_over_forever(self) -> None:
         while True:
             await asyncio.sleep(_CHECK_S)
-            if self._is_slow and self._response is not StallResponse.SUSPENDED:
-                with suppress(ConnectionError):
-                    led = await list_led_logs(self._connection, self._server, _SLOW_SERVER_TIMEOUT_S)
-                    partitions = [name for name in self._groups if self._connection.subjects.log_name(name) in led]
-                    await asyncio.gather(*map(self._hand_over, partitions))
+            if self._should_hand_over and self._response is not StallResponse.SUSPENDED:
+                led = await list_led_logs(self._connection, self._server, _SLOW_SERVER_TIMEOUT_S)
+                partitions = [name for name in self._groups if self._connection.subjects.log_name(name) in led]
+                await asyncio.gather(*map(self._hand_over, partitions))
                 await asyncio.sleep(_PAUSE_S)
 
     async def _hand_over(self, partition: str) -> None:
-        fast = self._answering - {slowness.server for slowness in self.list_slow_servers()}
-        if self._is_slow and (successors := sorted(fast & self._groups[partition])):
+        fast = self._list_fit() - {slowness.server for slowness in self.list_slow_servers()}
+        if self._should_hand_over and (successors := sorted(fast & self._groups[partition])):
             successor = random.choice(successors)
             log.warning("handing over a slow server's leadership", partition=partition, successor=successor)
             with suppress(ConnectionError):
@@ -249,19 +277,11 @@ class ServerGuard:
 
     async def _has_quorum_without_server(self) -> bool | None:
         """Return whether the other servers are a quorum of every log, or None if this node cannot find out."""
-        if not self._policy.blames_link:
-            sound, catching_up = await asyncio.gather(self._list_sound(), self._list_catching_up())
-            return is_dispensable(self._server, self._groups.values(), sound - catching_up)
-        # Further questions would take too long on this link. A server that is catching up is still the better partner.
-        if not self._answering:
-            return None
-        not_storing = {bulletin.server for bulletin in self._list_bulletins() if not bulletin.can_store}
-        return is_dispensable(self._server, self._groups.values(), self._answering - not_storing)
-
-    async def _list_catching_up(self) -> set[str]:
-        """Return the servers that lag in a log that still works. The other logs have no quorum left to lose."""
-        working = [info for info in (await self._fetch_infos(self._connection)).values() if info.shows_quorum]
-        return {server for info in working for server in info.list_servers() - info.list_current()}
+        if self._link.is_congested or self._policy.blames_link:
+            return is_dispensable(self._server, self._groups.values(), self._list_fit()) if self._answering else None
+        # Disks can stall together, so each other node must vouch for its own.
+        lagging = {server for info in self._list_working_logs() for server in info.list_lagging()}
+        return is_dispensable(self._server, self._groups.values(), await self._list_sound() - lagging)
 
     async def _list_sound(self) -> set[str]:
         others = self._list_others()
@@ -307,13 +327,17 @@ class ServerGuard:
             log.warning("server slow", server=self._server, cause=current.cause.value, response=response)
 
     def _find_slowness(self) -> SlowServer | None:
+        if self._link.is_congested:
+            return SlowServer(self._server, SlowCause.CONGESTION, response=self._response)
         if self.stall is not None:
             return None
         if self._response is not None:
-            return SlowServer(self._server, SlowCause.CONGESTION, response=self._response)
+            return SlowServer(self._server, SlowCause.RECENT_CONGESTION, response=self._response)
         if self._syncs.is_slow:
             return self._describe(SlowCause.SYNC, self._syncs)
-        if self._link.is_distant and math.isfinite(self._link.round_trips.own_s):  # other checks report silence
+        if self._link.has_slow_round_trips and math.isfinite(
+            self._link.round_trips.own_s
+        ):  # other checks report silence
             return self._describe(SlowCause.ROUND_TRIP, self._link.round_trips)
         return None
 

@@ -16,7 +16,8 @@ link fails. A server that is only starting or busy has a link that passes, so it
 not need the server, so it also shows when a suspension can end, without the election that a trial would cost.
 
 A leader has the most traffic. So it is the first to look slow when all links are narrow, or when that of a follower is,
-and so would be its successor. A node therefore blames its own link only while two other nodes pass a stricter test.
+and so would be its successor. A node therefore blames its own link only while one between two others passes
+a stricter test.
 """
 
 import math
@@ -35,6 +36,8 @@ _OVERDUE_ROUNDS = 3
 """The rounds of the window in which a server behind a congested link has not answered in time."""
 _FAILED_TRANSFERS, _PASSED_TRANSFERS = 2, 3
 """The results in a row with which a congestion begins and ends."""
+_CONFIRMING_TRANSFERS = _LATEST_ROUNDS + 1
+"""The others also pass when a fault of the whole network has just ended. At most one per round, these outlast that."""
 
 
 def find_majority_time(others_s: Collection[float]) -> float:
@@ -103,7 +106,7 @@ class LinkPolicy:
     @property
     def needs_transfers(self) -> bool:
         """Whether the link is in doubt. Otherwise it is spared that traffic."""
-        is_unconfirmed = self.round_trips.is_slow and not self.is_distant
+        is_unconfirmed = self.round_trips.is_slow and not self.has_slow_round_trips
         return self.is_congested or is_unconfirmed or self.round_trips.count_overdue() > 0
 
     @property
@@ -112,15 +115,14 @@ class LinkPolicy:
         return self._passed >= _PASSED_TRANSFERS
 
     @property
-    def is_distant(self) -> bool:
+    def has_slow_round_trips(self) -> bool:
         """Whether the round trips are slow, and would not be for another leader."""
-        # The others also pass when a fault of the whole network has just ended, which the next rounds will show.
-        return self.round_trips.is_slow and self._others_passed > _LATEST_ROUNDS
+        return self.round_trips.is_slow and self._others_passed >= _CONFIRMING_TRANSFERS
 
     @property
-    def is_slow(self) -> bool:
+    def should_hand_over(self) -> bool:
         """Whether the server should not lead. The first failed transfer counts, because the queue is still growing."""
-        return self.is_distant or (self._failed_alone > 0 and self.round_trips.count_overdue() > 0)
+        return self.has_slow_round_trips or (self._failed_alone > 0 and self.round_trips.count_overdue() > 0)
 
     def observe_round_trips(self, own_s: float, others_s: Collection[float]) -> None:
         """Record one round, as `Comparison.observe` does."""

@@ -169,12 +169,6 @@ def _find_next_kept(floor: PartitionFold, sequence: int) -> int:
     return floor.placements[index].sequence if index < len(floor.placements) else floor.sequence
 
 
-async def ask_server(connection: Connection, server: str, timeout_s: float, **options: bool) -> bytes:
-    """Return the JSZ response of one of the venue's own servers. Raises ConnectionError."""
-    request = msgspec.json.encode({"server_name": server, "exact_match": True, **options})
-    return await connection.request(connection.subjects.stores, request, timeout_s)
-
-
 class _Group(msgspec.Struct):
     leader: str | None = None
 
@@ -210,13 +204,28 @@ class _Report(msgspec.Struct):
     data: _Usage = msgspec.field(default_factory=_Usage)
 
 
+async def _fetch_report(connection: Connection, server: str, timeout_s: float, **options: bool) -> _Report | None:
+    request = msgspec.json.encode({"server_name": server, "exact_match": True, **options})
+    try:
+        reply = await connection.request(connection.subjects.stores, request, timeout_s)
+    except ConnectionError:
+        return None  # the partitions' checks report a server that is down
+    return msgspec.json.decode(reply, type=_Report)
+
+
+async def is_server_storing(connection: Connection, server: str, timeout_s: float) -> bool:
+    """Return whether one of the venue's own servers answers, and has JetStream enabled."""
+    report = await _fetch_report(connection, server, timeout_s)
+    return report is not None and not report.data.disabled
+
+
 async def list_led_logs(connection: Connection, server: str, timeout_s: float) -> set[str]:
-    """Return the names of the logs that a server leads. Raises ConnectionError.
+    """Return the names of the logs that a server leads, or none if it does not answer.
 
     A slow server answers this long before a request for a log's info, which waits behind those of every process.
     """
-    reply = await ask_server(connection, server, timeout_s, accounts=True, streams=True)
-    accounts = msgspec.json.decode(reply, type=_Report).data.account_details
+    report = await _fetch_report(connection, server, timeout_s, accounts=True, streams=True)
+    accounts = [] if report is None else report.data.account_details
     return {stored.name for account in accounts for stored in account.stream_detail if stored.cluster.leader == server}
 
 
@@ -235,7 +244,7 @@ class StoreWatcher:
     async def run(self) -> None:
         """Poll the server and its disk until cancelled."""
         while True:
-            report = await self._fetch_report()
+            report = await _fetch_report(self._connection, self.server, _TIMEOUT_S)
             self.is_storing = report is not None and not report.data.disabled
             self.status = status = await self._measure(_Usage() if report is None else report.data)
             if report is not None and status is not None and status.is_stopped and status.free_bytes >= RESUME_BYTES:
@@ -244,13 +253,6 @@ class StoreWatcher:
                     await self._connection.request(self._connection.subjects.reload(report.server.id), b"", _RELOAD_S)
                 await asyncio.sleep(_RELOAD_S)
             await asyncio.sleep(_POLL_S)
-
-    async def _fetch_report(self) -> _Report | None:
-        try:
-            reply = await ask_server(self._connection, self.server, _TIMEOUT_S)
-        except ConnectionError:
-            return None  # the partitions' checks report a server that is down
-        return msgspec.json.decode(reply, type=_Report)
 
     async def _measure(self, usage: _Usage) -> StoreStatus | None:
         try:

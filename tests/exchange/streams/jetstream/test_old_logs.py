@@ -57,10 +57,10 @@ class Gets:
         self.messages = self.longest_search = 0
         request_many = Connection.request_many
 
-        async def count(connection: Connection, subject: str, payload: bytes, *rest: Any, **named: Any) -> list[Msg]:
+        async def count(connection: Connection, subject: str, payload: Any, *rest: Any, **named: Any) -> list[Msg]:
             replies = await request_many(connection, subject, payload, *rest, **named)
             if connection is not venue.admin and subject == f"$JS.API.DIRECT.GET.{writer.log.name}":
-                request = json.loads(payload)
+                request = json.loads(payload if isinstance(payload, bytes) else payload(1))
                 found = [int(it.headers["Nats-Sequence"]) for it in replies if it.headers and it.data]
                 self.messages += len(found)
                 if found and request.get("next_by_subj", ">") != ">":  # a batch counts its matches up to the end

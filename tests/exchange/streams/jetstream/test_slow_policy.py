@@ -22,7 +22,8 @@ def play(own: str, third: str = "", link: str = "", others_link: str = "") -> st
         policy.observe_round_trips(SECONDS[own_trip], [0.0, SECONDS[third_trip]])
         if policy.needs_transfers:
             policy.observe_transfers(transfer != "x", others_transfer != "x")
-        findings += "C" if policy.is_congested else "s" if policy.is_slow else "?" if policy.needs_transfers else "-"
+        signs = {"C": policy.is_congested, "s": policy.should_hand_over, "?": policy.needs_transfers}
+        findings += next(filter(signs.get, signs), "-")
     return findings[10:]
 
 
