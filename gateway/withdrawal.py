@@ -9,13 +9,11 @@ still keep up. So it accepts clients again once it does, which also serves those
 
 import asyncio
 from collections.abc import Callable, Collection
-from pathlib import Path
 
-from ordinal.exchange.hosting.polling import poll_statuses
-from ordinal.exchange.hosting.process_config import ProcessConfig, name_indexer
-from ordinal.exchange.hosting.status_client import StatusClient
+from ordinal.exchange.hosting.polling import fetch_own_slowness
+from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.status import IndexerStatus, SlowCause, StallResponse
+from ordinal.exchange.telemetry.status import SlowCause, StallResponse
 from ordinal.gateway.transport.acceptor import Acceptor
 
 _CHECK_S = 1.0
@@ -44,8 +42,5 @@ async def withdraw_while_congested(
 
 async def _is_node_congested(config: ProcessConfig) -> bool:
     """Return whether the node's indexer has found that the other nodes are better off without this one."""
-    assert config.node is not None
-    indexer = name_indexer(config.node)
-    statuses = await poll_statuses(StatusClient(Path(config.run_dir)), [indexer], IndexerStatus)
-    findings = (slow for status in statuses.values() for slow in status.slow_servers if slow.server == config.node)
-    return any(it.cause is SlowCause.CONGESTION and it.response is not StallResponse.NEEDED for it in findings)
+    slow = await fetch_own_slowness(config)
+    return slow is not None and slow.cause is SlowCause.CONGESTION and slow.response is not StallResponse.NEEDED

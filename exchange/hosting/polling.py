@@ -9,12 +9,13 @@ import time
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import partial
+from pathlib import Path
 from typing import TypeVar
 
 from msgspec import Struct
 
 from ordinal.exchange.hosting.engine import MessageTooLargeError, select_engine
-from ordinal.exchange.hosting.process_config import ProcessConfig
+from ordinal.exchange.hosting.process_config import ProcessConfig, name_indexer
 from ordinal.exchange.hosting.status_client import TIMEOUT_S, NodeUnreachableError, StatusClient, name_supervisor
 from ordinal.exchange.streams.address import JETSTREAM
 from ordinal.exchange.telemetry.status import (
@@ -221,6 +222,14 @@ def list_slow_servers(polled: Mapping[str, PollResult]) -> list[SlowServer]:
     return list({slow.server: slow for status in indexers for slow in status.slow_servers}.values())
 
 
+async def fetch_own_slowness(config: ProcessConfig) -> SlowServer | None:
+    """Ask the indexer of a process's node whether that node is slow."""
+    assert config.node is not None
+    poller = StatusPoller(StatusClient(Path(config.run_dir)), [name_indexer(config.node)])
+    await poller.poll_once()
+    return next((slow for slow in list_slow_servers(poller.latest) if slow.server == config.node), None)
+
+
 def list_damage(polled: Mapping[str, PollResult]) -> list[LogDamage]:
     """Return what any indexer has found, once for each partition and server."""
     indexers = select_statuses(polled, IndexerStatus).values()
@@ -260,8 +269,9 @@ def check_stores(polled: Mapping[str, PollResult]) -> Iterator[Check]:
 
 
 def _describe_slowness(slow: SlowServer) -> str:
-    if slow.cause is SlowCause.RECENT_CONGESTION:
-        return f"node {slow.server} was slow: its link works again, and the server is resumed if that lasts"
+    if slow.cause is SlowCause.ROUTES and slow.response is StallResponse.SUSPENDED:
+        problem = "its server's routes could not carry the traffic"
+        return f"node {slow.server} was slow: {problem}; the server is suspended, and will be tried again"
     if slow.response is not None:
         response = _STALL_RESPONSES[slow.response].format(part="link")
         return f"node {slow.server} is slow: its link to the other nodes cannot carry the traffic; {response}"

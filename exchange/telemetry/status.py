@@ -187,12 +187,12 @@ class SlowCause(StrEnum):
     ROUND_TRIP = "round_trip"
     SYNC = "sync"
     CONGESTION = "congestion"
-    RECENT_CONGESTION = "recent_congestion"
-    """The link works again, but the server is still suspended."""
+    ROUTES = "routes"
+    """The server's routes have recently been full, but the node's link has room."""
 
 
 class SlowServer(Struct, frozen=True):
-    """A NATS server that its node has found slow. A congestion has a `response`, and the other causes have times."""
+    """A NATS server that its node has found slow. It has either times or a `response`."""
 
     server: str
     cause: SlowCause

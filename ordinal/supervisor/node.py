@@ -28,6 +28,7 @@ from ordinal.config.process_plan import (
 from ordinal.config.tables import MAX_PORT_BASE
 from ordinal.config.venue import BOTS, Venue
 from ordinal.errors import CheckFailedError, ConfigErrors, PortsInUseError, UnreachableError, UsageError
+from ordinal.exchange.hosting.polling import fetch_own_slowness
 from ordinal.exchange.hosting.process_config import (
     DECODER_SERVICE,
     INDEXER,
@@ -313,13 +314,8 @@ class _Node:
         Return whether this node has created the venue.
         """
         wait_s = self._venue.limits.select(SupervisionLimits).cluster_wait_s
-        try:
-            async with asyncio.timeout(wait_s):
-                await self._start(indexer, INDEXER)
-        except TimeoutError:
-            reason = await disconnect_reason(self._configs[indexer.name].status_path) or "the logs are not ready"
-            message = f"the NATS cluster is unavailable after {wait_s} s (cluster_wait_s): {reason}"
-            raise UnreachableError(f"{self._venue.file}: {message}; start its servers") from None
+        config = self._configs[indexer.name]
+        await wait_for_first(self._start(indexer, INDEXER), self._give_up_on_cluster(config, wait_s))
         deadline = time.monotonic() + wait_s
         is_new = False
         while True:
@@ -331,12 +327,22 @@ class _Node:
                     await activate_installed(self._venue, self._data_dir, only_new=True)
             except (UnreachableError, CheckFailedError) as error:
                 interrupted = isinstance(error.__cause__, TimeoutError | ForeignRecordsError)
-                if time.monotonic() > deadline or not (interrupted or isinstance(error, UnreachableError)):
+                is_over = time.monotonic() > deadline and await fetch_own_slowness(config) is None
+                if is_over or not (interrupted or isinstance(error, UnreachableError)):
                     raise
                 self._log.warning("start-up delayed", reason=error.lines[0])  # by an election, or by another node
                 await asyncio.sleep(_RETRY_S)
             else:
                 return is_new
+
+    async def _give_up_on_cluster(self, indexer: ProcessConfig, wait_s: int) -> None:
+        """Raise UnreachableError after `wait_s`. A slow node waits on, because its exit would resume its server."""
+        await asyncio.sleep(wait_s)
+        while await fetch_own_slowness(indexer) is not None:  # noqa: ASYNC110 - another process knows it
+            await asyncio.sleep(wait_s)
+        reason = await disconnect_reason(indexer.status_path) or "the logs are not ready"
+        message = f"the NATS cluster is unavailable after {wait_s} s (cluster_wait_s): {reason}"
+        raise UnreachableError(f"{self._venue.file}: {message}; start its servers")
 
     async def _start(self, process: SupervisedProcess, service: str) -> None:
         """Start a process unless an earlier service has, and wait until `service` is ready in it."""

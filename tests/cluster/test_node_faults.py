@@ -35,7 +35,7 @@ from tests.kit.disks import StallableDisk, stallable_disk
 from tests.kit.fix_client import LOGON, FixClient
 from tests.kit.hosts import Loss, find_missing_feature
 from tests.kit.program import assert_audit_passes
-from tests.kit.slow_network import Link
+from tests.kit.slow_network import Link, slow_links
 from tests.processes.logged_reports import expected_drop_copies, expected_reports, render_reports
 
 Fault = Literal["kill", "pause", "hang", "replace"] | Loss
@@ -138,6 +138,36 @@ async def test_nothing_moves_while_all_links_are_equally_slow(cluster: Cluster, 
             with cluster.slow_links(nodes, link):
                 await asyncio.sleep(25)
                 assert [node.count_events(_HAND_OVER) + node.count_events("server slow") for node in nodes] == [0, 0, 0]
+        await cluster.wait_until_healthy()
+
+
+@pytest.mark.long
+@pytest.mark.soak
+async def test_both_ends_of_one_slow_link_hand_over_to_the_third_node(cluster: Cluster, tmp_path: Path) -> None:
+    third, one, other = cluster.nodes.values()
+
+    async def find_other_leaders() -> set[str]:
+        return set(await cluster.list_leaders(third)) - {third.name}
+
+    async with trading_through_faults(cluster, tmp_path):
+        await cluster.make_leader(one, "sym-1")
+        await cluster.make_leader(other, "sym-2")
+        with slow_links([one.host], [one.host, other.host], Link(round_trip_s=0.1, bits_per_s=1e6)):
+            await until_clear(find_other_leaders)
+        await cluster.wait_until_healthy()
+    assert ['"response": "suspended"' in node.log.read_text() for node in cluster.nodes.values()] == [False] * 3
+
+
+@pytest.mark.long
+@pytest.mark.soak
+async def test_node_that_starts_on_a_narrow_link_keeps_its_server_suspended(cluster: Cluster, tmp_path: Path) -> None:
+    other, _, slow = cluster.nodes.values()
+    async with trading_through_faults(cluster, tmp_path):
+        slow.kill()
+        with cluster.slow_links([slow], Link(bits_per_s=0.5e6)):
+            slow.start()
+            await asyncio.sleep(90)  # beyond cluster_wait_s
+            await other.wait_for_reason("server n3", f"node n3 {_CONGESTED} is suspended")
         await cluster.wait_until_healthy()
 
 

@@ -19,7 +19,7 @@ HARMLESS = (
     (CONGESTED, ""),
     (SlowServer("n2", SlowCause.CONGESTION, response=StallResponse.SUSPENDED), STALL),
     (SlowServer("n1", SlowCause.CONGESTION, response=StallResponse.NEEDED), STALL),
-    (SlowServer("n1", SlowCause.RECENT_CONGESTION, response=StallResponse.SUSPENDED), STALL),
+    (SlowServer("n1", SlowCause.ROUTES, response=StallResponse.SUSPENDED), STALL),
     (SlowServer("n1", SlowCause.ROUND_TRIP, 60, 1), STALL),
 )
 

@@ -138,11 +138,6 @@ class Connection:
         return not self.reason
 
     @property
-    def url(self) -> str:
-        """The connected server, or ""."""
-        return "" if self._link is None else self._link.url
-
-    @property
     def is_stopped(self) -> bool:
         """Whether the connection has failed or is closed."""
         return self._closing or self.failed.done()

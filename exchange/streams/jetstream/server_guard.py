@@ -23,29 +23,29 @@ from ordinal.exchange.streams.jetstream.connection import Connection
 from ordinal.exchange.streams.jetstream.log_admin import hand_over_leadership
 from ordinal.exchange.streams.jetstream.log_info import LogInfo
 from ordinal.exchange.streams.jetstream.log_reader import NatsLogReader
-from ordinal.exchange.streams.jetstream.outside_view import OutsideView
-from ordinal.exchange.streams.jetstream.slow_policy import Comparison, LinkPolicy
+from ordinal.exchange.streams.jetstream.slow_policy import Comparison, LinkPolicy, NetworkPolicy
 from ordinal.exchange.streams.jetstream.stall_policy import ROUND_S, StallPolicy, is_dispensable
-from ordinal.exchange.streams.jetstream.store_checks import StoreWatcher, list_led_logs
+from ordinal.exchange.streams.jetstream.store_checks import StoreWatcher, is_server_storing, list_led_logs
 from ordinal.exchange.streams.jetstream.tailer import LogTailer
+from ordinal.exchange.streams.jetstream.viewpoint import Viewpoint, choose_neighbours
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.status import DiskStall, SlowCause, SlowServer, StallResponse
-from ordinal.runtime.tasks import abandon, start_awaited
+from ordinal.runtime.tasks import start_awaited
 from ordinal.runtime.times import MonotonicSeconds
 
 _PROGRAM = "nats-server"
 _SOUNDNESS, _TRANSFER, _BULLETINS = "disk", "transfer", "bulletin"
 """Each takes the place of a connection's instance in the subject of a probe, which every NATS user may already send."""
 _SOUND, _UNSOUND = b"sound", b"unsound"
-_TIMEOUT_S, _TRANSFER_TIMEOUT_S = 1.0, 4.0
+_PROMPT_S, _TIMEOUT_S, _TRANSFER_TIMEOUT_S = 0.25, 1.0, 4.0
 _SLOW_SERVER_TIMEOUT_S = 30.0
 """A server with a slow disk answers only after several syncs."""
 _BULLETIN_S = 10.0
 """How long a bulletin counts."""
 _LAGGING_ROUNDS = 5
 """The rounds in a row after which a follower counts as catching up. Under load, each is behind now and then."""
-_LEAST_SERVERS = 3
-"""With fewer, the others are no majority to compare with."""
+_HEARD_S = 4.0
+"""A server that no neighbour has heard for this long is cut off or stopped, and so disturbs no other."""
 _CHECK_S, _PAUSE_S = 0.25, 5.0
 """How soon a finding is acted on, and the pause before a lasting one is acted on again."""
 log = logger()
@@ -55,8 +55,11 @@ class _Bulletin(msgspec.Struct):
     """What a node sends to the others in each round. It gets through a link on which status polls time out."""
 
     server: str
+    sent_at: MonotonicSeconds
+    """Orders the copies that arrive on different paths."""
     sync_s: float
     is_stalled: bool
+    hands_over: bool
     lags_behind: set[str]
     """The leaders with which the server is catching up."""
     slowness: SlowServer | None
@@ -80,36 +83,38 @@ class ServerGuard:
         """None unless the disk is stalled, or the server is still suspended for that."""
         self._slowness: SlowServer | None = None
         self._connection = connection
-        self._view = OutsideView(connection.address, connection.process)
         self._tailers = tailers
         self._watcher = watcher
         self._server = watcher.server
         self._server_config = server_config
         self._name_indexer = name_indexer
         self._policy = StallPolicy()
-        self._link = LinkPolicy()
+        address, process = connection.address, connection.process
+        self._home = Viewpoint(address, process, address.servers[0])
+        """The indexer's own connection leaves this server when it is slow."""
+        self._is_prompt_at_home = False
+        self._links = {Viewpoint(address, process, url): LinkPolicy() for url in choose_neighbours(address)}
+        self._network = NetworkPolicy(self._links.values())
         self._syncs = Comparison()
         self._response: StallResponse | None = None
         self._groups: dict[str, set[str]] = {partition: set() for partition in connection.address.partitions}
         """The servers of each log, as last reported. A stalled leader does not report them."""
         self._lagging_rounds: dict[str, int] = {}
         """By leader: the rounds in a row in which this server has lagged behind it."""
-        self._answering: set[str] = set()
-        """The other servers that have answered in time in the latest round."""
         self._bulletins: dict[str, tuple[MonotonicSeconds, _Bulletin]] = {}
 
     def start(self) -> None:
         """Guard the server until the connection is closed, and then leave it running."""
         connection = self._connection
         connection.serve(self._name_subject(self._server, _SOUNDNESS), self._answer_soundness)
-        connection.subscribe(self._name_subject(self._server, _BULLETINS), self._on_bulletin)
         connection.spawn(self._play_rounds())
-        if len(connection.address.servers) >= _LEAST_SERVERS:
-            connection.spawn(self._view.stay_connected(self._listen))
-            connection.spawn(self._look_up_groups())
-            connection.spawn(self._measure_forever())
-            connection.spawn(self._test_links_forever())
+        if self._links:
+            connection.spawn(self._home.stay_connected(self._serve_transfers))
             connection.spawn(self._hand_over_forever())
+        for view in self._links:
+            connection.spawn(view.stay_connected(self._subscribe_to_bulletins))
+            connection.spawn(self._look_up_groups(view))
+            connection.spawn(self._test_link_forever(view))
 
     def list_slow_servers(self) -> list[SlowServer]:
         """Return the servers that this node and the others have found slow."""
@@ -124,8 +129,9 @@ class ServerGuard:
                 await asyncio.sleep(ROUND_S)
                 sync_s = sync.result() if sync.done() else ROUND_S
                 self._observe_logs()
+                self._observe_network()
                 self._compare_syncs(sync_s)
-                self._policy.observe(sync.done(), self._link.is_congested)
+                self._policy.observe(sync.done(), self._has_network_fault)
                 if sync.done():
                     sync = start_awaited(asyncio.to_thread(_time_sync_in, self._watcher.directory))
                 if self._policy.needs_decision:
@@ -144,29 +150,32 @@ class ServerGuard:
     def _name_subject(self, server: str, topic: str) -> str:
         return self._connection.subjects.owner(self._name_indexer(server), topic)
 
-    def _listen(self, connection: Connection) -> None:
-        """Subscribe on the outside view's connection, which works when the node's own server does not."""
+    def _serve_transfers(self, connection: Connection) -> None:
         connection.serve(self._name_subject(self._server, _TRANSFER), self._answer_transfer)
+
+    def _subscribe_to_bulletins(self, connection: Connection) -> None:
         connection.subscribe(self._name_subject(self._server, _BULLETINS), self._on_bulletin)
 
     async def _ask(self, connection: Connection, server: str, topic: str, timeout_s: float) -> bool:
         """Return whether another server's node answers that all is well."""
-        own_url = self._connection.address.servers[0]
         try:
-            return await connection.request(self._name_subject(server, topic), own_url.encode(), timeout_s) == _SOUND
+            return (
+                await connection.request(self._name_subject(server, topic), self._home.url.encode(), timeout_s)
+                == _SOUND
+            )
         except ConnectionError:
             return False
 
     def _list_others(self) -> list[str]:
         return sorted(set[str]().union(*self._groups.values()) - {self._server})
 
-    async def _look_up_groups(self) -> None:
+    async def _look_up_groups(self, view: Viewpoint) -> None:
         """Ask for the servers of each log, because the tailers may never open on a link that is slow from the start."""
         while unknown := [partition for partition, group in self._groups.items() if not group]:
             await asyncio.sleep(ROUND_S)
             for partition in unknown:
                 with suppress(ConnectionError, LogError):  # the indexer reports a log that is not this venue's
-                    info = await NatsLogReader(self._view.connection, partition).fetch_info()
+                    info = await NatsLogReader(view.connection, partition).fetch_info()
                     self._groups[partition] = info.list_servers() or {self._server}
 
     def _observe_logs(self) -> None:
@@ -180,25 +189,38 @@ class ServerGuard:
         """Return the logs in which a follower's lag matters. The others have no quorum left to lose."""
         return [it.info for it in self._tailers.values() if it.info is not None and it.info.shows_quorum]
 
+    def _list_answering(self) -> set[str]:
+        """Return the other servers that a neighbour reaches in time, choosing the neighbour that reaches more."""
+        return max((set(view.answering) - {self._server} for view in self._links), key=len, default=set())
+
     def _list_fit(self) -> set[str]:
         """Return the servers that could take over, without asking a question that a slow link would delay.
 
         A server that lags only behind this one is fit, because the fault is this one's.
         """
         unfit = {it.server for it in self._list_bulletins() if it.is_stalled or it.lags_behind - {self._server}}
-        return self._answering - unfit
+        return self._list_answering() - unfit
 
     def _send_bulletin(self, sync_s: float) -> None:
         lags_behind = {leader for leader, rounds in self._lagging_rounds.items() if rounds >= _LAGGING_ROUNDS}
-        bulletin = _Bulletin(self._server, sync_s, self._policy.is_stalled, lags_behind, self._slowness)
+        bulletin = _Bulletin(
+            server=self._server,
+            sent_at=time.monotonic(),
+            sync_s=sync_s,
+            is_stalled=self._policy.is_stalled,
+            hands_over=self._should_hand_over,
+            lags_behind=lags_behind,
+            slowness=self._slowness,
+        )
         for server in self._list_others():
-            for connection in (self._connection, self._view.connection):  # either may lead to the slow server
-                connection.publish(self._name_subject(server, _BULLETINS), msgspec.msgpack.encode(bulletin))
+            for view in self._links:  # either may lead to a slow server
+                view.connection.publish(self._name_subject(server, _BULLETINS), msgspec.msgpack.encode(bulletin))
 
     async def _on_bulletin(self, message: Msg) -> None:
         with suppress(msgspec.DecodeError, UnicodeDecodeError):
             bulletin = msgspec.msgpack.decode(message.data, type=_Bulletin)
-            if bulletin.server in self._list_others():
+            known = (it.sent_at for it in self._list_bulletins() if it.server == bulletin.server)
+            if bulletin.sent_at > max(known, default=-math.inf) and bulletin.server in self._list_others():
                 self._bulletins[bulletin.server] = time.monotonic(), bulletin
 
     def _list_bulletins(self) -> list[_Bulletin]:
@@ -209,76 +231,87 @@ class ServerGuard:
 
     @property
     def _should_hand_over(self) -> bool:
-        return self._link.should_hand_over or self._syncs.is_slow
+        return self._network.should_hand_over or self._syncs.is_slow
 
     def _compare_syncs(self, own_s: float) -> None:
         reported = {bulletin.server: bulletin.sync_s for bulletin in self._list_bulletins()}
         self._syncs.observe(own_s, [reported.get(server, math.inf) for server in self._list_others()])
 
-    async def _measure_forever(self) -> None:
-        while True:
-            await asyncio.sleep(ROUND_S)
-            self._connection.spawn(self._compare_round_trips())  # on a slow link, this outlasts the round
+    def _observe_network(self) -> None:
+        """Judge the measurements so far, and start the next ones, which can outlast a round."""
+        now = time.monotonic()
+        is_heard = any(view.heard_at.get(self._server, -math.inf) > now - _HEARD_S for view in self._links)
+        self._network.observe_round(is_heard and self._is_prompt_at_home)
+        self._is_prompt_at_home = False
+        self._connection.spawn(self._ask_at_home())
+        for view in self._links:
+            self._connection.spawn(self._compare_round_trips(view))
 
-    async def _compare_round_trips(self) -> None:
-        round_trips = await self._view.measure_round_trips([self._server, *self._list_others()])
+    async def _ask_at_home(self) -> None:
+        self._is_prompt_at_home = await is_server_storing(self._home.connection, self._server, _PROMPT_S)
+
+    async def _compare_round_trips(self, view: Viewpoint) -> None:
+        round_trips = await view.measure_round_trips([self._server, *self._list_others()])
         own_s = round_trips.pop(self._server)
-        self._link.observe_round_trips(own_s, round_trips.values())
-        self._answering = {server for server, seconds in round_trips.items() if math.isfinite(seconds)}
+        self._links[view].observe_round_trips(own_s, round_trips.values())
 
-    async def _test_links_forever(self) -> None:
+    async def _test_link_forever(self, view: Viewpoint) -> None:
+        link = self._links[view]
         while True:
             await asyncio.sleep(_CHECK_S)
-            if self._link.needs_transfers and self._view.connection.connected:
-                has_passed, have_others_passed = await asyncio.gather(self._view.try_transfer(), self._test_others())
-                self._link.observe_transfers(has_passed, have_others_passed)
-                await asyncio.sleep(_PAUSE_S if self._link.is_cleared else ROUND_S)
+            if self._network.needs_transfers:
+                has_passed, have_others_passed = await asyncio.gather(view.try_transfer(), self._test_neighbour(view))
+                link.observe_transfers(has_passed, have_others_passed)
+                await asyncio.sleep(_PAUSE_S if link.is_cleared else ROUND_S)
 
-    async def _test_others(self) -> bool:
-        """Return whether any other node passes a transfer that does not involve this one."""
-        if self._policy.suspends:
-            return False  # only this node's own result can end a congestion, so their links are spared
-        connection = self._view.connection
-        asked = [start_awaited(self._ask(connection, it, _TRANSFER, _TRANSFER_TIMEOUT_S)) for it in self._list_others()]
-        try:
-            for answer in asyncio.as_completed(asked):
-                if await answer:
-                    return True
+    def _name_neighbour(self, view: Viewpoint) -> str | None:
+        return next((server for server in view.answering if server != self._server), None)
+
+    async def _test_neighbour(self, view: Viewpoint) -> bool:
+        """Return whether a neighbour passes a transfer to a third node."""
+        neighbour = self._name_neighbour(view)
+        if neighbour is None or self._policy.suspends:  # only this node's own transfers can end a congestion
             return False
-        finally:
-            abandon(asked)
+        return await self._ask(view.connection, neighbour, _TRANSFER, _TRANSFER_TIMEOUT_S)
 
     async def _answer_transfer(self, asker_url: bytes) -> bytes:
-        if self._view.is_transferring or self._view.connection.url.encode() == asker_url:
-            return _UNSOUND  # this node cannot vouch for another link now
-        return _SOUND if await self._view.try_transfer(is_strict=True) else _UNSOUND
+        view = next((it for it in self._links if it.url.encode() != asker_url and not it.is_transferring), None)
+        return _SOUND if view is not None and await view.try_transfer(is_strict=True) else _UNSOUND
 
     async def _hand_over_forever(self) -> None:
         while True:
             await asyncio.sleep(_CHECK_S)
             if self._should_hand_over and self._response is not StallResponse.SUSPENDED:
-                led = await list_led_logs(self._connection, self._server, _SLOW_SERVER_TIMEOUT_S)
+                led = await list_led_logs(self._home.connection, self._server, _SLOW_SERVER_TIMEOUT_S)
                 partitions = [name for name in self._groups if self._connection.subjects.log_name(name) in led]
                 await asyncio.gather(*map(self._hand_over, partitions))
                 await asyncio.sleep(_PAUSE_S)
 
     async def _hand_over(self, partition: str) -> None:
-        fast = self._list_fit() - {slowness.server for slowness in self.list_slow_servers()}
-        if self._should_hand_over and (successors := sorted(fast & self._groups[partition])):
-            successor = random.choice(successors)
+        fast = self._list_fit() - {bulletin.server for bulletin in self._list_bulletins() if bulletin.hands_over}
+        successors = fast & self._groups[partition]
+        behind_bad_link = {self._name_neighbour(view) for view, link in self._links.items() if link.should_hand_over}
+        if self._should_hand_over and successors:
+            successor = random.choice(sorted(successors - behind_bad_link or successors))
             log.warning("handing over a slow server's leadership", partition=partition, successor=successor)
             with suppress(ConnectionError):
-                await hand_over_leadership(self._connection, partition, successor)
+                await hand_over_leadership(self._home.connection, partition, successor)
 
     # --- suspending the server
+
+    @property
+    def _has_network_fault(self) -> bool:
+        return self._network.is_congested or self._network.is_jammed
 
     async def _answer_soundness(self, _: bytes) -> bytes:
         return _SOUND if self._policy.is_sound and self._watcher.is_storing else _UNSOUND
 
     async def _has_quorum_without_server(self) -> bool | None:
         """Return whether the other servers are a quorum of every log, or None if this node cannot find out."""
-        if self._link.is_congested or self._policy.blames_link:
-            return is_dispensable(self._server, self._groups.values(), self._list_fit()) if self._answering else None
+        if self._has_network_fault or self._policy.blames_link:
+            if not self._list_answering():
+                return None
+            return is_dispensable(self._server, self._groups.values(), self._list_fit())
         # Disks can stall together, so each other node must vouch for its own.
         lagging = {server for info in self._list_working_logs() for server in info.list_lagging()}
         return is_dispensable(self._server, self._groups.values(), await self._list_sound() - lagging)
@@ -290,7 +323,7 @@ class ServerGuard:
 
     def _apply_policy(self) -> StallResponse | None:
         """Suspend or resume the server. Return how a fault is being handled, or None if there is none."""
-        has_fault = self._policy.is_stalled or self._link.is_congested
+        has_fault = self._policy.is_stalled or self._has_network_fault
         if self._policy.suspends:
             pid = find_process(_PROGRAM, self._server_config)  # in each round, because it may have been restarted
             if pid is not None and suspend_process(pid):
@@ -327,18 +360,17 @@ class ServerGuard:
             log.warning("server slow", server=self._server, cause=current.cause.value, response=response)
 
     def _find_slowness(self) -> SlowServer | None:
-        if self._link.is_congested:
+        if self._network.is_congested:
             return SlowServer(self._server, SlowCause.CONGESTION, response=self._response)
         if self.stall is not None:
             return None
         if self._response is not None:
-            return SlowServer(self._server, SlowCause.RECENT_CONGESTION, response=self._response)
+            return SlowServer(self._server, SlowCause.ROUTES, response=self._response)
         if self._syncs.is_slow:
             return self._describe(SlowCause.SYNC, self._syncs)
-        if self._link.has_slow_round_trips and math.isfinite(
-            self._link.round_trips.own_s
-        ):  # other checks report silence
-            return self._describe(SlowCause.ROUND_TRIP, self._link.round_trips)
+        for link in self._links.values():
+            if link.has_slow_round_trips and math.isfinite(link.round_trips.own_s):  # other checks report silence
+                return self._describe(SlowCause.ROUND_TRIP, link.round_trips)
         return None
 
     def _describe(self, cause: SlowCause, times: Comparison) -> SlowServer:

@@ -130,7 +130,7 @@ class ServerChooser:
         accepts, and StreamClientError if retrying cannot succeed.
         """
         links = [ServerLink(url) for url in sorted(self._address.servers, key=lambda url: url == lost)]
-        needs_survey = lost is None and len(links) > 1 and bool(self._address.partitions)
+        needs_survey = lost is None and len(links) > 1
         failures: dict[str, str] = {}
         rejections: list[StreamClientError] = []
 
@@ -165,7 +165,7 @@ class ServerChooser:
             except (OSError, NatsError, TimeoutError, StreamClientError):
                 return False
             offered = await self._survey(link)
-            if link.url == servers[0] and (offered or is_complete):
+            if link.url == servers[0] and offered:
                 return offered >= reached
             # Both are asked again, because an election may have begun or ended between the two surveys.
             return offered > reached and await self._survey(current) < await self._survey(link)
@@ -175,8 +175,6 @@ class ServerChooser:
     async def _survey(self, link: ServerLink, enough: int | None = None) -> set[str]:
         """Return the partitions whose leaders answer through a server. Stop waiting once `enough` of them have."""
         partitions, inbox = self._address.partitions, f"{self._inbox}.survey.{next(self._survey_ids)}"
-        if not partitions:
-            return set()
         answers: dict[str, bool] = {}
         is_complete = asyncio.Event()
 

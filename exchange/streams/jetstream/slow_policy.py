@@ -18,6 +18,13 @@ not need the server, so it also shows when a suspension can end, without the ele
 A leader has the most traffic. So it is the first to look slow when all links are narrow, or when that of a follower is,
 and so would be its successor. A node therefore blames its own link only while one between two others passes
 a stricter test.
+
+A link has two ends, so a node looks at its server from two neighbours. If only one link is bad, both of its ends hand
+over, and neither is suspended: as followers, they do not need each other.
+
+Finally, the routes between the servers can be **jammed** although transfers pass, for example by a limit on each TCP
+connection. The server then answers its own node promptly, and both neighbours late. It is suspended too, but only a
+trial can show that this is over.
 """
 
 import math
@@ -32,6 +39,10 @@ _OUTLIERS = 2
 """The worst rounds of the other servers in the window, which do not count."""
 _MARGIN_S, _FACTOR = 0.02, 3
 """A slow server takes this much longer than this multiple of the others' time."""
+_NOISE_S = 0.25
+"""Load may explain this much of a median. A server that is further behind is slow despite some good rounds."""
+_JAMMED_ROUNDS, _JAM_WINDOW_ROUNDS = 6, 15
+"""Routes are jammed if they look so in this many recent rounds. A clean cut does so for fewer."""
 _OVERDUE_ROUNDS = 3
 """The rounds of the window in which a server behind a congested link has not answered in time."""
 _FAILED_TRANSFERS, _PASSED_TRANSFERS = 2, 3
@@ -65,7 +76,8 @@ class Comparison:
         if self.is_slow:
             self.is_slow = _is_far_above(min(self.own_s, self._latest_s), self.majority_s)
         else:
-            self.is_slow = _is_far_above(min(self._own), sorted(self._majority)[-1 - _OUTLIERS])
+            certain_s = max(min(self._own), min(self.own_s, self._latest_s) - _NOISE_S)
+            self.is_slow = _is_far_above(certain_s, sorted(self._majority)[-1 - _OUTLIERS])
 
     @property
     def own_s(self) -> float:
@@ -90,16 +102,23 @@ class Comparison:
         return sum(math.isinf(own_s) and math.isfinite(majority_s) for own_s, majority_s in rounds)
 
     @property
+    def is_overdue(self) -> bool:
+        """Whether the node's own server was overdue in the latest round, and a majority was not."""
+        return math.isinf(self._own[-1]) and math.isfinite(self._majority[-1])
+
+    @property
     def _latest_s(self) -> float:
         return max(list(self._own)[-_LATEST_ROUNDS:])
 
 
 class LinkPolicy:
-    """Judges a node's link. Report the round trips of each round, and test transfers while `needs_transfers`."""
+    """Judges a node's link to one neighbour, by the round trips from there and by test transfers."""
 
     def __init__(self) -> None:
         self.round_trips = Comparison()
         self.is_congested = False
+        self.has_failed = False
+        """Whether the latest transfer over this link has failed."""
         self._passed = self._failed_alone = self._others_passed = 0
         """The latest transfers in a row with each outcome."""
 
@@ -108,6 +127,11 @@ class LinkPolicy:
         """Whether the link is in doubt. Otherwise it is spared that traffic."""
         is_unconfirmed = self.round_trips.is_slow and not self.has_slow_round_trips
         return self.is_congested or is_unconfirmed or self.round_trips.count_overdue() > 0
+
+    @property
+    def is_overdue_alone(self) -> bool:
+        """Whether the server is overdue, while the neighbour's link to a third node has room."""
+        return self.round_trips.is_overdue and self._others_passed > 0
 
     @property
     def is_cleared(self) -> bool:
@@ -131,6 +155,7 @@ class LinkPolicy:
 
     def observe_transfers(self, has_passed: bool, have_others_passed: bool) -> None:
         """Record two simultaneous transfers: over this node's link, and between two other nodes."""
+        self.has_failed = not has_passed
         self._passed = self._passed + 1 if has_passed else 0
         self._failed_alone = self._failed_alone + 1 if have_others_passed and not has_passed else 0
         self._others_passed = self._others_passed + 1 if have_others_passed else 0
@@ -146,3 +171,39 @@ class LinkPolicy:
             self.is_congested = False
         elif self._failed_alone >= _FAILED_TRANSFERS and self.round_trips.count_overdue() >= _OVERDUE_ROUNDS:
             self.is_congested = True
+
+
+class NetworkPolicy:
+    """Judges a node by its links. Call `observe_round` once per round, and test every link while `needs_transfers`."""
+
+    def __init__(self, links: Collection[LinkPolicy]) -> None:
+        self.is_congested = False
+        self._links = links
+        self._jammed = deque[bool](maxlen=_JAM_WINDOW_ROUNDS)
+
+    @property
+    def needs_transfers(self) -> bool:
+        """Whether any link is in doubt."""
+        return any(link.needs_transfers for link in self._links)
+
+    @property
+    def should_hand_over(self) -> bool:
+        """Whether the server should not lead."""
+        return any(link.should_hand_over for link in self._links)
+
+    @property
+    def is_jammed(self) -> bool:
+        """Whether the server's routes have recently been unable to carry their traffic."""
+        return sum(self._jammed) >= _JAMMED_ROUNDS
+
+    def observe_round(self, is_only_delayed: bool) -> None:
+        """Record whether the server answers its own node in time, and a neighbour at all."""
+        links = self._links
+        self._jammed.append(is_only_delayed and all(link.is_overdue_alone for link in links))
+        if any(link.is_cleared for link in links) or not any(link.is_congested for link in links):
+            self.is_congested = False
+        elif all(link.has_failed for link in links):
+            self.is_congested = True
+        if not self.needs_transfers:
+            for link in links:
+                link.has_failed = False  # the next doubt needs a new test

@@ -11,7 +11,7 @@ on each other, and disks that are all slow suspend nobody.
 Suspending and resuming can each cost an election. A server is therefore resumed only after its disk has been prompt
 for a while, and that time doubles if the disk stalls again soon. It is resumed sooner if the others need it.
 
-A congested link, as `slow_policy.py` finds it, counts as a stall. No round is prompt while it lasts.
+A congested link or jammed routes, as `slow_policy.py` finds them, count as a stall. No round is prompt meanwhile.
 
 Time is counted in rounds, so that a pause of the process or of the machine does not look like a stall.
 """
@@ -25,6 +25,8 @@ _SOUND_ROUNDS = 3
 """The prompt syncs in a row after which the disk counts as sound."""
 _FIRST_HOLD_ROUNDS, _LONGEST_HOLD_ROUNDS = 10, 320
 """The prompt rounds in a row after which a suspended server is resumed."""
+_LONGEST_LINK_HOLD_ROUNDS = 86_400
+"""A network can pass every test and still be too slow for the server. Each such trial pauses trading."""
 _FORGET_ROUNDS = 600
 """After this many prompt rounds in a row, the next stall counts as the first."""
 _NEEDED_ROUNDS = 10
@@ -77,7 +79,7 @@ class StallPolicy:
             self.is_stalled = False
         if self.is_stalled or is_congested:
             self.blames_link = not self.is_stalled
-        if self._prompt_rounds >= _FORGET_ROUNDS:
+        if self._prompt_rounds >= max(_FORGET_ROUNDS, 2 * self._hold_rounds):
             self._hold_rounds = 0
 
     def decide(self, has_quorum_without: bool | None) -> None:
@@ -91,4 +93,5 @@ class StallPolicy:
             self.suspends = self._prompt_rounds < self._hold_rounds and self._needed_rounds < _NEEDED_ROUNDS
         elif has_quorum_without:
             self.suspends = True
-            self._hold_rounds = min(2 * self._hold_rounds or _FIRST_HOLD_ROUNDS, _LONGEST_HOLD_ROUNDS)
+            longest = _LONGEST_LINK_HOLD_ROUNDS if self.blames_link else _LONGEST_HOLD_ROUNDS
+            self._hold_rounds = min(2 * self._hold_rounds or _FIRST_HOLD_ROUNDS, longest)

@@ -69,6 +69,12 @@ def test_server_stays_suspended_for_as_long_as_its_link_is_congested() -> None:
     assert play(n1="c" * 1000 + "." * 12) == {"n1": "S" * 1009 + "---"}
 
 
+def test_hold_of_a_network_that_fails_at_each_trial_keeps_doubling() -> None:
+    holds = [10 * 2**trial for trial in range(9)]
+    timeline = play(n1="".join("c" + "." * (hold + 5) for hold in holds))["n1"]
+    assert [len(run) for run in timeline.replace("-", " ").split()] == holds
+
+
 def test_congested_server_runs_while_the_quorum_needs_it() -> None:
     assert play(n1="c" * 22, n2="....." + "x" * 15) == {"n1": "SSSSSSSSSSSSSS------SS"}
 

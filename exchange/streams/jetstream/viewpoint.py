@@ -1,7 +1,7 @@
-"""Shows a node its own NATS server from the outside, through a connection to another node's server.
+"""Measures the cluster from one NATS server, through a connection that stays with that server.
 
-Through its own server, a node could not tell whether that one or the others are slow, and its questions would wait in
-the very queue that they are about. This connection carries nothing else, so it also works on a link that is full.
+Through its own server alone, a node could not tell whether that one or the others are slow, and its questions would
+wait in the very queue that they are about. This connection carries nothing else, so it also works on a full link.
 """
 
 import asyncio
@@ -17,7 +17,7 @@ from nats.aio.msg import Msg
 from ordinal.exchange.streams.address import JetStreamAddress
 from ordinal.exchange.streams.jetstream.connection import Connection
 from ordinal.exchange.streams.jetstream.store_checks import is_server_storing
-from ordinal.runtime.tasks import abandon, start_awaited
+from ordinal.runtime.times import MonotonicSeconds
 
 _OVERDUE_S = 1.0
 """How long after the first answer the others are waited for. Servers drop a route that is about 3 s behind."""
@@ -30,21 +30,22 @@ _TRANSFER_TICKS, _TICK_S = 10, 0.05
 """The time for each of these messages. It is counted in ticks, so that a pause of this process does not use it up."""
 
 
-def _order_other_servers(address: JetStreamAddress) -> tuple[str, ...]:
-    """Return the other servers, so that each node prefers the next one in a ring.
-
-    If only the link between two of three nodes is slow, then just one of them finds its own server slow.
-    """
+def choose_neighbours(address: JetStreamAddress) -> list[str]:
+    """Return the two servers that follow the node's own, the first of `address`, in a ring. Fewer are of no use."""
     own, *others = address.servers
-    return tuple(sorted(others, key=lambda url: (url < own, url)))
+    return sorted(others, key=lambda url: (url < own, url))[:2] if len(others) >= 2 else []
 
 
-class OutsideView:
-    """The view of the NATS user `process`, whose node has the first server of `address`."""
+class Viewpoint:
+    """The view of the NATS user `process` from the server at `url`."""
 
-    def __init__(self, address: JetStreamAddress, process: str) -> None:
-        # Without partitions, the connection does not follow their leaders to a slow server.
-        self._address = replace(address, servers=_order_other_servers(address), partitions=())
+    def __init__(self, address: JetStreamAddress, process: str, url: str) -> None:
+        self.url = url
+        self.answering: list[str] = []
+        """The servers that have answered in time in the latest measurement, the nearest first."""
+        self.heard_at: dict[str, MonotonicSeconds] = {}
+        """When each server has last answered, however late."""
+        self._address = replace(address, servers=(url,))
         self.connection = Connection(self._address, process, _SILENCE_S)
         self._transfer = asyncio.Lock()
         self._echoed = b""
@@ -69,19 +70,18 @@ class OutsideView:
         That stands for a server that is overdue or has stopped storing.
         The connected server answers first. Counting from then leaves out this connection's own delay.
         """
-        answers = {server: start_awaited(self._time_answer(server)) for server in servers}
-        try:
-            await asyncio.wait(answers.values(), timeout=_TIMEOUT_S, return_when=asyncio.FIRST_COMPLETED)
-            await asyncio.wait(answers.values(), timeout=_OVERDUE_S)
-            times = {server: answer.result() if answer.done() else math.inf for server, answer in answers.items()}
-        finally:
-            abandon(answers.values())
-        first = min(times.values())
-        return times if math.isinf(first) else {server: answered_at - first for server, answered_at in times.items()}
+        times = dict.fromkeys(servers, math.inf)
 
-    async def _time_answer(self, server: str) -> float:
-        is_storing = await is_server_storing(self.connection, server, _TIMEOUT_S + _OVERDUE_S)
-        return time.monotonic() if is_storing else math.inf
+        async def ask(server: str) -> None:
+            if await is_server_storing(self.connection, server, _TIMEOUT_S):
+                times[server] = self.heard_at[server] = time.monotonic()
+
+        asked = [self.connection.spawn(ask(server)) for server in servers]
+        await asyncio.wait(asked, timeout=_TIMEOUT_S, return_when=asyncio.FIRST_COMPLETED)
+        await asyncio.wait(asked, timeout=_OVERDUE_S)
+        self.answering = sorted((server for server in servers if math.isfinite(times[server])), key=times.__getitem__)
+        first = times[self.answering[0]] if self.answering else 0.0
+        return {server: answered_at - first for server, answered_at in times.items()}
 
     @property
     def is_transferring(self) -> bool:
