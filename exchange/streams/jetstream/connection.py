@@ -138,11 +138,6 @@ class Connection:
         return not self.reason
 
     @property
-    def url(self) -> str:
-        """The connected server, or ""."""
-        return "" if self._link is None else self._link.url
-
-    @property
     def is_stopped(self) -> bool:
         """Whether the connection has failed or is closed."""
         return self._closing or self.failed.done()
@@ -230,7 +225,8 @@ class Connection:
         """Return the replies to a request up to the last one. Raises ConnectionError after `timeout_s` without any.
 
         A request that seems lost is repeated, about `max_sends` times in all. Time in which replies arrive, or may be
-        waiting behind other messages, does not count. For a batch, `payload` takes the divisor of its size.
+        waiting behind other messages, does not count. If `payload` is a function, it builds each send, given
+        `ResendPolicy.batch_divisor`.
         """
         if self.reason:
             raise ConnectionError(self.reason)
