@@ -175,7 +175,7 @@ class Violation(NamedTuple):
 
     def __str__(self) -> str:
         location = f"{self.partition} between positions {self.first} and {self.end}"
-        remedy = "halt the affected instruments, and report this bug (docs/venue/auditing.md, Invariants)"
+        remedy = "halt the affected instruments, and keep the log (docs/venue/auditing.md, Invariants)"
         return f"INVARIANT VIOLATED: {location}: {self.reason}; {remedy}"
 
 

@@ -79,7 +79,8 @@ def test_changed_book_is_reported(edit: Callable[[State], None], capsys: pytest.
     run_old_day(edit)
     upgrade()
     capsys.readouterr()
-    assert run_command([*AUDIT, "--json"]) == 4
+    violates_invariant = edit is enlarge_order
+    assert run_command([*AUDIT, "--json"]) == (1 if violates_invariant else 4)
     printed = capsys.readouterr()
     (unproved,) = json.loads(printed.out)["not_proved"]
     assert (unproved["version"], unproved["is_checkpoint"]) == ("old", True)
