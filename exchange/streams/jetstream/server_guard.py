@@ -158,11 +158,9 @@ class ServerGuard:
 
     async def _ask(self, connection: Connection, server: str, topic: str, timeout_s: float) -> bool:
         """Return whether another server's node answers that all is well."""
+        subject, own_url = self._name_subject(server, topic), self._home.url.encode()
         try:
-            return (
-                await connection.request(self._name_subject(server, topic), self._home.url.encode(), timeout_s)
-                == _SOUND
-            )
+            return await connection.request(subject, own_url, timeout_s) == _SOUND
         except ConnectionError:
             return False
 

@@ -161,10 +161,14 @@ class LinkPolicy:
         self._others_passed = self._others_passed + 1 if have_others_passed else 0
         self._judge()
 
+    def forget_transfers(self) -> None:
+        """Let the next doubt begin with a new test of this link."""
+        self.has_failed, self._passed = False, 0
+
     def _judge(self) -> None:
         if self.round_trips.is_in_time:
             self.is_congested = False
-            self._passed = self._failed_alone = 0
+            self._failed_alone = 0
             if not self.round_trips.is_slow:
                 self._others_passed = 0
         elif self.is_cleared:
@@ -206,4 +210,4 @@ class NetworkPolicy:
             self.is_congested = True
         if not self.needs_transfers:
             for link in links:
-                link.has_failed = False  # the next doubt needs a new test
+                link.forget_transfers()
