@@ -31,6 +31,7 @@ PARTS = {
     "game": "bench.game:measure",
     "cluster": "bench.cluster.comparison:measure",
     "failover": "bench.cluster.failover:measure",
+    "scale": "bench.cluster.scale:measure",
     "ledger": "bench.ledger.throughput:measure",
     "payouts": "bench.ledger.payouts:measure",
     "contracts": "bench.contracts:measure",
@@ -49,6 +50,7 @@ BASELINE_PARTS = (
     "overload",
     "quiet_market",
     "member_api",
+    "scale",
     "ledger",
     "ingestion",
 )

@@ -8,7 +8,7 @@ import asyncio
 import math
 import re
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import cast
 
@@ -186,8 +186,10 @@ class LoadClient:
         self._keep_alive = keep_alive
 
     @classmethod
-    async def connect(cls, host: str, port: int, comp_ids: Sequence[str], allows_stalls: bool = False) -> "LoadClient":
-        """Log on all sessions. Raise LoadError if a Logon is rejected or times out.
+    async def connect(
+        cls, host: str, port: int | Mapping[str, int], comp_ids: Sequence[str], allows_stalls: bool = False
+    ) -> "LoadClient":
+        """Log on all sessions, at one port or each at its own. Raise LoadError if a Logon is rejected or times out.
 
         Without `allows_stalls`, the News(B) and BusinessMessageReject(j) of a stalled partition fail the run.
         """
@@ -197,7 +199,8 @@ class LoadClient:
             async with asyncio.timeout(LOGON_DEADLINE_S):
                 for comp_id in comp_ids:
                     session = LoadSession(comp_id, allows_stalls)
-                    await loop.create_connection(partial(_identity, session), host, port)
+                    own_port = port if isinstance(port, int) else port[comp_id]
+                    await loop.create_connection(partial(_identity, session), host, own_port)
                     sessions.append(session)
                     await session.logged_on
         except TimeoutError as error:

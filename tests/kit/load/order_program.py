@@ -8,6 +8,7 @@ and late cancels also occur.
 
 import heapq
 import random
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
 from tests.kit.load.fix_text import cancel_body, new_order_body, utc_timestamp
@@ -80,9 +81,10 @@ class OrderProgram:
 class _ModelBook:
     """Resting orders by (symbol, side) in price-time order, and all of them for random cancels."""
 
-    def __init__(self) -> None:
+    def __init__(self, traders: Mapping[str, Sequence[int]]) -> None:
+        self.traders = traders
         self.sides: dict[tuple[str, int], list[tuple[int, int, RestingOrder]]] = {
-            (symbol, side): [] for symbol in SYMBOLS for side in (BUY, SELL)
+            (symbol, side): [] for symbol in traders for side in (BUY, SELL)
         }
         self.all: list[RestingOrder] = []
         self._arrivals = 0
@@ -114,11 +116,13 @@ class _ModelBook:
         return None
 
 
-def seeded_program(orders: int, sessions: int, seed: int = 1, prefix: str = "a") -> OrderProgram:
-    """Generate the requests of a load run."""
+def seeded_program(
+    orders: int, sessions: int, seed: int = 1, prefix: str = "a", traders: Mapping[str, Sequence[int]] | None = None
+) -> OrderProgram:
+    """Generate the requests of a load run. `traders` has the sessions of each symbol, by default all for SYMBOLS."""
     rng = random.Random(seed)
     program = OrderProgram(prefix, sessions)
-    book = _ModelBook()
+    book = _ModelBook(traders or dict.fromkeys(SYMBOLS, range(sessions)))
     while len(program) < orders:
         draw = rng.random()
         if draw < 0.15 and (target := book.pop_random(rng)) is not None:
@@ -132,7 +136,7 @@ def seeded_program(orders: int, sessions: int, seed: int = 1, prefix: str = "a")
 
 def _add_maker(program: OrderProgram, book: _ModelBook, rng: random.Random) -> None:
     session = rng.randrange(program.sessions)
-    symbol = rng.choice(SYMBOLS)
+    symbol = rng.choice([symbol for symbol, sessions in book.traders.items() if session in sessions])
     side = rng.choice((BUY, SELL))
     quantity = ROUND_LOT if rng.random() < ROUND_LOT_SHARE else rng.randint(2, 5) * ROUND_LOT
     distance = rng.randint(1, DEPTH_TICKS)
@@ -150,7 +154,7 @@ def _add_taker(program: OrderProgram, book: _ModelBook, rng: random.Random) -> b
         if target is not None:
             taker_side = SELL if side == BUY else BUY
             ticks = MIDDLE_TICKS + (DEPTH_TICKS if taker_side == BUY else -DEPTH_TICKS)
-            session = rng.randrange(program.sessions)
+            session = rng.choice(book.traders[symbol])
             program.add_order(session, symbol, taker_side, target.quantity, ticks, IMMEDIATE_OR_CANCEL)
             return True
     return False
