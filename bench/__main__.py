@@ -25,7 +25,7 @@ def measure(
     only: Annotated[str, typer.Option(help=f"Parts to measure, by default all: {', '.join(PARTS)}.")] = "",
     baseline: Annotated[str, typer.Option(help="A commit to compare with. The default part is then latency.")] = "",
     targets: Annotated[str, typer.Option(help=f"The compared systems: any of {', '.join(TARGETS)}.")] = "",
-    rates: Annotated[str, typer.Option(help="Parts latency, sessions and scale: orders/s, such as 200,2000.")] = "",
+    rates: Annotated[str, typer.Option(help="Parts latency and sessions: orders per second, such as 200,2000.")] = "",
     rounds: Annotated[int, typer.Option(min=1, help="The turns of each compared system.")] = Options().rounds,
     scale: Annotated[float, typer.Option(min=0.01, help="A factor for the size of each round.")] = Options().scale,
     dimensions: Annotated[str, typer.Option(help=f"Part age: any of {', '.join(ALL_DIMENSIONS)}.")] = "",

@@ -1,15 +1,17 @@
 """Part `scale`: gives the same orders to clusters of three and six nodes, and counts the work of each node.
 
-The clusters run one after the other, because one's idle load would change the size of the other's batches.
+Members take turns to send a burst. With a steady flow, batches would shrink until all nodes together fill the machine,
+and twice the nodes would seem to need half the CPU time each, whatever they read.
 """
 
 import asyncio
 import time
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import AsyncExitStack
 from pathlib import Path
 from statistics import mean
+from typing import TypeVar
 
 import uvloop
 
@@ -23,15 +25,18 @@ from bench.targets import DEADLINE_S
 from bench.venues import check_out, read_limits
 from docs.generators.figures import Cell, Table
 from tests.kit.load.client import LoadClient
+from tests.kit.load.fix_text import HEARTBEAT_SECONDS
 from tests.kit.load.order_program import OrderProgram, seeded_program
 from tests.kit.load.report_check import ReportError, check_run
 from tests.kit.ports import HOST, ORDER_ENTRY_OFFSET
-from tests.kit.waiting import until
+from tests.kit.waiting import POLL_S, until
 
 FEW, MANY = 3, 6
 MEMBERS, SYMBOLS = 12, [f"SYM{number}" for number in range(MANY)]
-RATES, RUN_S, WARM_UP_ORDERS = (2_000,), 30, 600
-"""A run lasts one cycle of the scrubbers, which pause for a part of it."""
+RATE, BURST_ORDERS = 500, 50
+_WARM_UP_ORDERS = 600
+_LIMITS = {"scrub_bytes_per_s": 1024}
+"""The scrubbers read at a set rate, whatever the orders. At the default, they would hide the rest."""
 _FLOWS = {
     "each member trades at its own node": {symbol: range(at, MEMBERS, MANY) for at, symbol in enumerate(SYMBOLS)},
     "every member trades every symbol": dict.fromkeys(SYMBOLS, range(MEMBERS)),
@@ -47,6 +52,7 @@ _PROCESS_KINDS = {
 }
 _PARTITION_KINDS = {"sym": "symbol partitions", "user": "user partitions", "session": "`session`"}
 
+_Key = TypeVar("_Key")
 _Column = dict[str, float]
 """The figures of one cluster under one load, by the name of the measure."""
 
@@ -75,7 +81,7 @@ class _ScaledLayout(ClusterLayout):
 
 
 def measure(options: Options, scratch: Path) -> list[Table]:
-    """Return a table for each rate and flow of orders, and one for the idle clusters."""
+    """Return a table for each flow of orders, and one for the idle clusters."""
     trees = {"": ROOT}
     if options.baseline:
         trees[f" at {options.baseline}"] = check_out(options.baseline, scratch / "baseline")
@@ -94,31 +100,30 @@ def _compare(title: str, few: _Column, many: _Column) -> Table:
 async def _measure(options: Options, nodes: int, directory: Path, tree: Path) -> dict[str, _Column]:
     """Return the columns of one cluster, by the title of their table."""
     print(f"{nodes} nodes", flush=True)
-    layout = _ScaledLayout(nodes, nodes, MEMBERS, sessions_each=1, drop_copy_count=MEMBERS, limits=read_limits(tree))
-    columns, seconds = {}, options.resize(RUN_S)
+    limits = read_limits(tree) | _LIMITS
+    layout = _ScaledLayout(nodes, nodes, MEMBERS, sessions_each=1, drop_copy_count=MEMBERS, limits=limits)
+    columns, seconds = {}, options.resize(HEARTBEAT_SECONDS)
     async with AsyncExitStack() as stack:
         cluster = await stack.enter_async_context(running_cluster(layout, directory, tree))
         meter = TrafficMeter(cluster, await cluster.processes())
         await meter.connect(stack)
         client, drop_copies = await _log_on(stack, cluster, layout)
-        for rate in options.rates or RATES:
-            for flow, traders in _FLOWS.items():
-                warm_up = seeded_program(WARM_UP_ORDERS, MEMBERS, prefix=f"w{len(columns)}-", traders=traders)
-                await _trade(client, drop_copies, warm_up, rate)
-                program = seeded_program(rate * seconds, MEMBERS, prefix=f"{len(columns)}-", traders=traders)
-                work, stored = await meter.read(), await _count_stored_bytes(cluster)
-                await _trade(client, drop_copies, program, rate)
-                work, stored = await meter.read() - work, await _count_stored_bytes(cluster) - stored
-                _check_reports(client, program)
-                totals = _sum_nodes(cluster.nodes, work) | _average_processes(cluster.nodes, work)
-                totals |= {f"Bytes stored in {label}": stored[kind] for kind, label in _PARTITION_KINDS.items()}
-                columns[f"Per order, at {rate:,} orders/s, if {flow}"] = _divide(totals, len(program))
         work, start = await meter.read(), time.monotonic()
         await asyncio.sleep(seconds)
-        work = await meter.read() - work
-        totals = _sum_nodes(cluster.nodes, work) | _average_processes(cluster.nodes, work)
-        columns["Per second, without orders"] = _divide(totals, time.monotonic() - start)
-    return columns
+        idle = _divide(await meter.read() - work, time.monotonic() - start)
+        for number, (flow, traders) in enumerate(_FLOWS.items()):
+            await _trade(client, drop_copies, seeded_program(_WARM_UP_ORDERS, MEMBERS, 0, f"w{number}-", traders))
+            program = seeded_program(RATE * seconds, MEMBERS, 1, f"{number}-", traders)
+            stored, work, start = await _count_stored_bytes(cluster), await meter.read(), time.monotonic()
+            await _trade(client, drop_copies, program)
+            work, elapsed_s = await meter.read() - work, time.monotonic() - start
+            stored = await _count_stored_bytes(cluster) - stored
+            _check_reports(client, program)
+            work -= Work({key: amount * elapsed_s for key, amount in idle.items()})
+            totals = _sum_nodes(cluster.nodes, work) | _average_processes(cluster.nodes, work)
+            totals |= {f"Bytes stored in {label}": stored[kind] for kind, label in _PARTITION_KINDS.items()}
+            columns[f"Per order, if {flow}"] = _divide(totals, len(program))
+    return columns | {"Per second, without orders": _sum_nodes(cluster.nodes, Work(idle))}
 
 
 async def _log_on(
@@ -135,18 +140,24 @@ async def _log_on(
     return client, drop_copies
 
 
-async def _trade(client: LoadClient, drop_copies: list[CountingSession], program: OrderProgram, rate: int) -> None:
-    """Send a program, and wait for a drop copy of every report."""
+async def _trade(client: LoadClient, drop_copies: list[CountingSession], program: OrderProgram) -> None:
+    """Send a program in bursts, and wait for a drop copy of every report."""
     client.load(program, window=0)
     for session in drop_copies:
         session.received = 0
-    await client.run_rate(program.turns, rate, DEADLINE_S, quiet_s=INDEXING_S)
+    due = time.monotonic()
+    while senders := [session for session in client.sessions if session.unsent]:
+        for session in senders:
+            due += min(BURST_ORDERS, session.unsent) / RATE
+            session.send_some(BURST_ORDERS, time.perf_counter_ns())
+            await asyncio.sleep(due - time.monotonic())
+    await client.run_window(DEADLINE_S, quiet_s=INDEXING_S)  # only waits, because all is sent
 
     def are_all_copied() -> bool:
         reports = sum(count_reports(chunk) for session in client.sessions for _, chunk in session.arrivals)
         return sum(session.received for session in drop_copies) == reports
 
-    await until(are_all_copied)
+    await until(are_all_copied, POLL_S)
 
 
 def _check_reports(client: LoadClient, program: OrderProgram) -> None:
@@ -178,5 +189,5 @@ def _average_processes(nodes: list[str], work: Work) -> _Column:
     }
 
 
-def _divide(totals: _Column, count: float) -> _Column:
+def _divide(totals: Mapping[_Key, float], count: float) -> dict[_Key, float]:
     return {key: total / count for key, total in totals.items()}

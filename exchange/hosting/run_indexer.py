@@ -47,7 +47,7 @@ async def run_indexer(config: ProcessConfig, service: Service) -> int:
         may_be_new=not config.needs_permit or has_permit(data_dir, config.venue_id),
         on_logs_ready=on_logs_ready,
     )
-    indexer.start([home.name for home in config.partitions])
+    indexer.start([home.name for home in config.partitions], [node.indexer for node in config.nodes.values()])
     if config.node is not None and config.nats_store is not None:
         indexer.watch_store(config.node, Path(config.nats_store), data_dir / NATS_CONFIG, name_indexer)
     service.report(indexer.status)

@@ -279,7 +279,7 @@ def _role_permissions(venue: Venue, process: str, role: Role) -> list[_Permissio
 def _process_config(venue: Venue, process: Process, data_dir: Path, access: tuple[Access, ...]) -> ProcessConfig:
     services = process.services
     needs_all_access = "sequencer" in services or INDEXER in services
-    needs_nodes = "monitor" in services or AUDITOR in services or process.name in (OPERATOR, OBSERVER)
+    needs_nodes = any(it in services for it in ("monitor", AUDITOR, INDEXER)) or process.name in (OPERATOR, OBSERVER)
     return ProcessConfig(
         name=process.name,
         venue=venue.name,

@@ -1,11 +1,16 @@
 """The indexer: creates and checks a venue's logs, appends their index entries and reports their state."""
 
 import asyncio
+import secrets
 import time
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import TypeVar
+
+import msgspec
+from nats.aio.msg import Msg
 
 from ordinal.exchange.streams.address import JETSTREAM, JetStreamAddress
 from ordinal.exchange.streams.api import COMMITTED_1, SEQUENCED, LogError, ReadRun, level_name, retry_until_connected
@@ -25,6 +30,7 @@ from ordinal.exchange.streams.jetstream.messages import Append, Difference, Nats
 from ordinal.exchange.streams.jetstream.retainer import NatsRetainer, PlanLogTest
 from ordinal.exchange.streams.jetstream.stall_guard import StallGuard
 from ordinal.exchange.streams.jetstream.store_checks import NatsScrubber, StoreWatcher
+from ordinal.exchange.streams.jetstream.summaries import ROUND_S, Summary, SummaryMerger, assign_indexers
 from ordinal.exchange.streams.jetstream.tailer import RETRY_S, LogTailer
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.record_counts import StreamCounts
@@ -57,18 +63,23 @@ _IDLE_S = 3600.0
 """An idle log gets an index entry this often, so that its next record is not taken for a step of the clock."""
 _EXCERPT_RETRY_S = 30.0
 """The interval between attempts to store excerpts. Each attempt also appends an index entry."""
+_SUMMARIES = "summaries"
+"""Takes the place of a connection's instance in the subject of a probe, on which every NATS user may already send."""
 _Result = TypeVar("_Result")
 log = logger()
 
 
 class _IndexedPartition:
-    """Tails one partition, counts its records and appends its index entries."""
+    """Tails one partition, counts its records and appends its index entries, unless its tailer is paused."""
 
     def __init__(self, connection: Connection, name: str) -> None:
         self.tailer = LogTailer(connection, name, self, _POLL_S)
         self.appended, self.absorbed = StreamCounts(name), StreamCounts(name)
         self.differences: dict[str, int] = {}
         """The first position at which replicas differed, by stream."""
+        self.merger: SummaryMerger | None = None
+        """None if the partition is assigned to this indexer."""
+        self._series = secrets.token_hex(8)
         self.entry_failures, self.excerpt_failures = FailureStreak(), FailureStreak()
         self._retry_excerpts_at: MonotonicSeconds = 0.0
         self._connection = connection
@@ -134,6 +145,9 @@ class _IndexedPartition:
             self._is_entry_due.set()  # the log has been restored, or an earlier release has indexed it
         while True:
             await self._is_entry_due.wait()
+            if self.tailer.is_paused:  # its fold is out of date
+                self._is_entry_due.clear()
+                continue
             await self._update_excerpts()
             try:
                 await self._append_index_entry()
@@ -177,7 +191,41 @@ class _IndexedPartition:
         elif now > self._shortened_at + _SHORTENED_S:
             raise self.tailer.log.missing_error(info.state.last_seq + 1, sequence + 1)
 
-    def status(self) -> PartitionStatus:
+    async def stand_by_forever(self) -> None:
+        """Read the partition only while no other indexer is known to. The tailer must be open."""
+        tailer = self.tailer
+        merger = self.merger = SummaryMerger(self.summarize_own())
+        while True:
+            await asyncio.sleep(ROUND_S)
+            merger.add(self.summarize_own())
+            if merger.is_read_elsewhere:
+                tailer.is_paused = True
+                self.entry_failures.clear()
+                self.excerpt_failures.clear()
+            elif tailer.is_paused:
+                with suppress(ConnectionError):
+                    await tailer.skip_to_end()  # retention may have removed what follows the old fold
+                    tailer.is_paused, self._series = False, secrets.token_hex(8)
+                    log.info("indexing taken over", partition=tailer.log.partition)
+            merger.start_round(None if tailer.info is None else tailer.info.state.last_seq)
+
+    def summarize(self) -> Summary:
+        """Return what this indexer has read, or has received from others."""
+        return self.summarize_own() if self.merger is None else self.merger.summarize()
+
+    def summarize_own(self) -> Summary:
+        """Return what this indexer has read."""
+        return Summary(
+            indexer=self._connection.process,
+            series=self._series,
+            sequence=self.tailer.fold.sequence,
+            partition=self._describe_fold(),
+            appended=self.appended.status(),
+            absorbed=self.absorbed.status(),
+            differences=self.differences,
+        )
+
+    def _describe_fold(self) -> PartitionStatus:
         fold = self.tailer.fold
         levels: dict[str, int] = {level_name(SEQUENCED): fold.end, level_name(COMMITTED_1): fold.end}
         return PartitionStatus(
@@ -225,10 +273,10 @@ class Indexer:
         self._reason = "the logs are not checked yet"
         self.failed = self._connection.failed
 
-    def start(self, partitions: Sequence[str]) -> None:
-        """Connect, open `partitions`, and keep checking all logs."""
+    def start(self, partitions: Sequence[str], indexers: Collection[str] = ()) -> None:
+        """Connect, open `partitions`, and keep checking all logs. The venue's `indexers` share the reading."""
         self._connection.start()
-        self._connection.spawn(self._run(partitions))
+        self._connection.spawn(self._run(partitions, {self._connection.process, *indexers}))
 
     def watch_store(self, server: str, directory: Path, config: Path, name_indexer: Callable[[str], str]) -> None:
         """Watch the disk of the node's own server, whose config file is `config`, and act if it is full or stalled.
@@ -244,7 +292,7 @@ class Indexer:
         """Disconnect."""
         await self._connection.close()
 
-    async def _run(self, partitions: Sequence[str]) -> None:
+    async def _run(self, partitions: Sequence[str], indexers: set[str]) -> None:
         await self._open(partitions)
         self.is_ready = True
         log.info("logs ready", partitions=len(partitions))
@@ -253,13 +301,40 @@ class Indexer:
             self._connection.spawn(work)
         for partition in self._partitions.values():
             self._connection.spawn(partition.index_forever())
+        self._share_reading(indexers)
         while True:
             await asyncio.sleep(_CHECK_S)
             await self._retry(partial(prepare_logs, self._connection, partitions, may_be_new=False))
             for partition in self._partitions.values():
                 partition.check_end(time.monotonic())
-                partition.check_clock(time.monotonic(), self._accepts_clock)
-                partition.check_excerpts(time.monotonic())
+                if not partition.tailer.is_paused:
+                    partition.check_clock(time.monotonic(), self._accepts_clock)
+                    partition.check_excerpts(time.monotonic())
+
+    def _share_reading(self, indexers: set[str]) -> None:
+        """Send summaries of the assigned partitions to the indexers that lack them, and stand by for the others."""
+        connection, wanted = self._connection, dict[str, list[_IndexedPartition]]()
+        for name, assigned in assign_indexers(self._partitions, indexers).items():
+            if connection.process in assigned:
+                for indexer in indexers - assigned:
+                    wanted.setdefault(indexer, []).append(self._partitions[name])
+            else:
+                connection.spawn(self._partitions[name].stand_by_forever())
+        connection.on_beat += [partial(self._send_summaries, *each) for each in wanted.items()]
+        connection.subscribe(connection.subjects.owner(connection.process, _SUMMARIES), self._on_summaries)
+
+    def _send_summaries(self, indexer: str, partitions: Sequence[_IndexedPartition]) -> None:
+        message = msgspec.msgpack.encode([partition.summarize_own() for partition in partitions])
+        if len(message) <= self._connection.max_payload:  # otherwise that indexer reads the partitions itself
+            self._connection.publish(self._connection.subjects.owner(indexer, _SUMMARIES), message)
+
+    async def _on_summaries(self, message: Msg) -> None:
+        with suppress(msgspec.DecodeError, UnicodeDecodeError):
+            for summary in msgspec.msgpack.decode(message.data, type=list[Summary]):
+                # The sender's assignment differs while the nodes get a new config in turn.
+                partition = self._partitions.get(summary.partition.name)
+                if partition is not None and partition.merger is not None:
+                    partition.merger.add(summary)
 
     async def _open(self, partitions: Sequence[str]) -> None:
         """Create the logs of new partitions, and wait until each has been read to its end. Raises LogError."""
@@ -303,16 +378,17 @@ class Indexer:
         reasons = (tailer.reason for tailer in self._tailers.values())
         reason = self._connection.reason or next(filter(None, reasons), "" if self.is_ready else self._reason)
         opened = {name: partition for name, partition in self._partitions.items() if partition.tailer.is_open}
+        summaries = {name: partition.summarize() for name, partition in opened.items()}
         return IndexerStatus(
             ready=self.is_ready,
             sequencers={JETSTREAM: LinkStatus(not reason, reason)},
-            partitions=[partition.status() for partition in opened.values()],
-            appended={name: partition.appended.status() for name, partition in opened.items()},
-            absorbed={name: partition.absorbed.status() for name, partition in opened.items()},
+            partitions=[summary.partition for summary in summaries.values()],
+            appended={name: summary.appended for name, summary in summaries.items()},
+            absorbed={name: summary.absorbed for name, summary in summaries.items()},
             replica_differences=[
                 ReplicaDifference(name, stream, position)
-                for name, partition in opened.items()
-                for stream, position in partition.differences.items()
+                for name, summary in summaries.items()
+                for stream, position in summary.differences.items()
             ],
             replication={name: partition.replication() for name, partition in opened.items()},
             damage=[] if self._scrubber is None else self._scrubber.list_damage(),

@@ -104,6 +104,9 @@ class NatsRetainer:
             if self.retention.history != REMOVE:
                 continue
             try:
+                for tailer in self._tailers.values():
+                    if tailer.is_paused:  # a checkpoint of one partition also keeps records of the others
+                        await tailer.skip_to_end()
                 await self.apply(max((tailer.fold.clock.time for tailer in self._tailers.values()), default=0))
             except Exception as error:
                 # A problem with old history must not stop the indexing.

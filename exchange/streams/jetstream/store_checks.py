@@ -72,7 +72,7 @@ class _ScrubbedLog:
 
     async def read_batch(self, now: MonotonicSeconds) -> int:
         """Check the next batch, if one is due. Return the number of bytes that it counts for."""
-        if self._checked >= self._last and now < self._next_pass_at:
+        if self._tailer.is_paused or (self._checked >= self._last and now < self._next_pass_at):
             return 0
         reader = self._tailer.log
         floor = reader.floor.fold  # `_examine` fetches a newer one before it reports a message as missing
@@ -134,7 +134,7 @@ class _ScrubbedLog:
 
 
 class NatsScrubber:
-    """The scrubbing task of one indexer. It reads the logs in turn, at `bytes_per_s` on average."""
+    """The scrubbing task of one indexer. It reads the unpaused logs in turn, at `bytes_per_s` on average."""
 
     def __init__(self, connection: Connection, tailers: Mapping[str, LogTailer], bytes_per_s: int) -> None:
         self._logs = [_ScrubbedLog(connection, tailer) for tailer in tailers.values()]

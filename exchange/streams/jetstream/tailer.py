@@ -56,6 +56,8 @@ class LogTailer:
         self.log = NatsLogReader(connection, partition)
         self.fold = PartitionFold(partition)
         self.is_open = False
+        self.is_paused = False
+        """While set, a polling tailer only probes the leader. Call `skip_to_end` before clearing it."""
         self.info: LogInfo | None = None
         """The leader's answer to the last probe, or None if it did not answer."""
         self._connection = connection
@@ -95,6 +97,19 @@ class LogTailer:
             await self.wait_for_change()
             if self._read_error:
                 raise ConnectionError(self._read_error)
+
+    async def skip_to_end(self) -> None:
+        """Bring a paused tailer's fold up to date from the last index entry, without calling the listener.
+
+        Raises ConnectionError or LogError.
+        """
+        info = await self.log.fetch_info()
+        fold = await self.log.find_fold()
+        while fold.sequence < info.state.last_seq:
+            for entry in await self.log.fetch_next(fold.sequence, info.state.last_seq):
+                fold.apply(entry)
+        if self.is_paused and fold.sequence > self.fold.sequence:
+            self.fold = fold
 
     async def wait_for_change(self, timeout_s: float | None = None) -> None:
         """Wait for the end of the next batch, for a failed read, or for `timeout_s`."""
@@ -146,7 +161,7 @@ class LogTailer:
         self._on_leader_heard(info.state.last_seq)
         if info.state.last_seq < applied:  # a deposed leader has answered, or the log has been replaced
             self._verified_on = 0
-        if self._needs_verifying or self.fold.sequence < self._target:
+        if not self.is_paused and (self._needs_verifying or self.fold.sequence < self._target):
             self._is_behind.set()
         return info
 
