@@ -35,8 +35,10 @@ FEW, MANY = 3, 6
 MEMBERS, SYMBOLS = 12, [f"SYM{number}" for number in range(MANY)]
 RATE, BURST_ORDERS = 500, 50
 _WARM_UP_ORDERS = 600
-_LIMITS = {"scrub_bytes_per_s": 1024}
-"""The scrubbers read at a set rate, whatever the orders. At the default, they would hide the rest."""
+_LIMITS = {
+    "scrub_bytes_per_s": 1024,  # the scrubbers read at this rate whatever the orders, and would hide the rest
+    "cluster_wait_s": 300,  # all nodes start at once on one machine
+}
 _FLOWS = {
     "each member trades at its own node": {symbol: range(at, MEMBERS, MANY) for at, symbol in enumerate(SYMBOLS)},
     "every member trades every symbol": dict.fromkeys(SYMBOLS, range(MEMBERS)),

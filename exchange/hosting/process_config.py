@@ -223,7 +223,7 @@ class ProcessConfig:
     nats_store: str | None = None
     """The store directory of the node's own NATS server, if it has one."""
     nodes: Mapping[str, NodeEntry] = field(default_factory=dict)
-    """The nodes of a cluster, by name. Only monitors, auditors and commands have them."""
+    """The nodes of a cluster, by name. Only indexers, monitors, auditors and commands have them."""
     command_target: CommandTarget = field(default_factory=CommandTarget)
     accepts_clock: bool = False
     """Whether the venue accepts each step of the system clock by itself (`venue.accept_clock`)."""
