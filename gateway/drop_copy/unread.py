@@ -8,8 +8,11 @@ therefore uses neither. It compares two things in the log, so it survives a rest
    without any acknowledgement prove nothing.
 2. The first record in scope from that position on is the stream's oldest unread report.
 
-Every gateway with a drop-copy port measures every drop copy. It remembers how far it has searched each stream, and
-stops at the first unread report. A backlog of any size thus costs one read, and no record is searched twice.
+Every gateway with a drop-copy port measures every drop copy, except while another gateway keeps writing its journal.
+That gateway measures it, and each further one would read the journal and the reports a second time.
+
+A gateway remembers how far it has searched each stream, and stops at the first unread report. A backlog of any size
+thus costs one read, and no record is searched twice.
 """
 
 import asyncio
@@ -80,6 +83,16 @@ class _SessionSearch:
     client: ClientHistory = field(default_factory=ClientHistory)
     streams: dict[str, _StreamSearch] = field(default_factory=dict)
     failing_since: MonotonicNs | None = None
+    is_served_elsewhere: bool = False
+    """Whether only other gateways have written the journal since the previous round."""
+    _previous_ends: tuple[int, int] | None = None
+
+    def start_round(self, session: SessionContext, stored_end: int) -> None:
+        """Compare the journal's end in the log, and the end of this gateway's writes, with the previous round."""
+        previous_stored, previous_own = self._previous_ends or (stored_end, session.journal_end)
+        has_written = session.owned is not None or session.journal_end != previous_own
+        self.is_served_elsewhere = stored_end > max(previous_stored, session.journal_end) and not has_written
+        self._previous_ends = stored_end, session.journal_end
 
 
 class UnreadMeter:
@@ -111,7 +124,9 @@ class UnreadMeter:
     def status(self, session: SessionContext) -> UnreadReports | None:
         """Return a session's unread reports, or None if it has no current measurement."""
         search, now = self._searches.get(session), instant().monotonic
-        if search is None or self._measured_at is None or now - self._measured_at > _VALID_NS:
+        if search is None or search.is_served_elsewhere:
+            return None
+        if self._measured_at is None or now - self._measured_at > _VALID_NS:
             return None
         unread = [(it.unread_since, it) for it in search.streams.values() if it.unread_since is not None]
         if not unread or _is_exempt(session):
@@ -160,7 +175,8 @@ class UnreadMeter:
                 self._measured_at = instant().monotonic
 
     async def _measure_session(self, session: SessionContext, search: _SessionSearch, journal_end: int) -> None:
-        if _is_exempt(session):
+        search.start_round(session, journal_end)
+        if _is_exempt(session) or search.is_served_elsewhere:
             return
         receipts = await self._read_receipts(session, search, journal_end)
         if receipts is None:
