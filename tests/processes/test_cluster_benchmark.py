@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.cluster import comparison, failover
+from bench.cluster import comparison, failover, scale
 from bench.options import Options
 
 SMALL = Options(rounds=1, scale=0.02)
@@ -22,3 +22,11 @@ def test_trading_resumes_after_a_leader_is_killed(tmp_path: Path) -> None:
     (table,) = failover.measure(SMALL, tmp_path)
     ((_, led, _),) = table.rows
     assert "sym-1" in led
+
+
+@pytest.mark.long
+@pytest.mark.soak
+def test_small_run_counts_the_work_of_three_and_six_nodes(tmp_path: Path) -> None:
+    tables = scale.measure(SMALL, tmp_path)
+    assert [len(table.rows) for table in tables] == [28, 28, 7]
+    assert all(few > 0 and many > 0 for _, few, many, _ in tables[-1].rows)

@@ -13,6 +13,7 @@ from ordinal.exchange.streams.api import LogError
 from ordinal.exchange.telemetry.status import UnreadReports
 from ordinal.gateway.clock import instant
 from ordinal.gateway.drop_copy import unread
+from ordinal.gateway.run_gateway import Gateway
 from ordinal.runtime.times import DAY_NS, SECOND_NS, Instant
 from tests.gateway.drop_copy.copies import trade
 from tests.gateway.sessions.delivery.segments import remove, report_only_segments, reports_in_closed_segments
@@ -21,11 +22,12 @@ from tests.kit.in_process_venue import Venue, tick, venue
 from tests.kit.waiting import until
 
 MINUTE_NS = 60 * SECOND_NS
+RESET_LOGON = "98=0|108=30|141=Y|554=demo|"
 DAYS = ("Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun")
 HOURS = TradingHours(opening_auction="08:00", continuous="09:00", close="17:00", weekdays=DAYS)
 
 
-async def measure(running: Venue) -> UnreadReports:
+async def measure_at(running: Venue, gateway: Gateway) -> UnreadReports | None:
     """Measure ACME-DC, once its journal is settled."""
     session, appender = running.session("ACME-DC"), running.sequencer.appenders["session"]
     if session.releasing is not None:
@@ -33,10 +35,15 @@ async def measure(running: Venue) -> UnreadReports:
     client = running.gateway_clients[0]
     while (await client.state("session")).settled < appender.end:
         pass
-    await running.gateway.unread.measure()
-    (row,) = (row for row in running.gateway.status().sessions if row.name == "ACME-DC")
-    assert row.unread is not None
+    await gateway.unread.measure()
+    (row,) = (row for row in gateway.status().sessions if row.name == "ACME-DC")
     return row.unread
+
+
+async def measure(running: Venue) -> UnreadReports:
+    found = await measure_at(running, running.gateway)
+    assert found is not None
+    return found
 
 
 async def count_unread(running: Venue) -> int:
@@ -102,6 +109,35 @@ async def test_age_of_a_dead_reader_survives_a_failover(running: Venue) -> None:
     await set_venue_time(running, 90 * MINUTE_NS)
     found = await measure(running)
     assert (found.age_ms // 3_600_000, found.records) == (1, 800)
+
+
+async def test_other_gateway_measures_a_session_only_while_its_journal_rests(running: Venue) -> None:
+    other = await running.open_other_gateway("gateway-2")
+    assert await measure_at(running, other) == UnreadReports(0, 0)
+    copy = await running.logged_on("ACME-DC")
+    await enter_orders(running, 3)
+    await copy.frames(3)
+    assert (await count_unread(running), await measure_at(running, other)) == (3, None)
+    await running.kill_gateway()
+    await running.start_gateway()
+    await measure_at(running, other)  # the killed gateway's last writes may have settled only now
+    assert (await measure_at(running, other)).records == 3
+
+
+async def test_reader_that_alternates_between_gateways_is_measured_by_both(running: Venue) -> None:
+    other = await running.open_other_gateway("gateway-2")
+    await log_on_and_vanish(running)
+    await enter_orders(running, 3)
+    assert (await count_unread(running), (await measure_at(running, other)).records) == (3, 3)
+    copy = await running.logging_on("ACME-DC", body=RESET_LOGON)
+    await copy.until("35=A|")
+    copy.vanish()
+    await running.released("ACME-DC")
+    copy = await FixClient.connect(other.ports["drop_copy"].acceptor.port, "ACME-DC")
+    await copy.log_on(RESET_LOGON)
+    await copy.until("35=A|")
+    copy.vanish()
+    assert (await count_unread(running), (await measure_at(running, other)).records) == (3, 3)
 
 
 async def test_age_grows_while_the_clock_is_behind_the_report(running: Venue, monkeypatch: pytest.MonkeyPatch) -> None:
