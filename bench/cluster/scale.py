@@ -7,11 +7,10 @@ and twice the nodes would seem to need half the CPU time each, whatever they rea
 import asyncio
 import time
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from contextlib import AsyncExitStack
 from pathlib import Path
 from statistics import mean
-from typing import TypeVar
 
 import uvloop
 
@@ -33,8 +32,8 @@ from tests.kit.waiting import POLL_S, until
 
 FEW, MANY = 3, 6
 MEMBERS, SYMBOLS = 12, [f"SYM{number}" for number in range(MANY)]
-RATE, BURST_ORDERS = 500, 50
-_WARM_UP_ORDERS = 600
+RATE, BURST_ORDERS = 1_000, 100
+_WARM_UP_ORDERS, _IDLE_S = 600, 10
 _LIMITS = {
     "scrub_bytes_per_s": 1024,  # the scrubbers read at this rate whatever the orders, and would hide the rest
     "cluster_wait_s": 300,  # all nodes start at once on one machine
@@ -54,7 +53,6 @@ _PROCESS_KINDS = {
 }
 _PARTITION_KINDS = {"sym": "symbol partitions", "user": "user partitions", "session": "`session`"}
 
-_Key = TypeVar("_Key")
 _Column = dict[str, float]
 """The figures of one cluster under one load, by the name of the measure."""
 
@@ -111,21 +109,20 @@ async def _measure(options: Options, nodes: int, directory: Path, tree: Path) ->
         await meter.connect(stack)
         client, drop_copies = await _log_on(stack, cluster, layout)
         work, start = await meter.read(), time.monotonic()
-        await asyncio.sleep(seconds)
-        idle = _divide(await meter.read() - work, time.monotonic() - start)
+        await asyncio.sleep(options.resize(_IDLE_S))
+        idle = _divide(_sum_nodes(cluster.nodes, await meter.read() - work), time.monotonic() - start)
         for number, (flow, traders) in enumerate(_FLOWS.items()):
             await _trade(client, drop_copies, seeded_program(_WARM_UP_ORDERS, MEMBERS, 0, f"w{number}-", traders))
             program = seeded_program(RATE * seconds, MEMBERS, 1, f"{number}-", traders)
-            stored, work, start = await _count_stored_bytes(cluster), await meter.read(), time.monotonic()
+            stored, work = await _count_stored_bytes(cluster), await meter.read()
             await _trade(client, drop_copies, program)
-            work, elapsed_s = await meter.read() - work, time.monotonic() - start
+            work = await meter.read() - work
             stored = await _count_stored_bytes(cluster) - stored
             _check_reports(client, program)
-            work -= Work({key: amount * elapsed_s for key, amount in idle.items()})
             totals = _sum_nodes(cluster.nodes, work) | _average_processes(cluster.nodes, work)
             totals |= {f"Bytes stored in {label}": stored[kind] for kind, label in _PARTITION_KINDS.items()}
             columns[f"Per order, if {flow}"] = _divide(totals, len(program))
-    return columns | {"Per second, without orders": _sum_nodes(cluster.nodes, Work(idle))}
+    return columns | {"Per second, without orders": idle}
 
 
 async def _log_on(
@@ -191,5 +188,5 @@ def _average_processes(nodes: list[str], work: Work) -> _Column:
     }
 
 
-def _divide(totals: Mapping[_Key, float], count: float) -> dict[_Key, float]:
+def _divide(totals: _Column, count: float) -> _Column:
     return {key: total / count for key, total in totals.items()}

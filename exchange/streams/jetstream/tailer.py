@@ -224,7 +224,7 @@ class LogTailer:
             if self.fold.sequence >= first_target:
                 self.is_open = True
                 self.wake_waiters()
-            if self.fold.sequence >= self._target:
+            if self.fold.sequence >= self._target or self.is_paused:
                 return
             last = self._early[0].sequence - 1 if self._early else self._target
             for entry in await self.log.fetch_next(self.fold.sequence, last):
