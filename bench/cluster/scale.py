@@ -145,11 +145,13 @@ async def _trade(client: LoadClient, drop_copies: list[CountingSession], program
     for session in drop_copies:
         session.received = 0
     due = time.monotonic()
-    while senders := [session for session in client.sessions if session.unsent]:
+    while senders := [session for session in client.sessions if session.unsent and not session.failure]:
         for session in senders:
             due += min(BURST_ORDERS, session.unsent) / RATE
             session.send_some(BURST_ORDERS, time.perf_counter_ns())
             await asyncio.sleep(due - time.monotonic())
+        # A slow machine lowers the rate, so that no order goes stale in a queue.
+        await until(lambda: all(session.unanswered <= BURST_ORDERS for session in client.sessions), POLL_S)
     await client.run_window(DEADLINE_S, quiet_s=INDEXING_S)  # only waits, because all is sent
 
     def are_all_copied() -> bool:
