@@ -192,7 +192,7 @@ class SlowCause(StrEnum):
 
 
 class SlowServer(Struct, frozen=True):
-    """A NATS server that its node has found slow. It has either times or a `response`."""
+    """A NATS server that its node has found slow. One that only hands over has times instead of a `response`."""
 
     server: str
     cause: SlowCause

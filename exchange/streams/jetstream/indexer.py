@@ -203,11 +203,18 @@ class _IndexedPartition:
                 self.entry_failures.clear()
                 self.excerpt_failures.clear()
             elif tailer.is_paused:
-                with suppress(ConnectionError):
-                    await tailer.skip_to_end()  # retention may have removed what follows the old fold
-                    tailer.is_paused, self._series = False, secrets.token_hex(8)
-                    log.info("indexing taken over", partition=tailer.log.partition)
+                await self._take_over()
             merger.start_round(None if tailer.info is None else tailer.info.state.last_seq)
+
+    async def _take_over(self) -> None:
+        try:
+            await self.tailer.skip_to_end()  # retention may have removed what follows the old fold
+        except ConnectionError as error:
+            self.entry_failures.add(reason_of(error))
+        else:
+            self.entry_failures.clear()
+            self.tailer.is_paused, self._series = False, secrets.token_hex(8)
+            log.info("indexing taken over", partition=self.tailer.log.partition)
 
     def summarize(self) -> Summary:
         """Return what this indexer has read, or has received from others."""

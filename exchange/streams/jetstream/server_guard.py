@@ -307,9 +307,13 @@ class ServerGuard:
     async def _has_quorum_without_server(self) -> bool | None:
         """Return whether the other servers are a quorum of every log, or None if this node cannot find out."""
         if self._has_network_fault or self._policy.blames_link:
-            if not self._list_answering():
+            if self._list_answering():
+                return is_dispensable(self._server, self._groups.values(), self._list_fit())
+            reaches_only_further_servers = self._connection.connected and not any(
+                view.connection.connected for view in self._links
+            )
+            if not reaches_only_further_servers:
                 return None
-            return is_dispensable(self._server, self._groups.values(), self._list_fit())
         # Disks can stall together, so each other node must vouch for its own.
         lagging = {server for info in self._list_working_logs() for server in info.list_lagging()}
         return is_dispensable(self._server, self._groups.values(), await self._list_sound() - lagging)

@@ -74,9 +74,10 @@ class Comparison:
         self._own.append(own_s)
         self._majority.append(find_majority_time(others_s))
         if self.is_slow:
-            self.is_slow = _is_far_above(min(self.own_s, self._latest_s), self.majority_s)
+            self.is_slow = _is_far_above(min(self.own_s, self._worst_of_latest_s), self.majority_s)
         else:
-            certain_s = max(min(self._own), min(self.own_s, self._latest_s) - _NOISE_S)
+            # Ten rounds of 60 ms prove a delay of 60 ms. Eight of 500 ms and two good ones prove 250 ms.
+            certain_s = max(min(self._own), min(self.own_s, self._worst_of_latest_s) - _NOISE_S)
             self.is_slow = _is_far_above(certain_s, sorted(self._majority)[-1 - _OUTLIERS])
 
     @property
@@ -92,7 +93,7 @@ class Comparison:
     @property
     def is_in_time(self) -> bool:
         """Whether the node's own server has been overdue in none of the latest rounds."""
-        return math.isfinite(self._latest_s)
+        return math.isfinite(self._worst_of_latest_s)
 
     def count_overdue(self) -> int:
         """Return the rounds in which the node's own server was overdue and a majority was not, unless that is over."""
@@ -107,7 +108,7 @@ class Comparison:
         return math.isinf(self._own[-1]) and math.isfinite(self._majority[-1])
 
     @property
-    def _latest_s(self) -> float:
+    def _worst_of_latest_s(self) -> float:
         return max(list(self._own)[-_LATEST_ROUNDS:])
 
 

@@ -7,13 +7,20 @@ a loss from the sequence numbers, or by probing the leader after a silence, and 
 import asyncio
 from collections import deque
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Protocol
 
 from nats.aio.msg import Msg
 
 from ordinal.exchange.records.positions import End, Position
-from ordinal.exchange.streams.api import ReadRun, StreamClientError, SubscriptionHandler, retry_until_connected
+from ordinal.exchange.streams.api import (
+    HistoryRemovedError,
+    ReadRun,
+    StreamClientError,
+    SubscriptionHandler,
+    retry_until_connected,
+)
 from ordinal.exchange.streams.jetstream.connection import Connection
 from ordinal.exchange.streams.jetstream.excerpts import StartupReader, is_startup_stream
 from ordinal.exchange.streams.jetstream.fold import PartitionFold
@@ -104,6 +111,8 @@ class LogTailer:
         Raises ConnectionError or LogError.
         """
         info = await self.log.fetch_info()
+        with suppress(HistoryRemovedError):
+            await self.log.verify(self.fold)
         fold = await self.log.find_fold()
         while fold.sequence < info.state.last_seq:
             for entry in await self.log.fetch_next(fold.sequence, info.state.last_seq):
