@@ -197,12 +197,12 @@ simulate: $(INSTALLED_TEST)
 fuzz: $(INSTALLED_TEST)
 	$(BIN)/python -m tests.fuzzing --frames $(or $(FRAMES),100000) --seed $(or $(SEED),0)
 
-# Branch coverage and mutation testing of four areas. Not in CI: make mutate ONLY=ledger OPTIONS='--seconds 2'
+# Branch coverage and mutation testing of the core. Not in CI: make mutate ONLY=ledger OPTIONS='--seconds 2'
 .PHONY: coverage mutate
 coverage: OPTIONS = --coverage-only
 coverage: mutate
 mutate: $(INSTALLED_MUTATION)
-	for area in $(or $(ONLY),positional matcher ledger booking); do \
+	for area in $(or $(ONLY),positional matcher ledger booking storage fix-session sessions); do \
 		$(BIN)/python -m tests.mutation $$area $(OPTIONS) || exit; done
 
 # Measure every figure of docs/performance.md, or some: make bench ONLY=codec,book

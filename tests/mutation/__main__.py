@@ -18,6 +18,7 @@ from tests.mutation.mutants import generate_mutants
 from tests.mutation.runner import Runner
 
 RESULTS = Path("build/mutation")
+DETECTED = ("killed", "hung")
 
 
 def parse_arguments() -> argparse.Namespace:
@@ -36,7 +37,7 @@ def run_mutants(runner: Runner, options: argparse.Namespace) -> None:
     runner.check_without_mutant()
     results = RESULTS / f"{options.area}.tsv"
     earlier = [line.split("\t") for line in results.read_text().splitlines()] if options.resume else []
-    killed = {(path, name): status for status, path, _, name, _ in earlier if status in ("killed", "hung")}
+    killed = {(path, name): status for status, path, _, name, _ in earlier if status in DETECTED}
     files = AREAS[options.area].list_files()
     totals: Counter[str] = Counter()
     with results.open("a" if options.resume else "w", buffering=1) as file:
@@ -48,7 +49,7 @@ def run_mutants(runner: Runner, options: argparse.Namespace) -> None:
             if status is None:
                 status, test = runner.run_mutant(mutant)
                 print(status, mutant.path, mutant.lines[0], mutant.name, test, sep="\t", file=file)
-                if not test:
+                if status not in DETECTED:
                     print(f"{status} {mutant.path}:{mutant.lines[0]} {mutant.name}", flush=True)
             totals[status] += 1
     print(f"{options.area}: {totals.total()} mutants:", ", ".join(f"{count} {each}" for each, count in totals.items()))

@@ -58,4 +58,21 @@ AREAS = {
         "transactor or risk or not test_decoder_laws",
     ),
     "booking": Area(("ordinal/dropcopy/booking/*.py",), ("tests/ordinal/dropcopy/booking",), "not postgresql"),
+    "storage": Area(
+        ("exchange/streams/local/storage/*.py", "exchange/streams/local/replication/*.py"),
+        ("tests/exchange/streams/local",),
+    ),
+    "fix-session": Area(("gateway/fix/session/*.py",), ("tests/gateway/fix/session",)),
+    "sessions": Area(
+        ("gateway/sessions/**/*.py",),
+        (
+            "tests/gateway/sessions",
+            "tests/gateway/order_entry/test_orders_and_reports.py",
+            "tests/gateway/order_entry/test_mass_requests_and_disconnects.py",
+            "tests/gateway/drop_copy/test_application_replay.py",
+            "tests/gateway/drop_copy/test_sessions.py",
+            "tests/gateway/drop_copy/test_unread.py",
+        ),
+        "not normal_priority and not budget_of_guesses",  # these fail under `nice`
+    ),
 }

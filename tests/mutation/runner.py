@@ -10,7 +10,9 @@ import time
 import traceback
 from collections import Counter, defaultdict
 from collections.abc import Callable
+from contextlib import redirect_stdout
 from ctypes import c_int
+from io import StringIO
 from multiprocessing.sharedctypes import RawValue
 from pathlib import Path
 
@@ -50,7 +52,8 @@ class Runner:
         self._items[item.nodeid] = item
         self._coverage.switch_context(item.nodeid)
         start = time.process_time()
-        result = yield
+        with redirect_stdout(StringIO()):  # a venue's log would bury the results
+            result = yield
         self._duration_s[item.nodeid] = time.process_time() - start
         return result
 
@@ -75,13 +78,17 @@ class Runner:
         assert code == _SURVIVED, f"{tests[index]} fails without a mutant"
 
     def run_mutant(self, mutant: Mutant) -> tuple[str, str]:
-        """Return `killed`, `hung`, `survived` or `unreached`, and the test that failed or hung."""
+        """Return `killed`, `hung`, `unsure`, `survived` or `unreached`, and the test that failed or hung."""
         tests = self._select_tests(mutant)
         if not tests:
             return "unreached", ""
         code, index = self._fork(mutant.apply, tests, self._limit_s)
         if code == _SURVIVED:
             return "survived", ""
+        # On a busy machine, a test can miss a deadline without any mutant.
+        code_without_mutant, _ = self._fork(lambda: None, [tests[index]], math.inf)
+        if code_without_mutant != _SURVIVED:
+            return "unsure", tests[index]
         for test in tests[: index + 1]:
             self._spent_s[test] += self._duration_s[test]
         killer = tests[index]
