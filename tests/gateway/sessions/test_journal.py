@@ -1,6 +1,8 @@
 """The size of session journal records, and their acknowledgement."""
 
-from ordinal.exchange.records.platform.session_journal import MessagesSent, decode_journal_record
+import pytest
+
+from ordinal.exchange.records.platform.session_journal import JournalRange, MessagesSent, decode_journal_record
 from ordinal.gateway.fix.session.sent_messages import AdministrativeSent, ReportsSent, StoredMessageSent
 from ordinal.gateway.sessions.journal import JournalState, SessionJournal, recover
 
@@ -52,3 +54,28 @@ def test_oldest_unacked_records_are_merged_at_the_limit() -> None:
     assert (journal.state.acked_seq_num, journal.state.acked_read) == (0, {})
     journal.acknowledge(4_097)
     assert (journal.state.acked_seq_num, journal.state.acked_read) == (4_097, {"sym-1/ACME": 40_971, "sym-2/ACME": 31})
+
+
+@pytest.mark.parametrize(
+    ("acked", "resumes_at", "requeued"), [(0, 0, JournalRange(0, 3)), (1, 11, JournalRange(2, 3)), (2, 21, None)]
+)
+def test_reset_requeues_exactly_the_unacknowledged_reports(
+    acked: int, resumes_at: int, requeued: JournalRange | None
+) -> None:
+    journal = journal_of_reports(2)
+    journal.acknowledge(acked)
+    state, _, _ = recover([journal.reset(2)])
+    assert (state.read.end("sym-1/ACME"), state.requeued_range) == (resumes_at, requeued)
+
+
+@pytest.mark.parametrize(("acked", "has_unacked"), [(1, True), (2, False)])
+def test_both_owners_know_whether_the_last_report_is_acknowledged(acked: int, has_unacked: bool) -> None:
+    journal = journal_of_reports(2)
+    journal.acknowledge(acked)
+    successor = SessionJournal(journal.state, journal.position, 1)
+    assert [it.has_unacked_reports("sym-1/ACME") for it in (journal, successor)] == [has_unacked, has_unacked]
+
+
+def test_reset_at_the_next_position_is_still_due() -> None:
+    journal = journal_of_reports(1)
+    assert [len(journal.apply_resets({"sym-1": position})) for position in (0, 0, 1, 1)] == [1, 0, 1, 0]

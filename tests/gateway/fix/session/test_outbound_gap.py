@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 import pytest
 
-from ordinal.gateway.fix.session.events import LoggedOut
+from ordinal.gateway.fix.session.events import LoggedOut, ResendRequested
 from tests.kit.wire import Venue, at, framed, from_client, soh, split_tags, with_text
 
 INVALID_ORDER = "11=A1|38=1|38=1|"
@@ -117,3 +117,11 @@ def test_reject_follows_the_last_chunk(venue: Venue, end: int, expected: list[st
     venue.feed(from_client("D", 4, INVALID_ORDER))
     assert resend(venue, 5, 4, 4) == ["8 4"]
     assert resend(venue, 6, 5, end) == expected
+
+
+@pytest.mark.parametrize(("acked", "begin", "has_crossed"), [(4, 5, True), (4, 6, False), (5, 5, False)])
+def test_request_crosses_a_reject_if_the_peer_lacks_even_the_last_report(
+    venue: Venue, acked: int, begin: int, has_crossed: bool
+) -> None:
+    venue.feed(from_client("0", 3, f"369={acked}|") + from_client("D", 4, INVALID_ORDER))
+    assert venue.feed(from_client("2", 5, f"7={begin}|16=0|")) == [ResendRequested(begin, 7, has_crossed)]

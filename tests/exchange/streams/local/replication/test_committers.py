@@ -137,6 +137,13 @@ async def test_a_lost_disk_at_level_1_is_rejected_until_the_loss_is_accepted(tmp
     assert tape_of(data) == [b"A", b"B"]
 
 
+async def test_accepted_loss_needs_only_the_committers_that_settle(tmp_path: Path) -> None:
+    loss = AcceptedLoss(LogTimeNs(1_700_000_000_500_000_000), "ada", "both disks burnt")
+    no_wait = StreamLimits(committer_wait_s=0)
+    async with sequencer(tmp_path, no_wait, committers=("two",), loss=loss, wall_clock=lambda: loss.at) as running:
+        assert running.appenders["sym-1"].epoch == 1_700_000_000
+
+
 async def test_missing_log_is_not_mistaken_for_a_new_venue(tmp_path: Path) -> None:
     async with sequencer(tmp_path), client(tmp_path, "writer") as writer:
         await publish(writer, b"A")

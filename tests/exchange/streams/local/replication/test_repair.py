@@ -121,6 +121,12 @@ def test_only_the_operator_chooses_between_two_histories(
     assert (caught.value.committer, str(caught.value)) == ("b", reason)
 
 
+def test_log_has_gone_back_only_if_it_lacks_a_byte_that_it_had_synced() -> None:
+    assert choose_source(LEVEL_1, {"b": LEVEL_1._replace(end=280, sequencer_synced=250)}, 1, accepted=False) == "b"
+    with pytest.raises(LogLostError, match="has gone back"):
+        choose_source(LEVEL_1, {"b": LEVEL_1._replace(end=280, sequencer_synced=251)}, 1, accepted=False)
+
+
 def test_log_must_reach_the_settled_mark() -> None:
     expected = ExpectedLog(mark=SettledMark(SECOND, 280))
     assert choose_source(LONG, {}, 1, False, expected) == ""

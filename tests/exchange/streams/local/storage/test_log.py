@@ -8,15 +8,13 @@ from queue import SimpleQueue
 
 import pytest
 
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.platform.bindings import StreamBound
-from ordinal.exchange.records.positions import Count, End, Epoch, Position, StreamPosition
+from ordinal.exchange.records.positions import End, Epoch, Position, StreamPosition
 from ordinal.exchange.streams.api import LogError
 from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.exchange.streams.local.protocol.block import Run, checked_header, encode_runs, parse_runs, seal_block
+from ordinal.exchange.streams.local.protocol.block import parse_runs
 from ordinal.exchange.streams.local.storage.committer import Committed, Committer, Job, Seal
 from ordinal.exchange.streams.local.storage.disk import DISK, Disk
-from ordinal.exchange.streams.local.storage.log import Log, create_segment
+from ordinal.exchange.streams.local.storage.log import create_segment
 from ordinal.exchange.streams.local.storage.log_reader import LogReader, load_log
 from ordinal.exchange.streams.local.storage.segment import (
     SEGMENT_HEADER_SIZE,
@@ -24,37 +22,12 @@ from ordinal.exchange.streams.local.storage.segment import (
     segment_header,
     segment_path,
 )
-from ordinal.runtime.times import LogTimeNs
+from tests.exchange.streams.local.storage.log_writer import LogWriter
 from tests.kit.disks import DeferredDisk, FullDisk
 from tests.kit.local_streams import open_log
 from tests.kit.macos import needs_linux
 from tests.simulation.machines import Machine
 from tests.simulation.world import KilledError, World
-
-
-class LogWriter:
-    """Appends blocks to a log like an appender, and records the commit results."""
-
-    def __init__(self, data_dir: Path, limits: StreamLimits | None = None, disk: Disk = DISK) -> None:
-        self.outcomes: list[Committed | OSError] = []
-        self.log = Log(data_dir, limits or StreamLimits(), lambda call, *args: call(*args), self.outcomes.append, disk)
-        self.log.begin_epochs(["sym-1"], LogTimeNs(1))
-        self.table = self.log.reader.partitions["sym-1"]
-
-    def write(self, stream: int, *payloads: bytes) -> None:
-        end = self.table.streams[stream].end
-        run = Run(stream, StreamPosition(end), LogTimeNs(5), list(payloads))
-        first, epoch = Position(self.table.end), self.table.epochs[-1][0]
-        block = seal_block(
-            self.table.number, epoch, first, LogTimeNs(9), Count(len(payloads)), self.log.synced, encode_runs([run])
-        )
-        self.log.append(block, checked_header(block), [run])
-
-    def bind(self, number: int, name: str) -> None:
-        self.write(0, encode(StreamBound(number, name)))
-
-    def close(self) -> None:
-        self.log.close()
 
 
 def write_two(data_dir: Path) -> None:
