@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from ordinal.exchange.records.trading.user_feed import decode_user_feed
 from ordinal.gateway.sessions.delivery.feed_reader import CommitLevels, FeedReader
-from tests.kit.fix_client import FixClient, values
+from tests.kit.fix_client import FixClient, utc_now, values
 from tests.kit.in_process_venue import Venue
 from tests.kit.waiting import until
 
@@ -62,6 +62,18 @@ async def test_first_event_after_a_loss_is_no_possible_duplicate(running: Venue)
     assert ["|97=Y|" in report for report in reports] == [True, False]
 
 
+@pytest.mark.parametrize(("lost_events", "is_flagged"), [(0, False), (1, True)])
+async def test_mass_cancel_report_is_a_possible_duplicate_only_within_a_loss(
+    running: Venue, lost_events: int, is_flagged: bool
+) -> None:
+    client = await enter_orders(running, 1)
+    cause = running.sequencer.appenders["sym-1"].end
+    running.session().owned.journal.state.poss_resend_below_cause["sym-1"] = cause + lost_events
+    await client.send(client.frame("q", f"11=M1|530=1|55=ALFA|60={utc_now()}|"))
+    *_, summary = await client.until("35=r|")
+    assert ("|97=Y|" in summary) == is_flagged
+
+
 @pytest.mark.parametrize(("next_in", "next_out"), [(9, None), (None, 9)])
 async def test_raising_one_sequence_number_keeps_the_reports(
     running: Venue, next_in: int | None, next_out: int | None
@@ -71,3 +83,11 @@ async def test_raising_one_sequence_number_keeps_the_reports(
     client.number = next_in or client.number
     await client.send(client.frame("2", "7=2|16=2|"))
     assert values(await client.frames(1), 11) == ["A0"]
+
+
+async def test_last_settled_record_frees_its_sequence_numbers(running: Venue) -> None:
+    """Otherwise a backlog could wait for a journal that has nothing left to settle."""
+    await enter_orders(running, 1)
+    store = running.session().owned.store
+    await until(lambda: store.writer.settled == store.writer.next)
+    assert store.count_unsettled() == 0

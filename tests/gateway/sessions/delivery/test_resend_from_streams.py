@@ -189,6 +189,8 @@ async def test_removed_journal_records_are_announced_and_do_not_block_the_sessio
         assert news.startswith(
             "35=B|49=ORDINAL|56=ACME-1|34=3|52=T|43=Y|122=T|148=HISTORY_REMOVED|33=1|58=MsgSeqNum 3 to 5"
         )
+        await client.send(client.frame("2", "7=6|16=7|"))  # from the first message after the removed ones
+        assert await client.frames(2) == kept
         await client.order("next", "buy 10 ALFA 9.90")
         assert numbers(await client.frames(1)) == [8 + STATE_EVERY]
         client.close()
