@@ -9,12 +9,13 @@ import time
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import partial
+from pathlib import Path
 from typing import TypeVar
 
 from msgspec import Struct
 
 from ordinal.exchange.hosting.engine import MessageTooLargeError, select_engine
-from ordinal.exchange.hosting.process_config import ProcessConfig
+from ordinal.exchange.hosting.process_config import ProcessConfig, name_indexer
 from ordinal.exchange.hosting.status_client import TIMEOUT_S, NodeUnreachableError, StatusClient, name_supervisor
 from ordinal.exchange.streams.address import JETSTREAM
 from ordinal.exchange.telemetry.status import (
@@ -48,7 +49,9 @@ _HEAD_START_S = 0.25
 _RUNBOOK = "docs/venue/cluster.md"
 _STALL_RUNBOOK = f"({_RUNBOOK}, A stalled disk)"
 _STALL_RESPONSES = {
-    StallResponse.SUSPENDED: "the server is suspended until the {} works again, so that the others go on without it",
+    StallResponse.SUSPENDED: (
+        "the server is suspended until the {part} works again, so that the others go on without it"
+    ),
     StallResponse.NEEDED: "the server keeps running, because the others are not known to be a quorum without it",
     StallResponse.OUT_OF_REACH: "its node cannot suspend the server: kill it, so that the others go on without it",
 }
@@ -219,6 +222,14 @@ def list_slow_servers(polled: Mapping[str, PollResult]) -> list[SlowServer]:
     return list({slow.server: slow for status in indexers for slow in status.slow_servers}.values())
 
 
+async def fetch_own_slowness(config: ProcessConfig) -> SlowServer | None:
+    """Ask the indexer of a process's node whether that node is slow."""
+    assert config.node is not None
+    poller = StatusPoller(StatusClient(Path(config.run_dir)), [name_indexer(config.node)])
+    await poller.poll_once()
+    return next((slow for slow in list_slow_servers(poller.latest) if slow.server == config.node), None)
+
+
 def list_damage(polled: Mapping[str, PollResult]) -> list[LogDamage]:
     """Return what any indexer has found, once for each partition and server."""
     indexers = select_statuses(polled, IndexerStatus).values()
@@ -243,7 +254,7 @@ def check_stores(polled: Mapping[str, PollResult]) -> Iterator[Check]:
     reasons = {store.server: [reason] for store in list_stores(polled) if (reason := _describe_space(store))}
     for stall in list_stalls(polled):
         problem = f"the disk of {stall.directory} on node {stall.server} has stalled"
-        response = _STALL_RESPONSES[stall.response].format("disk")
+        response = _STALL_RESPONSES[stall.response].format(part="disk")
         reasons.setdefault(stall.server, []).append(f"{problem}; {response} {_STALL_RUNBOOK}")
     for slow in list_slow_servers(polled):
         reasons.setdefault(slow.server, []).append(f"{_describe_slowness(slow)} ({_RUNBOOK}, A slow node)")
@@ -258,8 +269,11 @@ def check_stores(polled: Mapping[str, PollResult]) -> Iterator[Check]:
 
 
 def _describe_slowness(slow: SlowServer) -> str:
+    if slow.cause is SlowCause.ROUTES and slow.response is StallResponse.SUSPENDED:
+        problem = "its server's routes could not carry the traffic"
+        return f"node {slow.server} was slow: {problem}; the server is suspended, and will be tried again"
     if slow.response is not None:
-        response = _STALL_RESPONSES[slow.response].format("link")
+        response = _STALL_RESPONSES[slow.response].format(part="link")
         return f"node {slow.server} is slow: its link to the other nodes cannot carry the traffic; {response}"
     operation = "a sync of its disk" if slow.cause is SlowCause.SYNC else "a round trip to its server"
     times = f"takes {slow.own_ms} ms, against {slow.others_ms} ms for the others"
