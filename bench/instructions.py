@@ -14,9 +14,9 @@ from bench.machine import ROOT
 from bench.options import LAYOUTS, STANDARD, Options
 from bench.venues import check_out
 from docs.generators.figures import Table
-from tests.kit.releases import RELEASE_1_1_0, RELEASE_1_2_0
+from tests.kit.releases import RELEASE_1_1_0, RELEASE_1_2_0, RELEASE_1_3_0
 
-RELEASES = {"1.1.0": RELEASE_1_1_0, "1.2.0": RELEASE_1_2_0}
+RELEASES = {"1.1.0": RELEASE_1_1_0, "1.2.0": RELEASE_1_2_0, "1.3.0": RELEASE_1_3_0}
 """The commits that are compared with this tree, unless the run has a baseline."""
 _LOADS = (("One order at a time", "lone", 50), ("Batches of 40 orders", "batched", 250))
 """Each row's label, and the load and the number of rounds for simulated_orders.py."""

@@ -19,8 +19,8 @@ from random import Random
 from typing import TypeVar
 
 from ordinal.config.process_plan import OBSERVER
+from tests.simulation import hosting
 from tests.simulation import venue as simulated
-from tests.simulation.hosting import hosted
 from tests.simulation.members import Member
 from tests.simulation.simulation import captured_log
 from tests.simulation.world import MILLISECOND, SECOND, Call, SimulatedProcess, World
@@ -95,12 +95,13 @@ def main() -> None:
     """Run the program on the demo venue, with its default limits and without a schedule."""
     layout, batch_size, rounds = sys.argv[1], _BATCH_SIZES[sys.argv[2]], int(sys.argv[3])
     gc.disable()
+    hosting.TINY_WINDOW = None
     simulated._limits = lambda _: {}
     simulated.draw_schedule = lambda _: None
     simulated.draw_terms = lambda _, venue: venue
     world = _CountedWorld(seed=1)
     world.rng = _NoChance(1)
-    with hosted(world, ()), captured_log(world, []):
+    with hosting.hosted(world, ()), captured_log(world, []):
         venue = simulated.SimulatedVenue(world, layout)
         for client in (*venue.clients, *venue.ledger_users):
             client.quiet = True

@@ -70,6 +70,8 @@ from tests.simulation.world import MILLISECOND, SECOND, Loop, SimulatedProcess, 
 
 DATA = Path("/simulated")
 VENUE_ID = "simulated"
+TINY_WINDOW: int | None = 4
+"""The least window of a gateway, so that members often wait for their turns. None keeps that of a real venue."""
 PASSWORD = b"demo"
 ACCOUNT = "A1"
 """An account of ACME's."""
@@ -317,7 +319,7 @@ def _host_replacements(world: World) -> list[tuple[ModuleType, str, Any]]:
         *((module, "GATEWAY_TIMEOUT_TICKS", GATEWAY_TIMEOUT_TICKS) for module in (connection_tracker, oracle)),
         (ordinal.gateway.order_entry.cancel_on_disconnect, "_HEARTBEAT_INTERVAL_S", 0.25),
         (ordinal.gateway.drop_copy.application, "SECOND_NS", FEED_HEARTBEAT_NS),
-        (intake, "MIN_WINDOW", 4),  # so that members often wait for their turns
+        (intake, "MIN_WINDOW", TINY_WINDOW or intake.MIN_WINDOW),
         (deduplication, "PAGE_OPERATIONS", PAGE_OPERATIONS),
         (transactor, "POSITIONS_PER_TRANSACTION", CONVERSIONS_PER_STEP),
         (transactor, "TRANSACTIONS_PER_STEP", 1),

@@ -12,16 +12,14 @@ from dataclasses import replace
 from itertools import product
 from types import FrameType
 from typing import NamedTuple
-from unittest.mock import patch
 
 import pytest
 from msgspec import structs
 
 from ordinal.config.process_plan import OBSERVER
 from ordinal.config.venue import Venue
-from ordinal.gateway.transport import intake
+from tests.simulation import hosting
 from tests.simulation import venue as simulated
-from tests.simulation.hosting import hosted
 from tests.simulation.members import Member
 from tests.simulation.simulation import captured_log, deferred_gc
 from tests.simulation.venue import SimulatedVenue
@@ -151,8 +149,7 @@ def measure_calls_per_order(layout: str, load: Load) -> dict[str, float]:
 
 def _send_load(layout: str, load: Load) -> dict[str, float]:
     world = World(seed=1)
-    window = intake.MIN_WINDOW  # a simulated venue has a tiny one
-    with hosted(world, ()), captured_log(world, []), patch.object(intake, "MIN_WINDOW", window):
+    with hosting.hosted(world, ()), captured_log(world, []):
         venue = SimulatedVenue(world, layout)
         for client in (*venue.clients, *venue.ledger_users):
             client.quiet = True
@@ -178,6 +175,7 @@ def _send_load(layout: str, load: Load) -> dict[str, float]:
 
 @pytest.fixture(autouse=True)
 def _without_random_settings(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    monkeypatch.setattr(hosting, "TINY_WINDOW", None)
     monkeypatch.setattr(simulated, "_limits", lambda _: {})
     monkeypatch.setattr(simulated, "draw_schedule", lambda _: None)
     monkeypatch.setattr(simulated, "draw_terms", lambda _, venue: venue)
