@@ -50,8 +50,6 @@ class DecoderDriver:
     `has_ticks` is true therefore advance the checkpoint schedule even if the decoder does not read them, and a
     snapshot part is reused only for as many checkpoints as an idle replica takes in `history_s`.
 
-    Checkpoints have the format of release 1.2 until `allows_compact` is true for a run of the input.
-
     A record that crashes the decoder would crash both replicas after every restart. The replica therefore stops before
     that record until the operator intervenes, and the process keeps running its other roles. Any other exception also
     stops only this replica, until its process is restarted. A record that is interrupted stops it like a crash, and
@@ -71,7 +69,6 @@ class DecoderDriver:
         on_progress: Callable[[], None] = lambda: None,
         has_ticks: Callable[[str], bool] = lambda _: False,
         history_s: int = StreamLimits().history_s,
-        allows_compact: Callable[[ReadRun], bool] = lambda _: True,
     ) -> None:
         self.on_interrupted: Callable[[], None] = lambda: None
         self._applying: tuple[ReadRun, int] | None = None
@@ -83,7 +80,6 @@ class DecoderDriver:
         self._on_progress = on_progress
         self._progress_due_ns = 0
         self._has_ticks = has_ticks
-        self._allows_compact = allows_compact
         self._unread_ticks: set[str] = set()
         """The streams that are received only to advance the checkpoint schedule."""
         self._clients = clients
@@ -181,8 +177,6 @@ class DecoderDriver:
                 self._take_checkpoint(run)
             if run.stream in self._unread_ticks:
                 return
-            if not self._checkpointer.is_compact:
-                self._checkpointer.is_compact = self._allows_compact(run)
             parts = (run,) if len(run.payloads) <= _PROGRESS_RECORDS else _split_run(run)
             for part in parts:
                 self._applying = part, len(self._runner.outputs)

@@ -12,7 +12,7 @@ from ordinal.exchange.hosting.status_client import StatusClient
 from ordinal.exchange.records.trading.rules import LATEST_RULES, Rules
 from ordinal.exchange.telemetry.status import HostStatus, ProcessStatus
 
-PREVIOUS_RELEASE = Rules.RELEASE_1_2
+PREVIOUS_RELEASE = Rules.RELEASE_1_3
 
 
 def explain_old_processes(statuses: Mapping[str, ProcessStatus | None]) -> str:

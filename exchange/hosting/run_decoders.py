@@ -22,10 +22,8 @@ from ordinal.exchange.hosting.status_client import locate_book_socket
 from ordinal.exchange.matching.limits import MatcherLimits
 from ordinal.exchange.records.partitions import ALL_PARTICIPANTS, COMMAND
 from ordinal.exchange.records.platform.decoder_commands import PairDecision, PositionQuarantined
-from ordinal.exchange.records.trading import clock, reference_data, trade_tape
-from ordinal.exchange.records.trading.reference_data import LimitSet, decode_reference_data
-from ordinal.exchange.records.trading.rules import RULES, Rules
-from ordinal.exchange.streams.api import SEQUENCED, ReadRun, StreamClient
+from ordinal.exchange.records.trading import clock, trade_tape
+from ordinal.exchange.streams.api import SEQUENCED, StreamClient
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.status import (
@@ -239,15 +237,6 @@ def _build_driver(config: ProcessConfig, role: Role, clients: dict[str, StreamCl
         on_progress=partial(mark_progress, config.status_path),
         has_ticks=_has_ticks,
         history_s=stream_limits.history_s,
-        allows_compact=_selects_release_1_3,
-    )
-
-
-def _selects_release_1_3(run: ReadRun) -> bool:
-    """Return whether a run has the rules record after which no process of release 1.2 reads a checkpoint."""
-    return run.stream == reference_data.STREAM and any(
-        isinstance(record, LimitSet) and record.name == RULES and record.value >= Rules.RELEASE_1_3
-        for record in map(decode_reference_data, run.payloads)
     )
 
 

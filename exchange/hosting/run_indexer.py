@@ -1,15 +1,10 @@
 """The indexer service of a JetStream venue's node."""
 
-from collections.abc import Iterable
 from pathlib import Path
 
 from ordinal.exchange.hosting.creation import has_permit, remove_permit, warn_of_missing_id
 from ordinal.exchange.hosting.process_config import NATS_CONFIG, ProcessConfig, build_retention, name_indexer
 from ordinal.exchange.hosting.service import Service, exit_code_for
-from ordinal.exchange.records.trading.plans import decode_plan_record
-from ordinal.exchange.records.trading.reference_data import RulesSet
-from ordinal.exchange.records.trading.rules import Rules
-from ordinal.exchange.reference.venue_state import PlanBuffer
 from ordinal.exchange.streams.api import HistoryRemovedError, LogError, StreamClientError
 from ordinal.exchange.streams.jetstream.indexer import Indexer
 from ordinal.exchange.streams.jetstream.log_admin import JetStreamDisabledError
@@ -18,14 +13,6 @@ from ordinal.exchange.telemetry.log import logger
 from ordinal.runtime.reasons import reason_of
 
 log = logger()
-
-
-def allows_release_1_2(plan_log: Iterable[bytes]) -> bool:
-    """Return whether the plan log selects rules under which processes of release 1.2 can still run."""
-    buffer = PlanBuffer()
-    committed = (it for record in filter(None, map(decode_plan_record, plan_log)) for it in buffer.add(record))
-    selected = [record.rules for record in committed if isinstance(record, RulesSet)]
-    return bool(selected) and selected[-1] < Rules.RELEASE_1_3
 
 
 async def run_indexer(config: ProcessConfig, service: Service) -> int:
@@ -42,7 +29,6 @@ async def run_indexer(config: ProcessConfig, service: Service) -> int:
         config.name,
         config.limits.select(StreamLimits),
         build_retention(config),
-        allows_release_1_2,
         config.accepts_clock,
         may_be_new=not config.needs_permit or has_permit(data_dir, config.venue_id),
         on_logs_ready=on_logs_ready,

@@ -392,10 +392,7 @@ class AdminClient:
 
     async def list_tokens(self) -> Tokens:
         """Return the tokens that are not revoked."""
-        listed = await self._get(Tokens, "/tokens")  # a monitor of release 1.2 omits the key from each token
-        sharing = set(listed.shared_references)
-        tokens = [msgspec.structs.replace(it, shared_references=it.name in sharing) for it in listed.tokens]
-        return Tokens(tokens, listed.shared_references)
+        return await self._get(Tokens, "/tokens")
 
     async def list_orders(self, participant: str = "", symbol: str = "", limit: int | None = 1_000) -> OpenOrders:
         """Return the first `limit` open orders, optionally of one participant or instrument.

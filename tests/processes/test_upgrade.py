@@ -1,11 +1,12 @@
 """Upgrades a venue that an earlier release itself has written, with the commands of docs/venue/upgrade.md.
 
-The tests take the releases from the git history. They upgrade 1.2.0 during trading, and every release with a stop.
+The tests take the releases from the git history. They upgrade 1.3.0 during trading, and every release with a stop.
 """
 
 import os
 import re
 import shlex
+import shutil
 import signal
 import subprocess
 import sys
@@ -15,18 +16,20 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
+import psutil
 import pytest
 
 from ordinal.exchange.matching.matcher import VERSION
 from tests.kit.configs import CLEARING_DEMO, CLUSTER, DISTANT_DAY_END, replace_once
 from tests.kit.fix_client import FixClient, values
 from tests.kit.guide import Guide
+from tests.kit.operations import edit_config
 from tests.kit.program import environment, forked_commands, ordinal
-from tests.kit.releases import RELEASE_1_0_0, RELEASE_1_1_0, RELEASE_1_2_0, extract_release
+from tests.kit.releases import RELEASE_1_0_0, RELEASE_1_1_0, RELEASE_1_2_0, RELEASE_1_3_0, extract_release
 from tests.kit.running_venue import RunningVenue, call, records, running_venue
 from tests.kit.waiting import wait_for, wait_until
 from tests.ordinal.dropcopy.conftest import postgres  # noqa: F401 - a fixture
-from tests.processes.upgrade_members import FLOW_INSTRUMENTS, check_books, start_ingestion, trading
+from tests.processes.upgrade_members import FLOW_INSTRUMENTS, OrderFlow, check_books, start_ingestion, trading
 from tests.soak import soak_after
 from tests.tidy.sources import ROOT
 
@@ -51,7 +54,7 @@ WITHDRAWAL = {
     "reference": "wire-7",
     "operation": {"type": "withdrawal", "account": "DUNE", "amount": "100", "asset": "USD"},
 }
-TOO_OLD = "release 1.3 cannot run beside release 1.1, which runs in "
+TOO_OLD = "release 1.4 cannot run beside release 1.2, which runs in "
 
 
 def provide_release(commit: str, matcher_version: int, directory: Path) -> Iterator[Path]:
@@ -78,6 +81,21 @@ def release_1_1(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
 def release_1_2(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
     """Return a directory with the sources and configs of release 1.2.0."""
     yield from provide_release(RELEASE_1_2_0, 13, tmp_path_factory.mktemp("release"))
+
+
+@pytest.fixture(scope="module")
+def release_1_3(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
+    """Return a directory with the sources and configs of release 1.3.0."""
+    yield from provide_release(RELEASE_1_3_0, 15, tmp_path_factory.mktemp("release"))
+
+
+@pytest.fixture
+def old_matcher(release_1_3: Path, tmp_path: Path) -> Path:
+    """Return release 1.3.0 with a lower version of its matcher, because the real one needs no activation."""
+    sources = shutil.copytree(release_1_3, tmp_path / "old-matcher", symlinks=True)
+    module = sources / "exchange/matching/matcher.py"
+    module.write_text(replace_once(module.read_text(), ("VERSION = 15", "VERSION = 14")))
+    return sources
 
 
 def write_config(old_release: Path, directory: Path, shipped: Path = CLEARING_DEMO, append: str = "") -> Path:
@@ -243,12 +261,14 @@ def list_nodes(venue: RunningVenue) -> dict[str, int]:
     return {name: int(pid) for name, pid in re.findall(r"node (n\d) +pid (\d+)", venue.printed)}
 
 
-def restart_node(venue: RunningVenue, pid: int) -> None:
-    """Stop a node's supervisor, and wait until `run-cluster` has started it again after its delay."""
+def restart_node(venue: RunningVenue, pid: int) -> int:
+    """Stop a node's supervisor, and wait until `run-cluster` has started it again after its delay. Return its pid."""
+    command = psutil.Process(pid).cmdline()
     started, opened = len(venue.events("process started")), len(venue.events("venue open"))
     os.kill(pid, signal.SIGTERM)
     wait_until(lambda: len(venue.events("process started")) > started)
     wait_until(lambda: len(venue.events("venue open")) > opened)
+    return next(it.pid for it in psutil.Process(venue.process.pid).children() if it.cmdline() == command)
 
 
 def read_missing_steps(venue: RunningVenue) -> str:
@@ -299,6 +319,8 @@ def test_every_command_of_the_guide_is_followed() -> None:
         pytest.param("release_1_0", signal.SIGKILL, id="1.0 killed"),
         pytest.param("release_1_1", signal.SIGTERM, id="1.1 stopped", marks=pytest.mark.soak),
         pytest.param("release_1_2", signal.SIGTERM, id="1.2 stopped", marks=pytest.mark.soak),
+        pytest.param("release_1_3", signal.SIGTERM, id="1.3 stopped", marks=pytest.mark.soak),
+        pytest.param("release_1_3", signal.SIGKILL, id="1.3 killed", marks=pytest.mark.soak),
     ],
 )
 async def test_upgrade_with_downtime(
@@ -324,7 +346,7 @@ async def test_upgrade_with_downtime(
     assert "command holds reference data that this version cannot read" in downgrade.stderr
     venue.output("audit", "--verify", str(tmp_path / "digests.txt"))
 
-    if release == "release_1_2":  # one test of going back is enough
+    if release == "release_1_3":
         data.rename(tmp_path / "upgraded")
         follow(venue, GO_BACK, old_release)
         with running_venue(data, config, old_release) as venue:
@@ -341,13 +363,13 @@ def check_old_command_cannot_activate(venue: RunningVenue, old_release: Path) ->
 
 
 @pytest.mark.soak
-def test_no_process_starts_beside_release_1_1(release_1_1: Path, tmp_path: Path) -> None:
-    with running_venue(tmp_path / "data", write_config(release_1_1, tmp_path), install(tmp_path, release_1_1)) as venue:
+def test_no_process_starts_beside_release_1_2(release_1_2: Path, tmp_path: Path) -> None:
+    with running_venue(tmp_path / "data", write_config(release_1_2, tmp_path), install(tmp_path, release_1_2)) as venue:
         install(tmp_path, ROOT)
         venue.kill("services")
         refusal, *_ = wait_until(lambda: venue.events("cannot start"))
         assert refusal["reason"].startswith(TOO_OLD)
-        remedy = "; stop the whole venue and start it with release 1.3, or first upgrade every process to release 1.2 "
+        remedy = "; stop the whole venue and start it with release 1.4, or first upgrade every process to release 1.3 "
         assert remedy in refusal["reason"]
 
         decisions = records(venue, "command", "operator")
@@ -358,56 +380,93 @@ def test_no_process_starts_beside_release_1_1(release_1_1: Path, tmp_path: Path)
         assert records(venue, "command", "operator") == decisions
 
 
-async def test_upgrade_during_trading(release_1_0: Path, release_1_2: Path, tmp_path: Path) -> None:
-    config = write_config(release_1_2, tmp_path, append=FLOW_INSTRUMENTS)
-    with running_venue(tmp_path / "data", config, install(tmp_path, release_1_2)) as venue:
-        history = await write_history(venue, release_1_2)
+def begin_upgrade(venue: RunningVenue) -> list[str]:
+    """Install this release, and restart the monitor. Return the processes that health then names, gateways first."""
+    install(venue.config.parent, ROOT)
+    restart_process(venue, "services")
+    wait_until_only_rules_are_missing(venue)
+    names = re.findall(r"restart ([\w-]+)", read_missing_steps(venue))
+    return sorted(names, key=lambda name: not name.startswith("gateway"))
+
+
+def restart_in_turn(venue: RunningVenue, names: list[str], flow: OrderFlow) -> None:
+    """Restart processes while the old rules apply, and check that each mixture of releases trades."""
+    for name in names:
+        wait_until_only_rules_are_missing(venue)
+        flow.wait_for_trades()
+        restart_process(venue, name)
+
+
+async def test_upgrade_during_trading(release_1_0: Path, release_1_3: Path, tmp_path: Path) -> None:
+    config = write_config(release_1_3, tmp_path, append=FLOW_INSTRUMENTS)
+    with running_venue(tmp_path / "data", config, install(tmp_path, release_1_3)) as venue:
+        history = await write_history(venue, release_1_3)
         with trading(venue, release_1_0, nodes=1) as flow:
             flow.wait_for_trades()
-            install(tmp_path, ROOT)
-            restart_process(venue, "services")
-            wait_until(lambda: "restart gateway-1" in read_missing_steps(venue))
-
-            install(tmp_path, release_1_2)  # until the activation, the operator can go back
-            restart_process(venue, "services")
+            restart_in_turn(venue, begin_upgrade(venue), flow)
             venue.wait_until_healthy()
-            install(tmp_path, ROOT)
-            restart_process(venue, "services")
-            wait_until(lambda: "restart gateway-1" in read_missing_steps(venue))
             flow.wait_for_trades()
+        assert [event["release"] for event in venue.events("rules adopted")] == ["1.4"]
+        await continue_history(venue, history)
 
+
+@pytest.mark.soak
+@pytest.mark.parametrize("layout", ["standard", "low-latency"])
+async def test_going_back_before_the_last_restart_loses_nothing(release_1_3: Path, tmp_path: Path, layout: str) -> None:
+    config, data = write_config(release_1_3, tmp_path, append=FLOW_INSTRUMENTS), tmp_path / "data"
+    edit_config(config, ("[venue]\n", f'[venue]\nlayout = "{layout}"\n'))
+    with running_venue(data, config, install(tmp_path, release_1_3)) as venue:
+        history = await write_history(venue, release_1_3)
+        with trading(venue, release_1_3, nodes=1) as flow:
+            *_, last = begin_upgrade(venue)
+            names = [name for name in venue.pids() if name not in ("services", last)]  # even the sequencer
+            restart_in_turn(venue, names, flow)
+            wait_for(lambda: read_missing_steps(venue), f"restart {last}")
+
+            install(tmp_path, release_1_3)
+            restart_in_turn(venue, [*names, "services"], flow)
+            venue.wait_until_healthy()
+            flow.wait_for_trades()
+        assert venue.list_role_failures() + venue.events("checkpoint rejected") + venue.events("rules adopted") == []
+    follow(venue, CHECK, release_1_3)
+    with running_venue(data, config) as venue:
+        await continue_history(venue, history)
+
+
+@pytest.mark.soak
+async def test_new_matcher_is_activated_during_trading(old_matcher: Path, tmp_path: Path) -> None:
+    config = write_config(old_matcher, tmp_path, append=FLOW_INSTRUMENTS)
+    with running_venue(tmp_path / "data", config, install(tmp_path, old_matcher)) as venue:
+        history = await write_history(venue, old_matcher)
+        with trading(venue, old_matcher, nodes=1) as flow:
+            names = begin_upgrade(venue)
+            assert read_missing_steps(venue).startswith("activate matcher sym-1 ")
             follow(venue, ACTIVATE)
-            wait_until(lambda: read_missing_steps(venue).startswith("restart "))
-            wait_until_only_rules_are_missing(venue)
-            for name in re.findall(r"restart ([\w-]+)", read_missing_steps(venue)):
-                if name != "gateway-1":
-                    restart_process(venue, name)
-                    wait_until(lambda name=name: name not in read_missing_steps(venue))
-                    wait_until_only_rules_are_missing(venue)
-            wait_for(lambda: read_missing_steps(venue), "restart gateway-1")
-            flow.wait_for_trades()  # a new monitor and an old gateway
-
-            restart_process(venue, "gateway-1")
+            restart_in_turn(venue, [name for name in names if not name.startswith("matcher")], flow)
             venue.wait_until_healthy()
             flow.wait_for_trades()
         await continue_history(venue, history)
 
 
 @pytest.mark.soak
-async def test_cluster_is_upgraded_node_by_node_while_it_trades(release_1_2: Path, tmp_path: Path) -> None:
-    config = write_config(release_1_2, tmp_path, CLUSTER, FLOW_INSTRUMENTS)
-    with running_venue(tmp_path / "data", config, install(tmp_path, release_1_2)) as venue:
-        history, nodes = await write_history(venue, release_1_2), list_nodes(venue)
-        with trading(venue, release_1_2, nodes=3) as flow:
+async def test_cluster_is_upgraded_node_by_node_while_it_trades(release_1_3: Path, tmp_path: Path) -> None:
+    config = write_config(release_1_3, tmp_path, CLUSTER, FLOW_INSTRUMENTS)
+    with running_venue(tmp_path / "data", config, install(tmp_path, release_1_3)) as venue:
+        history, nodes = await write_history(venue, release_1_3), list_nodes(venue)
+        with trading(venue, release_1_3, nodes=3) as flow:
             flow.wait_for_trades()
             install(tmp_path, ROOT)
-            restart_node(venue, nodes["n1"])
+            nodes["n1"] = restart_node(venue, nodes["n1"])
             wait_until(lambda: "restart gateway-2" in read_missing_steps(venue))
             flow.wait_for_trades()
 
-            follow(venue, ACTIVATE)
-            wait_until(lambda: read_missing_steps(venue).startswith("restart "))
+            install(tmp_path, release_1_3)  # until the last node restarts, the operator can go back
+            nodes["n1"] = restart_node(venue, nodes["n1"])
+            venue.wait_until_healthy()
             flow.wait_for_trades()
+            install(tmp_path, ROOT)
+            restart_node(venue, nodes["n1"])
+            wait_until_only_rules_are_missing(venue)
 
             restart_node(venue, nodes["n2"])
             wait_until(lambda: read_missing_steps(venue), lambda it: "monitor-3" in it and "monitor-2" not in it)
@@ -426,10 +485,10 @@ async def test_cluster_is_upgraded_node_by_node_while_it_trades(release_1_2: Pat
 
 
 @pytest.mark.soak
-async def test_upgrade_goes_on_after_the_only_running_matcher_is_lost(release_1_2: Path, tmp_path: Path) -> None:
-    config = write_config(release_1_2, tmp_path, CLUSTER)
-    with running_venue(tmp_path / "data", config, install(tmp_path, release_1_2)) as venue:
-        history, nodes = await write_history(venue, release_1_2), list_nodes(venue)
+async def test_upgrade_goes_on_after_the_only_running_matcher_is_lost(old_matcher: Path, tmp_path: Path) -> None:
+    config = write_config(old_matcher, tmp_path, CLUSTER)
+    with running_venue(tmp_path / "data", config, install(tmp_path, old_matcher)) as venue:
+        history, nodes = await write_history(venue, old_matcher), list_nodes(venue)
         install(tmp_path, ROOT)
         restart_node(venue, nodes["n1"])
         wait_until(lambda: "activate matcher sym-1" in read_missing_steps(venue))
@@ -465,16 +524,20 @@ def run_activate(venue: RunningVenue, *arguments: str) -> tuple[int, str]:
 
 
 @pytest.mark.soak
-async def test_cluster_of_release_1_1_is_upgraded_only_all_at_once(release_1_1: Path, tmp_path: Path) -> None:
-    config, data = write_config(release_1_1, tmp_path, CLUSTER), tmp_path / "data"
-    with running_venue(data, config, release_1_1) as venue:
-        history = await write_history(venue, release_1_1)
+@pytest.mark.parametrize("release", ["1.1", "1.2"])
+async def test_older_cluster_is_upgraded_only_all_at_once(
+    request: pytest.FixtureRequest, tmp_path: Path, release: str
+) -> None:
+    old_release = request.getfixturevalue(f"release_{release.replace('.', '_')}")
+    config, data = write_config(old_release, tmp_path, CLUSTER), tmp_path / "data"
+    with running_venue(data, config, old_release) as venue:
+        history = await write_history(venue, old_release)
         pid = list_nodes(venue)["n1"]
         os.kill(pid, signal.SIGTERM)
         wait_until(lambda: not Path(f"/proc/{pid}/cwd").exists())
         options = "--node", "n1", "--data", str(data / "n1"), "--port-base", str(venue.port_base)
         refused = ordinal("run", str(config), *options)
-        assert (refused.returncode, TOO_OLD in refused.stderr) == (2, True), refused.stderr
+        assert (refused.returncode, TOO_OLD.replace("1.2", release) in refused.stderr) == (2, True), refused.stderr
 
     with running_venue(data, config) as venue:
         wait_until(lambda: "activate matcher sym-1" in read_missing_steps(venue))
@@ -522,7 +585,7 @@ def test_ingestion_books_each_fill_once_across_both_upgrades(release_1_0: Path, 
             check_books(member, exec_ids, fills, positions=["ALFA 29 0", "RAIN 0 60"])
 
 
-@pytest.mark.parametrize("release", soak_after(1, ["release_1_0", "release_1_1", "release_1_2"]))
+@pytest.mark.parametrize("release", soak_after(1, ["release_1_0", "release_1_1", "release_1_2", "release_1_3"]))
 def test_old_clients_work_with_this_release(request: pytest.FixtureRequest, tmp_path: Path, release: str) -> None:
     old_release = request.getfixturevalue(release)
     with running_venue(tmp_path / "data", write_config(old_release, tmp_path)) as venue:

@@ -22,7 +22,6 @@ from ordinal.exchange.decoding.checkpoints.compression import Compressed
 from ordinal.exchange.decoding.checkpoints.forked_encoding import ChildFailedError
 from ordinal.exchange.decoding.checkpoints.restore import SnapshotReader, read_recent_checkpoints
 from ordinal.exchange.decoding.checkpoints.stored_snapshot import (
-    Contents,
     EncodedPart,
     Reusable,
     StoredPart,
@@ -35,7 +34,7 @@ from ordinal.exchange.decoding.checkpoints.stored_snapshot import (
 )
 from ordinal.exchange.decoding.decoder import Decoder, Part
 from ordinal.exchange.decoding.runner import Cut
-from ordinal.exchange.records.codec import MAX_INT, encode
+from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.partitions import COMMAND, STATE
 from ordinal.exchange.records.platform.checkpoints import (
     CHECKPOINTS_KEPT,
@@ -47,7 +46,6 @@ from ordinal.exchange.records.platform.checkpoints import (
 )
 from ordinal.exchange.records.positions import End
 from ordinal.exchange.streams.api import StreamClient, retry_until_connected
-from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.telemetry.failure_streak import FailureStreak
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.status import CheckpointStatus
@@ -63,8 +61,6 @@ _MAX_REUSE = 64
 """The most checkpoints that share a part or its base. Until it is written again, it pins all later history."""
 _STREAMS_PER_REQUEST = 256
 """Asking for the ends of all members' streams at once would hold up the sequencer."""
-_MAX_OUTPUTS_BYTES = StreamLimits().record_bytes - 512
-"""What the other fields of a checkpoint record leave for its outputs."""
 _OVERDUE_S = 300
 """A checkpoint that takes longer degrades health, because no other can start meanwhile."""
 _DIGESTS_KEPT = 16
@@ -106,12 +102,6 @@ class ResumePoint(NamedTuple):
 FROM_START = ResumePoint(Cut(End(0), {}), {})
 
 
-def _fits_in_record(cut: Cut) -> bool:
-    """Return whether a checkpoint record can list all outputs of a cut."""
-    outputs = [OutputEnd(*destination, end, MAX_INT) for destination, end in cut.emitted.items()]
-    return len(encode(outputs)) <= _MAX_OUTPUTS_BYTES
-
-
 class Checkpointer:
     """One replica's checkpoints. The replica rewinds to `latest` if it has read past the end of an epoch.
 
@@ -146,8 +136,6 @@ class Checkpointer:
         self._digests: dict[int, str] = {}
         self._log = logger(decoder=kind, partition=partition, tag=tag)
         self.latest = FROM_START
-        self.is_compact = False
-        """Whether to write the compact format. A replica that resumes from such a checkpoint keeps to it."""
 
     # --- loading
 
@@ -213,14 +201,13 @@ class Checkpointer:
         stream = snapshot_stream(record.decoder, record.partition, record.tag)
         contents, parts = await SnapshotReader(self._clients[STATE], stream).read_parts(record)
         self.latest = ResumePoint(read_cut(record, parts), parts)
-        self.is_compact |= contents.is_compact
         for output in record.outputs:
             self._partition_ends[output.partition] = max(
                 output.partition_end, self._partition_ends.get(output.partition, 0)
             )
         # Reuse only our own parts: another version may encode differently, and another replica has its own stream.
         is_reusable = self._is_own(record) and record.version == version
-        self._stored = {part.name: part for part in contents.parts} if is_reusable else {}
+        self._stored = {part.name: part for part in contents} if is_reusable else {}
         return self.latest
 
     # --- writing
@@ -230,7 +217,7 @@ class Checkpointer:
         if self._task is not None:
             return
         is_full = self._checkpoints.next % self._full_snapshot_every == 0
-        reusable = Reusable({} if is_full else self._stored, self.latest.parts, self.is_compact)
+        reusable = Reusable({} if is_full else self._stored, self.latest.parts)
         try:
             encoding = start_awaited(self._encode(decoder.snapshot(), reusable))
         except Exception as error:
@@ -288,23 +275,20 @@ class Checkpointer:
             self._log.error("checkpoint failed", position=cut.end, reason=self._failures.reason, exc_info=error)
 
     async def _publish(self, cut: Cut, version: str, parts: Sequence[EncodedPart], reusable: Reusable) -> None:
-        # Release 1.2 cannot run with more outputs than fit in a record, so those need not wait for the new rules.
-        is_compact = reusable.is_compact or not _fits_in_record(cut)
-        listed = LISTED_OUTPUTS if is_compact else len(cut.emitted)
-        if unlisted := dict(islice(cut.emitted.items(), listed, None)):
+        if unlisted := dict(islice(cut.emitted.items(), LISTED_OUTPUTS, None)):
             parts = [*parts, encode_part(build_outputs_part(unlisted), reusable)]
         stored: dict[str, StoredPart] = {}
         data: dict[str, Compressed] = {}
         for part in parts:
             stored[part.name], data[part.name] = await self._store(part, reusable)
-        contents = contents_records(Contents(list(stored.values()), is_compact))
+        contents = contents_records(list(stored.values()))
         contents_position = self._snapshots.next
         self._snapshots.stage(contents)
         await self._snapshots.wait_settled()
         await self._wait_until_settled(cut)
         outputs = [
             OutputEnd(partition, stream, end, self._partition_ends[partition])
-            for (partition, stream), end in islice(cut.emitted.items(), listed)
+            for (partition, stream), end in islice(cut.emitted.items(), LISTED_OUTPUTS)
         ]
         digest = digest_of(stored.values())
         first_part_position = min(part.at for part in stored.values())
@@ -321,7 +305,6 @@ class Checkpointer:
         )
         self._checkpoints.stage([encode(record)])
         self.latest, self._stored = ResumePoint(cut, data), stored
-        self.is_compact |= is_compact
         self._record_digest(cut.end, digest)
 
     async def _store(self, part: EncodedPart, reusable: Reusable) -> tuple[StoredPart, Compressed]:

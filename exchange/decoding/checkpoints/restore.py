@@ -10,7 +10,6 @@ from typing import NamedTuple, Protocol, TypeVar
 from ordinal.exchange.decoding.checkpoints.compression import Compressed
 from ordinal.exchange.decoding.checkpoints.stored_snapshot import (
     OUTPUTS,
-    Contents,
     StoredPart,
     UnusableSnapshotError,
     decompress_parts,
@@ -206,7 +205,7 @@ class LoggedSnapshots:
         if last_end is not None and at - last_end <= _MAX_READ_AHEAD:
             with suppress(LogError):  # it recurs below if the snapshot needs the record
                 self._read(last_end, at - last_end)
-        stored = read_contents(checkpoint, self._read(at, checkpoint.contents_pieces)).parts
+        stored = read_contents(checkpoint, self._read(at, checkpoint.contents_pieces))
         changed = {
             it.name: read_part(it, self._read(it.at, it.pieces), self._read(it.changes_at, it.changes_pieces))
             for it in stored
@@ -219,7 +218,7 @@ class LoggedSnapshots:
 
     def read_one(self, checkpoint: Checkpoint, name: str) -> bytes:
         """Return the content of one part that a snapshot has. Raises UnusableSnapshotError or LogError."""
-        stored = read_contents(checkpoint, self._read(checkpoint.contents_position, checkpoint.contents_pieces)).parts
+        stored = read_contents(checkpoint, self._read(checkpoint.contents_position, checkpoint.contents_pieces))
         (part,) = (it for it in stored if it.name == name)
         base, changes = self._read(part.at, part.pieces), self._read(part.changes_at, part.changes_pieces)
         return read_part(part, base, changes).decompress()
@@ -296,7 +295,7 @@ class SnapshotReader:
 
     async def read_parts(
         self, checkpoint: Checkpoint, only: Container[str] | None = None
-    ) -> tuple[Contents, Mapping[str, Compressed]]:
+    ) -> tuple[list[StoredPart], Mapping[str, Compressed]]:
         """Return a checkpoint's table of contents and its verified, compressed parts: all, or `only` those named.
 
         Raises UnusableSnapshotError and the errors of `read_stream`.
@@ -311,7 +310,7 @@ class SnapshotReader:
                 await self._read_records(part.at, part.pieces),
                 await self._read_records(part.changes_at, part.changes_pieces),
             )
-            for part in contents.parts
+            for part in contents
             if only is None or part.name in only or part.name == OUTPUTS
         }
 

@@ -3,8 +3,8 @@
 The table of contents lists each part and its position, so an unchanged part is written once and shared by many
 snapshots. Everything read back is verified against its digest before a decoder sees it.
 
-Release 1.3 has added the **compact** format (decision 240). In it, a part may be stored as its changes, and the part
-OUTPUTS has the ends of the output streams that the checkpoint record does not list.
+A part may be stored as its changes, and the part OUTPUTS has the ends of the output streams that the checkpoint record
+does not list (decision 240). The snapshots of releases before 1.3 have neither.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -63,23 +63,23 @@ class StoredPart(NamedTuple):
     changes_bytes: int = 0
 
 
-class Contents(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A table of contents. Unless it `is_compact`, it is stored as a bare list: all that release 1.2 accepts."""
+class _Contents(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """A stored table of contents. Releases before 1.3 stored the bare list."""
 
     parts: list[StoredPart]
-    is_compact: bool = False
+    is_compact: bool = True
+    """Makes a replica of release 1.3 that resumes from this snapshot keep to this format."""
 
 
 class Reusable(NamedTuple):
-    """The earlier parts to which a snapshot may refer, by name, and whether it has the compact format."""
+    """The earlier parts to which a snapshot may refer, by name."""
 
     stored: Mapping[str, StoredPart]
     data: Mapping[str, Compressed]
-    is_compact: bool
 
 
-NO_REUSE = Reusable({}, {}, is_compact=False)
-_decode_contents = msgspec.msgpack.Decoder(Contents | list[StoredPart]).decode
+NO_REUSE = Reusable({}, {})
+_decode_contents = msgspec.msgpack.Decoder(_Contents | list[StoredPart]).decode
 
 
 class UnusableSnapshotError(ValueError):
@@ -93,7 +93,7 @@ def encode_part(part: Part, reusable: Reusable = NO_REUSE) -> EncodedPart:
         return EncodedPart(part.name, earlier.digest, None)
     raw = part.encode()
     digest = sha256(raw).digest()
-    allows_changes = reusable.is_compact and not part.immutable and len(raw) >= _MIN_SHARED_BYTES
+    allows_changes = not part.immutable and len(raw) >= _MIN_SHARED_BYTES
     if earlier is not None and len(base := reusable.data[part.name].base) >= _MIN_SHARED_BYTES:
         if earlier.digest == digest:
             return EncodedPart(part.name, digest, None)
@@ -126,10 +126,9 @@ def split_into_records(name: str, data: bytes) -> list[bytes]:
     ]
 
 
-def contents_records(contents: Contents) -> list[bytes]:
+def contents_records(parts: list[StoredPart]) -> list[bytes]:
     """Return the records of a snapshot's table of contents."""
-    table = contents if contents.is_compact else [(it.name, it.digest, it.at, it.pieces) for it in contents.parts]
-    return split_into_records(_CONTENTS, msgspec.msgpack.encode(table))
+    return split_into_records(_CONTENTS, msgspec.msgpack.encode(_Contents(parts)))
 
 
 def digest_of(parts: Iterable[StoredPart]) -> bytes:
@@ -148,17 +147,17 @@ def digest_of_state(parts: Iterable[Part], cache: dict[str, bytes]) -> bytes:
     return digest_of(stored)
 
 
-def read_contents(checkpoint: Checkpoint, payloads: Sequence[bytes]) -> Contents:
+def read_contents(checkpoint: Checkpoint, payloads: Sequence[bytes]) -> list[StoredPart]:
     """Decode and verify a checkpoint's table of contents. Raises UnusableSnapshotError."""
     data = _join_pieces(_CONTENTS, checkpoint.contents_pieces, payloads)
     try:
         table = _decode_contents(data)
     except DECODE_ERRORS as error:
         raise UnusableSnapshotError("the snapshot's table of contents is malformed") from error
-    contents = table if isinstance(table, Contents) else Contents(table)
-    if digest_of(contents.parts) != checkpoint.digest:
+    parts = table.parts if isinstance(table, _Contents) else table
+    if digest_of(parts) != checkpoint.digest:
         raise UnusableSnapshotError("digest mismatch in the snapshot's table of contents")
-    return contents
+    return parts
 
 
 def read_part(part: StoredPart, base: Sequence[bytes], changes: Sequence[bytes]) -> Compressed:

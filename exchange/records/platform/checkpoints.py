@@ -18,7 +18,7 @@ CHECKPOINTS_KEPT = 3
 """The number of checkpoints that stay usable per replica. Start-up tries them newest first."""
 
 LISTED_OUTPUTS = 16
-"""The most output streams in the record of a compact checkpoint. Retention never removes that record."""
+"""The most output streams that a new checkpoint record lists. Retention never removes that record."""
 
 
 class OutputEnd(msgspec.Struct, array_like=True, frozen=True, gc=False):

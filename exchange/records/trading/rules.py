@@ -20,6 +20,8 @@ class Rules(IntEnum):
     """docs/reference/formats.md lists what decoders do differently, and the settings that release 1.1 cannot read."""
     RELEASE_1_3 = 4
     """Checkpoints have a format that release 1.2 cannot read. Matchers look up ClOrdIDs, and forget old ones."""
+    RELEASE_1_4 = 5
+    """No decoder changes. The record ends the upgrade, and keeps release 1.3 from starting the venue (decision 273)."""
 
     @property
     def release(self) -> str:

@@ -22,7 +22,7 @@ from ordinal.exchange.streams.jetstream.log_admin import (
 )
 from ordinal.exchange.streams.jetstream.log_reader import STORED_OVERHEAD_BYTES
 from ordinal.exchange.streams.jetstream.messages import Append, Difference, NatsLogEntry
-from ordinal.exchange.streams.jetstream.retainer import NatsRetainer, PlanLogTest
+from ordinal.exchange.streams.jetstream.retainer import NatsRetainer
 from ordinal.exchange.streams.jetstream.stall_guard import StallGuard
 from ordinal.exchange.streams.jetstream.store_checks import NatsScrubber, StoreWatcher
 from ordinal.exchange.streams.jetstream.tailer import RETRY_S, LogTailer
@@ -203,7 +203,6 @@ class Indexer:
         process: str,
         limits: StreamLimits,
         retention: Retention,
-        allows_release_1_2: PlanLogTest = lambda _: False,
         accepts_clock: bool = False,
         may_be_new: bool = True,
         on_logs_ready: Callable[[str], None] = lambda _: None,
@@ -218,7 +217,7 @@ class Indexer:
         self._connection = Connection(address, process)
         self._partitions: dict[str, _IndexedPartition] = {}
         self._tailers: dict[str, LogTailer] = {}
-        self._retainer = NatsRetainer(self._connection, self._tailers, retention, allows_release_1_2)
+        self._retainer = NatsRetainer(self._connection, self._tailers, retention)
         self._scrubber: NatsScrubber | None = None
         self._watcher: StoreWatcher | None = None
         self._guard: StallGuard | None = None

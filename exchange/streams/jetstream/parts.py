@@ -1,7 +1,7 @@
 """Splits an index entry or a floor that is too large for one message. Sans-I/O.
 
 The parts are stored on the index subject, and a head that lists them takes the place of the whole. A prefix tells these
-messages from index entries. Release 1.2 cannot decode them, and so uses an earlier entry.
+messages from index entries.
 """
 
 import msgspec

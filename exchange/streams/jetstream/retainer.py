@@ -6,7 +6,7 @@ floor, so that every server has the floor by then.
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 
@@ -18,7 +18,7 @@ from ordinal.exchange.records.platform.checkpoints import CHECKPOINTS_KEPT
 from ordinal.exchange.records.positions import Position, StreamPosition
 from ordinal.exchange.streams.api import HistoryRemovedError, LogError
 from ordinal.exchange.streams.jetstream.connection import Connection
-from ordinal.exchange.streams.jetstream.excerpts import PLAN_LOG, StartupReader
+from ordinal.exchange.streams.jetstream.excerpts import StartupReader
 from ordinal.exchange.streams.jetstream.fold import PartitionFold, Placement
 from ordinal.exchange.streams.jetstream.log_admin import call_api, fit_in_message
 from ordinal.exchange.streams.jetstream.log_info import decode_api_error
@@ -28,7 +28,6 @@ from ordinal.exchange.streams.jetstream.log_reader import (
     StreamCursor,
     encode_floor,
 )
-from ordinal.exchange.streams.jetstream.parts import ENVELOPE_BYTES
 from ordinal.exchange.streams.jetstream.stream_reader import StreamReader
 from ordinal.exchange.streams.jetstream.subjects import is_permanent_stream
 from ordinal.exchange.streams.jetstream.tailer import LogTailer
@@ -60,9 +59,6 @@ _TIMEOUT_S = 10.0
 _WRONG_LAST_SEQUENCE = (10071, 10164)
 log = logger()
 
-PlanLogTest = Callable[[Iterable[bytes]], bool]
-"""Answers a question about the venue from the payloads of its plan log, which the engine cannot decode."""
-
 
 @dataclass(slots=True)
 class _Needed:
@@ -81,14 +77,7 @@ class _Needed:
 class NatsRetainer:
     """The retention task of one indexer. Those of several indexers can run concurrently."""
 
-    def __init__(
-        self,
-        connection: Connection,
-        tailers: Mapping[str, LogTailer],
-        retention: Retention,
-        allows_release_1_2: PlanLogTest,
-    ) -> None:
-        self._allows_release_1_2 = allows_release_1_2
+    def __init__(self, connection: Connection, tailers: Mapping[str, LogTailer], retention: Retention) -> None:
         self.retention = retention
         self.failures = FailureStreak()
         self._connection = connection
@@ -166,25 +155,13 @@ class NatsRetainer:
             return
         tails = await _find_tails(tailer, current, fold) if reader.partition == SESSION else {}
         data = encode_floor(Floor(await _complete_placements(reader, current, fold), tails))
-        is_split = len(data) > _INLINE_FLOOR_BYTES and not await self._may_run_release_1_2()
-        if len(data) + ENVELOPE_BYTES > self._connection.max_payload and not is_split:
-            reason = f"a floor of {len(data)} bytes needs the rules of release 1.3; complete the upgrade"
-            log.warning("history not removed", partition=reader.partition, reason=reason)
-            return
-        data = await fit_in_message(self._connection, reader.partition, data, is_split=is_split)
+        data = await fit_in_message(self._connection, reader.partition, data, is_split=len(data) > _INLINE_FLOOR_BYTES)
         # The server rejects the floor if another indexer has published one meanwhile, so a floor never falls.
         expected = {"Nats-Expected-Last-Subject-Sequence": str(current_at)}
         subject = self._connection.subjects.floor(reader.partition)
         error = decode_api_error(await self._connection.request(subject, data, _TIMEOUT_S, expected))
         if error is not None and error.err_code not in _WRONG_LAST_SEQUENCE:
             raise LogError(f"cannot store the floor of {reader.partition}: {error.description}")
-
-    async def _may_run_release_1_2(self) -> bool:
-        """Return whether the venue's rules allow processes of release 1.2, which a split floor would stop."""
-        command = self._tailers[COMMAND]
-        found = await StartupReader(command.fold, (PLAN_LOG,)).read_all(command.log)
-        payloads = (payload for placed in found for run in placed.list_runs() for payload in run.payloads)
-        return self._allows_release_1_2(payloads)
 
     async def _purge(self, tailer: LogTailer, purged: Floor, floor: Floor) -> None:
         """Remove the messages below a floor. The one at the floor stays, because `NatsLogReader.verify` reads it."""

@@ -6,9 +6,7 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
-import msgspec
 import pytest
-import zstandard
 
 from ordinal.exchange.decoding.checkpoints import checkpointer
 from ordinal.exchange.decoding.checkpoints.checkpointer import encode_in_process
@@ -17,7 +15,6 @@ from ordinal.exchange.decoding.decoder import Part
 from ordinal.exchange.hosting.engine import open_local_history
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.ledger.operations import Deposit
-from ordinal.exchange.records.platform.checkpoints import decode_snapshot_part
 from ordinal.exchange.records.positions import End, Outputs
 from ordinal.exchange.streams.access import AccessTable
 from tests.exchange.decoding.echo import Echo
@@ -66,11 +63,10 @@ async def write_checkpoint(venue: EchoVenue, decoder: type[Echo], payload: bytes
     return sum(map(len, venue.payloads(*SNAPSHOTS)[pieces:]))
 
 
-@pytest.mark.parametrize("has_new_rules", [True, False])
-async def test_replica_resumes_more_streams_than_a_record_can_list(tmp_path: Path, has_new_rules: bool) -> None:
+async def test_replica_resumes_more_streams_than_a_record_can_list(tmp_path: Path) -> None:
     async with echo_venue(tmp_path) as venue:
         for payload in (b"first", b"second"):
-            await write_checkpoint(venue, Broadcast, payload, allows_compact=lambda _: has_new_rules)
+            await write_checkpoint(venue, Broadcast, payload)
         for stream in (STREAMS[0], STREAMS[-1]):
             assert venue.payloads("user-1", stream) == [b"first", b"second"]
         assert len(encode(venue.checkpoints()[-1])) < 3_000
@@ -102,23 +98,6 @@ async def test_base_holds_back_retention_only_for_history_s(tmp_path: Path) -> N
     async with echo_venue(tmp_path) as venue:
         assert [await write_checkpoint(venue, Table, history_s=1_200) // 1000 for _ in range(4)] == [50, 5, 50, 5]
         assert [checkpoint.first_part_position for checkpoint in venue.checkpoints()] == [0, 0, 6, 6]
-
-
-async def test_format_of_release_1_2_lasts_until_the_rules_record(tmp_path: Path) -> None:
-    def read_as_release_1_2() -> int:
-        pieces = [decode_snapshot_part(payload).data for payload in venue.payloads(*SNAPSHOTS)]
-        contents = msgspec.msgpack.decode(pieces[-1], type=list[tuple[str, bytes, int, int]])
-        return sum(len(zstandard.decompress(pieces[at])) for _, _, at, _ in contents)
-
-    async def write(payload: bytes) -> int:
-        return await write_checkpoint(venue, Table, payload, allows_compact=lambda run: b"rules" in run.payloads)
-
-    async with echo_venue(tmp_path) as venue:
-        assert [await write(payload) // 1000 for payload in (b"x", b"x")] == [50, 50]
-        assert read_as_release_1_2() == 50_001
-        assert [await write(payload) // 1000 for payload in (b"rules", b"x")] == [50, 5]
-        with pytest.raises(msgspec.ValidationError):
-            read_as_release_1_2()
 
 
 async def test_settled_contracts_are_not_written_again(tmp_path: Path) -> None:

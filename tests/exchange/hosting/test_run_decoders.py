@@ -40,18 +40,6 @@ async def test_a_decoder_shows_its_progress_within_a_delivery(kind: str, tmp_pat
     assert read_progress_mark(config.status_path) > 0
 
 
-@pytest.mark.parametrize("role", ["matcher:sym-1:a", "partitioner:sym-1:a", "transactor:clearing:a"])
-async def test_checkpoints_are_compact_from_the_rules_of_release_1_3(role: str, tmp_path: Path) -> None:
-    config = next(iter(plan_processes(demo_venue(), tmp_path).values()))
-    driver = _build_driver(config, Role.parse(role), defaultdict(Mock))
-    await driver.start()
-    is_compact = []
-    for position, limit in enumerate([("rules", 3), ("remembered_trades", 4), ("rules", 4), ("remembered_trades", 3)]):
-        driver.on_records(ReadRun("refdata", position, position, 0, 0, [encode(LimitSet(*limit))]))
-        is_compact.append(driver._checkpointer.is_compact)
-    assert is_compact == [False, False, True, True]
-
-
 @pytest.mark.parametrize(
     ("role", "level"),
     [

@@ -11,7 +11,6 @@ from functools import partial
 from pathlib import Path
 
 from ordinal.exchange.hosting.cluster_storage import restore_logs, save_logs
-from ordinal.exchange.hosting.run_indexer import allows_release_1_2
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.platform.checkpoints import Checkpoint
 from ordinal.exchange.records.platform.epochs import LossAccepted
@@ -122,7 +121,7 @@ class Venue:
         now = time.time_ns() + after_ns  # before the requests, whose duration would move a cutoff between two records
         for tailer in self.tailers.values():
             await tailer.sync()
-        retainer = NatsRetainer(self.admin, self.tailers, Retention(REMOVE, 3600, checkpoints), allows_release_1_2)
+        retainer = NatsRetainer(self.admin, self.tailers, Retention(REMOVE, 3600, checkpoints))
         for _ in range(passes):
             await retainer.apply(now)
 

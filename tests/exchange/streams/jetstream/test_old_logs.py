@@ -15,11 +15,8 @@ from nats.aio.msg import Msg
 
 from ordinal.exchange.hosting.cluster_storage import verify_saved_logs
 from ordinal.exchange.hosting.engine import open_saved_history
-from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.positions import Position, Record, StreamEnd, StreamPosition
 from ordinal.exchange.records.trading import plans
-from ordinal.exchange.records.trading.reference_data import RulesSet
-from ordinal.exchange.records.trading.rules import Rules
 from ordinal.exchange.streams.api import SETTLED, ReadRun, StreamClient
 from ordinal.exchange.streams.jetstream import fold, log_reader
 from ordinal.exchange.streams.jetstream.connection import Connection
@@ -47,7 +44,6 @@ pytestmark = pytest.mark.long
 
 ENGINE = "ordinal.exchange.streams.jetstream"
 REACH = 40
-COMMIT = encode(plans.PlanCommitted(1))
 
 
 class Gets:
@@ -284,26 +280,19 @@ async def test_entry_and_floor_beyond_max_payload_are_split(venue: Venue, tmp_pa
     await writer.append("refdata", [b"kept"])
     await writer.send(*(Share("user-1", choose.randbytes(1200).hex()) for _ in range(1000)))
     assert len(fold.encode_index_entry(await let_index(venue, writer))) > venue.admin.max_payload
-    await venue.writers["command"].append("venue", [encode(RulesSet(Rules.RELEASE_1_2)), COMMIT])
-    await venue.writers["command"].append("venue", [encode(RulesSet(Rules.RELEASE_1_3))])
-    await venue.retain()
-    assert await venue.floors() == {}, "a process of release 1.2 could not read the floor"
-    await venue.writers["command"].append("venue", [COMMIT])
     await venue.retain()
     assert await venue.floors() == {"user-1": 1}
     assert await venue.count_messages("user-1") < 12
     await check_backup(venue, writer, "refdata", tmp_path)
 
 
-@pytest.mark.parametrize(("rules", "is_small"), [(Rules.RELEASE_1_2, False), (Rules.RELEASE_1_3, True)])
-async def test_check_for_a_new_floor_fetches_little(venue: Venue, rules: Rules, is_small: bool) -> None:
+async def test_check_for_a_new_floor_fetches_little(venue: Venue) -> None:
     writer, choose = venue.writers["user-1"], random.Random(0)
-    await venue.writers["command"].append("venue", [encode(RulesSet(rules)), COMMIT])
     await writer.send(*(Share("user-1", choose.randbytes(100).hex()) for _ in range(100)))
     await venue.write_blocks("user-1", "reports", 1)
     await venue.retain()
     assert await venue.floors() == {"user-1": 10}
-    assert (len(await writer.log.fetch_content(writer.log.floor_sequence)) < 100) is is_small
+    assert len(await writer.log.fetch_content(writer.log.floor_sequence)) < 100
 
 
 async def test_unreadable_command_is_reported_and_stops_no_index(venue: Venue, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -9,7 +9,6 @@ import pytest
 
 from ordinal.errors import UnreachableError, UsageError
 from ordinal.exchange.decoding.checkpoints.stored_snapshot import (
-    Contents,
     StoredPart,
     contents_records,
     digest_of,
@@ -269,7 +268,7 @@ async def write_checkpoint(directory: Path, end: int, state_end: int | None = No
     await write_log(
         directory,
         [
-            ("state", "matcher/sym-1/a", "a", [*pieces, *contents_records(Contents(parts))]),
+            ("state", "matcher/sym-1/a", "a", [*pieces, *contents_records(parts)]),
             ("command", "checkpoints/matcher/sym-1/a", "a", [encode(checkpoint)]),
         ],
     )

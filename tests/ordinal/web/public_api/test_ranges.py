@@ -91,7 +91,7 @@ class Market:
         return position
 
     def checkpoint(self, partition: str) -> None:
-        """Store the state of a market data decoder, in the format of release 1.2."""
+        """Store the state of a market data decoder."""
         replica = "marketdata", partition, "a"
 
         def store(pieces: list[bytes]) -> tuple[int, int]:
@@ -104,7 +104,7 @@ class Market:
             snapshots.StoredPart(it.name, it.digest, *store(snapshots.split_into_records(it.name, it.data)))
             for it in map(snapshots.encode_part, self._decoders[partition][1].snapshot())
         ]
-        contents = store(snapshots.contents_records(snapshots.Contents(parts)))
+        contents = store(snapshots.contents_records(parts))
         record = Checkpoint(*replica, "8", "", self._ends[partition], [], 0, *contents, snapshots.digest_of(parts))
         self.put(checkpoint_stream(*replica), record, "command")
 
