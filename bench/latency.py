@@ -8,7 +8,17 @@ from statistics import median
 import uvloop
 
 from bench.options import QUICKFIX, STANDARD, SYNCED_QUICKFIX, TARGETS, Options
-from bench.rounds import LONE, SATURATED, Load, Rounds, alternate, measure_idle, percentile_ms
+from bench.rounds import (
+    LONE,
+    SATURATED,
+    WORST_ROUND,
+    Load,
+    Rounds,
+    Statistic,
+    alternate,
+    measure_idle,
+    summarize_rounds,
+)
 from bench.targets import Target, start_ordinal, start_quickfix, start_synced_quickfix
 from bench.venues import check_out, plan_members
 from docs.generators.figures import Cell, Point, Table
@@ -21,7 +31,7 @@ _Column = dict[str, Cell]
 
 
 def measure(options: Options, scratch: Path) -> list[Table]:
-    """Return the summary that the README shows, the other rates with the plot, and the costs."""
+    """Return the summary that the README shows, the other rates with the plot, the worst round, and the costs."""
     return uvloop.run(_measure(options, scratch))
 
 
@@ -50,10 +60,12 @@ async def _measure(options: Options, scratch: Path) -> list[Table]:
             "Idle log growth, MB per day": idle[name].log_mb_per_day,
             "`ordinal audit`, orders/s": target.requests / target.time_audit() if target.venue else None,
         }
+    worst = {name: _list_latencies(loads, (LONE, *rates), max) for name, loads in results.items()}
     points = [_locate_point(name, rate, loads[rate]) for name, loads in results.items() for rate in rates]
     return [
         tabulate(options, f"{SESSIONS} sessions with drop copies, {options.rounds} rounds", summary),
         tabulate(options, "At other rates", others, points),
+        tabulate(options, WORST_ROUND, worst),
         tabulate(options, "Costs", costs),
     ]
 
@@ -72,7 +84,11 @@ async def _measure_many_sessions(options: Options, scratch: Path) -> list[Table]
         name: _list_latencies(loads, paced) | {"Saturated, orders/s": median(loads[SATURATED].throughputs)}
         for name, loads in results.items()
     }
-    return [tabulate(options, f"{MANY_SESSIONS} sessions with drop copies, {options.rounds} rounds", columns)]
+    worst = {name: _list_latencies(loads, paced, max) for name, loads in results.items()}
+    return [
+        tabulate(options, f"{MANY_SESSIONS} sessions with drop copies, {options.rounds} rounds", columns),
+        tabulate(options, WORST_ROUND, worst),
+    ]
 
 
 async def _start_targets(stack: AsyncExitStack, options: Options, sessions: int, scratch: Path) -> list[Target]:
@@ -93,10 +109,10 @@ async def _start_targets(stack: AsyncExitStack, options: Options, sessions: int,
     return targets
 
 
-def _list_latencies(results: Mapping[Load, Rounds], loads: Iterable[Load]) -> _Column:
+def _list_latencies(results: Mapping[Load, Rounds], loads: Iterable[Load], statistic: Statistic = median) -> _Column:
     labels = {load: "One order at a time" if load == LONE else f"{load:,} orders/s" for load in loads}
     return {
-        f"{label}, p{100 * share:g}, ms": results[load].describe_latency(share)
+        f"{label}, p{100 * share:g}, ms": results[load].describe_latency(share, statistic)
         for load, label in labels.items()
         if load in results
         for share in (0.5, 0.99)
@@ -104,7 +120,8 @@ def _list_latencies(results: Mapping[Load, Rounds], loads: Iterable[Load]) -> _C
 
 
 def _locate_point(name: str, rate: int, rounds: Rounds) -> Point:
-    return Point(name, rate, percentile_ms(rounds.delays, 0.5), percentile_ms(rounds.delays, 0.99), rounds.overloaded)
+    p50, p99 = (summarize_rounds(rounds.delays, share) for share in (0.5, 0.99))
+    return Point(name, rate, p50, p99, rounds.overloaded)
 
 
 def tabulate(options: Options, title: str, columns: dict[str, _Column], points: Sequence[Point] = ()) -> Table:

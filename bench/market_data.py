@@ -8,12 +8,13 @@ import asyncio
 from asyncio.subprocess import Process
 from contextlib import AsyncExitStack
 from pathlib import Path
+from statistics import median
 
 import msgspec
 import uvloop
 
 from bench.options import STANDARD, Options
-from bench.rounds import Rounds, percentile_ms, warm_up
+from bench.rounds import WORST_ROUND, Rounds, Statistic, summarize_rounds, warm_up
 from bench.subscribers import DEPTH, Books, RoundReport
 from bench.targets import start_module, start_ordinal
 from bench.venues import plan_members
@@ -56,11 +57,20 @@ async def _measure(options: Options, scratch: Path) -> list[Table]:
             for protocol, times in (await _check_books(process, venue)).delays_ns.items():
                 if len(times) != trades[venue]:
                     raise VenueError(f"members received {trades[venue]:,} trades, but {protocol} had {len(times):,}")
-                delays.setdefault(protocol, []).extend(times)
-    rows = [[f"Order to first report, {name}", *map(it.describe_latency, _SHARES)] for name, it in results.items()]
-    for protocol, times in delays.items():
-        rows.append([f"Trade to subscriber, {protocol}", *(percentile_ms(times, share) for share in _SHARES)])
-    return [Table(f"At {RATE:,} orders/s, {options.rounds} rounds", ["Measure", "p50, ms", "p99, ms"], rows)]
+                delays.setdefault(protocol, []).append(times)
+
+    def tabulate(title: str, statistic: Statistic) -> Table:
+        rows = [
+            [f"Order to first report, {name}", *(rounds.describe_latency(share, statistic) for share in _SHARES)]
+            for name, rounds in results.items()
+        ]
+        rows += [
+            [f"Trade to subscriber, {protocol}", *(summarize_rounds(times, share, statistic) for share in _SHARES)]
+            for protocol, times in delays.items()
+        ]
+        return Table(title, ["Measure", "p50, ms", "p99, ms"], rows)
+
+    return [tabulate(f"At {RATE:,} orders/s, {options.rounds} rounds", median), tabulate(WORST_ROUND, max)]
 
 
 async def _check_books(subscriber_process: Process, venue: RunningVenue) -> RoundReport:

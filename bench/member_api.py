@@ -13,7 +13,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 from itertools import count
 from pathlib import Path
-from statistics import quantiles
+from statistics import median
 from typing import NamedTuple
 
 import aiohttp
@@ -21,6 +21,7 @@ import uvloop
 
 from bench.machine import ROOT, read_cpu_us, read_resident_mib
 from bench.options import Options
+from bench.rounds import WORST_ROUND, Statistic, split_into_rounds, summarize_rounds
 from bench.targets import start_venue
 from bench.venues import check_out
 from docs.generators.figures import Cell, Table
@@ -64,12 +65,9 @@ async def _measure(options: Options, scratch: Path) -> list[Table]:
         apis = {}
         for suffix, tree in trees.items():
             apis[suffix] = await _start(stack, _write_config(scratch / f"venue-{len(apis)}", names), tree)
-        latency = await _measure_latency(apis, options.resize(ORDERS, _TURN))
+        latency = await _measure_latency(apis, options.resize(ORDERS, _TURN), options.rounds)
         memory = await _measure_memory(*apis[""], names, options.resize(UNREAD_ORDERS))
-    return [
-        Table("One order at a time", ["Protocol", "p50, ms", "p99, ms", "The API's CPU time per order, µs"], latency),
-        Table("Memory of the process that serves the API", ["State", "MiB"], memory),
-    ]
+    return [*latency, Table("Memory of the process that serves the API", ["State", "MiB"], memory)]
 
 
 async def _start(stack: AsyncExitStack, config: Path, tree: Path) -> _Api:
@@ -97,29 +95,29 @@ async def _connect(http: aiohttp.ClientSession, token: str) -> AsyncIterator[aio
         yield socket
 
 
-async def _enter_by_websocket(socket: aiohttp.ClientWebSocketResponse, side: str = "buy") -> float:
-    """Return the microseconds until the reply to an order."""
+async def _enter_by_websocket(socket: aiohttp.ClientWebSocketResponse, side: str = "buy") -> int:
+    """Return the nanoseconds until the reply to an order."""
     name = f"w{next(_ids)}"
     order = {"client_order_id": name, "symbol": "ALFA", "side": side, "quantity": "1", "price": "10.00"}
     text = json.dumps({"type": "enter", "request_id": name, "order": order})
-    start = time.perf_counter()
+    start = time.perf_counter_ns()
     await socket.send_str(text)
     while '"request_id"' not in (reply := await socket.receive_str()):
         pass
-    elapsed = time.perf_counter() - start
+    elapsed = time.perf_counter_ns() - start
     if json.loads(reply)["type"] != "order":
         raise VenueError(reply)
-    return elapsed * 1e6
+    return elapsed
 
 
-async def _enter_by_fix(client: FixClient, side: str) -> float:
-    """Return the microseconds until the acknowledgement of an order."""
+async def _enter_by_fix(client: FixClient, side: str) -> int:
+    """Return the nanoseconds until the acknowledgement of an order."""
     name = f"f{next(_ids)}"
     frame = client.order_frame(name, f"{side} 1 ALFA 10.00")
-    start = time.perf_counter()
+    start = time.perf_counter_ns()
     client.socket.send(frame)
     await _read_reports(client, name)
-    return (time.perf_counter() - start) * 1e6
+    return time.perf_counter_ns() - start
 
 
 async def _read_reports(client: FixClient, cl_ord_id: str) -> None:
@@ -131,10 +129,10 @@ async def _read_reports(client: FixClient, cl_ord_id: str) -> None:
             raise VenueError(f"rejected or disconnected: {data!r}")
 
 
-async def _measure_latency(apis: dict[str, _Api], orders: int) -> list[list[Cell]]:
+async def _measure_latency(apis: dict[str, _Api], orders: int, rounds: int) -> list[Table]:
     """Send one order at a time, and alternate the venues and protocols. Every second order trades with the last."""
     async with AsyncExitStack() as stack:
-        senders: dict[str, tuple[int, Callable[[str], Awaitable[float]]]] = {}
+        senders: dict[str, tuple[int, Callable[[str], Awaitable[int]]]] = {}
         for suffix, (venue, http, monitor) in apis.items():
             fix = await venue.logged_on("CRUX-1")
             stack.callback(fix.close)
@@ -142,7 +140,7 @@ async def _measure_latency(apis: dict[str, _Api], orders: int) -> list[list[Cell
             socket = await stack.enter_async_context(_connect(http, "bolt"))
             senders[f"FIX{suffix}"] = monitor, partial(_enter_by_fix, fix)
             senders[f"WebSocket{suffix}"] = monitor, partial(_enter_by_websocket, socket)
-        times: dict[str, list[float]] = {name: [] for name in senders}
+        times: dict[str, list[int]] = {name: [] for name in senders}
         cpu_us = dict.fromkeys(senders, 0)
         for turn in range(1 + orders // _TURN):
             for name, (monitor, send) in senders.items():
@@ -151,8 +149,17 @@ async def _measure_latency(apis: dict[str, _Api], orders: int) -> list[list[Cell
                     await asyncio.sleep(_PAUSE_S)
                     times[name].append(await send("sell" if number % 2 else "buy"))
                 cpu_us[name] += read_cpu_us({name: monitor})[name] - before if turn else 0  # turn 0 warms up
-    cuts = {name: quantiles(values[_TURN:], n=100) for name, values in times.items()}
-    return [[name, cuts[name][49] / 1000, cuts[name][98] / 1000, cpu_us[name] / orders] for name in senders]
+
+    def build_row(name: str, statistic: Statistic) -> list[Cell]:
+        rounds_ns = split_into_rounds(times[name][_TURN:], rounds)
+        return [name, *(summarize_rounds(rounds_ns, share, statistic) for share in (0.5, 0.99))]
+
+    columns = ["Protocol", "p50, ms", "p99, ms"]
+    rows = [[*build_row(name, median), cpu_us[name] / orders] for name in senders]
+    return [
+        Table(f"One order at a time, {rounds} rounds", [*columns, "The API's CPU time per order, µs"], rows),
+        Table(WORST_ROUND, columns, [build_row(name, max) for name in senders]),
+    ]
 
 
 async def _measure_memory(

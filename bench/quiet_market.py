@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
 from functools import partial
 from pathlib import Path
+from statistics import median
 
 import aiohttp
 import uvloop
@@ -14,7 +15,7 @@ import uvloop
 from bench.latency import tabulate
 from bench.machine import ROOT
 from bench.options import LAYOUTS, Options
-from bench.rounds import percentile_ms
+from bench.rounds import WORST_ROUND, Statistic, split_into_rounds, summarize_rounds
 from bench.targets import DEADLINE_S, paused_collector, start_venue
 from bench.venues import check_out
 from docs.generators.figures import Cell, Table
@@ -80,16 +81,20 @@ class Probe:
         if self._orders % ROUND_ORDERS == 0:
             await self._subscriber.send(self._subscriber.frame("0"))
 
-    def list_measures(self) -> dict[str, Cell]:
-        """Return the figures by their labels."""
+    def list_percentiles(self, rounds: int, statistic: Statistic) -> dict[str, Cell]:
+        """Return the delays by their labels."""
+        return {
+            f"{name}, p{100 * share:g}, ms": summarize_rounds(split_into_rounds(delays, rounds), share, statistic)
+            for name, delays in self.delays_ns.items()
+            for share in (0.5, 0.9)
+        }
+
+    def count_early_updates(self) -> dict[str, Cell]:
+        """Return how often an update has passed the report, by its label."""
         reports = self.delays_ns[REPORT]
         first_updates = map(min, *(self.delays_ns[name] for name in FEEDS))
         early = sum(update < report for update, report in zip(first_updates, reports, strict=True))
-        return {
-            f"{name}, p{100 * share:g}, ms": percentile_ms(delays, share)
-            for name, delays in self.delays_ns.items()
-            for share in (0.5, 0.9)
-        } | {"Orders whose update came before the report": f"{early} of {len(reports)}"}
+        return {"Orders whose update came before the report": f"{early} of {len(reports)}"}
 
 
 def measure(options: Options, scratch: Path) -> list[Table]:
@@ -113,8 +118,15 @@ async def _measure(options: Options, scratch: Path) -> list[Table]:
             for _ in range(WARM_UP_ORDERS + options.rounds * options.resize(ROUND_ORDERS)):
                 for probe in probes.values():
                     await probe.time_order()
-    columns = {name: probe.list_measures() for name, probe in probes.items()}
-    return [tabulate(options, "From an order on a quiet market", columns)]
+    columns = {
+        name: probe.list_percentiles(options.rounds, median) | probe.count_early_updates()
+        for name, probe in probes.items()
+    }
+    worst = {name: probe.list_percentiles(options.rounds, max) for name, probe in probes.items()}
+    return [
+        tabulate(options, f"From an order on a quiet market, {options.rounds} rounds", columns),
+        tabulate(options, WORST_ROUND, worst),
+    ]
 
 
 def _write_config(directory: Path, layout: str) -> Path:

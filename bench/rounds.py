@@ -2,8 +2,9 @@
 
 import asyncio
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
+from itertools import pairwise
 from statistics import median
 
 from bench.machine import read_resident_mib
@@ -17,7 +18,7 @@ from tests.kit.load.report_check import RunReports, percentile
 
 LONE, SATURATED = "one at a time", "saturated"
 ROUND_S, LOW_RATE_ROUND_S, LOW_RATE = 1.0, 1.25, 2_000
-"""Five of the longer rounds have ten samples above p99 at 200 orders/s."""
+"""One of the longer rounds has two samples above p99 at 200 orders/s."""
 LONE_ORDERS, SATURATED_ORDERS, SATURATED_IN_FLIGHT = 250, 20_000, 4_000
 OVERLOAD_GROWTH, OVERLOAD_NS = 0.1, 250_000_000
 """A round is overloaded if its latency grows faster than this, in seconds per second, or ends above this."""
@@ -27,13 +28,17 @@ SYNCED_ORDERS = 2_500
 
 Load = int | str
 """An open loop at this many orders per second, or one of the closed loops LONE and SATURATED."""
+Statistic = Callable[[Iterable[float]], float]
+"""Reduces the figures of all rounds to one: `median`, or `max` for the worst round."""
+WORST_ROUND = "The worst round"
+"""The title of the table that shows the pauses which a median hides."""
 
 
 @dataclass(slots=True)
 class Rounds:
-    """The pooled rounds of one target under one load."""
+    """The rounds of one target under one load. `delays` has the nanoseconds of each round."""
 
-    delays: list[int] = field(default_factory=list)
+    delays: list[list[int]] = field(default_factory=list)
     throughputs: list[float] = field(default_factory=list)
     requests: int = 0
     overloaded_rounds: int = 0
@@ -41,7 +46,7 @@ class Rounds:
 
     def add(self, reports: RunReports, usage: Usage, open_loop: bool) -> None:
         """Add a round."""
-        self.delays += reports.answer_delays
+        self.delays.append(reports.answer_delays)
         self.throughputs.append(reports.orders_per_second)
         self.requests += reports.requests
         self.overloaded_rounds += open_loop and is_overloaded(reports.answers)
@@ -58,9 +63,9 @@ class Rounds:
         """The CPU time of all the target's processes."""
         return self.usage.cpu_us.total() / self.requests
 
-    def describe_latency(self, share: float) -> Cell:
+    def describe_latency(self, share: float, statistic: Statistic = median) -> Cell:
         """Return a percentile in milliseconds, with a mark if the target was overloaded."""
-        ms = percentile_ms(self.delays, share)
+        ms = summarize_rounds(self.delays, share, statistic)
         return f"{format_cell(ms)} (overloaded)" if self.overloaded else ms
 
     def describe_throughput(self) -> str:
@@ -80,6 +85,17 @@ class IdleCost:
 def percentile_ms(nanoseconds: list[int], share: float) -> float:
     """Return the time that `share` of the samples do not exceed."""
     return percentile(nanoseconds, share) / 1e6
+
+
+def summarize_rounds(rounds_ns: Iterable[list[int]], share: float, statistic: Statistic = median) -> float:
+    """Take a percentile of each round by itself, and return a statistic of these in milliseconds."""
+    return statistic(percentile_ms(samples, share) for samples in rounds_ns if samples)
+
+
+def split_into_rounds(samples: list[int], rounds: int) -> list[list[int]]:
+    """Divide the samples of one long run into consecutive rounds of nearly equal size."""
+    bounds = (len(samples) * number // rounds for number in range(rounds + 1))
+    return [samples[start:end] for start, end in pairwise(bounds)]
 
 
 def is_overloaded(answers: list[tuple[int, int]]) -> bool:

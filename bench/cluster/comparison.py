@@ -10,9 +10,10 @@ from statistics import mean, median
 import uvloop
 
 from bench.cluster.process import ClusterLayout, list_decoder_roles, running_cluster
+from bench.latency import tabulate
 from bench.machine import ROOT
 from bench.options import Options
-from bench.rounds import LONE, SATURATED, IdleCost, Load, Rounds, alternate, measure_idle
+from bench.rounds import LONE, SATURATED, WORST_ROUND, IdleCost, Load, Rounds, Statistic, alternate, measure_idle
 from bench.targets import Target, log_on, start_target
 from bench.venues import read_limits
 from docs.generators.figures import Cell, Table
@@ -42,7 +43,7 @@ class _LocalLayout(VenueLayout):
 
 
 def measure(options: Options, scratch: Path) -> list[Table]:
-    """Return the comparison, and the CPU time of the cluster's processes."""
+    """Return the comparison, its worst round, and the CPU time of the cluster's processes."""
     return uvloop.run(_measure(options, scratch))
 
 
@@ -52,10 +53,11 @@ async def _measure(options: Options, scratch: Path) -> list[Table]:
         results = await alternate(options, targets, (LONE, RATE, SATURATED), ROUND_S)
         idle = await measure_idle(options, targets)
     columns = {name: _list_measures(loads, idle[name]) for name, loads in results.items()}
-    rows = [[key, value, columns[CLUSTER][key]] for key, value in columns[LOCAL].items()]
+    worst = {name: _list_latencies(loads, max) for name, loads in results.items()}
     paced, saturated = (_split_cpu(results[CLUSTER][load]) for load in (RATE, SATURATED))
     return [
-        Table(f"{SESSIONS} sessions with drop copies, {options.rounds} rounds", ["Measure", *columns], rows),
+        tabulate(options, f"{SESSIONS} sessions with drop copies, {options.rounds} rounds", columns),
+        tabulate(options, WORST_ROUND, worst),
         Table(
             "CPU time per order in the cluster",
             ["Process", f"At {RATE} orders/s, µs", "Saturated, µs"],
@@ -81,12 +83,17 @@ async def _start_cluster(stack: AsyncExitStack, directory: Path) -> Target:
     return Target(CLUSTER, await cluster.processes(), *connected, cluster, cluster.count_log_bytes, lag_s=INDEXING_S)
 
 
+def _list_latencies(loads: dict[Load, Rounds], statistic: Statistic) -> dict[str, Cell]:
+    return {
+        "One order at a time, p50, ms": loads[LONE].describe_latency(0.5, statistic),
+        f"{RATE} orders/s, p50, ms": loads[RATE].describe_latency(0.5, statistic),
+        f"{RATE} orders/s, p99, ms": loads[RATE].describe_latency(0.99, statistic),
+    }
+
+
 def _list_measures(loads: dict[Load, Rounds], idle: IdleCost) -> dict[str, Cell]:
     paced, saturated = loads[RATE], loads[SATURATED]
-    return {
-        "One order at a time, p50, ms": loads[LONE].describe_latency(0.5),
-        f"{RATE} orders/s, p50, ms": paced.describe_latency(0.5),
-        f"{RATE} orders/s, p99, ms": paced.describe_latency(0.99),
+    return _list_latencies(loads, median) | {
         "Saturated, orders/s": median(saturated.throughputs),
         "Saturated, range of the rounds": saturated.describe_throughput(),
         f"CPU per order at {RATE} orders/s, µs": paced.cpu_us_per_order,

@@ -1,7 +1,7 @@
 """Write the figures of docs/figures.json into README.md and docs/performance.md, and draw the latency plot.
 
 The text between `<!-- figures: NAME -->` and `<!-- end -->` is replaced. NAME is a part of `make bench`, `conditions`,
-or `summary` for the conditions and the first table of part `latency`.
+`summary` for the first table of part `latency`, or `overload_summary` for the main rows of part `overload`.
 """
 
 import re
@@ -16,6 +16,15 @@ from docs.generators.latency_plot import draw_latency
 _DOCS = PUBLISHED.parent
 _PLOT = "images/latency.svg"
 _BLOCK = re.compile(r"<!-- figures: (\w+) -->\n.*?<!-- end -->", re.DOTALL)
+_OVERLOAD_MEASURES = (
+    "Orders sent",
+    "Accepted per second",
+    "Rejected",
+    "Unanswered",
+    "Dropped members",
+    "Bystander's cancel, longest, s",
+    "Kill switch, longest, s",
+)
 
 
 def performance_pages() -> dict[Path, str]:
@@ -44,6 +53,8 @@ def describe_run(run: Run) -> str:
 def _format_block(name: str, parts: Mapping[str, Part]) -> str:
     if name == "summary":
         return f"{_format_table(parts['latency'].tables[0])}\n\n{describe_run(parts['latency'].run)}"
+    if name == "overload_summary":
+        return _summarize_overload(parts["overload"])
     if name == "conditions":
         return _format_conditions(parts)
     if name not in parts:
@@ -53,6 +64,13 @@ def _format_block(name: str, parts: Mapping[str, Part]) -> str:
         + _format_table(table)
         for table in parts[name].tables
     )
+
+
+def _summarize_overload(part: Part) -> str:
+    loads = part.tables[0]
+    rows = {row[0]: row for row in loads.rows}
+    summary = Table(loads.title, loads.columns, [rows[measure] for measure in _OVERLOAD_MEASURES])
+    return f"{summary.title}:\n\n{_format_table(summary)}\n\n{describe_run(part.run)}"
 
 
 def _format_conditions(parts: Mapping[str, Part]) -> str:

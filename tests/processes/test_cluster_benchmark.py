@@ -13,7 +13,7 @@ SMALL = Options(rounds=1, scale=0.02)
 @pytest.mark.long
 @pytest.mark.soak
 def test_small_run_compares_the_engines(tmp_path: Path) -> None:
-    assert [len(table.rows) for table in comparison.measure(SMALL, tmp_path)] == [11, 6]
+    assert [len(table.rows) for table in comparison.measure(SMALL, tmp_path)] == [11, 3, 6]
 
 
 @pytest.mark.long

@@ -29,13 +29,20 @@ def test_overload_is_a_growing_or_large_backlog(latencies_ms: list[int], overloa
     assert rounds.is_overloaded(answers) == overloaded
 
 
+def test_one_pause_decides_only_the_worst_round() -> None:
+    samples = [ms * MS for ms in [1] * 99 + [3] + [2] * 90 + [500] * 10 + [4] * 99 + [7]]
+    result = rounds.Rounds(delays=rounds.split_into_rounds(samples, 3))
+    assert [result.describe_latency(share) for share in (0.5, 0.99)] == [2, 7]
+    assert [result.describe_latency(share, max) for share in (0.5, 0.99)] == [4, 500]
+
+
 @pytest.mark.long
 @needs_quickfix
 def test_small_run_measures_the_venue_and_quickfix(tmp_path: Path) -> None:
     options = Options(targets=("standard", "quickfix"), rates=(200, 2_000), rounds=1, scale=0.02)
     tables = latency.measure(options, tmp_path)
     assert tables[0].columns == ["Measure", "standard", "QuickFIX"]
-    assert [(len(table.rows), len(table.points)) for table in tables] == [(7, 0), (3, 4), (6, 0)]
+    assert [(len(table.rows), len(table.points)) for table in tables] == [(7, 0), (3, 4), (6, 0), (6, 0)]
 
 
 SYNCED = Options(targets=("quickfix-synced",), rates=(2_000,), rounds=1, scale=0.02)

@@ -11,12 +11,14 @@ from bench.options import Options
 @pytest.mark.long
 @pytest.mark.soak
 def test_subscribers_have_correct_books_under_load(tmp_path: Path) -> None:
-    (table,) = market_data.measure(Options(rounds=1, scale=0.1), tmp_path)
+    table, worst = market_data.measure(Options(rounds=1, scale=0.1), tmp_path)
     assert [row[0] for row in table.rows[2:]] == ["Trade to subscriber, FIX", "Trade to subscriber, WebSocket"]
+    assert worst.rows == table.rows
 
 
 @pytest.mark.long
 @pytest.mark.soak
 def test_each_order_on_a_quiet_market_has_a_report_and_both_updates(tmp_path: Path) -> None:
-    (table,) = quiet_market.measure(Options(targets=("single",), rounds=1, scale=0.1), tmp_path)
+    table, worst = quiet_market.measure(Options(targets=("single",), rounds=1, scale=0.1), tmp_path)
     assert (table.columns, len(table.rows)) == (["Measure", "single"], 7)
+    assert worst.rows == table.rows[:6]
