@@ -6,6 +6,7 @@ restore, and one after retention has removed records.
 """
 
 import asyncio
+import re
 import shlex
 import shutil
 import subprocess
@@ -13,7 +14,7 @@ import tarfile
 import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
-from datetime import timedelta
+from datetime import datetime, timedelta
 from importlib.metadata import version
 from pathlib import Path
 from unittest import mock
@@ -24,7 +25,7 @@ from tests.kit import fix_client
 from tests.kit.fake_clock import FakeClock
 from tests.kit.operations import edit_config
 from tests.kit.program import ordinal
-from tests.kit.running_venue import RunningVenue, call, running_venue
+from tests.kit.running_venue import RunningVenue, running_venue
 from tests.kit.waiting import wait_until
 from tests.tidy.sources import ROOT
 
@@ -50,40 +51,43 @@ def admin(venue: RunningVenue, command: str) -> None:
     venue.output("admin", *shlex.split(command), "--why", "for the golden log")
 
 
-def notify_many_members(venue: RunningVenue) -> None:
-    """Give a user partitioner more output streams than a checkpoint lists."""
-    url = f"http://{venue.host}:{venue.http_port}/api/v1/join"
-    admin(venue, "joining open --code GOLDEN --set credit_check=true --confirm")
-    for number in range(34):
-        _, joined = call(url, "", {"code": "GOLDEN", "name": f"Member {number}"})
-        assert "participant" in joined, joined
-    admin(venue, "joining close")
-    venue.output("admin", "news", "Welcome to the new members")
+def add_id(venue: RunningVenue) -> None:
+    """Give the config the ID that the start has suggested."""
+    warning, *_ = venue.events("the venue has no ID")
+    (line,) = re.findall(r"id = '\w+'", warning["remedy"])
+    edit_config(venue.config, ("[venue]\n", f"[venue]\n{line}\n"))
 
 
-async def look_up_orders(venue: RunningVenue) -> None:
-    """Trade, and send the member API's lookups for an accepted, a rejected and an unused ClOrdID."""
+async def reject_after_fill(venue: RunningVenue) -> None:
+    """Have a Reject(3) follow an unacknowledged fill, so that the session's journal has its delivery in doubt."""
     crux, bolt = await venue.logged_on("CRUX-1"), await venue.logged_on("BOLT-1")
-    await crux.order("ACCEPTED", "sell 3 BETA 5.00")
-    await bolt.order("COUNTERPARTY", "buy 3 BETA 5.00")
-    await crux.until("|39=2|")
-    await crux.order("REJECTED", "sell 3 BETA 5.001")
-    await crux.until("|11=REJECTED|")
-    for cl_ord_id in ("ACCEPTED", "REJECTED", "UNUSED"):
-        await crux.send(crux.frame("H", f"37=sym-1-|11={cl_ord_id}|55=*|54=1|"))
-        await crux.until(f"|11={cl_ord_id}|")
+    await crux.order("IN-DOUBT", "sell 2 BETA 5.00")
+    await bolt.order("ITS-BUYER", "buy 2 BETA 5.00")
+    await crux.until("|32=2|")
+    await crux.send(crux.frame("D", "11=MALFORMED|"))
+    await crux.until("35=3|")
     await crux.log_off()
     await bolt.log_off()
 
 
+async def send_delayed_order(venue: RunningVenue) -> None:
+    """Send an order that is stale although it is not a resend."""
+    crux = await venue.logged_on("CRUX-1")
+    sent = datetime.fromisoformat(fix_client.utc_now()) - timedelta(seconds=65)
+    with mock.patch.object(fix_client, "utc_now", lambda: f"{sent:%Y%m%d-%H:%M:%S}"):
+        await crux.order("DELAYED", "sell 1 BETA 5.00")
+    await crux.until("|58=STALE_ORDER")
+    await crux.log_off()
+
+
 def use_additions(data: Path, config: Path) -> RunningVenue:
-    """Write each record kind, option and enumeration value that this release adds. Return the stopped venue."""
+    """Write each record kind, option, enumeration value and file that this release adds. Return the stopped venue."""
     with running_venue(data, config) as venue:
-        notify_many_members(venue)
         venue.wait_until_healthy()
-    # The checkpoints of the second stop store only what has changed since the first.
+    add_id(venue)
     with running_venue(data, config) as venue:
-        asyncio.run(look_up_orders(venue))
+        asyncio.run(reject_after_fill(venue))
+        asyncio.run(send_delayed_order(venue))
         venue.wait_until_healthy()
     return venue
 

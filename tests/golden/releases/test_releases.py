@@ -37,6 +37,7 @@ FIRST_VOLUMES = {"ALFA": 120, "GAMA": 7, "RAIN": 100}
 VOLUMES = {"1.0.0": FIRST_VOLUMES, "1.1.0": FIRST_VOLUMES | {"BETA": 1, "SNOW": 100}}
 VOLUMES["1.2.0"] = VOLUMES["1.1.0"] | {"EPSI": 2, "HAIL": 180}
 VOLUMES["1.3.0"] = VOLUMES["1.2.0"] | {"BETA": 4}
+VOLUMES["1.4.0"] = VOLUMES["1.3.0"] | {"BETA": 6}
 
 
 @pytest.fixture(params=RELEASES)
