@@ -18,7 +18,8 @@ goes first. Decision 257 has the alternatives.
 
 from collections import defaultdict, deque
 from collections.abc import Collection
-from typing import NamedTuple
+
+from msgspec import Struct
 
 from ordinal.gateway.clock import instant
 from ordinal.gateway.transport.turns import Lane, Turns
@@ -42,7 +43,7 @@ RequestKey = tuple[str, int, int]
 """The session, sequence index and MsgSeqNum of a request."""
 
 
-class _Batch(NamedTuple):
+class _Batch(Struct, frozen=True):
     """Requests that were published together. `end` counts them and all earlier ones. `last` is the last of them."""
 
     end: int
