@@ -385,7 +385,7 @@ def begin_upgrade(venue: RunningVenue) -> list[str]:
     install(venue.config.parent, ROOT)
     restart_process(venue, "services")
     wait_until_only_rules_are_missing(venue)
-    names = re.findall(r"restart ([\w-]+)", read_missing_steps(venue))
+    names = re.findall(r"restart ([\w-]+)", wait_until(lambda: read_missing_steps(venue)))
     return sorted(names, key=lambda name: not name.startswith("gateway"))
 
 
