@@ -402,7 +402,6 @@ async def test_upgrade_during_trading(release_1_0: Path, release_1_3: Path, tmp_
     with running_venue(tmp_path / "data", config, install(tmp_path, release_1_3)) as venue:
         history = await write_history(venue, release_1_3)
         with trading(venue, release_1_0, nodes=1) as flow:
-            flow.wait_for_trades()
             restart_in_turn(venue, begin_upgrade(venue), flow)
             venue.wait_until_healthy()
             flow.wait_for_trades()
@@ -454,7 +453,6 @@ async def test_cluster_is_upgraded_node_by_node_while_it_trades(release_1_3: Pat
     with running_venue(tmp_path / "data", config, install(tmp_path, release_1_3)) as venue:
         history, nodes = await write_history(venue, release_1_3), list_nodes(venue)
         with trading(venue, release_1_3, nodes=3) as flow:
-            flow.wait_for_trades()
             install(tmp_path, ROOT)
             nodes["n1"] = restart_node(venue, nodes["n1"])
             wait_until(lambda: "restart gateway-2" in read_missing_steps(venue))

@@ -82,6 +82,7 @@ def trading(venue: RunningVenue, old_release: Path, nodes: int) -> Iterator[Orde
         bot = subprocess.Popen(command, env=environment(old_release), stdin=subprocess.PIPE, stdout=output)
         fix = thread.submit(asyncio.run, flow.trade_over_fix())
         try:
+            flow.wait_for_trades()
             yield flow
             bot.communicate(timeout=DEADLINE_S)
         finally:
