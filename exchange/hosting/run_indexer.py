@@ -25,11 +25,11 @@ async def run_indexer(config: ProcessConfig, service: Service) -> int:
         warn_of_missing_id(config, derived_id)
 
     indexer = Indexer(
-        config.jetstream,
-        config.name,
-        config.limits.select(StreamLimits),
-        build_retention(config),
-        config.accepts_clock,
+        address=config.jetstream,
+        process=config.name,
+        limits=config.limits.select(StreamLimits),
+        retention=build_retention(config),
+        accepts_clock=config.accepts_clock,
         may_be_new=not config.needs_permit or has_permit(data_dir, config.venue_id),
         on_logs_ready=on_logs_ready,
     )
