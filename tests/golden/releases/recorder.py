@@ -40,6 +40,12 @@ def unpack(name: str, directory: Path) -> Path:
     return directory / name
 
 
+def copy_as_data(backup: Path, data: Path) -> None:
+    """Make a data directory that continues a backup's log, without the effects of a restore."""
+    shutil.copytree(backup / "log", data / "log")
+    (data / "has-run").touch()  # a venue with an ID would refuse the log as an incomplete copy
+
+
 @contextmanager
 def using(clock: FakeClock) -> Iterator[None]:
     """Give this clock to the venue, its commands and the FIX clients, so that the log never ages."""
@@ -102,7 +108,7 @@ def record_restore(data: Path, config: Path, release: Path) -> None:
 
 
 def record(directory: Path, previous: Path, release: Path) -> None:
-    shutil.copytree(previous / "backup/log", directory / "data/log")
+    copy_as_data(previous / "backup", directory / "data")
     config = shutil.copytree(previous / "backup/config", directory / "config") / "venue.toml"
     venue = use_additions(directory / "data", config)
     venue.output("backup", str(release / "backup"))

@@ -22,7 +22,7 @@ from ordinal.exchange.records.registry import decode_record
 from ordinal.runtime.times import DAY_NS
 from ordinal.web.public_api import run_tape_query
 from ordinal.web.public_api.ranges import PageQuery, Place, TapeQuery, TapeSource
-from tests.golden.releases.recorder import RELEASES, unpack, using
+from tests.golden.releases.recorder import RELEASES, copy_as_data, unpack, using
 from tests.kit.fake_clock import FakeClock, needs_libfaketime
 from tests.kit.fix_client import FixClient, values
 from tests.kit.program import assert_audit_passes, ordinal
@@ -203,7 +203,7 @@ def test_the_backup_is_restored(release: Path) -> None:
 async def test_an_upgraded_venue_continues_with_its_sessions_orders_and_balances(release: Path, backup: str) -> None:
     config, data, clock = release / backup / "config/venue.toml", release / "data", FakeClock(release)
     has_history = backup == "backup"
-    shutil.copytree(release / backup / "log", data / "log")
+    copy_as_data(release / backup, data)
     clock.set_shift(timedelta(hours=1))
     with using(clock), running_venue(data, config) as venue:
         acme = await FixClient.connect(venue.order_entry_port, "ACME-1", 11)
