@@ -256,7 +256,7 @@ async def test_long_log_is_not_purged_for_a_few_messages(venue: Venue) -> None:
         times.append(writer.fold.clock.time + 1)
     for tailer in venue.tailers.values():
         await tailer.sync()
-    retainer = NatsRetainer(venue.admin, venue.tailers, Retention(REMOVE, 0), lambda _: False)
+    retainer = NatsRetainer(venue.admin, venue.tailers, Retention(REMOVE, 0))
     await retainer.apply(times[0])
     assert await venue.floors() == {}
     await retainer.apply(times[1])
