@@ -28,7 +28,7 @@ from ordinal.exchange.records.trading.additions import find_required_rules, list
 from ordinal.runtime.times import DAY_NS
 from ordinal.web.public_api import run_tape_query
 from ordinal.web.public_api.ranges import PageQuery, Place, TapeQuery, TapeSource
-from tests.golden.releases.recorder import RELEASES, unpack, using
+from tests.golden.releases.recorder import RELEASES, copy_as_data, unpack, using
 from tests.kit.fake_clock import FakeClock, needs_libfaketime
 from tests.kit.fix_client import FixClient, values
 from tests.kit.program import assert_audit_passes, ordinal
@@ -43,6 +43,7 @@ FIRST_VOLUMES = {"ALFA": 120, "GAMA": 7, "RAIN": 100}
 VOLUMES = {"1.0.0": FIRST_VOLUMES, "1.1.0": FIRST_VOLUMES | {"BETA": 1, "SNOW": 100}}
 VOLUMES["1.2.0"] = VOLUMES["1.1.0"] | {"EPSI": 2, "HAIL": 180}
 VOLUMES["1.3.0"] = VOLUMES["1.2.0"] | {"BETA": 4}
+VOLUMES["1.4.0"] = VOLUMES["1.3.0"] | {"BETA": 6}
 
 
 @pytest.fixture(params=RELEASES)
@@ -234,7 +235,7 @@ def test_the_backup_is_restored(release: Path) -> None:
 async def test_an_upgraded_venue_continues_with_its_sessions_orders_and_balances(release: Path, backup: str) -> None:
     config, data, clock = release / backup / "config/venue.toml", release / "data", FakeClock(release)
     has_history = backup == "backup"
-    shutil.copytree(release / backup / "log", data / "log")
+    copy_as_data(release / backup, data)
     clock.set_shift(timedelta(hours=1))
     with using(clock), running_venue(data, config) as venue:
         acme = await FixClient.connect(venue.order_entry_port, "ACME-1", 11)
