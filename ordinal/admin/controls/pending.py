@@ -101,10 +101,10 @@ class CommandKeeper:
     async def explain(self, is_name_checked: bool) -> list[str]:
         """Return the lines that say what has become of the command. Call `keep` first."""
         if self._failure:
-            return [
-                f"NOT KEPT: the {self._subject} is not pending: {self._failure}",
-                "Orders can trade as soon as the venue returns. Repeat the command until it succeeds",
-            ]
+            remedy = "Orders can trade as soon as the venue returns. Repeat the command until it succeeds"
+            if self._deployment.venue.nodes:
+                remedy = "Other nodes may be trading now. Repeat the command, also on them, until it succeeds"
+            return [f"NOT KEPT: the {self._subject} is not pending: {self._failure}", remedy]
         if doubt := await _explain_other_directory(self._deployment):
             return [
                 f"NOT IN FORCE: the {self._subject} is kept in {self._deployment.data_dir}, but {doubt}",
