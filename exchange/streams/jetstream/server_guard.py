@@ -260,7 +260,7 @@ class ServerGuard:
             if self._network.needs_transfers:
                 has_passed, have_others_passed = await asyncio.gather(view.try_transfer(), self._test_neighbour(view))
                 link.observe_transfers(has_passed, have_others_passed)
-                await asyncio.sleep(_PAUSE_S if link.is_cleared else ROUND_S)
+                await asyncio.sleep(_PAUSE_S if link.is_cleared and not link.awaits_confirmation else ROUND_S)
 
     def _name_neighbour(self, view: Viewpoint) -> str | None:
         return next((server for server in view.answering if server != self._server), None)

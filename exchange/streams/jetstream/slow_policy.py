@@ -126,8 +126,12 @@ class LinkPolicy:
     @property
     def needs_transfers(self) -> bool:
         """Whether the link is in doubt. Otherwise it is spared that traffic."""
-        is_unconfirmed = self.round_trips.is_slow and not self.has_slow_round_trips
-        return self.is_congested or is_unconfirmed or self.round_trips.count_overdue() > 0
+        return self.is_congested or self.awaits_confirmation or self.round_trips.count_overdue() > 0
+
+    @property
+    def awaits_confirmation(self) -> bool:
+        """Whether the round trips are slow, but the other nodes have not yet shown that their link is better."""
+        return self.round_trips.is_slow and not self.has_slow_round_trips
 
     @property
     def is_overdue_alone(self) -> bool:
