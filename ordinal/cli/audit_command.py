@@ -79,7 +79,7 @@ def audit(
     try:
         with progress_bars("following, no difference so far; press Ctrl-C to stop" if follow else "") as progress:
             if follow:
-                audited, proved = follow_audit(venue, data_dir, partition, progress)
+                audited, proved, violations = follow_audit(venue, data_dir, partition, progress)
             else:
                 wanted = request if verify or continue_from or not from_checkpoint else None
                 report = audit_venue(

@@ -7,6 +7,7 @@ only cost to the order path is reading from the same disk.
 import math
 import time
 from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
@@ -160,12 +161,11 @@ async def _poll_twice(
 
 def follow_audit(
     venue: Venue, data_dir: Path, only: str | None, progress: Progress
-) -> tuple[list[AuditedStream], dict[str, End]]:
-    """Audit one or all partitions of a running venue until Ctrl-C.
+) -> tuple[list[AuditedStream], dict[str, End], list[Violation]]:
+    """Audit one or all partitions of a running venue until Ctrl-C, or until an invariant is violated.
 
-    Returns the result for each stream and the verified end of each partition. Raises DifferenceError at the first
-    mismatch, CheckFailedError at the first violation of an invariant, and UnreachableError if
-    the venue is not running.
+    Returns the result for each stream, the verified end of each partition, and the violations. Raises DifferenceError
+    at the first mismatch, and UnreachableError if the venue is not running.
     """
     if only is not None:
         check_partition(venue, only)
@@ -173,7 +173,7 @@ def follow_audit(
     config = observer_config(venue, data_dir)
     audit = ContinuousAudit(config, audited, venue.decoders.values(), venue.partitions)
     last_response = -math.inf
-    try:
+    with suppress(KeyboardInterrupt):  # the normal way to end --follow
         while True:
             status = uvloop.run(_poll_twice(venue, data_dir))
             if status is not None:
@@ -184,10 +184,12 @@ def follow_audit(
             for difference in audit.differences.values():
                 raise difference
             if audit.violations:
-                raise CheckFailedError(map(str, audit.violations.values()))
+                break
             for reason in audit.stopped.values():
                 raise CheckFailedError(reason)
             time.sleep(INTERVAL_S)
-    except KeyboardInterrupt:  # the normal way to end --follow
-        results = unique_results(entry for found in audit.audits.values() for entry in found.results())
-        return results, {name: found.proved for name, found in audit.audits.items()}
+    results = unique_results(entry for found in audit.audits.values() for entry in found.results())
+    for name, found in audit.audits.items():  # the results have completed each replay
+        for violation in found.violations:
+            audit.violations.setdefault(name, violation)
+    return results, {name: found.proved for name, found in audit.audits.items()}, list(audit.violations.values())

@@ -1,5 +1,6 @@
 """A bug that the replicas and the audit share changes no comparison, but violates an invariant."""
 
+import asyncio
 import json
 from pathlib import Path
 
@@ -106,6 +107,23 @@ def test_continuous_audit_checks_even_if_it_is_ahead_of_each_checkpoint(audit: C
     run_day(("command", CHECKPOINTS, encode(replace(list_checkpoints()[0], input_end=position))), orders=0)
     enter("SIXTH")
     assert "has 26 lots, but its orders have 25" in str(follow(audit))
+
+
+def test_follow_ends_with_a_violation_and_prints_it(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    async def trade_and_poll(*_: object) -> tuple[None, None]:
+        await asyncio.to_thread(run_day)
+        return None, None
+
+    def read_ends(*_: object) -> SettledEnds:
+        ends = log_ends(open_local_history(DATA))
+        return SettledEnds(ends, ends, {"sym-1": ends["sym-1"]})
+
+    monkeypatch.setattr("ordinal.history.audit.continuous_audit._poll_twice", trade_and_poll)
+    monkeypatch.setattr("ordinal.history.audit.continuous_audit.merge_settled_ends", read_ends)
+    assert run_command([*AUDIT, "--follow", "--json"]) == 1
+    assert [it["reason"] for it in json.loads(capsys.readouterr().out.splitlines()[-1])["violations"]] == [REASON]
 
 
 def test_violation_prevents_no_backup_restore_or_activation(capsys: pytest.CaptureFixture[str]) -> None:
