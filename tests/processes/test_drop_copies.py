@@ -76,11 +76,13 @@ async def test_drop_copy_keeps_seq_nums_after_gateway_kill(scratch: Path) -> Non
         copy, logon = await until_open(port + 1, "ACME-DC", copy.number, "98=0|108=30|554=demo|")
         expected = numbers(copied)[-1] + 1
         if numbers(logon)[0] > expected:
-            await copy.send(copy.frame("2", f"7={expected}|16=0|"))
+            await copy.send(copy.frame("2", f"7={expected}|16={numbers(logon)[0] - 1}|"))
         copied += [frame for frame in await copy.until("|11=LAST|") if frame.startswith("35=8|")]
         reports = await acme.until("|11=LAST|")
+        # The new reports may all have been sent before the ResendRequest arrived.
+        while missing := set(values(reports, 17)) - set(values(copied, 17)):
+            copied += [frame for frame in await copy.frames(len(missing)) if frame.startswith("35=8|")]
         assert len(values(copied, 17)) == len(set(values(copied, 17)))
-        assert set(values(reports, 17)) <= set(values(copied, 17))
         assert len(set(numbers(copied))) == len(copied)
         copy.close()
         acme.close()
