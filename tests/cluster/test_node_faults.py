@@ -445,7 +445,7 @@ async def check_against_streams(cluster: Cluster, flow: OrderFlow) -> None:
     records = await asyncio.to_thread(read_partitions, cluster)
     market = [record for name in cluster.venue.symbol_partitions for record in records[name]]
     orders = checks.list_sequenced_orders(market)
-    del orders[KILLED_SESSION]
+    orders.pop(KILLED_SESSION, None)
     assert [cl_ord_id for cl_ord_id in orders.pop(SESSION, ()) if cl_ord_id.startswith(STALE_ORDER)] == []
     assert {session: sorted(ids, key=int) for session, ids in orders.items()} == flow.sent
     reports = [report for name in cluster.venue.user_partitions for report in render_reports(records[name])]
