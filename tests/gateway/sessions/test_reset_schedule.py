@@ -105,3 +105,10 @@ def test_reset_in_a_false_future_does_not_hide_the_following_ones() -> None:
     resets.set_back(seconds("2026-01-05 18:00:00"), 3 * _A_DAY)
     is_due = [resets.last(seconds(now)) > applied for now in ("2026-01-06 16:59:59", "2026-01-06 17:00:00")]
     assert is_due == [False, True]
+
+
+def test_schedule_that_is_set_at_its_own_time_first_applies_on_the_next_day() -> None:
+    resets = ScheduledResets()
+    resets.set("daily 17:00 UTC", seconds("2026-01-05 17:00"))
+    assert resets.last(seconds("2026-01-06 16:59:59")) == 0
+    assert shown(resets.last(seconds("2026-01-06 17:00"))) == "2026-01-06 17:00"

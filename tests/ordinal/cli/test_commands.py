@@ -19,7 +19,7 @@ from tests.kit.configs import CONFIGS, DEMO, SCENARIOS, SINGLE, write_demo
 from tests.kit.macos import needs_linux
 from tests.kit.program import ORDINAL, ordinal
 from tests.kit.running_venue import RunningVenue, running_venue
-from tests.kit.waiting import DEADLINE_S, wait_for
+from tests.kit.waiting import DEADLINE_S, wait_for, wait_until
 
 ORDER_ENTRY = ("ACME-1", "ACME-2", "BOLT-1", "CRUX-1", "CRUX-2")
 DROP_COPIES = ("ACME-DC", "BOLT-DC", "CRUX-DC")
@@ -219,11 +219,12 @@ def test_health_metrics_and_console_answer(venue: RunningVenue) -> None:
     status, live = venue.http("/health/live")
     assert (status, json.loads(live)) == (200, {"status": "ok"})
     venue.wait_until_healthy()
-    status, metrics = venue.http("/metrics")
+    # The metrics show the monitor's last poll, so they can be one poll behind its health route.
+    healthy = 'ordinal_health{status="ok"} 1.0'
+    status, metrics = wait_until(lambda: venue.http("/metrics"), lambda reply: healthy in reply[1])
     assert status == 200
     assert 'ordinal_decoder_position{decoder="matcher",partition="sym-1",tag="a"}' in metrics
     assert 'ordinal_position{level="committed:1",partition="user-2"}' in metrics
-    assert 'ordinal_health{status="ok"} 1.0' in metrics
     status, console = venue.http("/")
     assert status == 200
     assert console.lower().startswith("<!doctype html>")

@@ -11,6 +11,7 @@ from ordinal.exchange.records.platform.checkpoints import Checkpoint
 from ordinal.exchange.records.positions import End, Position, StreamPosition
 from ordinal.exchange.streams.api import LogError, RecordsLostError
 from ordinal.exchange.streams.limits import StreamLimits
+from ordinal.exchange.streams.local.storage.catalog import Catalog
 from ordinal.exchange.streams.local.storage.damage import Damage
 from ordinal.exchange.streams.local.storage.disk import DISK
 from ordinal.exchange.streams.local.storage.log import truncate_stale_tail
@@ -18,6 +19,7 @@ from ordinal.exchange.streams.local.storage.log_reader import LogReader, Step, l
 from ordinal.exchange.streams.local.storage.retainer import Retainer, free_point, retain
 from ordinal.exchange.streams.local.storage.segment import CHUNK_BYTES, read_blocks
 from ordinal.exchange.streams.retention import ARCHIVE, REMOVE, Retention
+from ordinal.runtime.times import LogTimeNs
 from tests.exchange.streams.local.storage.bit_rot import flip_bit, locate
 from tests.exchange.streams.local.storage.log_writer import LogWriter
 from tests.exchange.streams.local.storage.sealed_log import files
@@ -226,3 +228,34 @@ def test_written_block_is_in_the_file_without_the_committers_thread(tmp_path: Pa
     writer.log.write()
     assert read_stream(open_log(tmp_path), "tape") == [0]
     writer.close()
+
+
+def test_synced_record_is_readable_while_its_index_and_many_later_ones_are_unwritten(tmp_path: Path) -> None:
+    writer = LogWriter(tmp_path, StreamLimits(segment_blocks=1))
+    writer.bind(TAPE, "tape")
+    writer.write(TAPE, b"synced")
+    writer.log.commit_now()
+    for _ in range(20):
+        writer.write(TAPE, b"pending")
+    assert read_stream(writer.log.reader, "tape") == [0]
+    writer.close()
+
+
+def test_first_record_after_the_catalog_is_found_in_its_own_segment(reader: LogReader) -> None:
+    reader.catalog = Catalog(("tape",))
+    list(reader.extend_catalog(3))
+    assert reader.stream_offset(PARTITION, TAPE, StreamPosition(6)) == reader.segments[3].base
+    for first in range(13):
+        assert read_stream(reader, "tape", first) == list(range(first, 12))
+
+
+def test_two_losses_without_a_record_between_them_are_skipped_together(tmp_path: Path) -> None:
+    writer = LogWriter(tmp_path)
+    writer.bind(TAPE, "tape")
+    for min_position in (100, 200):
+        writer.log.begin_epochs(("sym-1",), LogTimeNs(10), min_position=min_position)
+    writer.write(TAPE, b"trade")
+    writer.close()
+    log = open_log(tmp_path)
+    assert log.partitions["sym-1"].lost_ranges == [(1, 200)]
+    assert [record.position for record in log.records("sym-1")] == [0, 200]
