@@ -13,7 +13,9 @@ the book, and **capped** at the position that is left. An order in the book need
 pass it only at a price that costs at least as much, and that order was within the limit as if it opened a position.
 
 Outside a collateralized contract, a buy without a limit or a price bound has no worst price while it waits for a
-trigger or an auction. It is checked when its price is known: at its trigger, or at the uncross.
+trigger or an auction. It is checked when its price is known: at its trigger, or at the uncross. A sale that waits is
+checked only once, when its buyers may not have arrived. So it is valued at least at its stop price or the reference
+price. Otherwise a sale whose price and quantity were swapped by mistake would pass early in an auction.
 """
 
 from collections import Counter
@@ -48,8 +50,10 @@ def check_max_notional(
     _, opposite = instrument.sides[attributes.side]
     best = opposite.best()
     likely = find_likely_price(attributes, instrument, best)
-    if best is not None and attributes.side is not Side.BUY:  # a sell at a very low limit would trade at the bids
-        likely = max(likely, best)
+    if attributes.side is not Side.BUY:  # a sell at a very low limit would trade at the bids
+        likely = max(likely, best or 0)
+        if instrument.max_price is None and market.rules >= Rules.RELEASE_1_4:
+            likely = max(likely, _estimate_later_bid(attributes, instrument))
     worst = likely
     if market.rules >= Rules.RELEASE_1_2:
         worst = _find_worst_cost(market, participant, attributes, replaced, likely)
@@ -124,6 +128,19 @@ def _is_within(limit: tuple[int, int], instrument: TradedInstrument, price: int,
     return to_exact(*find_value(instrument, price, lots)) <= to_exact(*limit)
 
 
+def _estimate_later_bid(attributes: OrderAttributes, instrument: TradedInstrument) -> int:
+    """Return the price in ticks that a sale can expect at its trigger or its auction, or 0 if it does not wait."""
+    if attributes.order_type in STOP_TYPES and attributes.options is not None:
+        return attributes.options.stop_price
+    if _is_for_continuous_trading(attributes, instrument):
+        return 0
+    return instrument.last_trade_price or instrument.reference_price or 0
+
+
+def _is_for_continuous_trading(attributes: OrderAttributes, instrument: TradedInstrument) -> bool:
+    return instrument.phase is TradingPhase.CONTINUOUS and attributes.time_in_force != AT_THE_CLOSE
+
+
 def _find_worst_cost(
     market: Market, participant: str, attributes: OrderAttributes, replaced: Order | None, likely: int
 ) -> int:
@@ -133,8 +150,7 @@ def _find_worst_cost(
         return likely  # it delivers the same quantity at any price
     kept_bound = 0 if replaced is None else replaced.market_bound
     price = attributes.price or kept_bound or find_price_bound(attributes, instrument)
-    is_continuous = instrument.phase is TradingPhase.CONTINUOUS and attributes.time_in_force != AT_THE_CLOSE
-    if attributes.order_type == MARKET and is_continuous and replaced is None:
+    if attributes.order_type == MARKET and _is_for_continuous_trading(attributes, instrument) and replaced is None:
         if find_market_limit(attributes, instrument) is None:
             return likely  # it will be canceled
         price = _find_reach(market, participant, attributes, price)

@@ -14,7 +14,7 @@ from ordinal.exchange.matching.instrument import TradedInstrument
 from ordinal.exchange.matching.market import Market, OrderSource
 from ordinal.exchange.matching.max_notional import check_max_notional
 from ordinal.exchange.matching.order_book import Order
-from ordinal.exchange.matching.order_types import LIMIT, MARKET_TO_LIMIT
+from ordinal.exchange.matching.order_types import LIMIT, MARKET, MARKET_TO_LIMIT
 from ordinal.exchange.matching.order_validation import (
     NO_OPTIONS,
     build_reject,
@@ -31,6 +31,7 @@ from ordinal.exchange.matching.positions import check_max_position
 from ordinal.exchange.matching.tape_writer import TapeWriter
 from ordinal.exchange.records.trading.order_entry import NewOrder, OrderAttributes, ReplaceOrder, Side
 from ordinal.exchange.records.trading.reject_reasons import Reject, RejectReason
+from ordinal.exchange.records.trading.rules import Rules
 
 
 class OrderLimits:
@@ -88,7 +89,7 @@ class OrderLimits:
             if reject := check_max_notional(market, participant, attributes, self._tape.now, replaced):
                 return reject
             max_open_orders = own_limits.max_open_orders or max_open_orders
-        if replaced is None and parked is None:  # the others were counted when they arrived
+        if replaced is None and (parked is None or self._is_counted_again(attributes)):
             assert source.ids is not None
             open_orders = len(source.ids.live)
             if open_orders >= max_open_orders and can_stay_open(attributes, instrument):
@@ -114,6 +115,13 @@ class OrderLimits:
         now = self._tape.now
         reason = validate_options(attributes, named, now, self._market.day.find_date(now) if named.expire_date else 0)
         return None if reason is None else Reject(reason)
+
+    def _is_counted_again(self, attributes: OrderAttributes) -> bool:
+        """Return whether `max_open_orders` applies to an order after its wait for funds.
+
+        A market order may have been exempt when it arrived, but stays open if an auction has begun since.
+        """
+        return attributes.order_type == MARKET and self._market.rules >= Rules.RELEASE_1_4
 
     def _check_position(self, participant: str, attributes: OrderAttributes, replaced: Order | None) -> Reject | None:
         """Check `max_position`, if the request adds to the participant's open lots."""

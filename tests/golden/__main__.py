@@ -18,6 +18,7 @@ from tests.laws.contract_programs import (
 )
 from tests.laws.credit_programs import credit_program
 from tests.laws.function_programs import function_program
+from tests.laws.limit_programs import limit_program
 from tests.laws.partitions import SequencedPartition
 from tests.laws.programs import (
     aging_program,
@@ -60,6 +61,7 @@ def generate_inputs() -> Inputs:
         "results": result_program(),
         "full-page": orders,
         "aging": aging_program(SEED, 120),
+        "limits": limit_program(SEED, 12),
         "listings": listing_program(SEED, 120),
         "rulebook": rulebook_program(RULEBOOK_SEED, 56),
         "safe-mode": rulebook_program(RULEBOOK_SEED, 180),

@@ -63,6 +63,7 @@ from tests.laws.clearing_programs import clearing_program
 from tests.laws.contract_programs import close_out_program, contract_program
 from tests.laws.credit_programs import credit_program
 from tests.laws.function_programs import function_program
+from tests.laws.limit_programs import limit_program
 from tests.laws.partitions import FIVE_MINUTES, SequencedPartition, corrupt, request_on
 from tests.laws.script_programs import script_program
 
@@ -433,6 +434,7 @@ CASES = (
         user_program,
     ),
     Case("matcher", lambda: Matcher("sym-1"), aging_program),
+    Case("matcher", lambda: Matcher("sym-1"), limit_program),
     # The log of an upgraded venue starts under the first rules.
     Case("matcher", lambda: Matcher("sym-1"), partial(rulebook_program, rules=Rules.RELEASE_1_0)),
     Case("marketdata", lambda: MarketDataDecoder("sym-1"), partial(rulebook_program, rules=Rules.RELEASE_1_0)),

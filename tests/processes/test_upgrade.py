@@ -6,7 +6,6 @@ The tests take the releases from the git history. They upgrade 1.3.0 during trad
 import os
 import re
 import shlex
-import shutil
 import signal
 import subprocess
 import sys
@@ -87,15 +86,6 @@ def release_1_2(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
 def release_1_3(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
     """Return a directory with the sources and configs of release 1.3.0."""
     yield from provide_release(RELEASE_1_3_0, 15, tmp_path_factory.mktemp("release"))
-
-
-@pytest.fixture
-def old_matcher(release_1_3: Path, tmp_path: Path) -> Path:
-    """Return release 1.3.0 with a lower version of its matcher, because the real one needs no activation."""
-    sources = shutil.copytree(release_1_3, tmp_path / "old-matcher", symlinks=True)
-    module = sources / "exchange/matching/matcher.py"
-    module.write_text(replace_once(module.read_text(), ("VERSION = 15", "VERSION = 14")))
-    return sources
 
 
 def write_config(old_release: Path, directory: Path, shipped: Path = CLEARING_DEMO, append: str = "") -> Path:
@@ -380,13 +370,19 @@ def test_no_process_starts_beside_release_1_2(release_1_2: Path, tmp_path: Path)
         assert records(venue, "command", "operator") == decisions
 
 
-def begin_upgrade(venue: RunningVenue) -> list[str]:
-    """Install this release, and restart the monitor. Return the processes that health then names, gateways first."""
+def begin_upgrade(venue: RunningVenue) -> None:
+    """Install this release, and restart the monitor."""
     install(venue.config.parent, ROOT)
     restart_process(venue, "services")
     wait_until_only_rules_are_missing(venue)
-    names = re.findall(r"restart ([\w-]+)", wait_until(lambda: read_missing_steps(venue)))
-    return sorted(names, key=lambda name: not name.startswith("gateway"))
+    wait_until(lambda: read_missing_steps(venue).startswith("activate matcher sym-1 "))
+
+
+def activate_matcher(venue: RunningVenue) -> list[str]:
+    """Activate the new matcher. Return the processes that health then names, gateways first."""
+    follow(venue, ACTIVATE)
+    steps = wait_until(lambda: read_missing_steps(venue), lambda it: it and "matcher" not in it)
+    return sorted(re.findall(r"restart ([\w-]+)", steps), key=lambda name: not name.startswith("gateway"))
 
 
 def restart_in_turn(venue: RunningVenue, names: list[str], flow: OrderFlow) -> None:
@@ -402,7 +398,8 @@ async def test_upgrade_during_trading(release_1_0: Path, release_1_3: Path, tmp_
     with running_venue(tmp_path / "data", config, install(tmp_path, release_1_3)) as venue:
         history = await write_history(venue, release_1_3)
         with trading(venue, release_1_0, nodes=1) as flow:
-            restart_in_turn(venue, begin_upgrade(venue), flow)
+            begin_upgrade(venue)
+            restart_in_turn(venue, activate_matcher(venue), flow)
             venue.wait_until_healthy()
             flow.wait_for_trades()
         assert [event["release"] for event in venue.events("rules adopted")] == ["1.4"]
@@ -410,17 +407,14 @@ async def test_upgrade_during_trading(release_1_0: Path, release_1_3: Path, tmp_
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("layout", ["standard", "low-latency"])
-async def test_going_back_before_the_last_restart_loses_nothing(release_1_3: Path, tmp_path: Path, layout: str) -> None:
+async def test_going_back_before_the_activation_loses_nothing(release_1_3: Path, tmp_path: Path) -> None:
     config, data = write_config(release_1_3, tmp_path, append=FLOW_INSTRUMENTS), tmp_path / "data"
-    edit_config(config, ("[venue]\n", f'[venue]\nlayout = "{layout}"\n'))
     with running_venue(data, config, install(tmp_path, release_1_3)) as venue:
         history = await write_history(venue, release_1_3)
         with trading(venue, release_1_3, nodes=1) as flow:
-            *_, last = begin_upgrade(venue)
-            names = [name for name in venue.pids() if name not in ("services", last)]  # even the sequencer
+            begin_upgrade(venue)
+            names = ["sequencer", "gateway-1", "clearing-a", "clearing-b"]
             restart_in_turn(venue, names, flow)
-            wait_for(lambda: read_missing_steps(venue), f"restart {last}")
 
             install(tmp_path, release_1_3)
             restart_in_turn(venue, [*names, "services"], flow)
@@ -433,17 +427,22 @@ async def test_going_back_before_the_last_restart_loses_nothing(release_1_3: Pat
 
 
 @pytest.mark.soak
-async def test_new_matcher_is_activated_during_trading(old_matcher: Path, tmp_path: Path) -> None:
-    config = write_config(old_matcher, tmp_path, append=FLOW_INSTRUMENTS)
-    with running_venue(tmp_path / "data", config, install(tmp_path, old_matcher)) as venue:
-        history = await write_history(venue, old_matcher)
-        with trading(venue, old_matcher, nodes=1) as flow:
-            names = begin_upgrade(venue)
-            assert read_missing_steps(venue).startswith("activate matcher sym-1 ")
-            follow(venue, ACTIVATE)
-            restart_in_turn(venue, [name for name in names if not name.startswith("matcher")], flow)
-            venue.wait_until_healthy()
+@pytest.mark.parametrize("layout", ["standard", "low-latency"])
+async def test_going_back_after_the_activation_needs_only_a_stop(
+    release_1_3: Path, tmp_path: Path, layout: str
+) -> None:
+    config, data = write_config(release_1_3, tmp_path, append=FLOW_INSTRUMENTS), tmp_path / "data"
+    edit_config(config, ("[venue]\n", f'[venue]\nlayout = "{layout}"\n'))
+    with running_venue(data, config, install(tmp_path, release_1_3)) as venue:
+        history = await write_history(venue, release_1_3)
+        with trading(venue, release_1_3, nodes=1) as flow:
+            begin_upgrade(venue)
+            activate_matcher(venue)
             flow.wait_for_trades()
+    with running_venue(data, config, release_1_3) as venue:
+        venue.wait_until_healthy()
+    follow(venue, CHECK, release_1_3)
+    with running_venue(data, config) as venue:
         await continue_history(venue, history)
 
 
@@ -458,12 +457,13 @@ async def test_cluster_is_upgraded_node_by_node_while_it_trades(release_1_3: Pat
             wait_until(lambda: "restart gateway-2" in read_missing_steps(venue))
             flow.wait_for_trades()
 
-            install(tmp_path, release_1_3)  # until the last node restarts, the operator can go back
+            install(tmp_path, release_1_3)  # until the activation, the operator can go back
             nodes["n1"] = restart_node(venue, nodes["n1"])
             venue.wait_until_healthy()
             flow.wait_for_trades()
             install(tmp_path, ROOT)
             restart_node(venue, nodes["n1"])
+            follow(venue, ACTIVATE)
             wait_until_only_rules_are_missing(venue)
 
             restart_node(venue, nodes["n2"])
@@ -483,10 +483,10 @@ async def test_cluster_is_upgraded_node_by_node_while_it_trades(release_1_3: Pat
 
 
 @pytest.mark.soak
-async def test_upgrade_goes_on_after_the_only_running_matcher_is_lost(old_matcher: Path, tmp_path: Path) -> None:
-    config = write_config(old_matcher, tmp_path, CLUSTER)
-    with running_venue(tmp_path / "data", config, install(tmp_path, old_matcher)) as venue:
-        history, nodes = await write_history(venue, old_matcher), list_nodes(venue)
+async def test_upgrade_goes_on_after_the_only_running_matcher_is_lost(release_1_3: Path, tmp_path: Path) -> None:
+    config = write_config(release_1_3, tmp_path, CLUSTER)
+    with running_venue(tmp_path / "data", config, install(tmp_path, release_1_3)) as venue:
+        history, nodes = await write_history(venue, release_1_3), list_nodes(venue)
         install(tmp_path, ROOT)
         restart_node(venue, nodes["n1"])
         wait_until(lambda: "activate matcher sym-1" in read_missing_steps(venue))

@@ -378,6 +378,10 @@ class OrderHandler:
         reason = validate_listing(request, instrument) or validate_replace_attributes(
             request.order_type, request.time_in_force, price, quantity, instrument, current
         )
+        if reason is RejectReason.QUANTITY_TOO_LARGE and self._market.rules >= Rules.RELEASE_1_4:
+            assert quantity is not None
+            if current is not None and quantity < current.quantity:
+                return None  # a member must be able to reduce an order after `largest_order` was lowered
         return None if reason is None else build_reject(reason, instrument, quantity, price)
 
     def _reject_order(

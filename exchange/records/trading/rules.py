@@ -21,7 +21,7 @@ class Rules(IntEnum):
     RELEASE_1_3 = 4
     """Checkpoints have a format that release 1.2 cannot read. Matchers look up ClOrdIDs, and forget old ones."""
     RELEASE_1_4 = 5
-    """No decoder changes. The record ends the upgrade, and keeps release 1.3 from starting the venue (decision 273)."""
+    """Matchers apply three limits on orders differently, as docs/reference/formats.md lists."""
 
     @property
     def release(self) -> str:

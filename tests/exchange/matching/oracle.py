@@ -1046,7 +1046,7 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
         yield from validate_phase(draft, instrument.phase)
         yield from self.validate_prices(draft)
         yield from self.validate_minimum(draft, draft.quantity)
-        yield from self.validate_limits(draft, is_new=self.released is None)
+        yield from self.validate_limits(draft, is_counted=self.released is None or draft.order_type == MARKET)
         yield from self.validate_position(draft, draft.quantity)
         yield from self.validate_credit(draft)
 
@@ -1114,7 +1114,7 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
                 yield from validate_phase(new, instrument.phase)
                 yield from self.validate_prices(new)
                 yield from self.validate_minimum(new, new.quantity - order.quantity)
-                yield from self.validate_limits(new, is_new=False)
+                yield from self.validate_limits(new, is_counted=False)
                 yield from self.validate_position(new, new.quantity - order.quantity)
                 yield from self.validate_credit(new, order)
             elif new.leaves > 0 and (new.quantity < order.quantity or largest_peak(new) < largest_peak(order)):

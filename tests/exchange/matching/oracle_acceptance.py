@@ -95,9 +95,7 @@ def validate_replace_terms(
     if request.time_in_force not in (None, *times_in_force):
         yield RejectReason.UNSUPPORTED_TIME_IN_FORCE
     price = None if request.order_type in (MARKET, STOP) else request.price
-    yield from validate_numbers(
-        price, None if order and order.quantity == request.quantity else request.quantity, max_order_qty
-    )
+    yield from validate_numbers(price, request.quantity, max(max_order_qty, order.quantity if order else 0))
 
 
 def validate_phase(order: SlowOrder, phase: TradingPhase) -> Iterator[RejectReason]:

@@ -121,12 +121,12 @@ class SlowLimits(SlowBooks):
         has_same_id = ignores_ids or taker.terms.self_trade_id in (None, maker.terms.self_trade_id)
         return maker.participant == taker.participant and has_same_id
 
-    def validate_limits(self, order: SlowOrder, is_new: bool) -> Iterator[RejectReason]:
+    def validate_limits(self, order: SlowOrder, is_counted: bool) -> Iterator[RejectReason]:
         """Check a new order, one that has waited for funds, or the state that a replace would give to an order."""
         limits = self.limits.get(order.participant)
         if limits and limits.max_notional is not None and self.is_too_large(order):
             yield RejectReason.NOTIONAL_TOO_LARGE
-        if limits and limits.max_open_orders is not None and is_new:
+        if limits and limits.max_open_orders is not None and is_counted:
             is_immediate = order.order_type == MARKET or order.time_in_force in (IMMEDIATE_OR_CANCEL, FILL_OR_KILL)
             live = [each for each in self.orders if each.participant == order.participant and each.leaves]
             if (self.waits(order) or not is_immediate) and len(live) >= limits.max_open_orders:
@@ -144,6 +144,9 @@ class SlowLimits(SlowBooks):
         likely = likely or instrument.reference_price or 0
         if makers and order.side != BUY:
             likely = max(likely, makers[0].limit)
+        if order.side != BUY and self.waits(order) and not instrument.max_price:
+            is_stop = order.order_type in (STOP, STOP_LIMIT)
+            likely = max(likely, order.terms.stop_price if is_stop else instrument.reference_price or 0)
         is_live = any(it.position == order.position for it in self.open_orders(order.participant))
         sweeps = order.order_type == MARKET and not self.waits(order) and not is_live
         if (sweeps and not self.find_first_price(order)) or (order.side != BUY and not instrument.max_price):

@@ -22,6 +22,7 @@ from ordinal.exchange.records.trading.order_entry import (
 )
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.reference_data import LimitSet, SafeModeSet
+from ordinal.exchange.records.trading.rules import Rules
 from ordinal.exchange.records.trading.scripts import STREAM as SCRIPT
 from ordinal.exchange.records.trading.scripts import ReleaseRequest
 from ordinal.exchange.records.trading.trade_tape import CancelReason
@@ -183,7 +184,8 @@ class Limit(NamedTuple):
     exempt: tuple[str, ...] = ()
 
     def applies_to(self, way: Way) -> bool:
-        return set(way).isdisjoint(self.exempt)
+        is_counted_again = self.key == "max_open_orders" and way == Way("market in an auction", "new", "parked")
+        return is_counted_again or set(way).isdisjoint(self.exempt)
 
 
 WITHOUT_PRICE = ("market", "market-to-limit", "market in an auction")
@@ -193,7 +195,7 @@ NOT_COUNTED = ("IOC", "FOK", "market", "parked", *REPLACES)
 LIMITS = [
     Limit(Trial.set_controls, "kill_switch", False, True, "KILL_SWITCH"),
     Limit(Trial.set_controls, "safe_mode", False, True, "SAFE_MODE"),
-    Limit(Trial.set_instrument, "largest_order", 10, 9, "QUANTITY_TOO_LARGE", exempt=("repriced",)),
+    Limit(Trial.set_instrument, "largest_order", 10, 9, "QUANTITY_TOO_LARGE", exempt=("repriced", "reduced")),
     Limit(Trial.set_account, "owner", "DUNE", "ACME", "UNKNOWN_ACCOUNT", exempt=(*REPLACES,)),
     Limit(Trial.set_controls, "halt", False, True, "INSTRUMENT_HALTED", exempt=("reduced",)),
     Limit(Trial.set_instrument, "price_band", "6", "5", "PRICE_OUTSIDE_BAND", exempt=WITHOUT_BAND),
@@ -246,6 +248,17 @@ def test_new_orders_and_replaces_have_the_same_precedence(kind: str, change: str
         for limit in limits[index:]:
             limit.setter(trial, **{limit.key: limit.forbidding})
         assert trial.finish() == first.reason
+
+
+@pytest.mark.parametrize(
+    ("rules", "outcome"), [(Rules.RELEASE_1_4, "TOO_MANY_OPEN_ORDERS"), (Rules.RELEASE_1_3, "accepted")]
+)
+def test_market_order_is_counted_if_an_auction_begins_while_it_waits_for_funds(rules: Rules, outcome: str) -> None:
+    trial = Trial(Way("market", route="parked"))
+    trial.set_rules(rules)
+    trial.set_participant(max_open_orders=1)
+    trial.put("operator", PhaseSet("ALFA", TradingPhase.REOPENING_AUCTION, 0, "jane", ""))
+    assert trial.finish() == outcome
 
 
 def test_every_risk_control_is_tried_or_limits_no_order() -> None:

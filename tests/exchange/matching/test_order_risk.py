@@ -207,6 +207,35 @@ def test_short_sale_is_limited_by_its_value_under_the_rules_of_release_1_1() -> 
     assert market.try_order(SELL, 1_000, 1) == "accepted"
 
 
+@pytest.mark.parametrize(
+    ("phase", "terms", "most_lots", "detail"),
+    [
+        ("OPENING_AUCTION", {}, 25, "value 26.00 USD, limit 25 USD"),
+        ("CONTINUOUS", {"time_in_force": AT_THE_CLOSE}, 25, "value 26.00 USD, limit 25 USD"),
+        ("CONTINUOUS", {"stop_price": 50}, 50, "value 25.50 USD, limit 25 USD"),
+    ],
+)
+def test_cheap_sale_that_waits_is_valued_as_if_its_buyers_had_arrived(
+    phase: str, terms: Any, most_lots: int, detail: str
+) -> None:
+    market = Market("25", reference_price="1")
+    market.set_phase(phase)
+    assert market.try_order(SELL, most_lots, 1, **terms) == "accepted"
+    assert market.try_order(SELL, most_lots + 1, 1, **terms) == detail
+    market.set_rules(Rules.RELEASE_1_3)
+    assert market.try_order(SELL, 2_500, 1, **terms) == "accepted"
+
+
+def test_low_bid_does_not_lower_the_value_of_a_sale_in_an_auction() -> None:
+    market = Market("25", reference_price="9")
+    market.trade(SELL, 1, 100)
+    market.set_phase("REOPENING_AUCTION")
+    market.order("low", BUY, 1, 2)
+    assert market.try_order(SELL, 26, None) == "value 26.00 USD, limit 25 USD"
+    assert market.try_order(SELL, 25, 1, "A") == "accepted"
+    assert market.replace("A", SELL, LIMIT, DAY, 26, 1) == ["NOTIONAL_TOO_LARGE"]
+
+
 @pytest.mark.parametrize("keys", [CONTRACT, {}])
 def test_stop_is_valued_at_its_price_bound(keys: Any) -> None:
     market = Market("25", price_protection="0.10", **keys)

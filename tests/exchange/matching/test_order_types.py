@@ -15,6 +15,7 @@ from ordinal.exchange.records.trading.order_entry import (
 )
 from ordinal.exchange.records.trading.reference_data import InstrumentDelisted
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
+from ordinal.exchange.records.trading.rules import Rules
 from ordinal.exchange.records.trading.trade_tape import CancelReason, OrderCanceled, OrderTriggered, Trade
 from ordinal.runtime.times import DAY_NS
 from tests.kit.records import UNITS, day_end_at, instrument_set, participant_set
@@ -480,12 +481,15 @@ def test_replace_of_a_triggered_stop_may_repeat_its_stop_price() -> None:
     assert outcomes(amend(market, "Ab", BUY, 20, stop_price=100)) == ["OrderReplaced"]
 
 
-def test_replace_may_repeat_a_quantity_above_a_lowered_largest_order() -> None:
+def test_replace_may_repeat_or_reduce_a_quantity_above_a_lowered_largest_order() -> None:
     market = SymbolPartition()
     market.order("ACME-1", "A", BUY, 30, 90)
     market.put("refdata", instrument_set("ALFA", UNITS, 10))
     assert outcomes(market.replace("ACME-1", "B", "A", BUY, 30, 91)) == ["OrderReplaced"]
-    assert reject_of(market.replace("ACME-1", "C", "B", BUY, 29, 91)[0])[0] is RejectReason.QUANTITY_TOO_LARGE
+    assert outcomes(market.replace("ACME-1", "C", "B", BUY, 29, 91)) == ["OrderReplaced"]
+    assert reject_of(market.replace("ACME-1", "D", "C", BUY, 30, 91)[0])[0] is RejectReason.QUANTITY_TOO_LARGE
+    market.set_rules(Rules.RELEASE_1_3)
+    assert reject_of(market.replace("ACME-1", "E", "C", BUY, 28, 91)[0])[0] is RejectReason.QUANTITY_TOO_LARGE
 
 
 def test_maximum_open_orders_exempts_orders_that_cannot_rest() -> None:

@@ -1,0 +1,39 @@
+"""Generates orders that the rules of releases 1.3 and 1.4 limit differently."""
+
+import random
+
+from ordinal.exchange.records.codec import Payload, encode
+from ordinal.exchange.records.positions import Record
+from ordinal.exchange.records.trading.operator_commands import PhaseSet
+from ordinal.exchange.records.trading.order_entry import ReplaceOrder
+from ordinal.exchange.records.trading.phases import TradingPhase
+from ordinal.exchange.records.trading.rules import Rules
+from tests.kit.records import UNITS, instrument_set, new_order, participant_set, rules_set
+from tests.kit.symbol_partition import BUY, DAY, LIMIT, SELL
+from tests.laws.partitions import SequencedPartition
+
+
+def limit_program(seed: int, length: int) -> list[Record]:
+    """Return a symbol partition in which members send the same requests, half of them before an upgrade."""
+    choice, partition = random.Random(seed), SequencedPartition(Rules.RELEASE_1_3)
+    members = length // 5
+    for number in range(members):
+        if number == members // 2:
+            partition.put("refdata", encode(rules_set(Rules.RELEASE_1_4)))
+        _try_limits(partition, f"M{number}", f"S{number}", lots=choice.randrange(20, 50))
+    return partition.records
+
+
+def _try_limits(partition: SequencedPartition, member: str, symbol: str, lots: int) -> None:
+    orders = f"orders/{member}/{member}-1"
+
+    def put(stream: str, record: Payload) -> None:
+        partition.put(stream, encode(record))
+
+    put("refdata", instrument_set(symbol, UNITS, lots, reference_price="1"))
+    put("refdata", participant_set(member, max_notional="5"))
+    put(orders, new_order(1, 1, "large", None, symbol, BUY, LIMIT, DAY, lots, 1))
+    put("refdata", instrument_set(symbol, UNITS, 10, reference_price="1"))
+    put(orders, ReplaceOrder(1, 2, b"", "reduced", "large", None, symbol, None, BUY, LIMIT, None, lots - 1, 1, UNITS))
+    put("operator", PhaseSet(symbol, TradingPhase.REOPENING_AUCTION, 0, "jane", ""))
+    put(orders, new_order(1, 3, "cheap", None, symbol, SELL, LIMIT, DAY, 10, 2))
