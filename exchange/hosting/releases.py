@@ -8,11 +8,30 @@ import asyncio
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 
+from ordinal.exchange.hosting.process_config import INDEXER
 from ordinal.exchange.hosting.status_client import StatusClient
 from ordinal.exchange.records.trading.rules import LATEST_RULES, Rules
 from ordinal.exchange.telemetry.status import HostStatus, ProcessStatus
 
 PREVIOUS_RELEASE = Rules.RELEASE_1_3
+_STORAGE_SERVICES = frozenset(("committer", "sequencer", INDEXER))
+
+
+def reads_records(services: Iterable[str]) -> bool:
+    """Return whether a process with these services must know the venue's rules. One that only stores need not."""
+    return not _STORAGE_SERVICES.issuperset(services)
+
+
+def explain_downgrades(statuses: Mapping[str, ProcessStatus | None], rules: Rules) -> str:
+    """Return the problem and its remedy if a process reads records without knowing the venue's rules, or else ""."""
+    hosts = {name: it for name, it in statuses.items() if isinstance(it, HostStatus)}
+    old = sorted(name for name, it in hosts.items() if it.known_rules < rules and reads_records(it.services))
+    if not old:
+        return ""
+    return (
+        f"the venue has the rules of release {rules.release}, but an earlier release runs in {', '.join(old)}; "
+        f"install release {rules.release} and restart them, or restore a backup (docs/venue/upgrade.md, Go back)"
+    )
 
 
 def explain_old_processes(statuses: Mapping[str, ProcessStatus | None]) -> str:

@@ -254,7 +254,7 @@ class OperatorService:
             if monitor.has_earlier_rules:
                 try:
                     async with self._context.connect() as peer:
-                        monitor.rules_reason = await adopt_latest_rules(peer, self._writer)
+                        monitor.rules_reason = await adopt_latest_rules(peer, self._writer, is_start=False)
                 except (CommandError, ForeignRecordsError, LogError) as error:
                     monitor.rules_reason = f"the latest rules could not be adopted: {reason_of(error)}"
             await asyncio.sleep(_RULES_INTERVAL_S)

@@ -28,12 +28,13 @@ from ordinal.exchange.hosting.polling import (
     select_statuses,
 )
 from ordinal.exchange.hosting.process_config import AUDITOR, INDEXER, ProcessConfig, Role, SupervisionLimits
-from ordinal.exchange.hosting.releases import explain_old_processes
+from ordinal.exchange.hosting.releases import explain_downgrades, explain_old_processes
 from ordinal.exchange.hosting.status_client import name_supervisor
 from ordinal.exchange.ledger.limits import LedgerLimits
 from ordinal.exchange.operating_system import read_host_memory_bytes
 from ordinal.exchange.records.ledger.names import TRANSACTOR
 from ordinal.exchange.records.partitions import CLEARING, COMMAND, PartitionKind, Ticks, select_by_ticks
+from ordinal.exchange.records.trading.rules import Rules
 from ordinal.exchange.streams.venue_time import TOLERANCE_NS, VenueClock
 from ordinal.exchange.telemetry.status import (
     DEGRADED,
@@ -144,6 +145,8 @@ class HealthEvaluator:
         self._host_memory_bytes = read_host_memory_bytes()
         self.member_streams: Mapping[str, int] = {}
         """The streams that participants and sessions can need, by partition. The monitor sets it."""
+        self.rules = Rules.RELEASE_1_0
+        """The rules that the venue follows. The monitor sets them."""
         self._trackers: dict[str, _PositionTracker] = {}
         self._states = ReplicaStates()
         self._behind_since: dict[str, dict[str, float]] = {}
@@ -193,7 +196,7 @@ class HealthEvaluator:
         checks += (*(check for _, check in replicas), *gateways.values(), *ledgers, *committers)
         clock = _check_clock(polled)
         checks += tuple(filter(None, (*damaged.values(), clock, _check_budgets(polled), *_check_certificates(polled))))
-        checks += (*_check_scrubs(polled), *_check_installations(polled))
+        checks += (*_check_scrubs(polled), *_check_installations(polled, self.rules))
         checks += (*_check_retention(polled), *_check_indexes(polled), *_check_checkpoints(polled))
         checks += tuple(check_capacity(list_statuses(polled, LedgerStatus), self._ledger_limits, self.member_streams))
         checks += tuple(check_memory(self._list_resident_bytes(polled), self._host_memory_bytes))
@@ -518,10 +521,11 @@ def _check_scrubs(polled: Mapping[str, PollResult]) -> Iterator[Check]:
             yield Check.from_fault(f"{process} scrub", reason)
 
 
-def _check_installations(polled: Mapping[str, PollResult]) -> Iterator[Check]:
+def _check_installations(polled: Mapping[str, PollResult], rules: Rules) -> Iterator[Check]:
     """Yield a check that names the processes that are too old, or whose files have been replaced or removed."""
     statuses = select_statuses(polled, ProcessStatus)
-    if problem := explain_old_processes({name: result.status for name, result in polled.items()}):
+    hosts = {name: result.status for name, result in polled.items()}
+    if problem := explain_old_processes(hosts) or explain_downgrades(hosts, rules):
         yield Check.from_fault("installation", problem)
     elif changes := {name: status.changed_files for name, status in statuses.items() if status.changed_files}:
         problem = f"the files of {', '.join(changes)} have changed since their start ({next(iter(changes.values()))})"

@@ -120,7 +120,7 @@ class Monitor:
         self.steps_back = 0
         """How often `venue_time` has decreased: the operator has set it back, or a partition has not reported it."""
         self._observed_time: UtcNs = 0
-        self.rules_reason = ""
+        self.rules_reason: str | None = None
         """What the latest rules wait for, while the venue has earlier ones. The operator service sets it."""
         self.describe_member_outage: Callable[[], str] = str
         """Returns why the member API's orders cannot reach a gateway, or "". The web server sets it."""
@@ -205,6 +205,7 @@ class Monitor:
         self._collector.settled = frozenset(state.list_settled())
         symbol_partitions = PartitionKind.SYMBOL.select(home.name for home in self.config.partitions)
         self._evaluator.member_streams = count_streams(state, len(symbol_partitions))
+        self._evaluator.rules = state.rules
         self.plan_committed.set()
         for callback in self.on_tokens:
             callback()

@@ -379,10 +379,10 @@ def begin_upgrade(venue: RunningVenue) -> None:
 
 
 def activate_matcher(venue: RunningVenue) -> list[str]:
-    """Activate the new matcher. Return the processes that health then names, gateways first."""
+    """Activate the new matcher. Return the processes that health then names."""
     follow(venue, ACTIVATE)
     steps = wait_until(lambda: read_missing_steps(venue), lambda it: it and "matcher" not in it)
-    return sorted(re.findall(r"restart ([\w-]+)", steps), key=lambda name: not name.startswith("gateway"))
+    return re.findall(r"restart ([\w-]+)", steps)
 
 
 def restart_in_turn(venue: RunningVenue, names: list[str], flow: OrderFlow) -> None:
@@ -444,6 +444,34 @@ async def test_going_back_after_the_activation_needs_only_a_stop(
     follow(venue, CHECK, release_1_3)
     with running_venue(data, config) as venue:
         await continue_history(venue, history)
+
+
+@pytest.mark.soak
+def test_crash_does_not_complete_the_upgrade_and_a_late_downgrade_is_named(release_1_3: Path, tmp_path: Path) -> None:
+    config = write_config(release_1_3, tmp_path)
+    with running_venue(tmp_path / "data", config, install(tmp_path, release_1_3)) as venue:
+        begin_upgrade(venue)
+        assert activate_matcher(venue) == ["gateway-1", "clearing-a", "clearing-b"]
+        restart_process(venue, "gateway-1")
+        restart_process(venue, "clearing-a")
+
+        install(tmp_path, release_1_3)
+        last = venue.pids()["clearing-b"]
+        venue.process.send_signal(signal.SIGSTOP)  # so that the process stays down until the monitor has seen that
+        try:
+            os.kill(last, signal.SIGKILL)
+            wait_for(lambda: read_missing_steps(venue), "start clearing-b")
+        finally:
+            venue.process.send_signal(signal.SIGCONT)
+        wait_for(lambda: read_missing_steps(venue), "restart clearing-b")
+
+        install(tmp_path, ROOT)
+        restart_process(venue, "clearing-b")
+        venue.wait_until_healthy()
+        install(tmp_path, release_1_3)
+        restart_process(venue, "gateway-1")
+        problem = "the venue has the rules of release 1.4, but an earlier release runs in gateway-1; "
+        assert wait_until(venue.health, lambda health: problem in str(health))["status"] != "ok"
 
 
 @pytest.mark.soak

@@ -103,7 +103,7 @@ async def activate_installed(venue: Venue, data_dir: Path, only_new: bool = Fals
                 position=activation.position,
                 version=activation.version,
             )
-        if reason := await adopt_latest_rules(peer, VenueWriter(venue, data_dir)):
+        if reason := await adopt_latest_rules(peer, VenueWriter(venue, data_dir), is_start=True):
             log.warning("earlier rules apply", reason=reason)
 
 

@@ -7,8 +7,7 @@ from ordinal.admin.plans.plan import Wanted
 from ordinal.admin.plans.writer import VenueWriter
 from ordinal.errors import UsageError
 from ordinal.exchange.decoding.decisions import decisions_about
-from ordinal.exchange.hosting.process_config import INDEXER
-from ordinal.exchange.hosting.releases import find_old_processes
+from ordinal.exchange.hosting.releases import find_old_processes, reads_records
 from ordinal.exchange.hosting.status_client import NodeUnreachableError, StatusClient
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.partitions import COMMAND
@@ -21,9 +20,6 @@ from ordinal.exchange.telemetry.status import HostStatus
 
 log = logger()
 
-_STORAGE_SERVICES = frozenset(("committer", "sequencer", INDEXER))
-"""They store records without reading them, so an upgrade need not restart them."""
-
 
 async def check_upgrade_supported(peer: OperatorPeer, state: VenueState) -> None:
     """Raise UsageError if an upgrade is incomplete, and a process on any node is older than the previous release."""
@@ -33,15 +29,18 @@ async def check_upgrade_supported(peer: OperatorPeer, state: VenueState) -> None
         raise UsageError(f"{peer.venue.file}: {problem}")
 
 
-async def adopt_latest_rules(peer: OperatorPeer, writer: VenueWriter) -> str:
-    """Publish the latest rules unless the venue has them. Return "", or what the operator must do first.
+async def adopt_latest_rules(peer: OperatorPeer, writer: VenueWriter, *, is_start: bool) -> str | None:
+    """Publish the latest rules unless the venue has them. Return what the operator must do first, if anything.
+
+    At a start, the processes that are down are about to run this release. At any other time, the rules wait for them:
+    the operator may have installed the earlier release again, and a crash must not make the upgrade final.
 
     Raises UnreachableError, or CheckFailedError if the outcome is unknown. It is safe to repeat.
     """
     state = await writer.log.update(peer)
     if state.is_new or state.rules == LATEST_RULES:  # a new venue gets them with its first plan
-        return ""
-    if steps := await _list_missing_steps(peer):
+        return None
+    if steps := await _list_missing_steps(peer, is_start):
         problem = f"the rules of release {state.rules.release} still apply"
         return f"{problem}; those of {LATEST_RULES.release} follow once you {', '.join(steps)}"
     why = f"rules of release {LATEST_RULES.release}"
@@ -54,10 +53,10 @@ async def adopt_latest_rules(peer: OperatorPeer, writer: VenueWriter) -> str:
     await writer.reconcile(peer)
     if plan.records:  # otherwise another node was first
         log.info("rules adopted", release=LATEST_RULES.release)
-    return ""
+    return None
 
 
-async def _list_missing_steps(peer: OperatorPeer) -> list[str]:
+async def _list_missing_steps(peer: OperatorPeer, is_start: bool) -> list[str]:
     """Return what remains of the upgrade: the decoders to activate and the processes to restart."""
     venue, steps = peer.venue, []
     decisions = [*map(decode_decision, await peer.read(COMMAND, STREAM))]
@@ -65,24 +64,29 @@ async def _list_missing_steps(peer: OperatorPeer) -> list[str]:
         installed = venue.decoders[kind].factory(partition).version
         if decisions_about(kind, partition, decisions).version != installed:
             steps.append(f"activate {kind} {partition} --version {installed}")
-    return [*steps, *await list_outdated_processes(peer)]
+    return [*steps, *await list_outdated_processes(peer, includes_stopped=not is_start)]
 
 
-async def list_outdated_processes(peer: OperatorPeer) -> list[str]:
-    """Return what to do about each process that reads records, and may be running an earlier release."""
-    readers = [name for name, it in peer.venue.processes.items() if not _STORAGE_SERVICES.issuperset(it.services)]
-    restarts = await asyncio.gather(*(_find_step_for_process(peer.statuses, name) for name in readers))
-    return [*dict.fromkeys(filter(None, restarts))]
+async def list_outdated_processes(peer: OperatorPeer, *, includes_stopped: bool = False) -> list[str]:
+    """Return what to do about each process that reads records, and may be running an earlier release.
+
+    Gateways come first, so that members have tried the new release while the operator can still go back.
+    """
+    processes = peer.venue.processes
+    readers = [name for name, process in processes.items() if reads_records(process.services)]
+    readers.sort(key=lambda name: "gateway" not in processes[name].services)
+    steps = await asyncio.gather(*(_find_step_for_process(peer.statuses, name, includes_stopped) for name in readers))
+    return [*dict.fromkeys(filter(None, steps))]
 
 
-async def _find_step_for_process(client: StatusClient, name: str) -> str:
+async def _find_step_for_process(client: StatusClient, name: str, includes_stopped: bool) -> str:
     """Return what to do about a process that may be running an earlier release, or ""."""
     try:
         status = await client.fetch(name)
     except NodeUnreachableError:  # it may only be cut off
         return f"start or reconnect node {client.find_other_node(name)}"
     except (FileNotFoundError, ConnectionRefusedError):
-        return ""  # it is not running, and its next start loads the installed release
+        return f"start {name}" if includes_stopped else ""
     except (OSError, ValueError):
         return f"restart {name} (it does not report its release)"
     return "" if isinstance(status, HostStatus) and status.known_rules >= LATEST_RULES else f"restart {name}"

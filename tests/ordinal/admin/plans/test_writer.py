@@ -210,7 +210,7 @@ async def test_existing_venue_adopts_the_latest_rules_once_every_reader_knows_th
         await writer.commit(peer, [ParticipantSet(dune)])
         await writer.reconcile(peer)
         before = len(await peer.read("sym-1", "refdata"))
-        adopt = partial(adopt_latest_rules, peer, writer)
+        adopt = partial(adopt_latest_rules, peer, writer, is_start=True)
         old_status = partial(HostStatus, ready=True, services={}, known_rules=4)
         waiting = "the rules of release 1.0 still apply; those of 1.4 follow once you "
 
@@ -224,8 +224,9 @@ async def test_existing_venue_adopts_the_latest_rules_once_every_reader_knows_th
             await activate(peer)
             with closing(await serve_status(run / "gateway-1.sock", "gateway-1", old_status)):
                 assert await adopt() == waiting + "restart gateway-1"
+            assert (await adopt(is_start=False)).startswith(waiting + "start gateway-1, start matcher-a, ")
             with closing(await serve_status(run / "gateway-1.sock", "gateway-1", partial(old_status, known_rules=5))):
-                assert [await adopt(), await adopt()] == ["", ""]
+                assert [await adopt(), await adopt()] == [None, None]
         published = [*map(decode_reference_data, (await peer.read("sym-1", "refdata"))[before:])]
     why = "rules of release 1.4"
     assert published == [
