@@ -53,7 +53,7 @@ def check_max_notional(
     if attributes.side is not Side.BUY:  # a sell at a very low limit would trade at the bids
         likely = max(likely, best or 0)
         if instrument.max_price is None and market.rules >= Rules.RELEASE_1_4:
-            likely = max(likely, _estimate_later_bid(attributes, instrument))
+            likely = max(likely, _estimate_later_bid(attributes, instrument, likely))
     worst = likely
     if market.rules >= Rules.RELEASE_1_2:
         worst = _find_worst_cost(market, participant, attributes, replaced, likely)
@@ -128,11 +128,12 @@ def _is_within(limit: tuple[int, int], instrument: TradedInstrument, price: int,
     return to_exact(*find_value(instrument, price, lots)) <= to_exact(*limit)
 
 
-def _estimate_later_bid(attributes: OrderAttributes, instrument: TradedInstrument) -> int:
+def _estimate_later_bid(attributes: OrderAttributes, instrument: TradedInstrument, likely: int) -> int:
     """Return the price in ticks that a sale can expect at its trigger or its auction, or 0 if it does not wait."""
     if attributes.order_type in STOP_TYPES and attributes.options is not None:
         return attributes.options.stop_price
-    if _is_for_continuous_trading(attributes, instrument):
+    needs_volatility_auction = instrument.volatility_auction_s and likely < instrument.lowest_price
+    if _is_for_continuous_trading(attributes, instrument) and not needs_volatility_auction:
         return 0
     return instrument.last_trade_price or instrument.reference_price or 0
 

@@ -381,7 +381,8 @@ class OrderHandler:
         if reason is RejectReason.QUANTITY_TOO_LARGE and self._market.rules >= Rules.RELEASE_1_4:
             assert quantity is not None
             if current is not None and quantity < current.quantity:
-                return None  # a member must be able to reduce an order after `largest_order` was lowered
+                # A member must be able to reduce an order after `largest_order` was lowered. That was the last check.
+                return None
         return None if reason is None else build_reject(reason, instrument, quantity, price)
 
     def _reject_order(

@@ -144,7 +144,8 @@ class SlowLimits(SlowBooks):
         likely = likely or instrument.reference_price or 0
         if makers and order.side != BUY:
             likely = max(likely, makers[0].limit)
-        if order.side != BUY and self.waits(order) and not instrument.max_price:
+        is_below_band = instrument.options.volatility_auction_s and instrument.band and likely < instrument.band[0]
+        if order.side != BUY and (self.waits(order) or is_below_band) and not instrument.max_price:
             is_stop = order.order_type in (STOP, STOP_LIMIT)
             likely = max(likely, order.terms.stop_price if is_stop else instrument.reference_price or 0)
         is_live = any(it.position == order.position for it in self.open_orders(order.participant))

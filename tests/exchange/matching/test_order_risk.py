@@ -226,6 +226,15 @@ def test_cheap_sale_that_waits_is_valued_as_if_its_buyers_had_arrived(
     assert market.try_order(SELL, 2_500, 1, **terms) == "accepted"
 
 
+@pytest.mark.parametrize("price", [94, 1, None])
+def test_sale_that_can_trade_only_in_a_volatility_auction_is_valued_at_the_last_trade(price: int | None) -> None:
+    market = Market("25", price_band="5", volatility_auction_s=60)
+    market.trade(SELL, 1, 100)
+    market.order("low", BUY, 1, 2)
+    assert market.try_order(SELL, 26, price) == "value 26.00 USD, limit 25 USD"
+    assert market.try_order(SELL, 26, 95) == "accepted"
+
+
 def test_low_bid_does_not_lower_the_value_of_a_sale_in_an_auction() -> None:
     market = Market("25", reference_price="9")
     market.trade(SELL, 1, 100)
