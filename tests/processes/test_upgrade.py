@@ -437,7 +437,7 @@ async def test_going_back_after_the_activation_needs_only_a_stop(
         history = await write_history(venue, release_1_3)
         with trading(venue, release_1_3, nodes=1) as flow:
             begin_upgrade(venue)
-            activate_matcher(venue)
+            restart_in_turn(venue, activate_matcher(venue)[:-1], flow)
             flow.wait_for_trades()
     with running_venue(data, config, release_1_3) as venue:
         venue.wait_until_healthy()
