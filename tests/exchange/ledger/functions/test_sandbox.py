@@ -163,8 +163,9 @@ def test_calls_do_not_leak_without_the_garbage_collector(rounds: int) -> None:
 
     gc.disable()
     try:
-        before = measure_resident_pages(2000)
+        measure_resident_pages(2000)
         objects = len(gc.get_objects())
+        before = measure_resident_pages(0)  # after that list, which takes megabytes late in a test run
         assert measure_resident_pages(rounds) - before < 128
         assert len(gc.get_objects()) <= objects
     finally:
