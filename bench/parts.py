@@ -55,7 +55,7 @@ BASELINE_PARTS = (
     "ingestion",
 )
 DEADLINE_S = 7_200
-"""For a part with the default number and size of rounds. The longest is `age`, which generates eight venues."""
+"""For a part with the default number and size of rounds. The longest is `age`, which generates many venues."""
 _PRODUCT = ("exchange", "gateway", "ordinal", "config", "constraints.txt")
 
 
