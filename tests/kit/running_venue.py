@@ -130,9 +130,18 @@ class RunningVenue:
         return self.log.read_bytes()[-_LOG_TAIL_BYTES:].decode(errors="replace")
 
     def events(self, name: str = "") -> list[dict[str, Any]]:
-        """Return the logged events, or only those with this name."""
-        events = [json.loads(line) for line in self.log.read_text().splitlines() if line.startswith("{")]
+        """Return the events in the log so far, or only those with this name.
+
+        A thread writes each process's log, so a line can follow the reply or the banner that it belongs to. To expect
+        an event from a venue that still runs, use `wait_for_events`.
+        """
+        *lines, _unfinished = self.log.read_text().split("\n")
+        events = [json.loads(line) for line in lines if line.startswith("{")]
         return [event for event in events if name in ("", event["event"])]
+
+    def wait_for_events(self, name: str, count: int = 1) -> list[dict[str, Any]]:
+        """Return the events with this name, once there are at least `count`. Those of earlier starts count too."""
+        return wait_until(lambda: self.events(name), lambda events: len(events) >= count)
 
     # --- processes
 

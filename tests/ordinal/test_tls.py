@@ -181,7 +181,7 @@ def test_order_with_a_refused_certificate_is_not_in_doubt(
 def test_sequencer_port_accepts_only_the_venue_certificate(venue: RunningVenue, files: Path) -> None:
     shown = {name: client_context(files / "authority.pem", files / f"{name}.pem") for name in ("venue", "member")}
     assert {name: greeted(venue, context) for name, context in shown.items()} == {"venue": True, "member": False}
-    rejected = [event["reason"] for event in venue.events("peer rejected")]
+    rejected = [event["reason"] for event in venue.wait_for_events("peer rejected")]
     assert rejected == ["TLS handshake failed: CERTIFICATE_VERIFY_FAILED"]
 
 

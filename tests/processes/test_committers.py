@@ -93,7 +93,7 @@ async def test_second_disk_is_filled_while_trading_and_then_required(scratch: Pa
         venue.wait_until_healthy()
     with running_venue(data, config_with_committer(scratch, settle_level=2)) as venue:
         settled = await ends(venue, "committed:2")
-        assert [event["log_offset"] > 0 for event in venue.events("replication started")] == [False, True]
+        assert [event["log_offset"] > 0 for event in venue.wait_for_events("replication started", 2)] == [False, True]
     assert records(data / OTHER_DISK, settled) == records(data, settled)
 
 

@@ -115,7 +115,7 @@ async def test_a_finite_record_completes_after_kills(slow: Path, tmp_path: Path)
     with running_venue(tmp_path / "data", write_config(tmp_path, "standard", hang_timeout_s=2), slow) as venue:
         acme = await venue.logged_on("ACME-1")
         await acme.order("CPU-3.5", "buy 10 ALFA 9.90")
-        killed = wait_until(lambda: venue.events("process killed"))[0]
+        killed = venue.wait_for_events("process killed")[0]
         assert killed["reason"] == "unresponsive for 2 s of CPU time; the next attempt gets 4 s"
         assert re.fullmatch(r"sym-1 position \d+ of orders/ACME/ACME-1", killed["record"])
         wait_until(lambda: "order_accepted" in venue.run("tail", "sym-1", "--stream", "tape").stdout)

@@ -40,7 +40,7 @@ def run_on(folder: Path, command: str, *arguments: str) -> tuple[int, str]:
 
 
 def read_advised_id(venue: RunningVenue) -> str:
-    warnings = wait_until(lambda: venue.events("the venue has no ID"), bool)
+    warnings = venue.wait_for_events("the venue has no ID")
     (advised,) = {re.findall(r"add id = '(\w+)'", warning["remedy"])[0] for warning in warnings}
     return advised
 
@@ -261,7 +261,7 @@ def test_interrupted_first_start_can_be_repeated(scratch: Path) -> None:
     create_venue(folder, disks=2)
     (folder / "second").write_text("no directory, so the first start waits for its committer")
     with RunningVenue(folder / "data", folder / "venue.toml") as venue:
-        wait_until(lambda: venue.events("waiting for committers"), bool)
+        venue.wait_for_events("waiting for committers")
         venue.stop(signal.SIGKILL)
     (folder / "second").unlink()
     with start_venue(folder) as venue:

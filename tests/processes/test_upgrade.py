@@ -325,6 +325,7 @@ async def test_upgrade_with_downtime(
         wait_until(lambda: not any(process.exists() for process in processes))
 
     with running_venue(data, config) as venue:
+        venue.wait_for_events("venue open", 2)
         events = [event["event"] for event in venue.events() if event["event"] in ("rules adopted", "venue open")]
         assert events == ["venue open", "rules adopted", "venue open"]
         await continue_history(venue, history)
@@ -357,7 +358,7 @@ def test_no_process_starts_beside_release_1_2(release_1_2: Path, tmp_path: Path)
     with running_venue(tmp_path / "data", write_config(release_1_2, tmp_path), install(tmp_path, release_1_2)) as venue:
         install(tmp_path, ROOT)
         venue.kill("services")
-        refusal, *_ = wait_until(lambda: venue.events("cannot start"))
+        refusal, *_ = venue.wait_for_events("cannot start")
         assert refusal["reason"].startswith(TOO_OLD)
         remedy = "; stop the whole venue and start it with release 1.4, or first upgrade every process to release 1.3 "
         assert remedy in refusal["reason"]

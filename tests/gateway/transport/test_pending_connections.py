@@ -9,7 +9,7 @@ from tests.kit.fix_client import FixClient, close_all
 from tests.kit.in_process_venue import enable_mutual_tls, rejected_logons, venue
 from tests.kit.macos import needs_linux
 from tests.kit.running_venue import running_venue
-from tests.kit.waiting import until
+from tests.kit.waiting import until, wait_until
 
 PER_ADDRESS = (
     "TOO_MANY_PENDING_CONNECTIONS: more unauthenticated connections from one address than the limit "
@@ -59,7 +59,8 @@ async def test_descriptor_exhaustion_is_logged_and_a_member_still_logs_on(tmp_pa
         await member.log_on()
         assert await member.frames(1) == ["35=A|49=ORDINAL|56=ACME-1|34=1|52=T|98=0|108=30|"]
         close_all()
-        assert (
+        expected = (
             "FILE_DESCRIPTORS_EXHAUSTED: the gateway is out of file descriptors; raise RLIMIT_NOFILE (`ulimit -n`), "
             "now 64 (127.0.0.2)"
-        ) in [event.get("reason") for event in running.events()]
+        )
+        wait_until(lambda: [event.get("reason") for event in running.events()], lambda reasons: expected in reasons)

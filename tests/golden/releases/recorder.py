@@ -59,7 +59,7 @@ def admin(venue: RunningVenue, command: str) -> None:
 
 def add_id(venue: RunningVenue) -> None:
     """Give the config the ID that the start has suggested."""
-    warning, *_ = venue.events("the venue has no ID")
+    warning, *_ = venue.wait_for_events("the venue has no ID")
     (line,) = re.findall(r"id = '\w+'", warning["remedy"])
     edit_config(venue.config, ("[venue]\n", f"[venue]\n{line}\n"))
 

@@ -221,7 +221,7 @@ def test_game_continues_after_a_kill_and_ends_by_its_clock(tmp_path: Path) -> No
         assert state["phase"] == "running" and state["remaining_ms"] < before + 3_000
         assert list_headlines(game, ada.token) == ["Only you know 73.5"]
         trade(ada, li, "JAR-1", 1, "70")
-        jumps = game.venue.events("outbound MsgSeqNum advanced after unclean failover")
+        jumps = game.venue.wait_for_events("outbound MsgSeqNum advanced after unclean failover")
         assert {it["level"] for it in jumps} == {"info"}  # a warning for each player would push the links away
         remaining_ms = game.command("pause", 1)["remaining_ms"]
         game.kill()

@@ -108,7 +108,7 @@ async def test_a_failed_service_restarts_while_the_others_continue(tmp_path: Pat
     with running_venue(tmp_path / "data", config, faulty) as venue:
         (faulty / "ledger").touch()
         venue.kill("venue")
-        wait_until(lambda: venue.events("service failed"))
+        venue.wait_for_events("service failed")
         failing = "the ledger service of venue is restarting: service crashed: AssertionError: fault"
         wait_until(lambda: venue.http("/health/ready")[1], lambda document: failing in document)
         wait_until(lambda: venue.reasons()["venue gateway"] == "")
@@ -175,7 +175,7 @@ async def test_quarantine_keeps_the_sessions_and_activation_restarts_the_process
     with running_venue(tmp_path / "data", config, faulty) as venue:
         acme, bolt, pids = await venue.logged_on("ACME-1"), await venue.logged_on("BOLT-1"), venue.pids()
         await acme.order("POISON", "sell 1 ALFA 9.90")
-        (crash,) = wait_until(lambda: venue.events("decoder crashed"))
+        (crash,) = venue.wait_for_events("decoder crashed")
         administer(venue, "quarantine", "sym-1", str(crash["position"]), "--why", "crashes", sources=faulty)
         assert summarize_reports(await acme.frames(1)) == [("8", "QUARANTINED")]
         await trade_once(acme, bolt, 1, "ALFA")

@@ -78,7 +78,7 @@ def test_start_keeps_the_published_settings_and_says_how_the_config_differs(tmp_
     with running_venue(
         tmp_path / "data", write_demo(tmp_path, ('tick = "0.01"', 'tick = "0.05"'), layout="single")
     ) as venue:
-        warnings = venue.events("the config differs from the venue")
+        warnings = venue.wait_for_events("the config differs from the venue")
     assert [event["differences"] for event in warnings] == ['instrument[ALFA].tick: "0.01" -> "0.05"']
 
 
@@ -107,7 +107,7 @@ def test_hung_processes_are_restarted_and_those_waiting_for_them_are_not(tmp_pat
             os.kill(before[name], signal.SIGSTOP)
         wait_until(venue.pids, lambda pids: all(pids[name] != before[name] for name in hung))
         venue.wait_until_healthy()
-        killed = {event["child"]: event["reason"] for event in venue.events("process killed")}
+        killed = {event["child"]: event["reason"] for event in venue.wait_for_events("process killed", len(hung))}
     assert killed == dict.fromkeys(hung, "unresponsive for 3 s (hang_timeout_s)")
 
 

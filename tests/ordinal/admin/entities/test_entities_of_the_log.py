@@ -117,8 +117,9 @@ async def test_the_files_and_the_bots_may_name_them(stopped: RunningVenue, tmp_p
     add_credentials(tmp_path, "".join(f'{name} = "{text}"\n' for name, text in hashes.items()))
     assert ordinal("book", str(config), "ECHO", "--data", str(stopped.data)).returncode == 0
     with running_venue(stopped.data, config, None, "--bots") as venue:
-        assert (
-            "passwords.GONE-1 names no session" in venue.events("the config differs from the venue")[-1]["differences"]
+        wait_until(
+            lambda: venue.events("the config differs from the venue"),
+            lambda events: any("passwords.GONE-1 names no session" in event["differences"] for event in events),
         )
         (await venue.logged_on("DUNE-1", "by a start")).close()
         await until(lambda: all(read_book(venue, "ECHO")), interval_s=0.2)

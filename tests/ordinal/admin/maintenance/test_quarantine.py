@@ -106,7 +106,7 @@ async def test_poison_record_stops_its_partition_until_quarantined(venue: Runnin
     await acme.order("A2", "sell 4 ALFA 9.90")
     await acme.order("A3", "buy 10 GAMA 9.90")
     assert sorted(values(await acme.frames(2), 11)) == ["A1", "A3"], "the other partition keeps trading"
-    crash = venue.events("decoder crashed")[0]
+    crash = venue.wait_for_events("decoder crashed")[0]
     position, pids = crash["position"], venue.pids()
     assert [crash[key] for key in ("level", "decoder", "partition", "stream", "reason")] == [
         "error", "matcher", "sym-1", "orders/ACME/ACME-1", "AssertionError: fault",

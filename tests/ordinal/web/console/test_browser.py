@@ -207,7 +207,7 @@ async def test_sessions_page_explains_a_garbled_message(page: Page, traded: Trad
     await page.goto(f"{traded.url}/#/sessions")
     reason = "CheckSum(10) is 000, but must be 183"
     await expect(page.locator(".garbled td.text")).to_have_text(reason)
-    assert [(it["session"], it["reason"]) for it in traded.venue.events("garbled message ignored")] == [
+    assert [(it["session"], it["reason"]) for it in traded.venue.wait_for_events("garbled message ignored")] == [
         ("CRUX-2", reason)
     ]
 

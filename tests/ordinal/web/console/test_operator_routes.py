@@ -185,7 +185,8 @@ async def test_wrong_token_appears_in_the_metrics_and_the_log(traded: TradedVenu
         pass
     series = 'ordinal_http_wrong_tokens_total{process="monitor"} 1.0'
     wait_until(lambda: traded.venue.http("/metrics")[1], lambda text: series in text)
-    assert [(it["peer"], it["path"]) for it in traded.venue.events("wrong token")] == [("127.0.0.1", "/metrics")]
+    events = traded.venue.wait_for_events("wrong token")
+    assert [(it["peer"], it["path"]) for it in events] == [("127.0.0.1", "/metrics")]
 
 
 @pytest.mark.long

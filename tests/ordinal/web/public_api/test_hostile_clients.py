@@ -57,7 +57,7 @@ async def test_flood_from_the_probes_address_spares_probes_and_subscribers(venue
                     assert response.status == 200
         await subscriber.subscribe("ALFA", 1)
         await wait_until_counted(api, "evicted")
-    evictions = [event for event in venue.events() if event["event"] == "HTTP connection evicted"]
+    evictions = venue.wait_for_events("HTTP connection evicted")
     assert (evictions[0]["peer"], evictions[0]["port"]) == ("127.0.0.1", venue.http_port)
     assert len(evictions) < 50
 
