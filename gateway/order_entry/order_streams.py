@@ -18,11 +18,14 @@ from ordinal.exchange.records.trading.order_entry import (
 )
 from ordinal.exchange.records.trading.trade_tape import ConnectionStateReported
 from ordinal.exchange.streams.api import ExclusivePublication, HistoryRemovedError, StreamClient
+from ordinal.exchange.telemetry.log import logger
 from ordinal.gateway.clock import instant
 from ordinal.gateway.order_entry.connection_state import DisconnectSettings, SessionConnectionState
 from ordinal.gateway.sessions.delivery.mass_requests import MassRequests
 from ordinal.gateway.sessions.journal_reader import read_records
 from ordinal.gateway.sessions.owned_session import OwnedSession
+
+log = logger()
 
 
 class SavedState(msgspec.Struct, array_like=True):
@@ -88,10 +91,17 @@ class OrderStreams:
 
     def on_connection_state(self, symbol_partition: str, report: ConnectionStateReported) -> None:
         """Handle a partition's ConnectionStateReported record."""
-        if self.connection_state is not None:
-            self.connection_state.on_report(symbol_partition, report)
-            # If a partition considered this gateway dead and canceled the orders, disconnect so that the others do too.
-            self._owned.must_abort = self.connection_state.is_canceled
+        if self.connection_state is None:
+            return
+        self.connection_state.on_report(symbol_partition, report)
+        # If a partition considered this gateway dead and canceled the orders, disconnect so that the others do too.
+        if self.connection_state.is_canceled and not self._owned.must_abort:
+            log.warning(
+                "client disconnected because a partition has not heard from this gateway",
+                session=self._owned.name,
+                partition=symbol_partition,
+            )
+        self._owned.must_abort = self.connection_state.is_canceled
 
     def begin_connection(self, settings: DisconnectSettings) -> SessionConnectionState | None:
         """Start tracking a connection. Return None if neither it nor the previous one has cancel on disconnect."""

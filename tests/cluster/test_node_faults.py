@@ -4,7 +4,8 @@ During each fault, a kill switch must work on every node that trades. While a no
 member API of the others.
 
 ACME's sessions have a short HeartBtInt, so they fail over quickly. BOLT-1 has the usual one and cancel on disconnect:
-it must stay connected unless its own gateway is lost. The environment variable FAULTS sets the number of node faults.
+it must stay connected unless its own gateway is lost, or a leader's narrow link holds up that gateway's heartbeats.
+The environment variable FAULTS sets the number of node faults.
 """
 
 import asyncio
@@ -55,6 +56,7 @@ _TWO_ELECTIONS_S = 18
 """After this time alone, a server has a higher term than the others."""
 _CONGESTED = "is slow: its link to the other nodes cannot carry the traffic; the server"
 _HAND_OVER = "handing over a slow server's leadership"
+_GATEWAY_TIMEOUT = "client disconnected because a partition has not heard from this gateway"
 CANCEL_ON_DISCONNECT = ('comp_id = "BOLT-1"', 'comp_id = "BOLT-1"\ncancel_on_disconnect = true')
 LIMITS = ("[partition.sym-1]", "[limits]\ncheckpoint_records = 2_000\nmax_open_orders = 100_000\n\n[partition.sym-1]")
 """Restarted decoders restore a checkpoint. ACME never cancels, and would reach the default limit in 15 minutes."""
@@ -320,7 +322,7 @@ class FaultInjector:
         """Narrow a leader's links. All clients must trade again, and then see no election for `lasts_s`."""
         others = self._list_others(node)
         await self._cluster.make_leader(node, "sym-1")
-        async with self._check_isolation(f"narrow {node.name}", node):
+        async with self._check_isolation(f"narrow {node.name}", node, delays_heartbeats=True):
             with self._cluster.slow_links([node], link):
                 narrowed_at = time.monotonic()
                 for other in others:
@@ -412,13 +414,20 @@ class FaultInjector:
             await stale.check_fenced()
 
     @asynccontextmanager
-    async def _check_isolation(self, label: str, lost: Node | None, is_restarted: bool = False) -> AsyncIterator[None]:
-        """Check that a fault restarts no other process, and disconnects `steady` only if its node is `lost`."""
+    async def _check_isolation(
+        self, label: str, lost: Node | None, is_restarted: bool = False, delays_heartbeats: bool = False
+    ) -> AsyncIterator[None]:
+        """Check that a fault restarts no other process, and disconnects `steady` only if its node is `lost`.
+
+        A fault that `delays_heartbeats` may also disconnect it, but only because its gateway has timed out. Over a
+        narrow link, one follower's route can stall for seconds while the leader commits clock ticks with the other.
+        """
         steady, started = self._steady, time.monotonic()
         nodes = [node for node in self._cluster.nodes.values() if not (is_restarted and node is lost)]
         is_affected = lost is not None and steady.comp_id in await lost.fetch_sessions()
         pids = {node.name: await node.fetch_pids() for node in nodes}
         before = len(steady.logons), steady.disconnect_cancels
+        timeouts_before = self._count_gateway_timeouts()
         print(f"\n{time.strftime('%H:%M:%S')} {label}", end="", flush=True)
         yield
         print(f": {time.monotonic() - started:.1f} s", end="", flush=True)
@@ -426,7 +435,11 @@ class FaultInjector:
         await self._flow.wait_until_trading(self._flow.clients)
         print(f", healthy after {time.monotonic() - started:.1f} s", end="", flush=True)
         assert {node.name: await node.fetch_pids() for node in nodes} == pids, label
-        assert is_affected or (len(steady.logons), steady.disconnect_cancels) == before, label
+        has_timed_out = delays_heartbeats and self._count_gateway_timeouts() > timeouts_before
+        assert is_affected or has_timed_out or (len(steady.logons), steady.disconnect_cancels) == before, label
+
+    def _count_gateway_timeouts(self) -> int:
+        return sum(node.count_events(_GATEWAY_TIMEOUT) for node in self._cluster.nodes.values())
 
 
 async def check_against_streams(cluster: Cluster, flow: OrderFlow) -> None:

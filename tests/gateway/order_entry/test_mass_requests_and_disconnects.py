@@ -6,6 +6,7 @@ from dataclasses import replace
 import msgspec
 import pytest
 from msgspec import structs
+from structlog.testing import capture_logs
 
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.trading.clock import TICK_PAYLOAD
@@ -15,6 +16,8 @@ from ordinal.gateway.transport.fix_connection import FixConnection
 from tests.kit.fix_client import FixClient, utc_now, values
 from tests.kit.in_process_venue import SYMBOL_PARTITIONS, Venue, session_with, tick, venue
 from tests.kit.waiting import until
+
+GATEWAY_TIMEOUT = "client disconnected because a partition has not heard from this gateway"
 
 
 async def rest(client: FixClient, *orders: str) -> None:
@@ -215,13 +218,29 @@ async def test_gateway_timeout_closes_the_connection_and_loses_no_report(running
     session_with(running, cancel_on_disconnect=True, cancel_good_till_cancel=True)
     client = await running.logged_on()
     await rest(client, "A1 buy 10 ALFA 9.90")
-    await running.command("sym-1", "clock", [TICK_PAYLOAD] * 40)  # over 3 s without a gateway heartbeat
-    await client.until_closed()
-    client = await running.reconnect(client, expected=running.next_out())
+    with capture_logs() as events:
+        await running.command("sym-1", "clock", [TICK_PAYLOAD] * 40)  # over 3 s without a gateway heartbeat
+        await client.until_closed()
+        client = await running.reconnect(client, expected=running.next_out())
+    assert [(it["session"], it["partition"]) for it in events if it["event"] == GATEWAY_TIMEOUT] == [
+        ("ACME-1", "sym-1")
+    ]
     await client.send(client.frame("2", "7=3|16=0|"))
     canceled = (await client.until("|150=4|"))[-1]
     assert (values([canceled], 11), values([canceled], 43)) == (["A1"], ["Y"])
     assert not any(failure.done() for failure in running.gateway.failures)
+
+
+async def test_lost_client_is_not_logged_as_a_gateway_timeout(running: Venue) -> None:
+    session_with(running, cancel_on_disconnect=True, cancel_good_till_cancel=True)
+    client = await running.logged_on()
+    await rest(client, "A1 buy 10 ALFA 9.90")
+    with capture_logs() as events:
+        client.close()
+        await running.released()
+        client = await running.reconnect(client, expected=running.next_out())
+        await client.until("|58=CANCEL_ON_DISCONNECT: ")
+    assert GATEWAY_TIMEOUT not in [it["event"] for it in events]
 
 
 async def test_gateway_heartbeats_continue_while_another_partition_is_down(
