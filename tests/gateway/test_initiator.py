@@ -20,6 +20,7 @@ from ordinal.gateway.fix.session.settings import Limits, SessionSettings
 from ordinal.gateway.fix.session.state import SequenceState
 from ordinal.gateway.initiator import Initiator
 from tests.kit.dictionaries import SPECS
+from tests.kit.ports import free_port
 from tests.kit.quickfix_binding import needs_quickfix
 from tests.kit.wire import ORDER, framed, frames, soh, text
 from tests.tidy.sources import ROOT
@@ -30,8 +31,7 @@ TIMEOUT_S = 60
 
 @pytest.fixture
 def quickfix_port(tmp_path: Path) -> Iterator[int]:
-    with socket.create_server(("127.0.0.1", 0)) as probe:
-        port = probe.getsockname()[1]
+    port = free_port()
     command = [sys.executable, "-m", "tests.gateway.quickfix_venue", str(port), SPECS / "FIX44.xml", tmp_path]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, cwd=ROOT) as process:
         try:

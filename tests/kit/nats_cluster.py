@@ -3,10 +3,9 @@
 import asyncio
 import json
 import signal
-import socket
 import subprocess
 from collections.abc import AsyncIterator, Iterable, Iterator
-from contextlib import ExitStack, asynccontextmanager, contextmanager, suppress
+from contextlib import asynccontextmanager, contextmanager, suppress
 from pathlib import Path
 
 import trustme
@@ -16,6 +15,7 @@ from ordinal.exchange.streams.jetstream.connection import Connection
 from ordinal.exchange.streams.jetstream.log_admin import build_log_config
 from ordinal.exchange.streams.jetstream.log_reader import NatsLogReader
 from ordinal.supervisor.nats_server import find_server
+from tests.kit.ports import free_ports
 from tests.kit.servers import check_server_allowed
 
 PASSWORD = "secret"
@@ -28,12 +28,6 @@ def write_certificates(directory: Path) -> None:
     authority = trustme.CA()
     authority.cert_pem.write_to_path(directory / "authority.pem")
     authority.issue_cert("127.0.0.1").private_key_and_cert_chain_pem.write_to_path(directory / "nats.pem")
-
-
-def _free_ports(count: int) -> list[int]:
-    with ExitStack() as stack:
-        listeners = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(count)]
-        return [listener.getsockname()[1] for listener in listeners]
 
 
 def flip_bit(store: Path, marker: bytes) -> None:
@@ -55,7 +49,7 @@ class NatsCluster:
         self._directory = directory
         self._processes: dict[str, subprocess.Popen[bytes]] = {}
         self.names = [f"n{index}" for index in range(size)]
-        ports = _free_ports(2 * size)
+        ports = free_ports(2 * size)
         self.urls = {name: f"nats://127.0.0.1:{port}" for name, port in zip(self.names, ports, strict=False)}
         for index, name in enumerate(self.names):
             config: dict[str, object] = {

@@ -58,6 +58,16 @@ def _reserve(port: int) -> bool:
     return True
 
 
+def free_ports(count: int) -> list[int]:
+    """Return reserved ports for servers other than a venue.
+
+    A port that the system chooses would not do: a client may have it on another address, or get it before the server.
+    """
+    first = max(CLUSTER_PORT_OFFSETS) + 1
+    offsets = tuple(range(first, first + count))
+    base = free_port_base(offsets)
+    return [base + offset for offset in offsets]
+
+
 def free_port() -> int:
-    with socket.create_server(("127.0.0.1", 0)) as probe:
-        return probe.getsockname()[1]
+    return free_ports(1)[0]
