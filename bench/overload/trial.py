@@ -19,7 +19,7 @@ from ordinal.api.errors import ApiError
 from ordinal.client import AdminClient, connect_admin
 from ordinal.config.deployment import admin_socket
 from ordinal.exchange.telemetry.status import OK
-from tests.kit.running_venue import RunningVenue
+from tests.kit.running_venue import ROLE_FAILURES, RunningVenue
 
 PATIENCE_S = 60.0
 """A wait for the venue ends once no member has got an answer or a report for this long."""
@@ -217,7 +217,8 @@ class Trial:
         observer, engines = self._observer, self._engines
         ledger_s, market_data_s = observer.find_lags_s(self.began, self._ended)
         worst = observer.find_worst_health(self.began)
-        failures = Counter(observer.deaths) + Counter(it["event"] for it in self._venue.list_role_failures())
+        role_failures = (it["event"] for it in self._venue.poll_events() if it["event"] in ROLE_FAILURES)
+        failures = Counter(observer.deaths) + Counter(role_failures)
         last_report_s = self.find_last_report() - self.began
         return {
             "Last report after, s": last_report_s if last_report_s > 0 else None,

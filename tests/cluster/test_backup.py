@@ -189,7 +189,7 @@ def test_cluster_of_an_earlier_release_is_restored_for_this_one(tmp_path: Path, 
         code, output = run(venue, "process", "operator")
         assert code == 0, output
         # No matcher ran before that activation, so the gateways reject orders until they see its first tick.
-        wait_for(lambda: len(venue.events("gate closed")) - len(venue.events("gate open")), 0)
+        wait_for(lambda: len(venue.poll_events("gate closed")) - len(venue.poll_events("gate open")), 0)
         asyncio.run(trade_after_restore(venue, acme))
         venue.wait_until_healthy()
         code, output = run(venue, "audit")

@@ -47,7 +47,8 @@ def test_stores_that_return_after_a_refused_start_are_intact(scratch: Path) -> N
 def test_cluster_without_an_id_accepts_only_the_one_that_it_advises(scratch: Path) -> None:
     config, data = write_cluster(scratch), scratch / "data"
     with running_venue(data, config) as venue:
-        (advised,) = set(re.findall(r"add id = '(\w+)'", venue.log.read_text()))
+        pass
+    (advised,) = set(re.findall(r"add id = '(\w+)'", venue.log.read_text()))
     edit_config(config, ("[venue]\n", '[venue]\nid = "0123456789abcdef"\n'))
     assert "if you are giving this venue its first ID" in read_refusal(data, config)
     edit_config(config, ("0123456789abcdef", advised))

@@ -14,7 +14,7 @@ SETTINGS = '[durability]\nhistory = "remove"\n[limits]\nhistory_s = 1\ncheckpoin
 
 
 def list_purged(venue: RunningVenue) -> set[str]:
-    return {event["partition"] for event in venue.events("history removed")}
+    return {event["partition"] for event in venue.poll_events("history removed")}
 
 
 async def trade_until_purged(venue: RunningVenue) -> FixClient:

@@ -75,7 +75,7 @@ async def keep_history(data: Path, history: Path, stop: asyncio.Event) -> None:
 
 def find_bots(venue: RunningVenue) -> int:
     """Return the pid of the bots, which the supervisor's status omits."""
-    started = wait_until(lambda: [event for event in venue.events("process started") if event["child"] == "bots"])
+    started = wait_until(lambda: [event for event in venue.poll_events("process started") if event["child"] == "bots"])
     return int(started[0]["pid"])
 
 
@@ -167,8 +167,8 @@ async def test_the_demo_runs_for_days_without_growth(tmp_path: Path) -> None:
         venue.wait_until_healthy()
         assert {name: child.deaths for name, child in venue.children().items()} == dict.fromkeys(PROCESSES, WINDOWS)
         assert not any((await venue.status("services", "ledger")).alerts.values())
-    assert venue.list_role_failures() == []
-    assert venue.events("checkpoint rejected") + venue.events("segment not archived") == []
+    venue.assert_no_role_failed()
+    venue.assert_no_events("checkpoint rejected", "segment not archived")
     link_log(data, history)
     assert_audit_passes(config, history)
     venue.output("audit", "--from-checkpoint", sources=sources)

@@ -28,6 +28,7 @@ from ordinal.exchange.decoding.runner import CheckpointLimits
 from ordinal.exchange.hosting.process_config import GatewayEntry, LimitTable, PartitionHome, ProcessConfig
 from ordinal.exchange.market_data.decoder import MarketDataDecoder
 from ordinal.exchange.matching.matcher import Matcher
+from ordinal.exchange.operating_system import listen_unix
 from ordinal.exchange.partitioners.user_partitioner import UserPartitioner
 from ordinal.exchange.records.codec import Payload, encode
 from ordinal.exchange.records.partitions import SESSION, VENUE_PARTITIONS
@@ -145,14 +146,13 @@ class Venue:
     async def start_sequencer(self) -> None:
         path = self._address.unix_path
         assert path is not None
-        Path(path).unlink(missing_ok=True)
         threaded_sync = {"inline_sync_bytes": 0}  # a blocked sync must block a thread, not the test's event loop
         stream_limits = LimitTable(threaded_sync | self.limits).select(StreamLimits)
         log = open_own_log(self.directory, stream_limits, self.disk)
         self.sequencer = Sequencer(
             log, PARTITIONS, self.access, stream_limits, None, lambda: time.time_ns() + self.passed_ns
         )
-        self._server = await asyncio.get_running_loop().create_unix_server(lambda: Peer(self.sequencer), path)
+        self._server = await listen_unix(lambda: Peer(self.sequencer), Path(path))
 
     async def stop_sequencer(self) -> None:
         self._server.close()

@@ -7,6 +7,7 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from pathlib import Path
 from typing import TypeVar
 
+from ordinal.exchange.operating_system import listen_unix
 from ordinal.exchange.records.positions import End, Position, StreamEnd
 from ordinal.exchange.streams.access import Access, AccessTable
 from ordinal.exchange.streams.address import SequencerAddress
@@ -71,8 +72,7 @@ async def sequencer(
         MarkKeeper(disk, data_dir / MARK_FILE, running.log_state.starts[-1], lambda: running.settled)
         path = address(data_dir).unix_path
         assert path is not None
-        Path(path).unlink(missing_ok=True)
-        server = await asyncio.get_running_loop().create_unix_server(lambda: Peer(running), path)
+        server = await listen_unix(lambda: Peer(running), Path(path))
         memory.listen(lambda: Peer(running))
         try:
             yield running
@@ -96,9 +96,7 @@ async def committer(
 ) -> AsyncIterator[LogFollower]:
     """Run an extra committer for the sequencer of `data_dir`, in a sibling directory."""
     follower = LogFollower(data_dir.with_name(name), limits or StreamLimits(), disk)
-    path = committer_socket(data_dir, name)
-    path.unlink(missing_ok=True)
-    server = await asyncio.get_running_loop().create_unix_server(lambda: LeaderConnection(follower), str(path))
+    server = await listen_unix(lambda: LeaderConnection(follower), committer_socket(data_dir, name))
     try:
         yield follower
     finally:

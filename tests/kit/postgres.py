@@ -24,7 +24,8 @@ class PostgresServer:
     def __init__(self, fsync: bool = False, settings: tuple[str, ...] = ()) -> None:
         check_server_allowed("PostgreSQL")
         self.directory = Path(tempfile.mkdtemp(prefix="ordinal-pg-"))
-        self.url = f"postgresql://postgres@/postgres?host={self.directory}"
+        self._sockets = tempfile.mkdtemp(prefix="ordinal-pg-", dir="/tmp")  # TMPDIR can be too long for a socket
+        self.url = f"postgresql://postgres@/postgres?host={self._sockets}"
         self._settings = (f"--fsync={fsync}", *settings)
         self._schemas = 0
         self._process: subprocess.Popen | None = None
@@ -32,6 +33,7 @@ class PostgresServer:
     def __enter__(self) -> "PostgresServer":
         if _USER:
             shutil.chown(self.directory, "postgres")
+            shutil.chown(self._sockets, "postgres")
         command = [
             BINARIES / "initdb",
             "-D",
@@ -54,10 +56,11 @@ class PostgresServer:
         self._process.send_signal(signal.SIGQUIT)
         self._process.wait()
         shutil.rmtree(self.directory)
+        shutil.rmtree(self._sockets)
 
     def start(self) -> None:
         """Start the server unless it is running, and wait until it accepts connections."""
-        command = [BINARIES / "postgres", "-D", "data", "-h", "", "-k", self.directory, *self._settings]
+        command = [BINARIES / "postgres", "-D", "data", "-h", "", "-k", self._sockets, *self._settings]
         deadline = time.monotonic() + 60
         while time.monotonic() < deadline:
             # A new server exits while backends of a killed one remain.

@@ -11,6 +11,7 @@ import urllib.request
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, Self
 
@@ -38,6 +39,8 @@ from tests.kit.program import environment, find_command_server, ordinal, select_
 from tests.kit.servers import check_server_allowed
 from tests.kit.waiting import DEADLINE_S, POLL_S, wait_until
 
+ROLE_FAILURES = ("service crashed", "service failed", "replica failed")
+"""The events of a failure that a shared process outlives."""
 _LAST_LINE = "Ctrl-C stops it\n"
 _LOG_TAIL_BYTES = 3_000
 
@@ -79,6 +82,7 @@ class RunningVenue:
         self.ledger_url = f"http://{HOST}:{self.port_base + LEDGER_OFFSET}"
         self.log = log or data.with_name(f"{data.name}.log")
         self._output = self.log.with_suffix(".out")
+        self._absent_until: dict[str, datetime] = {}
         arguments = ["run-cluster" if is_cluster else subcommand, str(config), *options]
         arguments += ["--data", str(data), "--port-base", str(self.port_base)]
         server = None if program or detached else find_command_server(sources)
@@ -105,10 +109,12 @@ class RunningVenue:
         """Stop the venue with a signal and return its exit code. Kill it and raise TimeoutExpired if it hangs."""
         self.process.send_signal(number)
         try:
-            return self.process.wait(DEADLINE_S)
+            exit_code = self.process.wait(DEADLINE_S)
         finally:
             self.process.kill()  # the other processes exit with their supervisor
             self.process.wait()
+        self._assert_no_late_events()
+        return exit_code
 
     # --- output
 
@@ -129,19 +135,43 @@ class RunningVenue:
         """Return the end of the log."""
         return self.log.read_bytes()[-_LOG_TAIL_BYTES:].decode(errors="replace")
 
-    def events(self, name: str = "") -> list[dict[str, Any]]:
-        """Return the events in the log so far, or only those with this name.
+    # --- events
+    #
+    # A thread writes each process's log, so a line can follow the reply or the banner that it belongs to. Only the log
+    # of a stopped venue is complete. It includes the events of earlier starts.
 
-        A thread writes each process's log, so a line can follow the reply or the banner that it belongs to. To expect
-        an event from a venue that still runs, use `wait_for_events`.
-        """
+    def events(self, name: str = "") -> list[dict[str, Any]]:
+        """Return the events of a venue that has stopped, or only those with this name."""
+        assert self.process.poll() is not None, "the venue still runs; use wait_for_events or assert_no_events"
+        return self.poll_events(name)
+
+    def poll_events(self, name: str = "") -> list[dict[str, Any]]:
+        """Return the events that have been written so far, for a loop that waits. The latest may be missing."""
         *lines, _unfinished = self.log.read_text().split("\n")
         events = [json.loads(line) for line in lines if line.startswith("{")]
         return [event for event in events if name in ("", event["event"])]
 
-    def wait_for_events(self, name: str, count: int = 1) -> list[dict[str, Any]]:
-        """Return the events with this name, once there are at least `count`. Those of earlier starts count too."""
-        return wait_until(lambda: self.events(name), lambda events: len(events) >= count)
+    def wait_for_events(self, name: str, count: int = 1, **values: object) -> list[dict[str, Any]]:
+        """Return the events with this name and these values, once there are at least `count`."""
+        return wait_until(
+            lambda: [event for event in self.poll_events(name) if values.items() <= event.items()],
+            lambda events: len(events) >= count,
+        )
+
+    def assert_no_events(self, *names: str) -> None:
+        """Assert that none of these events has happened yet. If its line is written late, `stop` fails instead."""
+        found = [event for event in self.poll_events() if event["event"] in names]
+        assert not found, found
+        self._absent_until |= dict.fromkeys(names, datetime.now(UTC))
+
+    def assert_no_role_failed(self) -> None:
+        """Assert that no service or replica has failed yet."""
+        self.assert_no_events(*ROLE_FAILURES)
+
+    def _assert_no_late_events(self) -> None:
+        for name, until in self._absent_until.items():
+            late = [event for event in self.events(name) if datetime.fromisoformat(event["time"]) <= until]
+            assert not late, late
 
     # --- processes
 
@@ -177,10 +207,6 @@ class RunningVenue:
     def find_all(self, *roles: str) -> list[str]:
         """Return each process that runs any of these roles, once. A layout may have no process for a role."""
         return [name for name, child in self.children().items() if not set(roles).isdisjoint(child.roles)]
-
-    def list_role_failures(self) -> list[dict[str, Any]]:
-        """Return the logged failures of services and replicas. A shared process outlives them."""
-        return [it for it in self.events() if it["event"] in ("service crashed", "service failed", "replica failed")]
 
     def pids(self) -> dict[str, int]:
         """Return each supervised process's pid, by name."""

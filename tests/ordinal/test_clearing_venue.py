@@ -107,7 +107,7 @@ async def test_long_batch_does_not_get_the_transactors_killed(tmp_path: Path) ->
             batch = [Chain((CallFunction("f"),) * 30)] * 333  # just below ledger_batch_operations
             results = await asyncio.gather(*(ledger.submit_batch(batch) for _ in range(3)))
         assert {outcome.status for outcomes in results for outcome in outcomes} == {"ok"}
-        assert venue.events("process killed") == []
+        venue.assert_no_events("process killed")
 
 
 @pytest.mark.soak
@@ -132,8 +132,8 @@ async def test_quarantined_trade_raises_an_alert(tmp_path: Path, decoder: str, f
     sources = checkout(tmp_path / "crashing", (file, "    def apply(", crashing))
     config = write_demo(tmp_path, clearing=True, market_data=True, layout="standard")
     with running_venue(tmp_path / "data", config, sources) as venue:
-        await until_equal(lambda: sum(event["event"] == "decoder crashed" for event in venue.events()), 2)
-        crash = venue.events("decoder crashed")[0]
+        await until_equal(lambda: len(venue.poll_events("decoder crashed")), 2)
+        crash = venue.wait_for_events("decoder crashed")[0]
         target = (crash["partition"], str(crash["position"]), "--decoder", decoder)
         code, printed = admin(venue, "quarantine", *target, "--why", "crashes")
         assert code == 0, printed
@@ -169,8 +169,7 @@ async def test_quarantined_grant_suspends_its_member_until_a_reset(tmp_path: Pat
             return (await echo.until(f"|11={cl_ord_id}|"))[-1]
 
         await echo.order("A", "buy 1 ALFA 9.90")
-        await until_equal(lambda: bool(venue.events("decoder crashed")), True)
-        crash = venue.events("decoder crashed")[0]
+        crash = venue.wait_for_events("decoder crashed")[0]
         target = crash["partition"], str(crash["position"]), "--decoder", decoder
         printed = administer(venue, "quarantine", *target, "--why", "crashes")
         remedy = f"ordinal admin {venue.config} reset-budgets ECHO --data {venue.data}"

@@ -41,7 +41,7 @@ async def load_with_kills(roles: tuple[str, ...], seed: int, config: Path) -> No
             assert await rewinds(venue) == 0, "blocks are written before they are sent, so a kill needs no rewind"
         await client.close()
         venue.stop()
-        assert venue.list_role_failures() == []
+        venue.assert_no_role_failed()
         assert_audit_passes(config, venue.data)
 
 

@@ -54,6 +54,6 @@ def test_no_request_causes_a_server_error(tmp_path: Path, options: str) -> None:
             done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=3_600, check=False)
             assert done.returncode == 0, done.stdout + done.stderr + venue.log_tail()
             assert "Unresolvable references" not in done.stdout
-        assert venue.events("process died") == []
+        venue.assert_no_events("process died")
         assert 'name="demo" role="administrator"' in venue.output("admin", "token", "list")
         assert "token:demo" in venue.output("admin", "commands")

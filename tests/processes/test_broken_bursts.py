@@ -81,7 +81,7 @@ async def test_orders_are_accepted_once_after_gateway_kill(layout: str, seed: in
         rest = await burst(venue, program, kill_the_gateway)
         assert 0 < len(rest) < len(program)
         await resubmit(venue, rest)
-    assert venue.list_role_failures() == []
+    venue.assert_no_role_failed()
     assert_audit_passes(config, scratch / "data")
     assert accepted_ids(scratch / "data") == order_ids(program)
 
@@ -105,6 +105,6 @@ async def test_orders_are_accepted_once_after_venue_restart(
     assert_audit_passes(config, scratch / "data")
     with running_venue(scratch / "data", config) as venue:
         await resubmit(venue, rest)
-    assert venue.list_role_failures() == []
+    venue.assert_no_role_failed()
     assert_audit_passes(config, scratch / "data")
     assert accepted_ids(scratch / "data") == order_ids(program)

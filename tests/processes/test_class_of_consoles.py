@@ -141,4 +141,4 @@ async def test_every_order_of_a_class_has_an_outcome(tmp_path: Path) -> None:
                 task.cancel()
         assert Counter(itertools.chain(*outcomes)) == {"new": len(CONSOLES) * ORDERS_EACH}
         assert [each for each in failures if "not_ready" not in each] == []  # a poll may time out on a busy machine
-        assert venue.events("HTTP connection evicted") == []
+        venue.assert_no_events("HTTP connection evicted")

@@ -148,7 +148,7 @@ async def test_ledger_equals_drop_copy_positions_after_kills(scratch: Path, layo
         assert positions == {("ACME", symbol): totals["ACME", symbol] for symbol in SYMBOLS}
         deaths = {name: process.deaths for name, process in venue.children().items() if process.deaths}
         assert deaths == Counter(itertools.chain(*victims))
-    assert venue.list_role_failures() == []
+    venue.assert_no_role_failed()
     assert "clearing transactions: " in assert_audit_passes(config, venue.data)
 
 

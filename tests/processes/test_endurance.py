@@ -170,7 +170,7 @@ async def run_endurance(
         )
         assert not found, "\n".join(found[:20])
         venue.stop()
-        assert venue.list_role_failures() == []
+        venue.assert_no_role_failed()
         assert_audit_passes(config, venue.data)
 
 

@@ -207,11 +207,11 @@ async def test_third_party_engines_stay_in_sync_across_disconnects(
             async with asyncio.TaskGroup() as group:
                 for member in members:
                     group.create_task(member.trade())
-            print("disconnects:", Counter((it["session"], it["reason"]) for it in venue.events("disconnected")))
-            # An engine may reconnect before a busy gateway has seen the cut. That Logon gets no reply, and is repeated.
-            assert [it for it in venue.events("logon rejected") if "ALREADY_LOGGED_ON" not in it["reason"]] == []
+            print("disconnects:", Counter((it["session"], it["reason"]) for it in venue.poll_events("disconnected")))
             reports = await asyncio.to_thread(reports_in, venue.data, ("user-1", "user-2"))
             for member in members:
                 await assert_in_sync(member, states_in(expected_reports(member.comp_id, reports)))
             for symbol in layout.symbols:
                 assert book_from_engines(members, symbol) == book_from_venue(config, venue.data, symbol)
+    # An engine may reconnect before a busy gateway has seen the cut. That Logon gets no reply, and is repeated.
+    assert [it for it in venue.events("logon rejected") if "ALREADY_LOGGED_ON" not in it["reason"]] == []

@@ -73,7 +73,7 @@ async def test_a_class_joins_and_trades_while_one_of_them_guesses(tmp_path: Path
             for guesser in guessers:
                 guesser.cancel()
         assert set(statuses) == {401}
-        assert venue.list_role_failures() == []
+        venue.assert_no_role_failed()
 
 
 async def test_joins_that_a_kill_interrupts_are_complete_and_happen_once(tmp_path: Path) -> None:

@@ -64,7 +64,7 @@ async def filled_venue(
         await check_trading(venue, set(warnings))
         restarted = await list_decoders(venue)
     assert [role for role, (position, _) in filled.items() if restarted[role][1] < position] == []
-    assert venue.events("checkpoint failed") == []
+    venue.assert_no_events("checkpoint failed")
     audit = await asyncio.create_subprocess_exec(ORDINAL, "audit", config, "--data", venue.data)
     assert await audit.wait() == 0
 
@@ -77,7 +77,7 @@ async def check_trading(venue: RunningVenue, warnings: set[str]) -> None:
         assert (await acme.buy("ALFA", 1, 10)).status == "filled"
         assert (await acme.get_balances())["ALFA"].total == before + 1
     assert venue.http("/metrics")[0] == 200
-    assert venue.list_role_failures() == []
+    venue.assert_no_role_failed()
     assert [child.name for child in venue.children().values() if child.deaths] == []
 
 

@@ -80,7 +80,7 @@ async def test_an_endless_record_is_named_and_quarantined_without_a_disconnect(
         assert "|58=QUARANTINED: " in reports[1]
         venue.wait_until_healthy()
         venue.output("audit", "--port-base", str(venue.port_base), sources=slow)
-        assert venue.events("process killed") == []
+        venue.assert_no_events("process killed")
 
 
 @pytest.mark.soak
@@ -133,5 +133,5 @@ async def test_interrupted_replicas_continue_if_the_quarantine_is_refused(slow: 
         refused = run_admin(venue, "quarantine", "sym-1", position, "--why", "too late")
         assert refused.returncode == 2
         assert "is already published and cannot change" in refused.stderr
-        assert len(venue.events("decoder interrupted")) == 1
+        assert len(venue.wait_for_events("decoder interrupted")) == 1
         venue.wait_until_healthy()

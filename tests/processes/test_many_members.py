@@ -69,7 +69,7 @@ def check_restart(data: Path, config: Path, members: int, *, upgrades_cluster: b
         wait_until(lambda: send_news(venue, "--to", f"M{members - 2:031}"))  # earlier news may still be on its way
         asyncio.run(trade(venue, "AFTER"))
         assert f"sym-1/M{members - 1:031}/news: 2 records match" in run_slow(venue, "audit")
-        assert venue.events("checkpoint rejected") == []
+        venue.assert_no_events("checkpoint rejected")
 
 
 @pytest.mark.parametrize("engine", ["local", "jetstream"])
@@ -82,7 +82,7 @@ def test_venue_with_the_most_members_trades_and_restarts(tmp_path: Path, engine:
         venue.wait_until_healthy()
         asyncio.run(trade(venue, "BEFORE"))
     check_restart(data, config, 10_000)
-    assert venue.list_role_failures() == []
+    venue.assert_no_role_failed()
 
 
 @pytest.mark.parametrize("engine", ["local", "jetstream"])
@@ -94,5 +94,5 @@ def test_venue_that_release_1_2_cannot_checkpoint_opens(tmp_path: Path, engine: 
         send_news(venue, sources=old_release)
         # A cluster may already flood NATS with resends. Then the command times out, and so does the checkpoint.
         venue.run(*SETTLE, "--port-base", str(venue.port_base), sources=old_release)
-        wait_until(lambda: "exceeds record_bytes" in venue.log.read_text() or venue.events("checkpoint failed"))
+        wait_until(lambda: "exceeds record_bytes" in venue.log.read_text() or venue.poll_events("checkpoint failed"))
     check_restart(data, config, 3_000, upgrades_cluster=engine == "jetstream")

@@ -120,7 +120,7 @@ async def test_each_order_has_one_outcome_and_each_stream_equals_the_drop_copy(t
                 await check_reports(venue, trader, comp_id)
             for task in following:
                 task.cancel()
-        assert len(venue.events("process died")) == KILLS + 1
+        assert len(venue.wait_for_events("process died", KILLS + 1)) == KILLS + 1
 
 
 async def check_reports(venue: RunningVenue, trader: Trader, comp_id: str) -> None:
@@ -288,7 +288,7 @@ async def check_change_of_gateway(venue: RunningVenue, url: str, status_socket: 
         finally:
             os.kill(gateway.pid, signal.SIGCONT)
         # The resumed gateway still has these orders in its input.
-        await until(lambda: venue.events("session taken over by another gateway"))
+        await until(lambda: venue.poll_events("session taken over by another gateway"))
         orders.append(await client.buy("ALFA", 1, 1, client_order_id="resumed"))
         assert {order.order_id for order in await client.list_orders()} == {order.order_id for order in orders}
         assert await client.cancel_all() == 21
@@ -313,7 +313,7 @@ async def test_orders_move_from_a_hung_gateway_to_another(tmp_path: Path) -> Non
 
 def find_gateway_of(venue: RunningVenue, session: str) -> Path:
     """Return the status socket of the cluster's gateway that a session is logged on to."""
-    logon = [event for event in venue.events("logged on") if event["session"] == session][-1]
+    logon = venue.wait_for_events("logged on", session=session)[-1]
     return next(venue.data.glob(f"*/run/{logon['process']}.sock"))
 
 

@@ -222,7 +222,7 @@ async def test_venue_without_an_id_is_told_the_only_one_that_it_accepts(scratch:
     edit_config(config, ("0123456789abcdef", advised))
     with start_venue(folder) as venue:
         fills += await trade(venue, 1)
-        assert venue.events("the venue has no ID") == []
+        venue.assert_no_events("the venue has no ID")
     assert [(folder / disk / "log/venue-id").read_text() for disk in ("data", "second")] == [f"{advised}\n"] * 2
     for disk in ("data", "second"):
         shutil.rmtree(folder / disk)

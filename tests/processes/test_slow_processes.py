@@ -113,7 +113,7 @@ async def test_a_venue_trades_while_each_kind_of_process_is_slow(
             print(f"{kind}: {(rounds - first) * ORDERS} requests, {rejected} rejected, at most {resident >> 20} MiB")
         await client.close()
         venue.wait_until_healthy()
-        assert [it for it in venue.events() if it["event"] in ("process killed", "stuck child killed")] == []
-        assert venue.list_role_failures() == []
+        venue.assert_no_events("process killed", "stuck child killed")
+        venue.assert_no_role_failed()
         assert {row["deaths"] for row in venue.report("status")["processes"]} == {0}
         venue.output("audit", *(("--port-base", str(venue.port_base)) if engine == "jetstream" else ()))

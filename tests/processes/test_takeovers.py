@@ -35,7 +35,7 @@ def gateway_of(venue: RunningVenue, session: str) -> str:
 
 def list_gateways(venue: RunningVenue, session: str) -> list[str]:
     """Return the gateway of each logon of a session."""
-    return [each["process"] for each in venue.events() if each["event"] == "logged on" and each["session"] == session]
+    return [each["process"] for each in venue.poll_events("logged on") if each["session"] == session]
 
 
 async def log_on(venue: RunningVenue, session: str, number: int = 1) -> FixClient:

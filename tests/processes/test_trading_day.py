@@ -176,5 +176,5 @@ def test_all_books_agree_after_a_trading_day(tmp_path: Path, layout: str) -> Non
         }
         back_office.wait_for(back_office.positions, [{"account": "ACME", "symbol": "ALFA", **position}])
         back_office.wait_until_healthy()
-    assert venue.list_role_failures() == []
+    venue.assert_no_role_failed()
     assert "no difference in" in venue.output("audit")

@@ -229,7 +229,8 @@ async def continue_history(venue: RunningVenue, history: History) -> None:
     run(venue, "admin", "news", "Hello", "--to", "CRUX")  # the access tables may still be those of the old release
     await crux.until("|148=Hello|")
 
-    assert venue.list_role_failures() + venue.events("checkpoint rejected") == []
+    venue.assert_no_role_failed()
+    venue.assert_no_events("checkpoint rejected")
     assert "clearing: the records below" in follow(venue, CHECK)
 
 
@@ -254,10 +255,10 @@ def list_nodes(venue: RunningVenue) -> dict[str, int]:
 def restart_node(venue: RunningVenue, pid: int) -> int:
     """Stop a node's supervisor, and wait until `run-cluster` has started it again after its delay. Return its pid."""
     command = psutil.Process(pid).cmdline()
-    started, opened = len(venue.events("process started")), len(venue.events("venue open"))
+    started, opened = len(venue.poll_events("process started")), len(venue.poll_events("venue open"))
     os.kill(pid, signal.SIGTERM)
-    wait_until(lambda: len(venue.events("process started")) > started)
-    wait_until(lambda: len(venue.events("venue open")) > opened)
+    venue.wait_for_events("process started", started + 1)
+    venue.wait_for_events("venue open", opened + 1)
     return next(it.pid for it in psutil.Process(venue.process.pid).children() if it.cmdline() == command)
 
 
@@ -326,7 +327,7 @@ async def test_upgrade_with_downtime(
 
     with running_venue(data, config) as venue:
         venue.wait_for_events("venue open", 2)
-        events = [event["event"] for event in venue.events() if event["event"] in ("rules adopted", "venue open")]
+        events = [it["event"] for it in venue.poll_events() if it["event"] in ("rules adopted", "venue open")]
         assert events == ["venue open", "rules adopted", "venue open"]
         await continue_history(venue, history)
         check_old_command_cannot_activate(venue, old_release)
@@ -403,7 +404,7 @@ async def test_upgrade_during_trading(release_1_0: Path, release_1_3: Path, tmp_
             restart_in_turn(venue, activate_matcher(venue), flow)
             venue.wait_until_healthy()
             flow.wait_for_trades()
-        assert [event["release"] for event in venue.events("rules adopted")] == ["1.4"]
+        assert [event["release"] for event in venue.wait_for_events("rules adopted")] == ["1.4"]
         await continue_history(venue, history)
 
 
@@ -421,7 +422,8 @@ async def test_going_back_before_the_activation_loses_nothing(release_1_3: Path,
             restart_in_turn(venue, [*names, "services"], flow)
             venue.wait_until_healthy()
             flow.wait_for_trades()
-        assert venue.list_role_failures() + venue.events("checkpoint rejected") + venue.events("rules adopted") == []
+        venue.assert_no_role_failed()
+        venue.assert_no_events("checkpoint rejected", "rules adopted")
     follow(venue, CHECK, release_1_3)
     with running_venue(data, config) as venue:
         await continue_history(venue, history)

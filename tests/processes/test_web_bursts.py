@@ -118,7 +118,9 @@ async def test_long_stop_of_the_monitor_refuses_late_orders_and_cancels_on_disco
                 acme.expect("DELETE", f"orders/{second}"),
             )
             await asyncio.sleep(10.5)  # longer than `member_request_timeout_s`
-            await until(lambda: any("PEER_SILENT" in event["reason"] for event in venue.events("disconnected")), 0.1)
+            await until(
+                lambda: any("PEER_SILENT" in event["reason"] for event in venue.poll_events("disconnected")), 0.1
+            )
         assert (await calls)[:2] == [(503, "not_ready")] * 2
         assert (await stream.receive("event"))["code"] == "not_ready"
         orders = (await acme.expect("GET", "orders", symbol="GAMA"))["orders"]

@@ -194,11 +194,12 @@ async def test_venue_is_operated_over_http(site_packages: Path, tmp_path: Path, 
 @contextmanager
 def lost_first_node(venue: RunningVenue) -> Iterator[None]:
     """Kill n1's NATS server, supervisor and processes, and keep them from being restarted."""
-    started = {event["child"]: event["pid"] for event in venue.events("process started") if "child" in event}
+    names = ("nats-n1", "matcher-a", "gateway-1", "ledger-1", "monitor-1", "indexer-n1", "n1")
+    pids = [venue.wait_for_events("process started", child=name)[-1]["pid"] for name in names]
     venue.process.send_signal(signal.SIGSTOP)
     try:
-        for name in ("nats-n1", "matcher-a", "gateway-1", "ledger-1", "monitor-1", "indexer-n1", "n1"):
-            os.kill(started[name], signal.SIGKILL)
+        for pid in pids:
+            os.kill(pid, signal.SIGKILL)
         yield
     finally:
         venue.process.send_signal(signal.SIGCONT)

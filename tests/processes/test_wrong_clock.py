@@ -103,7 +103,7 @@ async def test_a_clock_that_is_a_year_ahead_leaves_no_trace(host: Host) -> None:
             await send_order(buyer, name, "54=1|", "|150=F|")
         assert read_unmasked(buyer, 75) == ["20310305"] * 2
         assert second < read_unmasked(buyer, 60)[0] < "20310305-13"
-        assert all(REMEDY.format(venue) in event["reason"] for event in venue.events("clock disagrees"))
+        assert all(REMEDY.format(venue) in event["reason"] for event in venue.wait_for_events("clock disagrees"))
         assert "nothing was published" in administer(venue, "accept-clock", "--why", "to be sure")
 
 
@@ -143,9 +143,9 @@ async def test_a_fast_clock_is_corrected_and_a_wrong_confirmation_is_repaired(ho
 
 def step_clock(host: Host, venue: RunningVenue, shift: timedelta) -> None:
     """Shift the clock, and wait until the venue has accepted that by itself."""
-    count = len(venue.events("clock accepted"))
+    count = len(venue.poll_events("clock accepted"))
     host.clock.set_shift(shift)
-    wait_until(lambda: len(venue.events("clock accepted")) > count)
+    venue.wait_for_events("clock accepted", count + 1)
     venue.wait_until_healthy()
 
 
@@ -158,13 +158,14 @@ async def test_the_demo_trades_after_a_week_off_a_long_sleep_and_a_step_back(hos
         host.clock.set_shift(NEXT_WEEK)
         with running_venue(host.data, config) as venue:
             assert venue.printed.startswith("demo is open\n")
-            assert venue.events("clock disagrees") == []
             client = await venue.logged_on("ACME-1")
             assert "|150=0|" in await send_order(client, "1", "54=1|")
             for name, shift, day in (("2", YEAR, "20320304"), ("3", NEXT_WEEK, "20310312")):
                 step_clock(host, venue, shift)
                 assert "|150=0|" in await send_order(client, name, "54=1|")
                 assert read_unmasked(client, 60)[-1][:8] == day
+    events = [it["event"] for it in venue.events() if it["event"] in ("venue open", "clock disagrees")]
+    assert events[:2] == ["venue open", "venue open"]
 
 
 def test_the_next_class_plays_again_and_its_round_survives_steps_of_the_clock(host: Host) -> None:
@@ -212,7 +213,7 @@ async def test_the_demo_of_a_cluster_trades_after_a_long_stop(tmp_path: Path) ->
         assert venue.printed.startswith("cluster is open\n")
         venue.wait_until_healthy()
         assert "|150=0|" in await send_order(await venue.logged_on("ACME-1"), "1", "54=1|")
-        assert venue.events("clock accepted")
+        venue.wait_for_events("clock accepted")
 
 
 async def test_a_real_venue_asks_after_a_week_and_its_remedy_can_be_pasted(host: Host, tmp_path: Path) -> None:

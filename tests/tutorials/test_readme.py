@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from tests.kit.guide import Guide, Terminal
+from tests.kit.quickfix_binding import needs_quickfix
 from tests.kit.running_venue import http, wait_until_healthy
 from tests.tidy.sources import ROOT
 from tests.tutorials.readme_paths import PATHS, wait_for_offer
@@ -18,6 +19,8 @@ from tests.tutorials.readme_paths import PATHS, wait_for_offer
 def terminal(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Terminal]:
     """A terminal beside the demo, which runs with the last command of `make run`."""
     terminal = Terminal(tmp_path_factory.mktemp("reader"))
+    # The reader's proxy cannot reach this host, and has no exception for it.
+    terminal.environment |= {"http_proxy": "http://127.0.0.1:1", "no_proxy": "", "NO_PROXY": ""}
     for name in ("config", "examples"):
         shutil.copytree(ROOT / name, terminal.directory / name, ignore=shutil.ignore_patterns("data"))
     with terminal.serve("ordinal run config/demo.toml --bots"):
@@ -36,8 +39,8 @@ def test_path_works(follow_path: Callable[[Guide, Terminal], None], terminal: Te
     follow_path(Guide("README.md"), terminal)
 
 
+@needs_quickfix
 def test_stock_quickfix_trades_and_reads_a_drop_copy_with_only_a_settings_file(terminal: Terminal) -> None:
-    pytest.importorskip("quickfix")
     terminal.save("demo.cfg", *Guide("docs/testing/engines.md").take("Try the demo with QuickFIX", "ini"))
     shutil.copy(ROOT / "tests" / "tutorials" / "plain_quickfix.py", terminal.directory)
     wait_for_offer(terminal)

@@ -198,6 +198,6 @@ def test_long_programs_reach_every_outcome(
 
 @pytest.mark.long
 @given(st.randoms(use_true_random=False), st.integers(0, 50))
-@settings(max_examples=max(100, STEPS // 100), deadline=None)
+@settings(max_examples=max(100, STEPS // 100))
 def test_short_programs_match_the_oracle(choice: random.Random, steps: int) -> None:
     Comparison(choice).run(steps)

@@ -83,7 +83,7 @@ def test_first_day_end_of_a_running_venue_keeps_earlier_dates() -> None:
 
 
 @given(st.lists(st.tuples(st.integers(1, 30), st.integers(0, 23), st.integers(-12, 14)), min_size=1, max_size=6))
-@settings(max_examples=50, deadline=None)
+@settings(max_examples=50)
 def test_orders_expire_exactly_when_the_date_advances(changes: list[tuple[int, int, int]]) -> None:
     calendar, day, now = TradingCalendar(), TradingDay(), at("2024-06-03")
     times, dates, expiries = [now], [calendar.find_day(now)], []

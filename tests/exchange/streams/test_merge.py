@@ -4,7 +4,7 @@ from itertools import accumulate
 from random import Random
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
 from ordinal.exchange.streams.api import ReadRun
@@ -66,13 +66,11 @@ def feed(merge: Merge, partitions: Partitions, random: Random, close: bool) -> l
     return output + drain(merge)
 
 
-@settings(deadline=None)
 @given(PARTITIONS, RANDOMS)
 def test_every_interleaving_gives_the_sorted_records(partitions: Partitions, random: Random) -> None:
     assert feed(Merge(dict.fromkeys(partitions, 0)), partitions, random, close=True) == sort_all(partitions)
 
 
-@settings(deadline=None)
 @given(PARTITIONS, RANDOMS)
 def test_prefixes_give_one_prefix_and_its_cut_resumes_exactly(partitions: Partitions, random: Random) -> None:
     prefixes = {name: runs[: random.randint(0, len(runs))] for name, runs in partitions.items()}

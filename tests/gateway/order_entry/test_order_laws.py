@@ -200,7 +200,7 @@ requests = st.one_of(
 )  # fmt: skip
 
 
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=150)
 @given(st.lists(st.tuples(sessions, requests), max_size=40))
 def test_every_request_has_one_response_and_consistent_quantities(dialogue: list[tuple[str, tuple[str, str]]]) -> None:
     venue = SansIoVenue()

@@ -63,4 +63,6 @@ async def test_descriptor_exhaustion_is_logged_and_a_member_still_logs_on(tmp_pa
             "FILE_DESCRIPTORS_EXHAUSTED: the gateway is out of file descriptors; raise RLIMIT_NOFILE (`ulimit -n`), "
             "now 64 (127.0.0.2)"
         )
-        wait_until(lambda: [event.get("reason") for event in running.events()], lambda reasons: expected in reasons)
+        wait_until(
+            lambda: [event.get("reason") for event in running.poll_events()], lambda reasons: expected in reasons
+        )

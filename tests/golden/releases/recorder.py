@@ -122,7 +122,7 @@ def record(directory: Path, previous: Path, release: Path) -> None:
     # Retention keeps what the last checkpoints need, and a new decoder has written only a few.
     edit_config(config, ('history = "archive"', 'history = "remove"'), ("checkpoint_s = 3600", "checkpoint_s = 2"))
     with running_venue(directory / "data", config) as venue:
-        wait_until(lambda: [event for event in venue.events("segment archived") if event["history"] == "remove"])
+        wait_until(lambda: [event for event in venue.poll_events("segment archived") if event["history"] == "remove"])
     done = venue.run("backup", str(release / "after-removal"))
     assert done.returncode == 4, done.stderr  # the removed records are not proved
 

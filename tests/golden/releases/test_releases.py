@@ -226,7 +226,7 @@ def test_the_backup_is_restored(release: Path) -> None:
     with using(clock), running_venue(release / "data", config) as venue:
         assert "SAFE MODE " in venue.printed
         assert venue.output("admin", "leave-safe-mode", "--confirm").startswith("safe mode left; ")
-    assert venue.list_role_failures() == []
+    venue.assert_no_role_failed()
 
 
 @pytest.mark.long
@@ -253,6 +253,7 @@ async def test_an_upgraded_venue_continues_with_its_sessions_orders_and_balances
         balances = wait_until(read, lambda reply: "99870" in str(reply))[1]["balances"]
         totals = {asset: it["total"] for asset, it in balances.items() if it["total"] not in ("0", "100000")}
         assert totals == {"USD": "10002549.13", "ALFA": "99870", "GAMA": "99993"}
-    assert venue.list_role_failures() + venue.events("checkpoint rejected") == []
+    venue.assert_no_role_failed()
+    venue.assert_no_events("checkpoint rejected")
     if has_history:
         assert_audit_passes(config, data)

@@ -75,7 +75,7 @@ async def test_restore_brings_back_a_stolen_token_and_a_wrong_result_and_neither
         administer(venue, "instrument", "settle", "RAIN", "--price", "0", "--after", "1", "--confirm")
         assert "RAIN will be paid at 0 " in administer(venue, "leave-safe-mode", "--confirm")
         assert withdraw(venue, stolen) == (200, "")  # the operator has not revoked it
-        await until_equal(lambda: [it["symbol"] for it in venue.events("announced result paid")], ["RAIN"])
+        await until_equal(lambda: [it["symbol"] for it in venue.poll_events("announced result paid")], ["RAIN"])
         acme = await venue.logged_on("ACME-1")
         await acme.until("|148=SAFE_MODE_ENDED|")
         await acme.order("beta", "sell 1 BETA 10.00")

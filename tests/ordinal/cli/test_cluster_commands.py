@@ -263,9 +263,8 @@ def test_messages_are_read_on_the_node_of_their_gateway(
 def test_commands_work_after_a_node_is_lost(run: Run, venue: RunningVenue) -> None:
     """Runs last. n1 has the server, the indexer, the ledger service and the monitor that commands try first."""
     gc.collect()  # the connection of an earlier command would log the loss of its server
-    pids = {event["child"]: event["pid"] for event in venue.events("process started")}
     for name in ("nats-n1", "n1"):
-        os.kill(pids[name], signal.SIGKILL)
+        os.kill(venue.wait_for_events("process started", child=name)[-1]["pid"], signal.SIGKILL)
 
     def read_health() -> tuple[str, set[str]]:
         pipeline = get(venue, "/api/v1/pipeline", 2)

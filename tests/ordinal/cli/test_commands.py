@@ -37,7 +37,7 @@ def client(venue: RunningVenue, session: str, lines: str) -> tuple[int, list[str
 @pytest.mark.long
 def test_a_healthy_start_only_warns_that_the_config_has_no_id(venue: RunningVenue) -> None:
     venue.wait_for_events("venue open")
-    events = venue.events()
+    events = venue.poll_events()
     start = events[: [event["event"] for event in events].index("venue open")]
     assert [event["event"] for event in start if event["level"] != "info"] == ["the venue has no ID"]
 

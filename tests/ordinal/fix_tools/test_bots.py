@@ -52,7 +52,7 @@ async def wait_for_trading(venue: RunningVenue, *symbols: str) -> None:
 
 
 def count_events(venue: RunningVenue, event: str, **values: str) -> int:
-    return sum(logged["event"] == event and values.items() <= logged.items() for logged in venue.events())
+    return sum(values.items() <= logged.items() for logged in venue.poll_events(event))
 
 
 async def kill_bots(venue: RunningVenue) -> None:

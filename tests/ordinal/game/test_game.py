@@ -166,7 +166,7 @@ def test_two_rounds_are_played_twice(tmp_path: Path) -> None:
         assert describe(game.command("end", 1)) == (2, 1, "ended", "JAR-3", None)
         assert b"73.5" not in game.request("instruments?search=JAR-3")
         assert read_csv(game, "?game=1") == first_game
-        assert game.venue.events("sequencer disconnected") == game.venue.events("game delayed") == []
+        game.venue.assert_no_events("sequencer disconnected", "game delayed")
 
 
 @pytest.mark.long

@@ -235,7 +235,9 @@ async def test_address_gets_no_more_time_for_more_connections() -> None:
 
 @pytest.mark.parametrize(("headers", "peer"), [("", "127.0.0.2"), (BOLT, "participant BOLT")])
 @needs_linux
-async def test_log_names_the_flooding_peer(headers: str, peer: str) -> None:
+async def test_log_names_the_flooding_peer(headers: str, peer: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    # No real time passes. The flood takes 40 % of each second: enough for the log, and too little for a pause.
+    monkeypatch.setattr(WorkClock, "monotonic_ns", lambda: WorkClock.cpu_ns * 100 // 40)
     with structlog.testing.capture_logs() as lines:
         async with serve() as server:
             server.pile_up(30, request("/costly", headers) * 200, "127.0.0.2")

@@ -89,7 +89,7 @@ async def test_interrupted_move_is_completed(venue: RunningVenue, monkeypatch: p
         with pytest.raises(InterruptedError):
             await writer.reconcile(peer)
     assert summarize_reports(await acme.frames(1)) == [("4", "INSTRUMENT_MOVED")]
-    wait_for(lambda: len(venue.events("interrupted plan completed")), 1)
+    wait_for(lambda: len(venue.poll_events("interrupted plan completed")), 1)
     assert admin(venue, "instrument", "resume", "BETA") == (0, "BETA resumed: sym-3 position N\n")
     await acme.order("M1", "buy 10 BETA 9.90")
     await acme.order("M2", "buy 10 BETA 9.90")

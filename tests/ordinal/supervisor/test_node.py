@@ -213,7 +213,7 @@ def test_a_venue_trades_checkpoints_and_recovers_on_imitated_macos(
         wait_until(lambda: venue.children()["sequencer"], lambda it: it.state == "running" and it.pid != killed)
         venue.wait_until_healthy()
         assert venue.stop() == 0
-    assert venue.events("checkpoint failed") == []
+    venue.assert_no_events("checkpoint failed")
     assert next(open_local_history(venue.data).records(STATE), None), "a decoder stores a snapshot when it stops"
     audit = venue.run("audit")
     assert (audit.returncode, audit.stderr) == (0, "")

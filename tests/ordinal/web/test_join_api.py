@@ -36,8 +36,8 @@ def venue(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningVenue]:
     directory = tmp_path_factory.mktemp("join")
     with running_venue(directory / "data", write_config(directory)) as running:
         yield running
-        assert running.list_role_failures() == []
-        assert running.events("HTTP request failed") == []
+        running.assert_no_role_failed()
+        running.assert_no_events("HTTP request failed")
 
 
 @pytest.fixture

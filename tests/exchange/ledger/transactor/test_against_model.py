@@ -50,7 +50,7 @@ OPENING = (
 
 
 @given(st.lists(steps, min_size=15, max_size=30), st.booleans())
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=100)
 def test_transactor_agrees_with_the_model(program: list[tuple[Operation, str, str]], is_nearly_full: bool) -> None:
     partition, model = funded(), Model(last_id=1)
     opening = OPENING + (Deposit("@fees", "USD", str(MAX_AMOUNT - 2**64)),) * is_nearly_full

@@ -5,7 +5,7 @@ from fractions import Fraction
 from typing import Any
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import astuple, replace
 
@@ -143,7 +143,6 @@ class Market:
         assert all(-1 < gain <= 0 for gain in self.gains.values())
 
 
-@settings(deadline=None)
 @given(st.lists(FILLS | FILLS | AMENDMENTS | st.none(), max_size=40))
 def test_balance_is_the_exact_one_rounded_down(steps: list[Any]) -> None:
     market = Market()

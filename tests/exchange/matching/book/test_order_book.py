@@ -110,7 +110,7 @@ def test_empty_level_is_removed_and_can_be_recreated() -> None:
     ),
     st.sampled_from([1, -1]),
 )
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=200)
 def test_book_side_matches_a_sorted_list_model(program: list[tuple[str, int, int]], sign: int) -> None:
     side = BookSide(sign)
     model: list[list[int]] = []  # [-rank, arrival, leaves]

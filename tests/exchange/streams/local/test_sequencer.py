@@ -9,6 +9,7 @@ from unittest.mock import patch
 
 import pytest
 
+from ordinal.exchange.operating_system import connect_unix
 from ordinal.exchange.records.positions import Position, StreamPosition
 from ordinal.exchange.streams.api import COMMITTED_1, SEQUENCED, ForeignRecordsError, StreamClientError
 from ordinal.exchange.streams.limits import StreamLimits
@@ -160,7 +161,7 @@ async def test_a_reader_far_behind_is_served_from_the_log(tmp_path: Path) -> Non
 
 async def raw_exchange(data_dir: Path, sent: bytes) -> list[tuple[int, bytes]]:
     """Send raw bytes and return the frames received until the sequencer disconnects."""
-    reader, writer = await asyncio.open_unix_connection(address(data_dir).unix_path)
+    reader, writer = await asyncio.open_unix_connection(sock=connect_unix(address(data_dir).unix_path))
     writer.write(sent)
     answer = await asyncio.wait_for(reader.read(-1), 10)
     writer.close()

@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from ordinal.exchange.operating_system import connect_unix
 from ordinal.exchange.records.positions import End, Epoch, Position, StreamPosition
 from ordinal.exchange.streams.api import COMMITTED_1, SEQUENCED, ReadGapError, StreamClient
 from ordinal.exchange.streams.limits import StreamLimits
@@ -46,7 +47,7 @@ class RawClient:
 
     @classmethod
     async def connect(cls, data_dir: Path) -> "RawClient":
-        raw = cls(*await asyncio.open_unix_connection(address(data_dir).unix_path))
+        raw = cls(*await asyncio.open_unix_connection(sock=connect_unix(address(data_dir).unix_path)))
         raw.writer.write(control_frame(FrameType.HELLO, PROTOCOL_VERSION, "observer", None))
         return raw
 

@@ -280,7 +280,7 @@ def test_resend_covers_each_valid_range_in_order(venue: Venue) -> None:
     assert venue.numbers() == (12, 11)
 
 
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=200)
 @given(
     st.lists(st.booleans(), min_size=1, max_size=30),
     st.lists(st.tuples(st.integers(1, 31), st.integers(0, 40)), min_size=1, max_size=4),

@@ -515,7 +515,7 @@ async def test_announced_result_is_replaced_and_then_paid_by_a_restarted_monitor
     await desk.admin.settle(rain, "1", after_s=1, confirm=True)
     venue.kill(venue.find("monitor"))
     async with asyncio.timeout(DEADLINE_S):
-        while not venue.events("announced result paid"):  # noqa: ASYNC110
+        while not venue.poll_events("announced result paid"):  # noqa: ASYNC110
             await asyncio.sleep(0.05)
     await wait_for_terms(desk, rain, status="delisted", settlement_price="1", announced_price=None, open_interest="0")
     async with connect(venue.ledger_url, "demo") as ledger, asyncio.timeout(DEADLINE_S):

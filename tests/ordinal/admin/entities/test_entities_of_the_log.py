@@ -118,7 +118,7 @@ async def test_the_files_and_the_bots_may_name_them(stopped: RunningVenue, tmp_p
     assert ordinal("book", str(config), "ECHO", "--data", str(stopped.data)).returncode == 0
     with running_venue(stopped.data, config, None, "--bots") as venue:
         wait_until(
-            lambda: venue.events("the config differs from the venue"),
+            lambda: venue.poll_events("the config differs from the venue"),
             lambda events: any("passwords.GONE-1 names no session" in event["differences"] for event in events),
         )
         (await venue.logged_on("DUNE-1", "by a start")).close()

@@ -18,6 +18,7 @@ from ordinal.api.ledger.operations import Deposit
 from ordinal.api.ledger.responses import Outcome
 from ordinal.client.ledger import connect
 from ordinal.exchange.hosting.process_config import LedgerServiceEntry
+from ordinal.exchange.operating_system import unix_address
 from ordinal.exchange.records.ledger.operations import Chain, Transfer
 from ordinal.exchange.streams.tls import TlsEntry
 from ordinal.http import child_query
@@ -84,8 +85,8 @@ async def test_client_that_does_not_read_loses_its_connection(api: Api, tmp_path
     api.start(ledger_connections=1)
     api.server.listen_unix(tmp_path / "api")
     assert (tmp_path / "api").stat().st_mode & 0o777 == 0o600
-    with socket.socket(socket.AF_UNIX) as slow:
-        slow.connect(str(tmp_path / "api"))
+    with socket.socket(socket.AF_UNIX) as slow, unix_address(tmp_path / "api") as address:
+        slow.connect(address)
         slow.sendall((b"GET /v1/accounts/bob/history" + HEADERS + b"\r\n") * 20)
         async with connect(tmp_path / "api") as ledger:
             assert (await ledger.get_status()).commit_index == 44

@@ -20,8 +20,8 @@ def venue(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningVenue]:
     )
     with running_venue(directory / "data", config) as running:
         yield running
-        assert running.list_role_failures() == []
-        assert running.events("HTTP request failed") == []
+        running.assert_no_role_failed()
+        running.assert_no_events("HTTP request failed")
 
 
 @pytest.fixture
