@@ -156,7 +156,8 @@ class Gateway:
         message_log = self._message_log if self._entry.message_log else None
         demo_password = self._entry.demo_password.encode() if self._entry.demo_password else None
         find_other_port = partial(self._find_other_port, purpose)
-        policy = LogonPolicy(self._entry.comp_id, demo_password, self._is_in_safe_mode, find_other_port)
+        has_play_money = self._config.accepts_clock
+        policy = LogonPolicy(self._entry.comp_id, demo_password, has_play_money, self._is_in_safe_mode, find_other_port)
         return FixPort(policy, registry, passwords, self._limits, message_log)
 
     def _find_other_port(self, own_purpose: str, name: str) -> str | None:

@@ -131,6 +131,8 @@ class Venue:
         """TLS settings of the FIX ports, applied at the next gateway start."""
         self.demo_password: str | None = None
         """See GatewayEntry. It is applied at the next gateway start."""
+        self.accepts_clock = False
+        """See ProcessConfig. It is applied at the next gateway start."""
         self.sessions: dict[str, dict[str, Any]] = {}
         """The keys with which each session was last published."""
         self.passed_ns = 0
@@ -261,6 +263,7 @@ class Venue:
             history="keep",
             limits=LimitTable(DEFAULTS | self.limits),
             market_data_partitions=SYMBOL_PARTITIONS,
+            accepts_clock=self.accepts_clock,
             gateway=GatewayEntry(
                 "ORDINAL",
                 "127.0.0.1",

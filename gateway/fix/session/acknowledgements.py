@@ -35,7 +35,13 @@ class AckTracker:
         self._request_count = 0
         self.acked_seq_num = acked_seq_num
         """The last acknowledged MsgSeqNum."""
+        self.trusts_logout = False
         self.on_connected()
+
+    def trust_logout(self) -> None:
+        """See Session."""
+        self.trusts_logout, self._early_delay_ns = True, 0
+        self.reset_early_request()
 
     def clear(self) -> None:
         """Clear the state after a sequence reset."""

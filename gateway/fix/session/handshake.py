@@ -374,6 +374,8 @@ class Handshake:
         # which the standard suggests "MsgSeqNum too low, expecting X but received Y".
         is_in_order = b"MsgSeqNum" not in fields.get(Tag.TEXT, b"")
         if is_in_order:
+            processed = parse_seq_num(fields, Tag.LAST_MSG_SEQ_NUM_PROCESSED)
+            state.outbound_gap.peer_logout_covers = processed if processed > 0 else state.next_out
             self._request_last_ack(now)
         if state.phase is SessionPhase.LOGON_SENT:
             state.close("logon rejected", SessionTrigger.LOGOUT_RECEIVED)
@@ -389,7 +391,7 @@ class Handshake:
         """Ask for an acknowledgement directly before our Logout, which does not wait for the answer (decision 261)."""
         state = self._state
         is_recovering = state.outbound_gap.position is PeerPosition.BEHIND
-        if state.is_established and state.has_unacked_reports and not is_recovering:
+        if state.is_established and state.has_unacked_reports and not is_recovering and not state.acks.trusts_logout:
             self._writer.request_ack(now)
 
     def extend_logout(self, now: Instant) -> None:

@@ -34,11 +34,14 @@ class OutboundGap:
 
         No other message shows this, because another thread of its program can send an order before the ResendRequest.
         """
+        self.peer_logout_covers = 0
+        """The last MsgSeqNum that the peer appears to have, according to its orderly Logout; 0 without one."""
         self.has_unserved_request = False
         """Whether a ResendRequest came after the Logouts, or was rejected for its header. Both end the connection."""
         self.may_be_miscounted = False
         """Whether a Logout or a Reject has been written. Until then, delivery cannot be in doubt."""
-        self._is_logout_written = False
+        self._logout_seq_num = 0
+        """The MsgSeqNum of our Logout; 0 until it is written."""
         self._acks = acks
         self._resends = resends
         self._first_seq_num = first_seq_num
@@ -76,7 +79,13 @@ class OutboundGap:
         if self._acks.acked_seq_num < self._last_before_reject:
             return True
         is_in_sequence = self.position is PeerPosition.IN_SEQUENCE and not self._has_request_crossed_logout
-        return self._is_logout_written and not is_in_sequence
+        return self._logout_seq_num > 0 and not is_in_sequence
+
+    @property
+    def presumed_seq_num(self) -> int:
+        """The MsgSeqNum up to which an exchange of Logouts suggests, without proof, that the peer has everything."""
+        is_recovering = self.position is PeerPosition.BEHIND or self._has_request_crossed_logout
+        return 0 if is_recovering else min(self._logout_seq_num, self.peer_logout_covers)
 
     def on_reset_requested(self) -> None:
         """Note that the peer has restarted its count, so that it waits for no earlier message."""
@@ -86,16 +95,17 @@ class OutboundGap:
         """Note a request for the messages up to MsgSeqNum `end`."""
         self._requested_until = max(self._requested_until, end)
         self._last_before_request = last_application
-        self._has_request_crossed_logout = self._is_logout_written
+        self._has_request_crossed_logout = self._logout_seq_num > 0
 
     def has_crossed_reject(self, begin: int) -> bool:
         """Return whether a new request from MsgSeqNum `begin` shows that a Reject was written into the peer's gap."""
         is_gap_at_logon = not self._requested_until and self._acks.acked_seq_num < self._last_before_logon
         return is_gap_at_logon and begin <= self._last_before_logon and self._last_before_reject > 0
 
-    def on_logout_written(self) -> None:
+    def on_logout_written(self, msg_seq_num: int) -> None:
         """Note a Logout."""
-        self.may_be_miscounted = self._is_logout_written = True
+        self.may_be_miscounted = True
+        self._logout_seq_num = msg_seq_num
 
     def on_reject_written(self, msg_seq_num: int, last_application: int) -> None:
         """Note a Reject. When QuickFIX disconnects, it discards its unprocessed input, but counts the Rejects in it."""

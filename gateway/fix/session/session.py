@@ -190,6 +190,11 @@ class Session:
         return self._state.acks.acked_seq_num
 
     @property
+    def trusted_seq_num(self) -> int:
+        """The MsgSeqNum up to which an exchange of Logouts counts as an acknowledgement. See `trust_logout`."""
+        return self._state.outbound_gap.presumed_seq_num if self._state.acks.trusts_logout else 0
+
+    @property
     def has_unacked_messages(self) -> bool:
         """Whether any application message sent since the last reset is unacknowledged."""
         return self._state.has_unacked_messages
@@ -329,6 +334,14 @@ class Session:
     def close(self, reason: Reason) -> None:
         """Have the driver close the connection without a Logout."""
         self._state.close_silently(reason)
+
+    def trust_logout(self) -> None:
+        """Take an orderly Logout as an acknowledgement, and ask for none soon after a report or before a Logout.
+
+        This can lose a report, so it is only for demos and sandboxes (decision 261). The driver reads `trusted_seq_num`
+        before it calls `disconnected`.
+        """
+        self._state.acks.trust_logout()
 
     def disconnected(self) -> None:
         """Clear the connection state after either side has closed the socket. Sequence numbers are kept."""

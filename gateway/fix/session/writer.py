@@ -117,7 +117,7 @@ class MessageWriter:
         gap = self._state.outbound_gap
         if gap.position is PeerPosition.BEHIND:
             return False
-        gap.on_logout_written()
+        gap.on_logout_written(self._state.next_out)
         self.send(LOGOUT, body, now, reason, acknowledge)
         return True
 

@@ -46,9 +46,16 @@ class LogonPolicy(NamedTuple):
     comp_id: str
     demo_password: bytes | None
     """Stands in for a missing Password(554). It is checked like any other, so it opens only a session that has it."""
+    has_play_money: bool
+    """Whether the venue has `accept_clock`, as only demos, games and sandboxes should."""
     is_in_safe_mode: Callable[[], bool]
     find_other_port: Callable[[str], str | None]
     """Describes the port of a SenderCompID, or returns None unless that names a session of another port."""
+
+    def is_demo_logon(self, logon: LogonReceived) -> bool:
+        """Return whether an authenticated Logon has opened a session with play money by the published password."""
+        is_published = self.demo_password is not None and logon.password in (None, self.demo_password)
+        return self.has_play_money and is_published and Tag.NEW_PASSWORD not in logon.fields
 
 
 class LogonHandler:
@@ -249,6 +256,8 @@ class LogonHandler:
             return
         session.authentication_failed = False
         self._unidentified.framing.on_garbled = partial(_record_garbled, self._garbled, session.name, connection.peer)
+        if self._policy.is_demo_logon(logon):
+            owned.fix.trust_logout()
         events = await owned.accept_logon(now)
         if self._paused_since is not None:
             owned.handler.on_input_delayed(self._paused_since)

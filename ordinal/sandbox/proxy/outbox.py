@@ -29,11 +29,18 @@ class Outbox:
         """The MsgSeqNum after the last one that the client gets. It is up to date only after `drop_delayed`."""
         self.first_lost_resend: int | None = None
         """The MsgSeqNum of the first resent message that `drop_delayed` has dropped."""
+        self.omitted: set[int] = set()
+        """The MsgSeqNums of the messages that a fault has lost or garbled, until they are resent."""
         self._queue: deque[Delivery] = deque()
         self._bytes = 0
         self._changed = asyncio.Event()
         self._loop = asyncio.get_running_loop()
         self._is_closed = self._is_draining = self._ignores_delays = False
+
+    @property
+    def delivered_until(self) -> int:
+        """The MsgSeqNum up to which the client has been given every message."""
+        return min((self.next_out, *self.omitted)) - 1
 
     def put(self, frames: list[bytes], delay_s: float = 0, is_garbled: bool = False) -> None:
         """Add messages."""
@@ -93,6 +100,11 @@ class Outbox:
         self._changed.set()
 
     def _count(self, delivery: Delivery) -> None:
+        if self.omitted:
+            for frame in filter(None, map(parse_frame, delivery.frames)):
+                number = read_number(frame)
+                end = max(number + 1, read_number(frame, Tag.NEW_SEQ_NO))
+                self.omitted = {it for it in self.omitted if not number <= it < end}
         resent_until = 0
         for frame in filter(None, map(parse_frame, reversed(delivery.frames))):
             if frame.find(Tag.POSS_DUP_FLAG) != b"Y":

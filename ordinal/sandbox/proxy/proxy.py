@@ -666,6 +666,8 @@ class Relay:
                 batch = []
                 for fault in faults:
                     self._proxy.add_event(self.session, f"fault {fault}: MsgSeqNum {read_number(frame)}")
+                if not any(map(parse_frame, frames)):
+                    self.outbox.omitted.add(read_number(frame))
                 for each in frames:
                     self.outbox.put([each], delay_s, is_garbled=parse_frame(each) is None)
                 if "disconnect" in faults:
@@ -684,7 +686,7 @@ class Relay:
             self._is_logon_answered.set()
             is_first, is_repeated = not self._is_accepted, self._is_logon_repeated
             if frame.msg_type == LOGON:
-                self._on_logon()
+                self._on_logon(frame)
                 if is_repeated:
                     return None
             if is_first and self._attempt is not None:
@@ -693,9 +695,13 @@ class Relay:
         self.client.on_sent(adapted)
         return adapted
 
-    def _on_logon(self) -> None:
+    def _on_logon(self, reply: Frame) -> None:
         self._proxy.relays[self.session] = self
         self.is_logging_on = self._is_logon_repeated = False
+        if is_reset_logon(reply):
+            self.outbox.omitted.clear()
+        if (session := self._proxy.find_session(self.session)) and session.owned is not None:
+            session.owned.find_forwarded = self._find_forwarded
 
     def _complete_reply(self, attempt: Attempt, reply: Frame) -> Frame:
         """Return the reply to the client's Logon with the tags of its rule, and start the rule's later steps."""
@@ -714,6 +720,11 @@ class Relay:
         if answer.later:
             proxy.driver.run_steps(sender, attempt.logon, answer.later)
         return Frame(reply.begin_string, apply_patch(list(reply.fields), patch))
+
+    def _find_forwarded(self) -> int:
+        """Return the MsgSeqNum up to which the client was given every message, or 0 if it may have refused them."""
+        is_in_doubt = self._attempt is not None and self._proxy.next_logons.is_in_doubt(self._attempt.client)
+        return 0 if is_in_doubt or self.client.misses_messages else self.outbox.delivered_until
 
     def _adapt_outbound(self, frame: Frame) -> Frame:
         source = frame.find(Tag.ON_BEHALF_OF_COMP_ID) if self._purpose == "drop_copy" else b""

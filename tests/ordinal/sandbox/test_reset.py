@@ -327,7 +327,7 @@ async def test_either_number_is_set_on_a_live_session(sandbox: RunningSandbox) -
     await client.fix.log_off()
     client = Trader(await connect(sandbox, client.fix.number))
     await client.order("D")
-    assert await client.read(2, 34, 11) == ["6 -", "7 D"]
+    assert await client.read(2, 34, 11) == ["5 -", "6 D"]
     sandbox.venue.set_sequence_numbers("OMS", next_in=100, next_out=200)
     keep(sandbox)
     await client.order("E")
@@ -360,7 +360,7 @@ async def test_restart_keeps_adopted_numbers_and_the_ids_of_open_orders(tmp_path
     with run_sandbox("--data", str(tmp_path)) as (sandbox, _):
         client = Trader(await connect(sandbox, client.fix.number), "PARTIAL")
         await client.send("F", f"11=Y|41=X|37={order_id}|60={utc_now()}")
-        assert await client.read(2, 34, 39, 37) == ["117 - -", f"118 4 {order_id}"]
+        assert await client.read(2, 34, 39, 37) == ["116 - -", f"117 4 {order_id}"]
 
 
 @pytest.mark.parametrize(("tag", "reply_tag"), [(50, 57), (57, 50), (142, 143), (143, 142)])
@@ -386,13 +386,13 @@ async def test_a_restart_keeps_the_numbers_the_orders_and_the_rules(sandbox: Run
     await trader.order()
     await trader.read(1)
     restarting = asyncio.create_task(asyncio.to_thread(sandbox.call, "POST", "/restart"))
-    assert await trader.read(1, 35, 34) == ["5 4"]
+    assert await trader.read(1, 35, 34) == ["5 3"]
     await trader.say("35=5|58=Bye")
     await restarting
     sandbox.step("fill")
     trader = Trader(await sandbox.log_on(number=4))
     await trader.order("Y")
-    assert await trader.read(2, 34, 11, 150) == ["6 X F", "7 Y 8"]
+    assert await trader.read(2, 34, 11, 150) == ["5 X F", "6 Y 8"]
 
 
 _LATE_MARKET_DATA = """

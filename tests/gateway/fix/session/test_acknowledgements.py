@@ -57,6 +57,21 @@ def test_client_that_ignores_the_request_stays_connected_and_gets_heartbeats(ven
     assert (sent, venue.session.established) == ({1: ["TEST-1"], 31: ["0"], 61: ["0"], 91: ["0"]}, True)
 
 
+def test_client_whose_logout_is_trusted_is_asked_only_after_a_heartbeat_interval(venue: Venue) -> None:
+    venue.session.trust_logout()
+    sent = {}
+    for second in range(33):
+        report(venue, second)
+        venue.on_time(second)
+        if frames := take(venue):
+            sent[second] = frames
+    assert (sent, venue.session.trusted_seq_num) == ({30: ["TEST-1"]}, 0)
+    venue.feed(from_client("5", 2, "", 33), 33)
+    assert take(venue) == ["5"]
+    report(venue, 33)  # it gets a number, but is not written
+    assert (venue.session.trusted_seq_num, venue.session.next_out) == (38, 40)
+
+
 def test_transient_messages_cause_no_early_request(venue: Venue) -> None:
     venue.feed(from_client("0", 2, "369=3|"))
     venue.session.send_transient(b"B", soh("148=N|"), at(0))

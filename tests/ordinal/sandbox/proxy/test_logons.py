@@ -135,7 +135,8 @@ async def test_reset_flag_after_a_logout_repeats_nothing(sandbox: RunningSandbox
     await trader.order()
     client = copies if purpose == "drop_copy" else trader.fix
     await client.frames(2)
-    await client.log_off(acknowledges=True)
+    await client.log_off()
+    assert client.ack_requests == []
     await leave(sandbox, client)
     sandbox.step("fill")
     client = await sandbox.log_on(client.comp_id, purpose, target=client.target, more="141=Y|")
@@ -149,7 +150,9 @@ async def test_reset_flag_after_a_logout_repeats_nothing(sandbox: RunningSandbox
     [
         ('"accept", "fill", "logout"', "answer", []),
         ('"accept", "fill"', "disconnect", ["0 Y", "F Y"]),
-        ('"accept", { do = "skip", after = 0.05 }, "fill"', "logout", ["0 Y", "F Y"]),
+        ('"accept", "fill", "disconnect"', "disconnect", ["0 Y", "F Y"]),
+        ('"accept", "duplicate", "fill"', "read", []),
+        ('"accept", { do = "skip", after = 0.05 }, "fill"', "logout", ["F Y"]),
         ('"accept", "skip", "fill"', "resend", []),
     ],
 )
@@ -166,11 +169,10 @@ async def test_reset_flag_repeats_only_what_may_be_missing(
     if ending != "logout":
         await client.until("35=5|" if ending == "answer" else "|150=F|")
     if ending == "answer":
-        await client.acknowledge()
         await client.send(client.frame("5"))
         await client.until_closed()
     elif ending != "disconnect":
-        await client.log_off(acknowledges=ending == "resend")  # an engine does not answer during a gap
+        await client.log_off()
     client = await reconnect(sandbox, client, "141=Y|")
     frames = await client.frames(1 + len(repeated))
     sandbox.venue.send("OMS", "35=B|148=Last")
@@ -278,7 +280,7 @@ async def test_rule_withholds_or_delays_the_reply(sandbox: RunningSandbox, purpo
     await client.send(logon(client))
     sandbox.venue.wait_for_message("A")
     client = await reconnect(sandbox, client, purpose=purpose)
-    assert rows(await client.frames(3), 35, 34, 58) == ["A 1 -", "B 2 -", "5 4 Bye"]
+    assert rows(await client.frames(3), 35, 34, 58) == ["A 1 -", "B 2 -", "5 3 Bye"]
     assert len(sandbox.venue.list_received("A")) == 2
 
 
