@@ -19,7 +19,7 @@ import psutil
 import pytest
 
 from ordinal.exchange.matching.matcher import VERSION
-from tests.kit.configs import CLEARING_DEMO, CLUSTER, DISTANT_DAY_END, replace_once
+from tests.kit.configs import CLEARING_DEMO, CLUSTER, DISTANT_DAY_END, remove_accept_clock, replace_once
 from tests.kit.fix_client import FixClient, values
 from tests.kit.guide import Guide
 from tests.kit.operations import edit_config
@@ -89,9 +89,9 @@ def release_1_3(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
 
 
 def write_config(old_release: Path, directory: Path, shipped: Path = CLEARING_DEMO, append: str = "") -> Path:
-    """Write a config of the old release with fees, which the upgrade leaves as it is."""
+    """Write a real venue's config of the old release with fees, which the upgrade leaves as it is."""
     text = replace_once(
-        (old_release / "config" / shipped.name).read_text(),
+        remove_accept_clock((old_release / "config" / shipped.name).read_text()),
         DISTANT_DAY_END,
         *((f'symbol = "{it}"\n', f'symbol = "{it}"\ntaker_fee = "1"\n') for it in ("ALFA", "BETA")),
     )
