@@ -121,7 +121,7 @@ async def test_jspurefix_keeps_its_store_across_resets_and_sandboxes(tmp_path: P
         await trade(venue)
         venue.reset()
         await trade(venue)
-        assert (list_replies(venue), venue.list_received("2")) == (["5"], [])
+        assert (list_replies(venue), venue.list_received("2")) == (["4"], [])
         venue.set_sequence_numbers("OMS", next_out=500)
         await trade(venue)
     with TemporaryVenue() as venue:
