@@ -19,8 +19,6 @@ from ordinal.exchange.streams.api import HistoryRemovedError, LogError
 from ordinal.runtime.reasons import system_reason_of
 from ordinal.runtime.remedies import CommandTarget, find_program, set_command_target
 
-_PARSER_USAGE_ERROR: type[Exception] = typer.BadParameter.__mro__[2]
-"""The parser's base class for usage errors, which typer does not export."""
 _VALIDATOR_PREFIX = "Value error, "
 """What typer's validator puts before the reason for an invalid value."""
 
@@ -114,9 +112,9 @@ def invoke(app: typer.Typer, arguments: list[str]) -> int:
     except LogError as error:  # damaged history, or a cluster that has lost its quorum
         print(error, file=sys.stderr)
         return UnreachableError.exit_code if error.retryable else 1
-    except _PARSER_USAGE_ERROR as error:
+    except typer.TyperException as error:
         # The message is empty if no command was given; typer has then printed the help.
-        if message := error.format_message():  # type: ignore[attr-defined]
+        if message := error.format_message():
             print(f"ordinal: {message.replace(_VALIDATOR_PREFIX, '')}", file=sys.stderr)
         return 2
     except (KeyboardInterrupt, typer.Abort):
