@@ -12,8 +12,9 @@ BIN := $(VENV)/bin
 CONFIG ?= config/demo.toml
 # Start the bots if the config has any. `make run BOTS=` leaves the books empty.
 BOTS ?= $(shell grep -qs '^\[bots\]' $(CONFIG) && echo --bots)
+CONSTRAINTS := constraints.txt
 # One stamp file per dependency set: packages are reinstalled only when one of these files changes.
-INSTALL_INPUTS := pyproject.toml setup.py constraints.txt
+INSTALL_INPUTS := pyproject.toml setup.py $(CONSTRAINTS)
 INSTALLED := $(VENV)/.installed
 INSTALLED_TEST := $(VENV)/.installed-test
 INSTALLED_LONG := $(VENV)/.installed-test-long
@@ -122,17 +123,38 @@ test-containers: $(INSTALLED_TEST) network-tools container-tools
 	$(BIN)/pytest -m soak tests/containers
 
 # Not in CI: the full kill matrix, 50 node faults, every simulator mutation, 2,000 simulator seeds in each layout, and
-# the endurance test, which runs beside the rest. TESTS selects a part: make soak TESTS='tests/simulation -k single'
+# the endurance test, which runs beside the rest. Then test-oldest.
+# TESTS selects a part: make soak TESTS='tests/simulation -k single'
 soak: $(INSTALLED_LONG) system-packages network-tools container-tools bytecode
 ifdef TESTS
 	$(SOAK) $(PARALLEL) 2 $(TESTS)
 else
 	$(MAKE) --jobs 2 --keep-going endurance soak-rest
+	$(MAKE) test-oldest
 endif
 
 soak-rest:
 	$(SOAK) $(PARALLEL) 2 --ignore tests/cluster --ignore tests/endurance
 	$(SOAK) tests/cluster
+
+# The tests with the lower bound of each range in pyproject.toml, in a venv of its own. Part of soak.
+# Run it on the oldest supported Python, for which those versions have wheels.
+# These use the dependencies most, so their long tests run too.
+OLDEST_TESTS := $(addprefix tests/ordinal/,cli client config dropcopy history/reporting http testing) \
+	tests/ordinal/sandbox/proxy/test_engines.py tests/ordinal/test_tls.py tests/ordinal/web/member_api/test_client.py \
+	tests/exchange/records tests/exchange/streams/jetstream/test_servers.py tests/gateway/transport tests/golden
+.PHONY: test-oldest test-dependencies
+test-oldest: build/constraints-oldest.txt
+	$(MAKE) test-dependencies VENV=build/venv-oldest CONSTRAINTS=$<
+
+test-dependencies: $(INSTALLED_TEST) postgresql libfaketime bytecode
+	$(BIN)/pytest -m "not soak" $(PARALLEL) 2 $(OLDEST_TESTS); status=$$?; \
+		$(BIN)/pytest -m "not long and not soak" $(PARALLEL) 2 $(addprefix --ignore ,$(OLDEST_TESTS)) && exit $$status
+
+# Turns "name[extra]>=1.2,<2" into name==1.2. pip chooses the indirect dependencies.
+build/constraints-oldest.txt: pyproject.toml
+	@mkdir -p $(@D)
+	sed -n '/^dependencies/,/^\[project.scripts/p' $< | grep -oE '"[^" ]+>=[^",;]+' | sed -E 's/"//; s/(\[.*\])?>=/==/' > $@
 
 # Two hours of the demo with day ends, retention and kills. Part of soak. MINUTES=30 sets the duration.
 endurance: $(INSTALLED_TEST) system-packages bytecode
@@ -243,7 +265,7 @@ define install
 	@test ! -e $(VENV)/.installing || $(PYTHON) -m venv --clear $(VENV)
 	@touch $(VENV)/.installing
 	@echo 'installing packages into $(VENV): this is repeated only when dependencies change'
-	$(BIN)/pip install --quiet --disable-pip-version-check --constraint constraints.txt --editable '$(1)' $(2)
+	$(BIN)/pip install --quiet --disable-pip-version-check --constraint $(CONSTRAINTS) --editable '$(1)' $(2)
 	@mkdir -p $(VENV)/checkout && ln -sfn "$$PWD/ordinal" $(VENV)/checkout/ordinal
 	@for site in $(VENV)/lib/*/site-packages; do (cd $(VENV)/checkout && pwd) > $$site/ordinal-checkout.pth; done
 	@rm $(VENV)/.installing
