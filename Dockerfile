@@ -5,6 +5,7 @@ COPY . /src
 RUN python3 -m venv /opt/ordinal \
     && /opt/ordinal/bin/pip install --no-cache-dir --disable-pip-version-check --constraint /src/constraints.txt \
         '/src[postgresql]' \
+    && install --mode 0644 /src/constraints.txt /opt/ordinal \
     && cp -R /src/config /config \
     && mv /config/demo.toml /config/venue.toml \
     && chmod -R u=rwX,go=rX /config \

@@ -48,6 +48,12 @@ def format_command(command: str, arguments: str = "") -> str:
     return " ".join(filter(None, words))
 
 
+def format_install_remedy(package: str) -> str:
+    """Say how to install the tested version of an optional package. Put the result at the end of a line."""
+    command = f"pip install --constraint constraints.txt {shlex.quote(package)}"
+    return f"in the directory of Ordinal's constraints.txt, run: {command}"
+
+
 @cache
 def find_program() -> str:
     """Return the program's name, or its quoted path if it is not on PATH, as under `make run` or systemd."""

@@ -102,6 +102,7 @@ def test_wheel_has_every_file(
         (source / "build/lib/ordinal/deleted_since_the_last_build.py").touch()
     elif way == "sdist":
         source = build_sdist(unpack(archive, tmp_path))
+        assert "/constraints.txt\n" in run(tmp_path, "tar", "-tf", source)
     else:
         source = archive if way == "zip" else copy_build_context(sources, tmp_path)
     run(tmp_path, sys.executable, "-m", "pip", "wheel", "--quiet", "--no-deps", "--no-cache-dir", source)

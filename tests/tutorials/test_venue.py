@@ -2,6 +2,7 @@
 
 import os
 import re
+import shutil
 import sys
 import tomllib
 from pathlib import Path
@@ -13,6 +14,7 @@ from tests.kit.browser import FLAGS, expect_rows, find_chromium
 from tests.kit.guide import Guide, Terminal, take_picture
 from tests.kit.waiting import DEADLINE_S, until_equal
 from tests.processes.wheel import build_wheel
+from tests.tidy.sources import ROOT
 
 pytestmark = pytest.mark.long
 
@@ -22,6 +24,7 @@ def terminal(tmp_path: Path) -> Terminal:
     """A terminal that has only what the wheel installs."""
     terminal = Terminal(tmp_path / "operator")
     build_wheel(tmp_path / "sources", terminal.directory)
+    shutil.copy(ROOT / "constraints.txt", terminal.directory)
     terminal.environment["PATH"] = f"{Path(sys.executable).resolve().parent}:{os.defpath}"
     _, install = Guide("docs/venue/deployment.md").take("Install from a wheel")
     terminal.run(install)

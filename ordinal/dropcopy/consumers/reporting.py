@@ -23,6 +23,7 @@ from ordinal.dropcopy.database.store import Database
 from ordinal.dropcopy.errors import IngestionError, InvalidInputError, reason_of
 from ordinal.gateway.fix.dictionary.tags import Tag
 from ordinal.runtime.files import make_directory, sync_directory, sync_file
+from ordinal.runtime.remedies import format_install_remedy
 from ordinal.runtime.times import UtcNs
 
 FILE_ROWS = 10_000
@@ -102,7 +103,7 @@ def _require_directory(config: DropCopyConfig) -> Path:
     if config.reporting is None:
         raise InvalidInputError("reporting.directory: missing; set it to enable the reporting copy")
     if find_spec("pyarrow") is None:
-        raise InvalidInputError("reporting: the Parquet copy needs pyarrow; run: pip install pyarrow")
+        raise InvalidInputError(f"reporting: the Parquet copy needs pyarrow; {format_install_remedy('pyarrow')}")
     return config.reporting.directory
 
 

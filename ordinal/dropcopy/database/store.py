@@ -28,7 +28,7 @@ from sqlalchemy.exc import ArgumentError
 from ordinal.dropcopy.database.schema import VERSION, create_tables, roles, schema_version, source
 from ordinal.dropcopy.errors import DatabaseUnavailableError, InvalidInputError, RoleLockError, reason_of
 from ordinal.runtime.files import make_directory
-from ordinal.runtime.remedies import format_command
+from ordinal.runtime.remedies import format_command, format_install_remedy
 
 LOCK_TIMEOUT_S = 30
 _ALLOWED = "allowed: sqlite:///PATH or postgresql://USER@HOST/NAME"
@@ -81,7 +81,8 @@ def _build_postgresql_engine(url: URL) -> Engine:
             url.set(drivername="postgresql+psycopg", query=query), pool_pre_ping=True, isolation_level="READ COMMITTED"
         )
     except ImportError:
-        raise InvalidInputError("database: PostgreSQL needs psycopg; run: pip install 'psycopg[binary]'") from None
+        remedy = format_install_remedy("psycopg[binary]")
+        raise InvalidInputError(f"database: PostgreSQL needs psycopg; {remedy}") from None
 
 
 class Database:

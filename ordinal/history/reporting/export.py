@@ -32,6 +32,7 @@ from ordinal.history.reporting.rows import (
 )
 from ordinal.runtime.files import make_directory, sync_directory, sync_file
 from ordinal.runtime.reasons import system_reason_of
+from ordinal.runtime.remedies import format_install_remedy
 from ordinal.runtime.times import MICROSECOND_NS, UtcNs
 
 BATCH_ROWS = 32_768
@@ -57,7 +58,7 @@ class ExportedFile(msgspec.Struct, frozen=True):
 def check_format(file_format: FileFormat) -> None:
     """Raise UsageError if the format needs a library that is not installed."""
     if file_format is FileFormat.PARQUET and find_spec("pyarrow") is None:
-        raise UsageError("--format: parquet needs pyarrow; run: pip install pyarrow")
+        raise UsageError(f"--format: parquet needs pyarrow; {format_install_remedy('pyarrow')}")
 
 
 def export_events(

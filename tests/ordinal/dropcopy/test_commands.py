@@ -146,7 +146,10 @@ def test_a_mistake_prints_one_line_and_creates_nothing(arguments, code, message,
 def test_a_missing_driver_is_named(monkeypatch, capsys):
     monkeypatch.setitem(sys.modules, "psycopg", None)
     assert run_command(["dropcopy", "status", str(CONFIG), "--db", "postgresql://host/books"]) == 2
-    assert capsys.readouterr().err == "database: PostgreSQL needs psycopg; run: pip install 'psycopg[binary]'\n"
+    assert capsys.readouterr().err == (
+        "database: PostgreSQL needs psycopg; in the directory of Ordinal's constraints.txt, "
+        "run: pip install --constraint constraints.txt 'psycopg[binary]'\n"
+    )
 
 
 def test_heavy_packages_are_loaded_only_when_needed():

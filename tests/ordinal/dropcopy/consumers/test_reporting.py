@@ -111,7 +111,7 @@ def test_write_failure_stops_the_consumer_until_it_is_repaired(database, config)
 
 def test_missing_pyarrow_is_reported_with_its_remedy(config, monkeypatch):
     monkeypatch.setitem(sys.modules, "pyarrow", None)
-    with pytest.raises(InvalidInputError, match="pip install pyarrow"):
+    with pytest.raises(InvalidInputError, match=r"pip install --constraint constraints\.txt pyarrow"):
         ReportingConsumer(config)
 
 

@@ -130,7 +130,10 @@ async def test_parquet_is_exact_typed_and_reproducible(market: Market, monkeypat
 
 async def test_parquet_without_pyarrow_names_the_extra(market: Market, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(export, "find_spec", lambda name: None)
-    error = "--format: parquet needs pyarrow; run: pip install pyarrow\n"
+    error = (
+        "--format: parquet needs pyarrow; in the directory of Ordinal's constraints.txt, "
+        "run: pip install --constraint constraints.txt pyarrow\n"
+    )
     assert await market.run("export", "--format", "parquet") == (2, "", error)
 
 
