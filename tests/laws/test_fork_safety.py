@@ -15,6 +15,7 @@ from tests.tidy.sources import modules, within
 ALLOWED = (
     "ordinal.exchange", "builtins", "array", "collections", "enum", "itertools", "functools", "_bisect", "_heapq",
     "_operator", "_struct", "decimal", "_decimal", "msgspec", "_hashlib", "zlib", "zstandard",
+    "zstd",  # the module that older versions of zstandard give for their classes
 )  # fmt: skip
 """The modules whose functions the child may call. Before adding one, check that it takes no lock and does no I/O."""
 FORBIDDEN = ("ordinal.exchange.telemetry", "ordinal.exchange.ledger.functions.sandbox")
