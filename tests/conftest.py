@@ -2,7 +2,6 @@
 
 import asyncio
 import gc
-import os
 import re
 import shutil
 import signal
@@ -13,10 +12,12 @@ from pathlib import Path
 
 import pytest
 import uvloop
+from hypothesis import HealthCheck, settings
 
 from ordinal.exchange.telemetry.log import structlog
+from tests.kit.environment import isolate_environment
 from tests.kit.fix_client import close_all
-from tests.kit.program import ORDINAL, forked_commands
+from tests.kit.program import forked_commands
 from tests.kit.quickfix_binding import skip_users_of_absent_binding
 from tests.kit.servers import note_test
 from tests.tidy.sources import imports, within
@@ -34,8 +35,11 @@ process without a fork, which takes both cores. The last group shares the parsed
 """
 _LONG_FILE = re.compile(r"^pytestmark = \[?pytest\.mark\.long\b", re.MULTILINE)
 
-# As in an activated environment. Otherwise, the commands that errors recommend would begin with the program's path.
-os.environ["PATH"] += f"{os.pathsep}{Path(ORDINAL).parent}"
+pytest_plugins = ["tests.kit.time_limit"]
+isolate_environment()
+# On a busy host, any example can be slow. The parent is the profile in use, such as that of mutation testing.
+settings.register_profile("untimed", settings(), deadline=None, suppress_health_check=[HealthCheck.too_slow])
+settings.load_profile("untimed")
 pytest.register_assert_rewrite("tests.tutorials.readme_paths")
 skip_users_of_absent_binding()  # before any other conftest.py imports it
 

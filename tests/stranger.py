@@ -1,0 +1,97 @@
+"""Runs `make test` as on a stranger's machine: `python3 -m tests.stranger python3.15`.
+
+A test that depends on its author's settings passes for the author and in CI, and fails for the next user. This program
+therefore copies the checkout to a temporary directory, and tests it there with the settings that have broken tests, or
+could. The caller installs the packages, because only its settings reach the registry. If the caller is root, the user
+`nobody` runs the tests.
+
+It needs only the standard library. `PYTEST_ADDOPTS='-k help'` selects tests.
+"""
+
+import os
+import pwd
+import resource
+import shutil
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+from tests.tidy.sources import ROOT, list_files
+
+_TMPDIR_BYTES = 118
+"""More than the address of a Unix socket can hold."""
+_OPEN_FILES = 256
+"""The soft limit on macOS."""
+_DEAD_PROXY = "http://127.0.0.1:1"
+_VARIABLES = {
+    "PATH": "/usr/local/bin:/usr/bin:/bin",
+    "HOME": "/nonexistent",
+    "CI": "true",
+    "GITHUB_ACTIONS": "true",
+    "FORCE_COLOR": "1",
+    "COLUMNS": "60",
+    "TERM": "dumb",
+    "LC_ALL": "C",
+    "TZ": "Pacific/Chatham",
+    "http_proxy": _DEAD_PROXY,
+    "https_proxy": _DEAD_PROXY,
+    "ORDINAL_CONFIG": "/nonexistent/venue.toml",
+    "PYTEST_ADDOPTS": f"--color=no {os.environ.get('PYTEST_ADDOPTS', '')}",
+}
+
+
+def copy_python(python: str, directory: Path) -> str:
+    """Return an interpreter that any user can run. One in the checkout is copied, because that may be private."""
+    program = Path(shutil.which(python) or python).resolve()
+    if not program.is_relative_to(ROOT):
+        return str(program)
+    shutil.copytree(program.parents[1], directory, symlinks=True)
+    return str(directory / "bin" / program.name)
+
+
+def copy_checkout(directory: Path) -> None:
+    """Copy the tracked files with their uncommitted changes. Like a ZIP archive, the copy has no history or links."""
+    for file in list_files():
+        copy = directory / file.relative_to(ROOT)
+        copy.parent.mkdir(parents=True, exist_ok=True)
+        shutil.copy(file, copy)
+
+
+def create_tmpdir(parent: Path) -> Path:
+    """Return a temporary directory with a long path. As on macOS, the path leads through a symbolic link."""
+    link = Path(str(parent / "tmp").ljust(_TMPDIR_BYTES, "-"))
+    target = parent / "private" / link.name
+    target.mkdir(parents=True)
+    link.symlink_to(target)
+    return link
+
+
+def become_stranger() -> None:
+    """Give up root, and take a stranger's limits. It runs in the child process."""
+    os.umask(0o002)  # as on Ubuntu
+    _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (_OPEN_FILES, hard_limit))
+    if os.getuid() == 0:
+        nobody = pwd.getpwnam("nobody")
+        os.setgroups([])
+        os.setgid(nobody.pw_gid)
+        os.setuid(nobody.pw_uid)
+
+
+def main(python: str) -> int:
+    """Return the exit code of `make test`."""
+    with tempfile.TemporaryDirectory(prefix="ordinal-stranger-", dir="/tmp") as name:
+        directory = Path(name)
+        checkout = directory / "Zoë's projects" / "ordinal (1)"
+        copy_checkout(checkout)
+        python = copy_python(python, directory / "python")
+        subprocess.run(["make", "install-test", f"PYTHON={python}", "VENV=.venv"], cwd=checkout, check=True)
+        variables = _VARIABLES | {"TMPDIR": str(create_tmpdir(directory))}
+        if os.getuid() == 0:
+            subprocess.run(["chown", "-R", "nobody", directory], check=True)
+        return subprocess.call(["make", "test"], cwd=checkout, env=variables, preexec_fn=become_stranger)
+
+
+if __name__ == "__main__":
+    sys.exit(main(*sys.argv[1:]))
