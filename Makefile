@@ -30,7 +30,7 @@ BASE_IMAGE := build/base-image
 NEWEST := python3.15
 # Followed by the number of workers. tests/conftest.py groups the tests.
 PARALLEL := --dist loadgroup --no-loadscope-reorder --numprocesses
-SOAK := ALL_EXAMPLES=1 $(BIN)/pytest -m "soak or hypothesis"
+SOAK := ALL_EXAMPLES=1 $(BIN)/pytest -m "soak or hypothesis" --time-limit 14400
 # Without bytecode files, each worker and each process that a test starts would compile the tests again.
 unexport PYTHONDONTWRITEBYTECODE
 
@@ -56,7 +56,7 @@ run-cluster: CONFIG = config/cluster.toml
 run-cluster: $(INSTALLED_CLUSTER) bytecode
 	@exec $(BIN)/ordinal run-cluster $(CONFIG) $(BOTS)$(if $(PORT_BASE), --port-base $(PORT_BASE))
 
-check: $(INSTALLED_CHECK)
+check: $(INSTALLED_CHECK) $(INSTALLED_TEST)
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
 	$(BIN)/lint-imports --no-cache --no-logo
@@ -64,6 +64,7 @@ check: $(INSTALLED_CHECK)
 	$(DENO) check --quiet ordinal
 	$(DENO) check --quiet tests
 	@$(MAKE) --no-print-directory --jobs 2 mypy-linux mypy-darwin
+	$(BIN)/pytest --quiet $(PARALLEL) 2 tests/tidy
 
 # The run for darwin finds the names that macOS lacks (decision 86).
 .PHONY: mypy-linux mypy-darwin
@@ -72,9 +73,12 @@ mypy-linux mypy-darwin: mypy-%:
 
 # The tests in memory, and each path of the README. It installs nothing outside this directory.
 # Four workers keep two cores busy, because many tests wait for a timer or a disk.
-SHORT := $(BIN)/pytest -m "not long and not soak"
-test: $(INSTALLED_TEST) bytecode $(VENV)/.collected
-	$(SHORT) $(PARALLEL) 4
+SHORT := $(BIN)/pytest -m "not long and not soak" --ignore tests/tidy --time-limit 300
+test: install-test $(VENV)/.collected
+	$(SHORT) $(PARALLEL) 4 --override-ini tmp_path_retention_policy=failed
+
+.PHONY: install-test
+install-test: $(INSTALLED_TEST) bytecode
 
 # In a new checkout, every worker would compile all tests and their packages. This does it once, in two halves.
 # The run itself reports any error.
@@ -94,21 +98,23 @@ long-tests:
 
 # Simulated time has no deadlines, so these use the CPU time that the other tests leave.
 long-simulations:
-	nice -n 19 $(BIN)/pytest -m "long and not soak" tests/simulation
+	nice -n 19 $(BIN)/pytest -m "long and not soak" --time-limit 4800 tests/simulation
 
-# A short subset on the newest supported Python, in a venv of its own. The interpreter comes from PATH or conda-forge.
+# `make test` with a stranger's settings, and some long tests, on the newest supported Python.
+# The interpreter comes from PATH or conda-forge.
 .PHONY: test-newest test-subset
 test-newest: PATH := $(PATH):$(CURDIR)/build/$(NEWEST)/bin
 test-newest: CONDA = $(shell command -v micromamba || command -v mamba || command -v conda)
 test-newest:
 	@$(NEWEST) -c 'import ensurepip' 2>/dev/null || test -z '$(CONDA)' || $(CONDA) create --yes --quiet \
 		--prefix '$(CURDIR)/build/$(NEWEST)' --override-channels --channel conda-forge $(NEWEST:python%=python=%)
-	@if $(NEWEST) -c 'import ensurepip' 2>/dev/null; then $(MAKE) test-subset PYTHON=$(NEWEST) VENV=build/venv-$(NEWEST); \
+	@if $(NEWEST) -c 'import ensurepip' 2>/dev/null; then $(NEWEST) -m tests.stranger \
+		&& $(MAKE) test-subset PYTHON=$(NEWEST) VENV=build/venv-$(NEWEST); \
 		else echo 'SKIPPED: the tests on $(NEWEST), which need it with its venv module, or micromamba or conda'; fi
 
 # What depends most on the version of Python: sockets, tasks, subprocesses, forks and the freeing of memory.
 test-subset: $(INSTALLED_TEST) postgresql bytecode
-	$(BIN)/pytest -m "not soak" $(PARALLEL) 2 \
+	$(BIN)/pytest -m "long and not soak" $(PARALLEL) 2 \
 		tests/gateway/transport tests/exchange/streams/local/test_sequencer.py tests/exchange/hosting/test_status_client.py \
 		tests/ordinal/web/ledger_api/test_connections.py tests/ordinal/web/console/test_operator_routes.py \
 		tests/ordinal/fix_tools/test_certify.py tests/ordinal/dropcopy/test_service.py \
@@ -116,7 +122,7 @@ test-subset: $(INSTALLED_TEST) postgresql bytecode
 
 # Faults on a venue of three nodes in network namespaces, which need root. Part of test-long. FAULTS=9 sets the number.
 test-jetstream: $(INSTALLED_TEST) network-tools bytecode
-	$(BIN)/pytest -m "long and not soak" --capture no tests/cluster
+	$(BIN)/pytest -m "long and not soak" --capture no --time-limit 0 tests/cluster
 
 # Build the image, and run the compose files' services in namespaces. Needs root, but no container engine. Part of soak.
 test-containers: $(INSTALLED_TEST) network-tools container-tools
@@ -158,7 +164,7 @@ build/constraints-oldest.txt: pyproject.toml
 
 # Two hours of the demo with day ends, retention and kills. Part of soak. MINUTES=30 sets the duration.
 endurance: $(INSTALLED_TEST) system-packages bytecode
-	$(BIN)/pytest --capture no tests/endurance
+	$(BIN)/pytest --capture no --time-limit 0 tests/endurance
 
 # Write constraints.txt with the newest versions that pyproject.toml allows. Run it on the oldest supported Python.
 # cryptography gets a range, because Intel Macs need an older version than other systems.
@@ -208,7 +214,7 @@ pictures: $(INSTALLED_LONG) chromium bytecode
 
 # Compare the matcher with the reference implementation: make oracle STEPS=1000000 SEED=100
 oracle: $(INSTALLED_TEST)
-	ORACLE_STEPS=$(or $(STEPS),100000) ORACLE_SEED=$(or $(SEED),0) $(BIN)/pytest -q tests/exchange/matching/test_matcher_against_oracle.py
+	ORACLE_STEPS=$(or $(STEPS),100000) ORACLE_SEED=$(or $(SEED),0) $(BIN)/pytest -q --time-limit 0 tests/exchange/matching/test_matcher_against_oracle.py
 
 # Run the venue in the deterministic simulator, with fault injection: make simulate SEEDS=2000 SEED_START=0
 # The seeds take the layouts in turn, unless LAYOUT is separate, standard, low-latency or single.

@@ -33,7 +33,7 @@ _GROUPS = {
 Two loads at once could stall each other's venue, and two clusters could miss their timeouts. The guides start every
 process without a fork, which takes both cores. The last group shares the parsed sources.
 """
-_LONG_FILE = re.compile(r"^pytestmark = \[?pytest\.mark\.long\b", re.MULTILINE)
+_LONG_FILE = re.compile(r"^pytestmark = \[?pytest\.mark\.(long|soak)\b", re.MULTILINE)
 
 pytest_plugins = ["tests.kit.time_limit"]
 isolate_environment()
@@ -52,23 +52,26 @@ def pytest_collection() -> Iterator[None]:
         return (yield)
     finally:
         gc.freeze()
+        gc.set_threshold(20_000)  # at the default, collections take a twentieth of the time
         gc.enable()
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
-    """In `make test`, skip the files whose tests are all `long`. Each worker would spend seconds on importing them."""
-    is_short_run = config.option.markexpr == "not long and not soak"
-    if is_short_run and collection_path.match("test_*.py") and _LONG_FILE.search(collection_path.read_text()):
+    """In `make test`, skip the files without a short test. Each worker would spend seconds on importing them."""
+    if _is_short_run(config) and collection_path.match("test_*.py") and _LONG_FILE.search(collection_path.read_text()):
         return True
     return None
 
 
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Keep each file's tests on one worker, because they may share a venue.
 
     The longest run first, so that no worker is left idle at the end: the groups of several files, and then the tests
-    of whole processes, of alerts and of browsers.
+    of whole processes, of alerts and of browsers. `make test` takes the rest by file name. That mixes the directories,
+    so that the gateway's tests, which often wait for a timer, run beside tests that compute.
     """
+    if _is_short_run(config):
+        items.sort(key=lambda item: item.path.name)
     items.sort(key=lambda item: (_find_group(item.path) not in _GROUPS, not _is_slow(item.path)))
     for item in items:
         item.add_marker(pytest.mark.xdist_group(_find_group(item.path)))
@@ -85,6 +88,10 @@ def pytest_asyncio_loop_factories(item: pytest.Item) -> dict[str, Callable[[], a
     if "tests.kit.in_process_venue" in imports(item.path):
         return {"uvloop": uvloop.new_event_loop}
     return {"asyncio": asyncio.new_event_loop}
+
+
+def _is_short_run(config: pytest.Config) -> bool:
+    return config.option.markexpr == "not long and not soak"
 
 
 @cache

@@ -1,4 +1,4 @@
-"""Runs `make test` as on a stranger's machine: `python3 -m tests.stranger python3.15`.
+"""Runs `make test` as on a stranger's machine: `python3.15 -m tests.stranger`.
 
 A test that depends on its author's settings passes for the author and in CI, and fails for the next user. This program
 therefore copies the checkout to a temporary directory, and tests it there with the settings that have broken tests, or
@@ -41,10 +41,10 @@ _VARIABLES = {
 }
 
 
-def copy_python(python: str, directory: Path) -> str:
-    """Return an interpreter that any user can run. One in the checkout is copied, because that may be private."""
-    program = Path(shutil.which(python) or python).resolve()
-    if not program.is_relative_to(ROOT):
+def copy_python(directory: Path) -> str:
+    """Return the path of this interpreter. One in the checkout or at home is copied, because those may be private."""
+    program = Path(sys.executable).resolve()
+    if os.getuid() != 0 or not (program.is_relative_to(ROOT) or program.is_relative_to(Path.home())):
         return str(program)
     shutil.copytree(program.parents[1], directory, symlinks=True)
     return str(directory / "bin" / program.name)
@@ -79,13 +79,13 @@ def become_stranger() -> None:
         os.setuid(nobody.pw_uid)
 
 
-def main(python: str) -> int:
+def main() -> int:
     """Return the exit code of `make test`."""
     with tempfile.TemporaryDirectory(prefix="ordinal-stranger-", dir="/tmp") as name:
         directory = Path(name)
         checkout = directory / "Zoë's projects" / "ordinal (1)"
         copy_checkout(checkout)
-        python = copy_python(python, directory / "python")
+        python = copy_python(directory / "python")
         subprocess.run(["make", "install-test", f"PYTHON={python}", "VENV=.venv"], cwd=checkout, check=True)
         variables = _VARIABLES | {"TMPDIR": str(create_tmpdir(directory))}
         if os.getuid() == 0:
@@ -94,4 +94,4 @@ def main(python: str) -> int:
 
 
 if __name__ == "__main__":
-    sys.exit(main(*sys.argv[1:]))
+    sys.exit(main())

@@ -3,6 +3,7 @@
 import contextlib
 from random import Random
 
+import pytest
 from structlog.testing import capture_logs
 
 from ordinal.gateway.fix.dictionary.tags import Version
@@ -12,6 +13,7 @@ from tests.kit.fix_client import numbers, utc_now, values
 from tests.kit.in_process_venue import venue
 
 
+@pytest.mark.long
 def test_every_fuzzed_frame_has_a_defined_result() -> None:
     found = set()
     for seed in range(20):

@@ -96,13 +96,14 @@ class Stock:
         self.roots = [ElementTree.fromstring(text) for text in texts]
         self.fields = {field.attrib["name"]: field for field in self._all("fields/field")}
         self._components = {component.get("name"): component for component in self._all("components/component")}
+        self._members = cache(self._read_members)  # many messages share a component
         self.messages = {message.get("msgtype"): self._members(message) for message in self._all("messages/message")}
         self.header, self.trailer = (self._members(next(self._all(name))) for name in ("header", "trailer"))
 
     def _all(self, path: str) -> Iterator[ElementTree.Element]:
         return (element for root in self.roots for element in root.iterfind(path))
 
-    def _members(self, element: ElementTree.Element, required: bool = True) -> Members:
+    def _read_members(self, element: ElementTree.Element, required: bool = True) -> Members:
         found: Members = {}
         for member in element:
             is_required = required and member.get("required") == "Y"

@@ -7,6 +7,7 @@ here.
 import os
 from pathlib import Path
 
+from ordinal.exchange.operating_system import raise_descriptor_limit
 from tests.kit.program import ORDINAL
 
 _TERMINAL_VARIABLES = {
@@ -25,7 +26,8 @@ _TERMINAL_VARIABLES = {
 
 
 def isolate_environment() -> None:
-    """Change this process's environment variables. Call it before typer is imported, which reads some only then."""
+    """Set this process's variables and limits. Call it before typer is imported, which reads some only then."""
+    raise_descriptor_limit()  # as the program does; macOS allows only 256
     for name in list(os.environ):
         # A variable such as ORDINAL_CONFIG would direct a test's command at the user's own venue.
         if name in _TERMINAL_VARIABLES or (name.startswith("ORDINAL_") and name != "ORDINAL_PORTABLE"):
@@ -34,6 +36,6 @@ def isolate_environment() -> None:
     # As in an activated venv. Otherwise, the commands that errors recommend would begin with the program's path.
     os.environ["PATH"] += f"{os.pathsep}{Path(ORDINAL).parent}"
     # The proxy itself stays, because some long tests install packages.
-    exceptions = os.environ.get("no_proxy") or os.environ.get("NO_PROXY")  # noqa: SIM112 - both spellings are in use
+    exceptions = os.environ.get("no_proxy") or os.environ.get("NO_PROXY")
     if exceptions != "*":
-        os.environ["no_proxy"] = ",".join(filter(None, (exceptions, "localhost,127.0.0.1,::1")))  # noqa: SIM112
+        os.environ["no_proxy"] = ",".join(filter(None, (exceptions, "localhost,127.0.0.1,::1")))

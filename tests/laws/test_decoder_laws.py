@@ -58,6 +58,12 @@ def use_small_pages() -> Iterator[None]:
         yield
 
 
+@cache
+def generate(inputs: Callable[[int, int], list[Record]], seed: int, length: int) -> list[Record]:
+    """Return the records of a program, which several decoders and tests share."""
+    return inputs(seed, length)
+
+
 @pytest.mark.long
 def test_programs_cover_every_tape_record_kind() -> None:
     """The laws would pass vacuously on inputs that produce no output."""
@@ -69,7 +75,7 @@ def test_programs_cover_every_tape_record_kind() -> None:
     special = Kind.ORDER_TRIGGERED, Kind.ORDER_REDUCED, Kind.ORDER_DISPLAYED, Kind.TRADE_AMENDED
     assert all(kinds[kind] > 3 for kind in (*special, Kind.AUCTION_INDICATED))
     for case in CASES:
-        inputs = [record for seed in range(3) for record in case.inputs(seed, 600)]
+        inputs = [record for seed in range(3) for record in generate(case.inputs, seed, 600)]
         follows_trades = case.name in ("clearer", "marketdata", "risk") or case.inputs is amendment_program
         expected = 90 if follows_trades else 1000  # few requests change a book
         if case.inputs is news_program:
@@ -79,35 +85,38 @@ def test_programs_cover_every_tape_record_kind() -> None:
         assert sum(map(len, apply_all(case.make(), inputs))) > expected
 
 
+@pytest.mark.long
 @each_decoder
 def test_equal_input_gives_equal_output_and_equal_state(case: Case) -> None:
     for seed in range(3):
-        records = case.inputs(seed, 600)
+        records = generate(case.inputs, seed, 600)
         first, second = case.make(), case.make()
         assert apply_all(first, records) == apply_all(second, records)
         assert encode_snapshot(first.snapshot()) == encode_snapshot(second.snapshot())
 
 
 @each_decoder
-def test_restore_at_any_record_equals_an_uninterrupted_run(case: Case) -> None:
-    records = [record for record in case.inputs(5, 110) if case.make().reads(record.stream)]
+@pytest.mark.parametrize("step", [50, pytest.param(1, marks=pytest.mark.long)])
+def test_restore_at_any_record_equals_an_uninterrupted_run(case: Case, step: int) -> None:
+    records = [record for record in generate(case.inputs, 5, 110) if case.make().reads(record.stream)]
     uninterrupted = case.make()
     snapshots = [encode_snapshot(uninterrupted.snapshot())]
     outputs = []
     for record in records:
         outputs.append(list(uninterrupted.apply(*record)))
         snapshots.append(encode_snapshot(uninterrupted.snapshot()))
-    for end, snapshot in enumerate(snapshots):
+    for end in range(0, len(snapshots), step):
         restored = case.make()
-        restored.restore(decode_snapshot(snapshot))
+        restored.restore(decode_snapshot(snapshots[end]))
         assert apply_all(restored, records[end:]) == outputs[end:]
         assert encode_snapshot(restored.snapshot()) == snapshots[-1]
 
 
+@pytest.mark.long
 @each_decoder
 def test_snapshot_round_trips(case: Case) -> None:
     decoder = case.make()
-    for count, record in enumerate(case.inputs(6, 600)):
+    for count, record in enumerate(generate(case.inputs, 6, 600)):
         if decoder.reads(record.stream):
             decoder.apply(*record)
         if count % 7 == 0:
@@ -119,12 +128,13 @@ def test_snapshot_round_trips(case: Case) -> None:
     assert has_state == (case.name != "risk")
 
 
+@pytest.mark.long
 @each_decoder
 def test_a_lasting_part_has_the_same_bytes_in_every_snapshot(case: Case) -> None:
     """A lasting part needs to be published only once, even across restores."""
     decoder = case.make()
     published: dict[str, bytes] = {}
-    for count, record in enumerate(case.inputs(8, 600)):
+    for count, record in enumerate(generate(case.inputs, 8, 600)):
         if decoder.reads(record.stream):
             decoder.apply(*record)
         parts = list(decoder.snapshot())
@@ -212,9 +222,8 @@ def test_apply_never_raises_and_keeps_state_consistent(hostile: Hostile) -> None
         check_survives_hostile_input(case, hostile)
 
 
-@cache
 def generate_history(inputs: Callable[[int, int], list[Record]]) -> list[Record]:
-    return inputs(8, 25)
+    return generate(inputs, 8, 25)
 
 
 def check_survives_hostile_input(case: Case, hostile: Hostile) -> None:
@@ -240,6 +249,7 @@ def check_survives_hostile_input(case: Case, hostile: Hostile) -> None:
     assert decoder.apply(*valid) == restored.apply(*valid)
 
 
+@pytest.mark.long
 @given_hostile_records
 @example(
     [
@@ -286,6 +296,7 @@ hostile_credit_records = st.sampled_from(credit_inputs).flatmap(
 )
 
 
+@pytest.mark.long
 @given(st.lists(hostile_credit_records, min_size=4, max_size=12))
 @settings(max_examples=count_examples(60))
 def test_altered_and_reordered_credit_records_never_raise(hostile: Hostile) -> None:
@@ -310,6 +321,7 @@ hostile_rulebook_records = st.sampled_from(rulebook_inputs).flatmap(
 )
 
 
+@pytest.mark.long
 @given(st.lists(hostile_rulebook_records, min_size=4, max_size=12))
 @settings(max_examples=count_examples(60))
 def test_altered_and_reordered_rulebook_records_never_raise(hostile: Hostile) -> None:

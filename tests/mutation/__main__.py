@@ -72,7 +72,8 @@ def main() -> int:
             run_mutants(runner, options)
 
     with tempfile.TemporaryDirectory() as scratch:
-        arguments = ["-qq", "--capture=no", f"--basetemp={scratch}", "-m", "not long and not soak", "-k", area.keywords]
+        arguments = ["-qq", "--capture=no", f"--basetemp={scratch}", "-m", "not soak", "-k", area.keywords]
+        arguments += ["--time-limit=0"]  # the runner has its own limits
         arguments += ["-W", "ignore::pytest.PytestAssertRewriteWarning"]  # Hypothesis is already imported
         coverage.start()
         return pytest.main([*arguments, *area.tests], [Runner(coverage, Path(scratch), options.seconds, report)])

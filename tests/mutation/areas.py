@@ -55,7 +55,7 @@ AREAS = {
             "tests/exchange/ledger/functions",
             *SNAPSHOT_LAWS,
         ),
-        "transactor or risk or not test_decoder_laws",
+        "not do_not_leak and not never_overcommitted and (transactor or risk or not test_decoder_laws)",
     ),
     "booking": Area(("ordinal/dropcopy/booking/*.py",), ("tests/ordinal/dropcopy/booking",), "not postgresql"),
     "storage": Area(

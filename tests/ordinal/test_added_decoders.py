@@ -11,6 +11,8 @@ from tests.kit.running_venue import RunningVenue, running_venue
 from tests.kit.waiting import wait_for
 from tests.ordinal import relay_decoder
 
+pytestmark = pytest.mark.long
+
 SPECS = """
 from ordinal.exchange.matching.relay_decoder import Relay
 
@@ -77,7 +79,6 @@ def test_config_checks_follow_from_the_specs(tmp_path: Path, sources: Path, tabl
     assert ordinal("audit", str(config), sources=sources).stderr.splitlines() == [f"{config}: {it}" for it in errors]
 
 
-@pytest.mark.long
 async def test_added_decoders_are_hosted_monitored_and_audited(tmp_path: Path, sources: Path) -> None:
     config, data = write_demo(tmp_path, append=PARTITION + PROCESSES), tmp_path / "data"
     with running_venue(data, config, sources) as venue:

@@ -3,7 +3,6 @@
 import asyncio
 import itertools
 import json
-import resource
 from collections import Counter
 from collections.abc import Coroutine
 from contextlib import AsyncExitStack
@@ -119,8 +118,6 @@ def write_class(directory: Path) -> Path:
 
 @pytest.mark.long
 async def test_every_order_of_a_class_has_an_outcome(tmp_path: Path) -> None:
-    _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))
     failures: Counter[str] = Counter()
     with running_venue(tmp_path / "data", write_class(tmp_path)) as venue:
         venue.wait_until_healthy()

@@ -16,6 +16,8 @@ from tests.simulation.simulation import captured_log, deferred_gc
 from tests.simulation.venue import SimulatedVenue
 from tests.simulation.world import MILLISECOND, SECOND, SimulatedProcess, World
 
+pytestmark = pytest.mark.long
+
 _ORDER = b"11=%d\x0154=1\x0138=10\x0144=9.90\x0155=ALFA\x0160=20260105-09:00:00\x0140=2\x01"
 
 

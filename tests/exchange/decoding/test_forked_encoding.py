@@ -102,6 +102,7 @@ def test_stuck_child_ends_with_its_parent() -> None:
     assert (done.returncode, done.stderr) == (-9, b"")
 
 
+@pytest.mark.long
 async def test_children_finish_while_threads_allocate_hash_compress_and_log() -> None:
     is_done, data = threading.Event(), bytes(200_000)
     logger = logging.Logger("busy")
@@ -135,6 +136,7 @@ async def test_stuck_child_is_killed_and_logged(
     await until(lambda: not psutil.pid_exists(event["pid"]))
 
 
+@pytest.mark.long
 async def test_slow_child_gets_more_time_until_it_finishes(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(forked_encoding, "_IDLE_S", 0.5)
     monkeypatch.setattr(forked_encoding, "_overdue_s", 0.5)

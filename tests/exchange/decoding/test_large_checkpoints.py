@@ -63,6 +63,7 @@ async def write_checkpoint(venue: EchoVenue, decoder: type[Echo], payload: bytes
     return sum(map(len, venue.payloads(*SNAPSHOTS)[pieces:]))
 
 
+@pytest.mark.long
 async def test_replica_resumes_more_streams_than_a_record_can_list(tmp_path: Path) -> None:
     async with echo_venue(tmp_path) as venue:
         for payload in (b"first", b"second"):
@@ -100,6 +101,7 @@ async def test_base_holds_back_retention_only_for_history_s(tmp_path: Path) -> N
         assert [checkpoint.first_part_position for checkpoint in venue.checkpoints()] == [0, 0, 6, 6]
 
 
+@pytest.mark.long
 async def test_settled_contracts_are_not_written_again(tmp_path: Path) -> None:
     market = ContractVenue()
     market.stages["marketdata:sym-1"] = Stage("marketdata", "sym-1", market.logs["sym-1"])

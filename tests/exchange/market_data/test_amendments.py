@@ -248,6 +248,7 @@ def assert_summarizes(summary: TradeSummary, standing: list[ExpectedTrade], day:
         assert [(it.start, read(it)) for it in candles] == [(start, summarize(it)) for start, it in periods.items()]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("seed", "page", "window", "steps"), [*((seed, 4, 2 + 3 * seed, 400) for seed in range(6)), (6, 512, 900, 2_500)]
 )

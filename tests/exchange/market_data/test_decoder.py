@@ -46,6 +46,7 @@ def market() -> Market:
     return market
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", soak_after(3, range(8)))
 def test_subscribers_at_every_depth_hold_the_matchers_book(seed: int) -> None:
     choice, market, slow = random.Random(seed), Market(), SlowMatcher()

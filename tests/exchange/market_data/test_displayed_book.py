@@ -38,6 +38,8 @@ from tests.exchange.market_data.subscriber import book_of
 from tests.kit.decoders import decode_snapshot, encode_snapshot
 from tests.kit.records import UNITS, instrument_set, participant_set
 
+pytestmark = pytest.mark.long
+
 SECOND = 10**9
 
 

@@ -66,6 +66,7 @@ def sum_fees(records: list[Any]) -> tuple[int, int]:
     return sum(maker or 0 for maker, _ in fees(records)), sum(taker or 0 for _, taker in fees(records))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("rules", "cents"), [(Rules.RELEASE_1_1, 196), (Rules.RELEASE_1_0, 100)])
 @pytest.mark.parametrize("buyer", ["BOLT-1", "DUNE-1"])
 @pytest.mark.parametrize("buyer_is_maker", [False, True])

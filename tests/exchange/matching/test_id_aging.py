@@ -122,6 +122,7 @@ def test_a_log_without_the_limit_forgets_nothing() -> None:
     assert look_up(venue, "A0") == ["CANCELED"]
 
 
+@pytest.mark.long
 def test_memory_of_an_idle_participant_among_many_is_freed() -> None:
     venue = start_aging(Venue(), days=1)
     for number in range(37):

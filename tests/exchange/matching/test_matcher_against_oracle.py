@@ -176,7 +176,7 @@ def run_long_program(seed: int, monkeypatch: pytest.MonkeyPatch) -> Counter[str]
     return comparison.outcomes + comparison.slow.reached
 
 
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("seed", [SEED, *(pytest.param(seed, marks=pytest.mark.long) for seed in SEEDS[1:])])
 def test_long_programs_match_the_oracle(
     seed: int, outcomes_by_seed: dict[int, Counter[str]], monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -223,6 +223,7 @@ def try_order(way: Way, limit: Limit, value: object) -> str:
     return trial.finish()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("limit", LIMITS, ids=lambda limit: limit.key)
 def test_limit_applies_to_every_way_to_enter_or_change_an_order(limit: Limit) -> None:
     assert {way: try_order(way, limit, limit.allowing) for way in WAYS} == dict.fromkeys(WAYS, "accepted")

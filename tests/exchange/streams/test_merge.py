@@ -71,6 +71,7 @@ def test_every_interleaving_gives_the_sorted_records(partitions: Partitions, ran
     assert feed(Merge(dict.fromkeys(partitions, 0)), partitions, random, close=True) == sort_all(partitions)
 
 
+@pytest.mark.long
 @given(PARTITIONS, RANDOMS)
 def test_prefixes_give_one_prefix_and_its_cut_resumes_exactly(partitions: Partitions, random: Random) -> None:
     prefixes = {name: runs[: random.randint(0, len(runs))] for name, runs in partitions.items()}

@@ -276,6 +276,7 @@ def original(name: str, copy: Message) -> tuple[str, str, Message]:
     return name, session.decode(), (copy[0], body)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(4))
 def test_drop_copies_match_order_entry_in_random_trading(seed: int) -> None:
     partitioner = UserPartitioner("sym-1")

@@ -20,6 +20,8 @@ from ordinal.gateway.sessions.delivery.dispatcher import RejectReport, ReportBat
 from tests.kit.records import amend
 from tests.laws.programs import user_program
 
+pytestmark = pytest.mark.long
+
 SINCE = 400
 """The stream position at which the second scope takes effect."""
 SECOND = [

@@ -135,6 +135,7 @@ async def test_both_sides_of_an_auction_trade_are_valid_in_quickfix(
             validate_frame(frame, *pair[: 1 + (version is Version.FIX_5_0_SP2)])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("level", [None, 1])
 async def test_trades_that_race_with_the_snapshot_are_sent_once(running: Venue, level: int | None) -> None:
     running.session("ALL-DC").level = level

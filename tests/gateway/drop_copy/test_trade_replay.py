@@ -198,6 +198,7 @@ def test_history_removed_during_a_replay_ends_it() -> None:
     assert replay.next_read is None
 
 
+@pytest.mark.long
 @settings(max_examples=300)
 @given(
     st.lists(st.tuples(st.integers(0, 3), st.booleans()), max_size=40),

@@ -380,6 +380,7 @@ def test_session_without_room_is_conflated_and_notified() -> None:
     ]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("version", Version)
 def test_random_subscriptions_equal_the_book_after_every_update(version: Version) -> None:
     rng, client = random.Random(1), Client(version, entries_bytes=300)

@@ -14,6 +14,8 @@ from tests.gateway.messages.tour import Frame, take_tour
 from tests.kit.dictionaries import Members, own_dictionaries, stock_dictionaries, stock_of
 from tests.kit.quickfixn import load_quickfixn
 
+pytestmark = pytest.mark.long
+
 Values = dict[int, str]
 OLD, NEW = (Version.FIX_4_2,), (Version.FIX_4_4, Version.FIX_5_0_SP2)
 ALL = OLD + NEW

@@ -200,6 +200,7 @@ def short_gateway_timeout(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     yield
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("short_gateway_timeout")
 def test_orders_of_a_connection_are_canceled_in_every_partition_or_none() -> None:
     outcomes = set()

@@ -1,5 +1,6 @@
 """Order handling rules at the FIX level, checked with literal and generated message sequences."""
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -200,6 +201,7 @@ requests = st.one_of(
 )  # fmt: skip
 
 
+@pytest.mark.long
 @settings(max_examples=150)
 @given(st.lists(st.tuples(sessions, requests), max_size=40))
 def test_every_request_has_one_response_and_consistent_quantities(dialogue: list[tuple[str, tuple[str, str]]]) -> None:

@@ -164,6 +164,7 @@ async def test_backlog_is_sent_at_the_next_logon_before_live_reports(running: Ve
     await until(running.is_live)
 
 
+@pytest.mark.long
 async def test_session_catches_up_under_load(running: Venue) -> None:
     acme, bolt = await running.logged_on(), await running.logged_on("BOLT-1")
     await acme.order("A1", "buy 9000 ALFA 9.90")
@@ -178,6 +179,7 @@ async def test_session_catches_up_under_load(running: Venue) -> None:
     assert numbers(frames) == list(range(6, 5_006))
 
 
+@pytest.mark.long
 async def test_interrupted_catch_up_resumes_and_lost_reports_are_resent() -> None:
     async with venue(outbound_bytes=65_536) as running:
         acme, bolt = await running.logged_on(), await running.logged_on("BOLT-1")
@@ -255,6 +257,7 @@ async def test_unread_reports_are_sent_again_after_a_client_reset(running: Venue
     assert running.session().in_flight == 0
 
 
+@pytest.mark.long
 async def test_records_replayed_ahead_of_the_subscription_are_sent_once(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

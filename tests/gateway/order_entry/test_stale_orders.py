@@ -79,6 +79,7 @@ async def test_zero_turns_the_check_off(running: Venue, monkeypatch: pytest.Monk
     assert values(await acme.frames(1), 150) == ["0"]
 
 
+@pytest.mark.long
 async def test_wait_in_the_gateway_makes_an_order_stale_but_does_not_count_as_skew() -> None:
     async with venue(in_flight_orders=1, sending_time_skew_s=2) as running:
         await running.configure("ACME-1", stale_after_s=1)

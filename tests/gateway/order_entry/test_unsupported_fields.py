@@ -36,6 +36,7 @@ def groups_in(definition: Members) -> Iterator[tuple[int, Members]]:
             yield from groups_in(members)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("version", Version)
 def test_every_standard_tag_and_enum_value_gets_a_business_level_reply(version: Version) -> None:
     stock = stock_of(version)

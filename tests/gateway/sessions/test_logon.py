@@ -161,6 +161,7 @@ async def test_low_seq_num_is_rejected_without_changing_the_expected_one(running
     await running.reconnect(client, expected=6)
 
 
+@pytest.mark.long
 async def test_logon_reply_is_always_the_first_message(running: Venue) -> None:
     for _ in range(200):
         client = await running.logged_on(heart_bt_int=1)
@@ -175,6 +176,7 @@ async def test_idle_connection_is_closed_at_the_logon_timeout() -> None:
         assert rejected_logons(running) == [(None, "LOGON_OVERDUE: no Logon within 1 s")]
 
 
+@pytest.mark.long
 async def test_logon_burst_neither_times_out_nor_blocks_trading(monkeypatch: pytest.MonkeyPatch) -> None:
     async with venue(logon_timeout_s=5) as running:
         live = await running.logged_on()

@@ -91,6 +91,7 @@ async def check_recovery(running: Venue, before: FixClient) -> None:
         assert "8" not in values(received, 150)  # a second execution would be rejected as a duplicate ClOrdID
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("name", "cause", "moment"),
     [

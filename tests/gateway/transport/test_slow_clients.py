@@ -13,6 +13,8 @@ from tests.kit.fix_client import FixClient, numbers, utc_now, values
 from tests.kit.in_process_venue import Venue, venue
 from tests.kit.waiting import until
 
+pytestmark = pytest.mark.long
+
 LIMIT = 65_536
 
 

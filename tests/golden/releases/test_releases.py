@@ -171,6 +171,7 @@ def test_the_audit_reproduces_the_output_and_the_published_digests(release: Path
     assert select_lines(audit.stdout, "digest") == select_lines((release / "digests.txt").read_text(), "digest")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", SINCE_1_3)
 def test_the_audit_reproduces_the_output_after_a_restore(name: str, tmp_path: Path) -> None:
     release = unpack(name, tmp_path)

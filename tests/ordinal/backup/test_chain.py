@@ -40,6 +40,8 @@ from tests.ordinal.backup.days import CHECKPOINTS, DATA, activate, apply_retenti
 from tests.ordinal.backup.nights import REMOVES
 from tests.ordinal.history.audit.outsider import select_lines
 
+pytestmark = pytest.mark.long
+
 Command = Callable[[str], tuple[int, str]]
 FIRST, SECOND = "log/segment-00000001.log", "log/segment-00000002.log"
 ONE_DAY = 12
@@ -103,7 +105,6 @@ def test_last_of_five_backups_is_restored_alone(ordinal: Command, history: str) 
     assert "it continues the audit of 5" in back_up(ordinal, 6)
 
 
-@pytest.mark.long
 def test_workers_continue_the_audit(ordinal: Command, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("ordinal.history.audit.workers.MIN_RECORDS", 0)
     monkeypatch.setattr("ordinal.backup.commands.count_usable_cpus", lambda: 4)

@@ -21,6 +21,8 @@ from tests.kit.ports import CLUSTER_PORT_OFFSETS, free_port_base
 from tests.ordinal.backup.days import DATA, apply_retention, run_day
 from tests.ordinal.backup.nights import Operator, edit_manifest, rot
 
+pytestmark = pytest.mark.long
+
 FOLDER, MIB = Path("backups"), 1024 * 1024
 
 
@@ -141,7 +143,6 @@ def test_killed_backup_is_removed_but_not_a_running_one(
     operator.run("audit backups/3")
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("user", ["sequencer", "committer", "none"])
 def test_backup_leaves_the_venue_its_free_space(
     operator: Operator, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, user: str

@@ -12,6 +12,8 @@ from ordinal.backup.parity import compute_parity
 from tests.ordinal.backup.days import DATA
 from tests.ordinal.backup.nights import Operator, edit_manifest, rot
 
+pytestmark = pytest.mark.long
+
 NEWEST, SEGMENT = Path("backups/2"), "log/segment-00000001.log"
 
 

@@ -12,6 +12,8 @@ from ordinal.exchange.streams.retention import ARCHIVE, REMOVE
 from tests.ordinal.backup.days import apply_retention, run_day
 from tests.ordinal.backup.nights import Operator, remove_parity, rot
 
+pytestmark = pytest.mark.long
+
 OLDER, NEWER = Path("backups/1"), Path("backups/2")
 SEGMENT, INDEX = "log/segment-00000001.log", "log/segment-00000001.index"
 RESTORED = Path("restored")

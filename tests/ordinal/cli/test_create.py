@@ -13,6 +13,8 @@ from ordinal.supervisor.data_directory import prepare_start
 from tests.kit.configs import write_cluster, write_demo
 from tests.kit.operations import edit_config
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture
 def config(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> Path:

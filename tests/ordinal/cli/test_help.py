@@ -15,7 +15,6 @@ COMMANDS = {" ".join(words): command for words, command in walk_commands()}
 @pytest.fixture(autouse=True)
 def no_config(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
-    monkeypatch.delenv("ORDINAL_CONFIG", raising=False)
 
 
 @pytest.mark.parametrize("name", COMMANDS)
@@ -24,7 +23,7 @@ def test_help_needs_no_config(name: str, capsys: pytest.CaptureFixture[str]) -> 
     module = {"run": venue_command, "health": health_command, "audit": audit_command}.get(name)
     run = run_command if module is None else module.run_command
     assert run([*words, "--help"]) == 0
-    text = " ".join(re.sub(r"\x1b\[[0-9;]*m", "", capsys.readouterr().out).split())
+    text = " ".join(capsys.readouterr().out.split())
     assert f" {words[-1]} [OPTIONS]" in text
     assert "<bool>" not in text
     assert hasattr(COMMANDS[name], "commands") or f"Example: ordinal {words[0]}" in text

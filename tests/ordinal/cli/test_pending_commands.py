@@ -108,6 +108,7 @@ async def test_kill_switch_precedes_the_orders_that_a_gateway_holds(
         assert len(records(venue, "sym-1", "emergency/pending")) == 1
 
 
+@pytest.mark.long
 async def test_command_is_pending_while_it_still_waits(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(emergency, "_UNCONNECTED_S", 0)
     monkeypatch.setattr(emergency, "_CONNECTING_S", 600)

@@ -152,6 +152,7 @@ def test_a_missing_driver_is_named(monkeypatch, capsys):
     )
 
 
+@pytest.mark.long
 def test_heavy_packages_are_loaded_only_when_needed():
     assert "sqlalchemy" not in packages_loaded_by("ordinal.cli.app")
     assert {"psycopg", "pyarrow"} & packages_loaded_by("ordinal.dropcopy.service") == set()

@@ -16,6 +16,8 @@ from tests.ordinal.dropcopy.recorder.harness import Harness
 from tests.ordinal.dropcopy.rig import NOW
 from tests.soak import soak_after
 
+pytestmark = pytest.mark.long
+
 
 class Event(NamedTuple):
     order: str

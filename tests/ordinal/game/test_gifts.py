@@ -129,6 +129,7 @@ def play(
     return Game(set(find_gifts(rounds, pnls, LARGEST_PAYOUT)), [player for player, _ in pnls.most_common(3)])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seeds", [range(100, 101), pytest.param(range(101, 150), marks=pytest.mark.soak)])
 @pytest.mark.parametrize("habits", HABITS)
 @pytest.mark.parametrize("case", ["estimate", "yes-or-no"])
@@ -164,6 +165,7 @@ def give_through_the_house(played: SimulatedRound) -> None:
             played.second += 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seeds", [range(100, 101), pytest.param(range(101, 120), marks=pytest.mark.soak)])
 @pytest.mark.parametrize("cheat", [give_through_a_middleman, give_through_the_house])
 @pytest.mark.parametrize("case", ["estimate", "yes-or-no"])

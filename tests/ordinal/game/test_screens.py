@@ -15,7 +15,6 @@ import pytest
 from playwright.async_api import Browser, Page, Route, async_playwright, expect
 
 from ordinal import Client
-from ordinal.exchange.operating_system import raise_descriptor_limit
 from tests.kit.browser import FLAGS, expect_rows, find_chromium, press, watch_page
 from tests.kit.macos import needs_linux
 from tests.kit.reverse_proxy import PUBLIC_NAME, ReverseProxy
@@ -366,7 +365,6 @@ async def test_forged_addresses_and_a_flood_gain_nothing_behind_a_proxy(room: Cl
     assert f'Client("{room.origin}", TOKEN)' in await copy_from_help(ada, "A first bot, in Python")
     assert (await copy_from_help(ada, "Install the client")).startswith(f"pip install {room.origin}/client/")
 
-    raise_descriptor_limit()
     await teacher.close()
     await ada.goto("about:blank")
     await asyncio.to_thread(room.game.command, "start", 1)

@@ -142,6 +142,7 @@ async def serve(
         yield server
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("has_tls", [False, True], ids=["plain", "tls"])
 @pytest.mark.parametrize(
     ("first", "repeated", "count"),

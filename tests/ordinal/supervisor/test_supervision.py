@@ -20,6 +20,8 @@ from ordinal.supervisor.restarts import RestartPolicy
 from ordinal.supervisor.supervision import SupervisedProcess
 from tests.kit.waiting import until
 
+pytestmark = pytest.mark.long
+
 STATUS_SERVER = """
     import asyncio, signal, sys
     from pathlib import Path

@@ -19,6 +19,8 @@ from tests.exchange.ledger.risk.contract_venue import (
 )
 from tests.exchange.ledger.risk.credit_venue import SYMBOL_PARTITIONS
 
+pytestmark = pytest.mark.long
+
 PAYOUTS = {"RAIN": 100, "MIST": 5, "BAND": 200}
 """The cents that one minor unit pays at most."""
 

@@ -153,6 +153,7 @@ async def test_a_busy_account_does_not_cost_a_read_per_transaction(venue: Ledger
     assert venue.service.status().log_reads < 25
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("mode", ["restarted", "stopped"])
 async def test_archived_history_is_readable_and_removed_history_is_reported(tmp_path: Path, mode: str) -> None:
     # Removal works on chunks of 1 MiB, and keeps the first chunk of each segment.

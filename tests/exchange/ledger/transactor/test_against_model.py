@@ -1,5 +1,6 @@
 """The transactor agrees with a naive model on every status and balance."""
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -20,6 +21,8 @@ from ordinal.exchange.records.ledger.operations import (
 from ordinal.exchange.records.trading.rules import LATEST_RULES
 from tests.exchange.ledger.transactor.model import Model
 from tests.kit.clearing_partition import ClearingPartition, funded
+
+pytestmark = pytest.mark.long
 
 accounts, holds, usd = st.sampled_from("ABABC"), st.sampled_from("ghi"), st.just("USD")
 amounts = st.sampled_from((1, 10, 40, 50, 60, 100, 0, 2**63, 2**64)).map(pack_amount)

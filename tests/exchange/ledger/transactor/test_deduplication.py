@@ -267,6 +267,7 @@ def test_snapshot_without_a_page_is_rejected() -> None:
         Transactor("clearing").restore(parts)
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("few_buckets")
 def test_memory_does_not_grow_with_history_while_the_collector_is_off() -> None:
     partition = funded(A=10**9, B=0)

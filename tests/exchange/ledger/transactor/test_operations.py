@@ -194,6 +194,7 @@ def test_assets_do_not_balance_each_other() -> None:
     assert reject.details.text == "the entries sum to 0.01 EUR, not zero"
 
 
+@pytest.mark.long
 def test_transfer_shortcut_agrees_with_the_general_path() -> None:
     """An operation in a chain never takes the shortcut."""
     names, sizes = ("A", "B", "@external"), (1, 10, 2**63 - 2, 2**63)

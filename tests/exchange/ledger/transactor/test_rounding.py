@@ -143,6 +143,7 @@ class Market:
         assert all(-1 < gain <= 0 for gain in self.gains.values())
 
 
+@pytest.mark.long
 @given(st.lists(FILLS | FILLS | AMENDMENTS | st.none(), max_size=40))
 def test_balance_is_the_exact_one_rounded_down(steps: list[Any]) -> None:
     market = Market()

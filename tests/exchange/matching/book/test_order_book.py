@@ -98,6 +98,7 @@ def test_empty_level_is_removed_and_can_be_recreated() -> None:
     assert resting(book.asks) == [("c", 5, 1), ("b", 6, 1)]
 
 
+@pytest.mark.long
 @given(
     st.lists(
         st.one_of(

@@ -169,6 +169,7 @@ ATTEMPTS = st.one_of(
 )  # fmt: skip
 
 
+@pytest.mark.long
 @given(st.lists(ATTEMPTS, max_size=20), st.lists(ATTEMPTS, max_size=20))
 def test_fold_resumes_from_an_index_entry(before: list[Attempt], after: list[Attempt]) -> None:
     fold = PartitionFold("sym-1")

@@ -25,6 +25,7 @@ from tests.kit.waiting import until
 TAPE = "tape"
 
 
+@pytest.mark.long
 async def test_slow_reader_misses_nothing_across_a_segment_roll(tmp_path: Path) -> None:
     limits = StreamLimits(segment_bytes=2_000_000, recent_bytes=20_000, reader_buffer_bytes=40_000)
     async with (

@@ -108,6 +108,7 @@ async def count_reads_per_iteration(disk: WatchedDisk) -> AsyncIterator[list[int
     watching.cancel()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("history", [KEEP, ARCHIVE, REMOVE])
 async def test_a_start_loads_a_few_indexes_although_every_day_has_commands(tmp_path: Path, history: str) -> None:
     write_days(tmp_path)
@@ -143,6 +144,7 @@ async def test_a_reader_that_has_skipped_old_bindings_continues_after_a_restart(
             assert len(await bindings.wait_for("streams", 248)) == 248
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("streams", [None, ("orders/A/1",), ("orders/A/1", "refdata")])
 async def test_a_subscription_from_the_start_reads_the_log_in_turns(
     tmp_path: Path, streams: tuple[str, ...] | None
@@ -184,6 +186,7 @@ async def test_a_peer_with_too_many_waiting_reads_is_disconnected(
         assert "more than 3 READs are waiting" in str(observer.failed.exception())
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(4))
 async def test_reads_agree_with_a_scan_wherever_the_catalog_ends(tmp_path: Path, seed: int) -> None:
     rng, names = Random(seed), ["tape", "refdata", "emergency/a", "emergency/b"]

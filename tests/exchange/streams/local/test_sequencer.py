@@ -268,6 +268,7 @@ async def test_cached_read_scans_only_the_streams_blocks(tmp_path: Path) -> None
         assert await writer.read_stream("sym-1", "tape", StreamPosition(3)) == ([b"30", b"40"], True)
 
 
+@pytest.mark.long
 async def test_disconnected_peer_is_freed_without_garbage_collection(tmp_path: Path) -> None:
     async with sequencer(tmp_path) as running:
         gc.collect()

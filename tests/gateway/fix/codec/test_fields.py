@@ -169,6 +169,7 @@ _BODY = st.lists(
 ).map(lambda parts: "35=D|" + "".join(part + "|" for part in parts))
 
 
+@pytest.mark.long
 @settings(max_examples=500)
 @given(_BODY)
 @example("35=D|58=x=38|100|")

@@ -178,6 +178,7 @@ _FRAGMENTS = st.sampled_from(
 )
 
 
+@pytest.mark.long
 @settings(max_examples=300)
 @given(st.lists(st.one_of(_FRAGMENTS, st.binary(max_size=12)), max_size=25), st.integers(1, 50))
 def test_chunking_does_not_change_frames(parts: list[bytes], piece: int) -> None:
@@ -195,6 +196,7 @@ class _SlowFraming(Framing):
         return self._next_frame_slowly()
 
 
+@pytest.mark.long
 @settings(max_examples=300)
 @given(st.lists(st.one_of(_FRAGMENTS, st.binary(max_size=12)), max_size=25))
 def test_fast_and_slow_paths_agree(parts: list[bytes]) -> None:

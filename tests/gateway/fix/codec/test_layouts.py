@@ -139,6 +139,7 @@ def odd_frame(msg_type: str, body: str, number: int, odd: str) -> bytes:
     return from_client(msg_type, number, body)
 
 
+@pytest.mark.long
 @settings(max_examples=count_examples(600))
 @given(messages, st.integers(0, 300))
 def test_learned_layout_does_not_change_outcome(

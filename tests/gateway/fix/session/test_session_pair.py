@@ -236,6 +236,7 @@ _STEPS = st.lists(
 )
 
 
+@pytest.mark.long
 @settings(max_examples=150)
 @given(_STEPS)
 def test_messages_arrive_once_and_in_order_despite_losses(steps: list[str]) -> None:

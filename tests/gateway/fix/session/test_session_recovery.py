@@ -280,6 +280,7 @@ def test_resend_covers_each_valid_range_in_order(venue: Venue) -> None:
     assert venue.numbers() == (12, 11)
 
 
+@pytest.mark.long
 @settings(max_examples=200)
 @given(
     st.lists(st.booleans(), min_size=1, max_size=30),

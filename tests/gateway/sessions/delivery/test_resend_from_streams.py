@@ -2,6 +2,8 @@
 
 import re
 
+import pytest
+
 from ordinal.exchange.records.platform.session_journal import STATE_EVERY
 from ordinal.gateway.transport.fix_connection import PauseReason
 from tests.gateway.sessions.delivery.segments import remove, report_only_segments, reports_in_closed_segments
@@ -55,6 +57,7 @@ async def test_resend_has_the_same_bytes_with_poss_dup_and_orig_sending_time() -
         assert len(first_sent) == 8
 
 
+@pytest.mark.long
 async def test_live_reports_wait_for_the_resend() -> None:
     async with venue(outbound_bytes=16_384) as running:
         acme = await running.logged_on(receive_buffer=4_096)

@@ -216,6 +216,7 @@ CORRECT_FEEDS = {
 }
 
 
+@pytest.mark.long
 @on_sqlite
 @pytest.mark.parametrize("feed", CORRECT_FEEDS)
 @pytest.mark.parametrize("is_one_page", [False, True])

@@ -1,5 +1,7 @@
 """The database work of booking does not grow with the journal."""
 
+import pytest
+
 from ordinal.dropcopy.booking.queries import describe_pending_amendment, read_fills, read_order_mismatches
 from ordinal.dropcopy.consumers.trades import TradeConsumer
 from ordinal.dropcopy.database.log import LogRow
@@ -11,6 +13,7 @@ ROWS_READ = """
 """
 
 
+@pytest.mark.long
 def test_work_is_independent_of_history(database):
     consumer = TradeConsumer(Books(database, "shared-exec-ids", pairing="trade_id").config)
 

@@ -56,6 +56,7 @@ def evaluate(trades):
     return held, average if held else 0, realized * Fraction(5, 2), fees * Fraction(5, 2)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", soak_after(2, range(100)))
 def test_books_equal_the_model_in_any_order_of_arrival(database, seed, monkeypatch):
     monkeypatch.setattr(positions, "CHECKPOINT_FILLS", 3)

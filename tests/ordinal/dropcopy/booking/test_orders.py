@@ -146,6 +146,7 @@ COMPLETE = {
 }
 
 
+@pytest.mark.long
 @on_sqlite
 @pytest.mark.parametrize("history", COMPLETE)
 def test_complete_history_keeps_the_gate_open(database, history):

@@ -14,6 +14,8 @@ from ordinal.dropcopy.errors import IngestionError
 from tests.ordinal.dropcopy.booking.books import NEXT_WEEK, NOON, Books, bust, fill, frame
 from tests.ordinal.dropcopy.rig import NOW, append, drain, make_config
 
+pytestmark = pytest.mark.long
+
 TIMES_50 = [{"symbol": "ALFA", "multiplier": 50}]
 LATER = "2026-02-01T00:00:00Z"
 

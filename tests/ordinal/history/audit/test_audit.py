@@ -96,6 +96,7 @@ TAPES = [
 ]
 
 
+@pytest.mark.long
 async def test_workers_report_the_same_difference(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(workers, "MIN_RECORDS", 0)
     *writes, (partition, stream, tag, _) = await sequence_trade(tmp_path)
@@ -232,6 +233,7 @@ async def test_removed_history_is_reported_in_one_line(tmp_path: Path) -> None:
     )
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("stream", [None, "orders/A/1", "tape"])
 async def test_tail_last_shows_what_retention_has_left(tmp_path: Path, stream: str | None) -> None:
     written = [record.position for record in await write(tmp_path) if stream in (None, record.stream)]

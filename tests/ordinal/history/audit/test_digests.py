@@ -31,6 +31,8 @@ from tests.kit.records import new_order
 from tests.ordinal.backup.nights import edit_manifest
 from tests.ordinal.history.audit.outsider import digest_export, run_reader, select_lines
 
+pytestmark = pytest.mark.long
+
 Command = Callable[..., tuple[int, str]]
 SEGMENT = Path("data/venue/log/segment-00000001.log")
 DATA = SEGMENT.parents[1]

@@ -36,6 +36,8 @@ from tests.kit.local_streams import append, open_log
 from tests.kit.records import amend, instrument_set, new_order, participant_set
 from tests.kit.waiting import until
 
+pytestmark = pytest.mark.long
+
 REFDATA = [
     encode(instrument_set("ALFA")),
     encode(participant_set("ACME")),

@@ -17,6 +17,8 @@ from tests.kit.waiting import DEADLINE_S
 from tests.ordinal.history.audit.worker_tasks import plan_tasks
 from tests.tidy.sources import ROOT
 
+pytestmark = pytest.mark.long
+
 Run = Callable[..., list[tuple[str, int]]]
 ORPHANING_PARENT = """
 import pathlib

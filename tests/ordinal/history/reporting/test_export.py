@@ -95,6 +95,7 @@ async def test_every_order_event_has_a_row(market: Market) -> None:
     assert Path(report["trades"]["path"]).read_text().replace(TEN, "T").splitlines() == TRADES
 
 
+@pytest.mark.long
 async def test_member_text_is_inert_in_csv_and_unchanged_in_parquet(market: Market) -> None:
     texts = ["=1+1", "-2", 'a,"b"', "x\r\n@y", "a;+b", "\xe9\x1b[2J"]
     async with market.running():

@@ -97,6 +97,7 @@ async def test_late_request_is_found_by_its_own_id_or_by_reading_all(market: Mar
         assert (await trace(market, *arguments))[0] == f"{kinds} cancel_order cancel_rejected"
 
 
+@pytest.mark.long
 async def test_resting_order_costs_only_the_days_on_which_it_changed(market: Market, scanned: list[int]) -> None:
     async with market.running():
         await market.order("ACME-1", "A", "BUY 5 ALFA 900", TimeInForce.GOOD_TILL_CANCEL)

@@ -52,6 +52,7 @@ async def compare(seed: int) -> None:
     assert runs[0] == runs[1] == runs[2], (seed, rules, requests)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seeds", [range(200), pytest.param(range(200, 5_000), marks=pytest.mark.soak)], ids=len)
 async def test_random_rules_give_the_same_valid_reports(seeds: range) -> None:
     for seed in seeds:

@@ -259,6 +259,7 @@ async def test_failed_retry_does_not_hide_an_unknown_outcome(api: Api) -> None:
         await pending
 
 
+@pytest.mark.long
 def test_imports_are_light() -> None:
     heavy = CLI_AND_CONFIG_LIBRARIES | {"wasmtime", "structlog", "uvloop", "ordinal.gateway.fix"}
     assert heavy & packages_loaded_by("ordinal.client") == set()

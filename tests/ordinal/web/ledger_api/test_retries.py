@@ -186,6 +186,7 @@ async def test_only_a_repeat_looks_up_every_numbered_reference(
     assert (await run(command), len(lookups), await read_total(small)) == ((0, "ok"), 134, "90.00")
 
 
+@pytest.mark.long
 async def test_repeat_of_every_kind_of_operation_is_recognized(small: Api, run: Run, tmp_path: Path) -> None:
     (tmp_path / "chain").write_text(json.dumps([JSON, {"type": "reversal", "transaction": 7}]))
     lines = (

@@ -191,6 +191,7 @@ def test_the_partition_that_a_contract_has_left_does_not_reveal_its_result(parti
     assert market.get_presenter("ALFA").present_instrument().settlement_price == price
 
 
+@pytest.mark.long
 def test_costly_subscribers_miss_an_update_and_all_others_get_it() -> None:
     market, sent = build_market(), list[bytes]()
     for price in range(100, 1_100):

@@ -352,6 +352,7 @@ def test_a_daily_chart_is_one_page_that_does_not_read_the_trades(monkeypatch: py
     assert market.tape_reads < 200  # of 3,280
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(4))
 def test_checkpoints_and_tapes_give_the_same_candles(market: Market, seed: int) -> None:
     random, causes, home = Random(seed), [market.trade(0, 100)], "sym-1"
