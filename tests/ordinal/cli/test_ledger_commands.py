@@ -59,7 +59,7 @@ def test_every_command(ledger: Commands, tmp_path: Path, monkeypatch: pytest.Mon
             *("asset GBP 2", "open a", "open b", "deposit a 1000 GBP --ref r", "deposit a 1000.00 GBP --ref r"),
             *("withdraw a 50 GBP", "hold h1 a b 123 GBP", "post h1 100 GBP", "hold h2 a b 5 GBP", "release h2"),
             *("hold h3 a b 7 GBP --timeout 3600", f"chain {tmp_path}/chain"),
-            f"function register split {CONFIGS}/functions/split_payment.wat",
+            f"function register split {shlex.quote(str(CONFIGS))}/functions/split_payment.wat",
             "function call split --account a --account b --account @fees --asset GBP 10000 250",
             "function remove split",
             *("freeze b --ref court --memo 'order 17'", "unfreeze b"),
