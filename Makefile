@@ -129,14 +129,13 @@ test-containers: $(INSTALLED_TEST) network-tools container-tools
 	$(BIN)/pytest -m soak tests/containers
 
 # Not in CI: the full kill matrix, 50 node faults, every simulator mutation, 2,000 simulator seeds in each layout, and
-# the endurance test, which runs beside the rest. Then test-oldest.
+# the endurance test, which runs beside the rest. It begins with test-oldest.
 # TESTS selects a part: make soak TESTS='tests/simulation -k single'
 soak: $(INSTALLED_LONG) system-packages network-tools container-tools bytecode
 ifdef TESTS
 	$(SOAK) $(PARALLEL) 2 $(TESTS)
 else
-	$(MAKE) --jobs 2 --keep-going endurance soak-rest
-	$(MAKE) test-oldest
+	$(MAKE) test-oldest; status=$$?; $(MAKE) --jobs 2 --keep-going endurance soak-rest && exit $$status
 endif
 
 soak-rest:
@@ -144,14 +143,14 @@ soak-rest:
 	$(SOAK) tests/cluster
 
 # The tests with the lower bound of each range in pyproject.toml, in a venv of its own. Part of soak.
-# Run it on the oldest supported Python, for which those versions have wheels.
+# It needs the oldest supported Python, for which those versions have wheels.
 # These use the dependencies most, so their long tests run too.
 OLDEST_TESTS := $(addprefix tests/ordinal/,cli client config dropcopy history/reporting http testing) \
 	tests/ordinal/sandbox/proxy/test_engines.py tests/ordinal/test_tls.py tests/ordinal/web/member_api/test_client.py \
 	tests/exchange/records tests/exchange/streams/jetstream/test_servers.py tests/gateway/transport tests/golden
 .PHONY: test-oldest test-dependencies
 test-oldest: build/constraints-oldest.txt
-	$(MAKE) test-dependencies VENV=build/venv-oldest CONSTRAINTS=$<
+	$(MAKE) test-dependencies PYTHON=python3.11 VENV=build/venv-oldest CONSTRAINTS=$<
 
 test-dependencies: $(INSTALLED_TEST) postgresql libfaketime bytecode
 	$(BIN)/pytest -m "not soak" $(PARALLEL) 2 $(OLDEST_TESTS); status=$$?; \

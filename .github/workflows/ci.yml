@@ -82,3 +82,8 @@ jobs:
           .venv/bin/ordinal audit config/demo.toml
       # With CI=true, a test that lacks a Debian package, such as PostgreSQL, would fail instead of being skipped.
       - run: CI=false make test
+      # The long tests that need no system package, and depend most on the operating system.
+      - run: >-
+          .venv/bin/pytest -m "long and not soak" tests/exchange/decoding/test_forked_encoding.py
+          tests/gateway/transport/test_slow_clients.py tests/ordinal/supervisor/test_supervision.py
+          tests/ordinal/backup/test_chain.py tests/ordinal/backup/test_daily_job.py tests/ordinal/history/audit/test_workers.py

@@ -85,8 +85,8 @@ class OwnedSession:
         self.event_counters: tuple[Counter[ClientEvent], ...] = ()
         """Each of these counts the client's events."""
         self.rejects = RejectClassifier(fix, store, pacer)
-        self.find_forwarded: Callable[[], int] | None = None
-        """Returns the MsgSeqNum up to which a sandbox's proxy, which injects faults, has passed on every message."""
+        self.find_delivered: Callable[[], int] | None = None
+        """Returns the MsgSeqNum up to which a sandbox's proxy, which injects faults, has delivered every message."""
         self.on_published = store.on_published
         """See MessageStore. It is bound here, to save a call on the order path."""
         self._limits = limits
@@ -179,8 +179,8 @@ class OwnedSession:
         writer = self.store.writer
         writer.on_appended = writer.on_lost = writer.on_wanted = None
         if trusted := self.fix.trusted_seq_num:
-            self.journal.acknowledge(trusted if self.find_forwarded is None else min(trusted, self.find_forwarded()))
-        self.find_forwarded = None
+            self.journal.acknowledge(trusted if self.find_delivered is None else min(trusted, self.find_delivered()))
+        self.find_delivered = None
         self.fix.disconnected()
         if self.end is ConnectionEnd.RESET and self.connection.has_dropped_input and not self.has_received_logout:
             log.warning("sequence reset has dropped queued messages", session=self.name, first=self.fix.next_in)

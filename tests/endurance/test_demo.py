@@ -23,7 +23,7 @@ from tests.kit.configs import write_demo
 from tests.kit.fake_clock import FakeClock, needs_libfaketime
 from tests.kit.program import assert_audit_passes, checkout
 from tests.kit.running_venue import RunningVenue
-from tests.kit.waiting import DEADLINE_S, wait_until
+from tests.kit.waiting import DEADLINE_S
 from tests.processes.kills import running_pid
 
 pytestmark = [pytest.mark.soak, needs_libfaketime, pytest.mark.usefixtures("real_starts")]
@@ -75,7 +75,7 @@ async def keep_history(data: Path, history: Path, stop: asyncio.Event) -> None:
 
 def find_bots(venue: RunningVenue) -> int:
     """Return the pid of the bots, which the supervisor's status omits."""
-    started = wait_until(lambda: [event for event in venue.poll_events("process started") if event["child"] == "bots"])
+    started = venue.wait_for_events("process started", child="bots")
     return int(started[0]["pid"])
 
 

@@ -159,7 +159,10 @@ class RunningVenue:
         )
 
     def assert_no_events(self, *names: str) -> None:
-        """Assert that none of these events has happened yet. If its line is written late, `stop` fails instead."""
+        """Assert that none of these events has happened yet. If its line is written late, `stop` fails instead.
+
+        That compares the event's time with the test's clock, so use `events` for a venue with a shifted clock.
+        """
         found = [event for event in self.poll_events() if event["event"] in names]
         assert not found, found
         self._absent_until |= dict.fromkeys(names, datetime.now(UTC))

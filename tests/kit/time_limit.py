@@ -61,4 +61,8 @@ def _print_stacks() -> None:
             traceback.print_stack(frame)
     with suppress(RuntimeError):  # no loop is running
         for task in asyncio.all_tasks():
-            task.print_stack(file=sys.stderr)
+            print(f"Stack of {task.get_name()}:", file=sys.stderr)
+            coroutine = task.get_coro()
+            while frame := getattr(coroutine, "cr_frame", None):  # Task.print_stack shows only the outermost
+                traceback.print_stack(frame, limit=1)
+                coroutine = coroutine.cr_await

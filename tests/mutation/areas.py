@@ -45,7 +45,8 @@ AREAS = {
             "tests/exchange/partitioners/test_user_partitioner.py",
             *SNAPSHOT_LAWS,
         ),
-        "not test_short_programs and not reach_every_outcome and (matcher or not test_decoder_laws)",
+        "not test_short_programs and not reach_every_outcome and not each_golden_input"
+        " and (matcher or not test_decoder_laws)",
     ),
     "ledger": Area(
         ("exchange/ledger/*.py", "exchange/ledger/transactor/*.py", "exchange/ledger/functions/*.py"),

@@ -133,5 +133,5 @@ async def test_interrupted_replicas_continue_if_the_quarantine_is_refused(slow: 
         refused = run_admin(venue, "quarantine", "sym-1", position, "--why", "too late")
         assert refused.returncode == 2
         assert "is already published and cannot change" in refused.stderr
-        assert len(venue.wait_for_events("decoder interrupted")) == 1
         venue.wait_until_healthy()
+    assert len(venue.events("decoder interrupted")) == 1

@@ -120,7 +120,7 @@ async def test_each_order_has_one_outcome_and_each_stream_equals_the_drop_copy(t
                 await check_reports(venue, trader, comp_id)
             for task in following:
                 task.cancel()
-        assert len(venue.wait_for_events("process died", KILLS + 1)) == KILLS + 1
+    assert len(venue.events("process died")) == KILLS + 1
 
 
 async def check_reports(venue: RunningVenue, trader: Trader, comp_id: str) -> None:

@@ -404,8 +404,9 @@ async def test_upgrade_during_trading(release_1_0: Path, release_1_3: Path, tmp_
             restart_in_turn(venue, activate_matcher(venue), flow)
             venue.wait_until_healthy()
             flow.wait_for_trades()
-        assert [event["release"] for event in venue.wait_for_events("rules adopted")] == ["1.4"]
+        venue.wait_for_events("rules adopted")
         await continue_history(venue, history)
+    assert [event["release"] for event in venue.events("rules adopted")] == ["1.4"]
 
 
 @pytest.mark.soak

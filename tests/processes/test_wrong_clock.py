@@ -165,7 +165,7 @@ async def test_the_demo_trades_after_a_week_off_a_long_sleep_and_a_step_back(hos
                 assert "|150=0|" in await send_order(client, name, "54=1|")
                 assert read_unmasked(client, 60)[-1][:8] == day
     events = [it["event"] for it in venue.events() if it["event"] in ("venue open", "clock disagrees")]
-    assert events[:2] == ["venue open", "venue open"]
+    assert events[:2] == ["venue open", "venue open"], "the clock disagreed before the second opening"
 
 
 def test_the_next_class_plays_again_and_its_round_survives_steps_of_the_clock(host: Host) -> None:

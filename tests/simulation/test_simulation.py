@@ -1,4 +1,4 @@
-"""Simulate the whole venue with a few seeds in each layout. `make test-long` and `make soak` run many more."""
+"""Simulate the whole venue with one seed. `make test-long` and `make soak` run many more, in every layout."""
 
 import os
 import re

@@ -19,7 +19,7 @@ from ordinal.gateway.fix.dictionary.tags import LOGON, LOGOUT, Tag
 from ordinal.gateway.fix.reject_reasons import LOGOUT_REQUIRED, Reason, SessionRejectReason
 from ordinal.gateway.fix.session.events import LoggedOn, LoggedOut, LogonReceived, ResetReceived, SeqNumTooLow
 from ordinal.gateway.fix.session.inbound_gap import InboundMessage
-from ordinal.gateway.fix.session.outbound_gap import PeerPosition
+from ordinal.gateway.fix.session.outbound_gap import PeerPosition, is_about_numbers
 from ordinal.gateway.fix.session.settings import Limits, SessionSettings
 from ordinal.gateway.fix.session.state import ProtocolState, SessionPhase, SessionTrigger
 from ordinal.gateway.fix.session.validator import MessageValidator
@@ -374,9 +374,10 @@ class Handshake:
         # which the standard suggests "MsgSeqNum too low, expecting X but received Y".
         is_in_order = b"MsgSeqNum" not in fields.get(Tag.TEXT, b"")
         if is_in_order:
-            processed = parse_seq_num(fields, Tag.LAST_MSG_SEQ_NUM_PROCESSED)
-            state.outbound_gap.peer_logout_covers = processed if processed > 0 else state.next_out
             self._request_last_ack(now)
+        if state.acks.trusts_logout and not is_about_numbers(fields.get(Tag.TEXT, b"")):
+            processed = parse_seq_num(fields, Tag.LAST_MSG_SEQ_NUM_PROCESSED)
+            state.outbound_gap.peer_logout_covers = processed if processed >= 0 else state.next_out
         if state.phase is SessionPhase.LOGON_SENT:
             state.close("logon rejected", SessionTrigger.LOGOUT_RECEIVED)
         elif state.phase is SessionPhase.LOGOUT_SENT:

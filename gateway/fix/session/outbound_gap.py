@@ -4,10 +4,16 @@ QuickFIX and QuickFIX/n count either message as the one that they expect next, w
 waiting for a report, they never ask for that report again (decision 28).
 """
 
+import re
 from enum import Enum, auto
 
 from ordinal.gateway.fix.session.acknowledgements import AckTracker
 from ordinal.gateway.fix.session.sent_messages import Resends
+
+
+def is_about_numbers(text: bytes) -> bool:
+    """Return whether the Text(58) of a Logout may be a complaint about a sequence number, in any engine's words."""
+    return re.search(rb"too low|seq.{0,20}num", text, re.IGNORECASE) is not None
 
 
 class PeerPosition(Enum):
@@ -35,7 +41,7 @@ class OutboundGap:
         No other message shows this, because another thread of its program can send an order before the ResendRequest.
         """
         self.peer_logout_covers = 0
-        """The last MsgSeqNum that the peer appears to have, according to its orderly Logout; 0 without one."""
+        """The last MsgSeqNum that the peer appears to have, according to a trusted Logout; 0 without one."""
         self.has_unserved_request = False
         """Whether a ResendRequest came after the Logouts, or was rejected for its header. Both end the connection."""
         self.may_be_miscounted = False
@@ -82,7 +88,7 @@ class OutboundGap:
         return self._logout_seq_num > 0 and not is_in_sequence
 
     @property
-    def presumed_seq_num(self) -> int:
+    def trusted_seq_num(self) -> int:
         """The MsgSeqNum up to which an exchange of Logouts suggests, without proof, that the peer has everything."""
         is_recovering = self.position is PeerPosition.BEHIND or self._has_request_crossed_logout
         return 0 if is_recovering else min(self._logout_seq_num, self.peer_logout_covers)

@@ -192,7 +192,7 @@ class Session:
     @property
     def trusted_seq_num(self) -> int:
         """The MsgSeqNum up to which an exchange of Logouts counts as an acknowledgement. See `trust_logout`."""
-        return self._state.outbound_gap.presumed_seq_num if self._state.acks.trusts_logout else 0
+        return self._state.outbound_gap.trusted_seq_num
 
     @property
     def has_unacked_messages(self) -> bool:

@@ -14,7 +14,7 @@ from ordinal.gateway.fix.dictionary.tags import (
 from ordinal.gateway.market_data.requests import REQUEST_ID_TAGS
 from ordinal.gateway.messages.trade_capture import SUBSCRIBE, UNSUBSCRIBE, TradeRejectReason
 from ordinal.sandbox.groups import Field
-from ordinal.sandbox.proxy.numbers import is_about_numbers, read_number
+from ordinal.sandbox.proxy.numbers import read_number
 from ordinal.sandbox.wire import Frame
 
 MAX_KEPT_SUBSCRIPTIONS = 5_000
@@ -51,8 +51,6 @@ class ClientSession:
         """MsgSeqNum(34) of the client's last message that was not a resend."""
         self.has_logout = False
         """Whether either side has sent a Logout."""
-        self.misses_messages = False
-        """Whether its Logout has complained of a sequence number."""
         self.is_unused = False
         """Whether a reset has kept the connection, and the client has sent no application message since."""
         pairs = zip(_REPLY_TAGS, map(logon.find, SUB_ID_TAGS), strict=True)
@@ -69,7 +67,6 @@ class ClientSession:
         if frame.find(Tag.POSS_DUP_FLAG) != b"Y":
             self.last_seq_num = read_number(frame)
         if msg_type == LOGOUT:
-            self.misses_messages = is_about_numbers(frame)
             self.has_logout = True
         elif is_reset_logon(frame):
             self._subscriptions.clear()

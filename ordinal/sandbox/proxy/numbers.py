@@ -17,6 +17,7 @@ from typing import NamedTuple
 from ordinal.gateway.fix.codec.fields import SEQ_NUM_DIGITS, parse_unsigned
 from ordinal.gateway.fix.dictionary.tags import LOGON, LOGOUT, Tag
 from ordinal.gateway.fix.reject_reasons import Reason
+from ordinal.gateway.fix.session.outbound_gap import is_about_numbers
 from ordinal.gateway.sessions.acquirer import SessionProfile
 from ordinal.gateway.sessions.context import SessionContext
 from ordinal.gateway.sessions.handler import SessionHandler
@@ -32,7 +33,6 @@ _GROWTH = 4
 """A first guess allows for this many answers to each message. Each rise is also this many times the previous one."""
 _HIGHEST_GUESS = 2_000_000_000
 """Many engines keep a sequence number in 31 bits."""
-_ABOUT_NUMBERS = re.compile(rb"too low|seq.*num", re.IGNORECASE)
 _EXPECTED = re.compile(rb"expect\D*([1-9][0-9]{0,17})", re.IGNORECASE)
 """QuickFIX, QuickFIX/J, QuickFIX/n and QuickFIX/Go all write `MsgSeqNum too low, expecting 17 but received 2`."""
 
@@ -79,15 +79,10 @@ def choose_reply_number(logon: Frame, earlier: Forecast | None) -> Forecast:
     return earlier
 
 
-def is_about_numbers(logout: Frame) -> bool:
-    """Return whether a client's Logout complains of a sequence number."""
-    return _ABOUT_NUMBERS.search(logout.find(Tag.TEXT)) is not None
-
-
 def find_expected_number(logout: Frame) -> int | None:
     """Return the MsgSeqNum that a client has expected, if its Logout names one."""
     match = _EXPECTED.search(logout.find(Tag.TEXT).replace(b"(34)", b""))
-    return int(match[1]) if match and is_about_numbers(logout) else None
+    return int(match[1]) if match and is_about_numbers(logout.find(Tag.TEXT)) else None
 
 
 @dataclass(slots=True)
@@ -170,7 +165,7 @@ class NextLogons:
             self._forecasts.pop(attempt.client, None)
         elif expected := find_expected_number(message):
             self._store(attempt.client, Forecast(expected))
-        elif is_about_numbers(message) and attempt.client not in self._forecasts:
+        elif is_about_numbers(message.find(Tag.TEXT)) and attempt.client not in self._forecasts:
             self._store(attempt.client, Forecast(attempt.adopted.next_out + _SMALL_GAP, rise=_SMALL_GAP * _GROWTH))
 
     def is_in_doubt(self, client: Identity) -> bool:

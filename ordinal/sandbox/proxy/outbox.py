@@ -26,7 +26,7 @@ class Outbox:
 
     def __init__(self) -> None:
         self.next_out = 1
-        """The MsgSeqNum after the last one that the client gets. It is up to date only after `drop_delayed`."""
+        """The MsgSeqNum after the last one that the client gets. Queued messages count only after `drop_delayed`."""
         self.first_lost_resend: int | None = None
         """The MsgSeqNum of the first resent message that `drop_delayed` has dropped."""
         self.omitted: set[int] = set()

@@ -701,7 +701,7 @@ class Relay:
         if is_reset_logon(reply):
             self.outbox.omitted.clear()
         if (session := self._proxy.find_session(self.session)) and session.owned is not None:
-            session.owned.find_forwarded = self._find_forwarded
+            session.owned.find_delivered = self._find_delivered
 
     def _complete_reply(self, attempt: Attempt, reply: Frame) -> Frame:
         """Return the reply to the client's Logon with the tags of its rule, and start the rule's later steps."""
@@ -721,10 +721,10 @@ class Relay:
             proxy.driver.run_steps(sender, attempt.logon, answer.later)
         return Frame(reply.begin_string, apply_patch(list(reply.fields), patch))
 
-    def _find_forwarded(self) -> int:
+    def _find_delivered(self) -> int:
         """Return the MsgSeqNum up to which the client was given every message, or 0 if it may have refused them."""
         is_in_doubt = self._attempt is not None and self._proxy.next_logons.is_in_doubt(self._attempt.client)
-        return 0 if is_in_doubt or self.client.misses_messages else self.outbox.delivered_until
+        return 0 if is_in_doubt else self.outbox.delivered_until
 
     def _adapt_outbound(self, frame: Frame) -> Frame:
         source = frame.find(Tag.ON_BEHALF_OF_COMP_ID) if self._purpose == "drop_copy" else b""

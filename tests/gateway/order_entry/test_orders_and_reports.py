@@ -179,7 +179,6 @@ async def test_session_catches_up_under_load(running: Venue) -> None:
     assert numbers(frames) == list(range(6, 5_006))
 
 
-@pytest.mark.long
 async def test_interrupted_catch_up_resumes_and_lost_reports_are_resent() -> None:
     async with venue(outbound_bytes=65_536) as running:
         acme, bolt = await running.logged_on(), await running.logged_on("BOLT-1")

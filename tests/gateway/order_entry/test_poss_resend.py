@@ -16,7 +16,6 @@ def summarize(messages: list[str]) -> list[tuple[str, str, bool]]:
     return [(message[3], values([message], 11)[0], "|97=Y|" in message) for message in messages]
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("reader", ["ACME-1", "ACME-DC"])
 async def test_messages_about_events_before_an_unclean_failover_have_poss_resend(reader: str, running: Venue) -> None:
     clients = {name: await running.logged_on(name) for name in ("ACME-1", "ACME-DC")}

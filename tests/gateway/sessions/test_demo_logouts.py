@@ -72,6 +72,8 @@ async def test_report_that_follows_the_logout_arrives_in_the_next_run(demo: Venu
         pytest.param([("5", "369=2|")], ["A1"], id="report not processed"),
         pytest.param([], ["A1"], id="no Logout"),
         pytest.param([("5", "58=MsgSeqNum too low|")], ["A1"], id="complaint"),
+        pytest.param([("5", "58=Bad sequence number|")], ["A1"], id="complaint in other words"),
+        pytest.param([("5", "369=0|")], ["A1"], id="nothing processed"),
         pytest.param([("2", "7=2|16=0|"), ("5", "")], ["A1"], id="during a resend"),
         pytest.param([("5", ""), ("2", "7=2|16=0|")], ["A1"], id="late ResendRequest"),
     ],

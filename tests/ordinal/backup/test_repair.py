@@ -12,8 +12,6 @@ from ordinal.exchange.streams.retention import ARCHIVE, REMOVE
 from tests.ordinal.backup.days import apply_retention, run_day
 from tests.ordinal.backup.nights import Operator, remove_parity, rot
 
-pytestmark = pytest.mark.long
-
 OLDER, NEWER = Path("backups/1"), Path("backups/2")
 SEGMENT, INDEX = "log/segment-00000001.log", "log/segment-00000001.index"
 RESTORED = Path("restored")
@@ -55,6 +53,7 @@ def test_unreadable_sector_loses_nothing(operator: Operator, monkeypatch: pytest
     assert (RESTORED / SEGMENT).read_bytes() == Path("data", SEGMENT).read_bytes()
 
 
+@pytest.mark.long
 def test_indexes_are_rebuilt_without_parity(operator: Operator) -> None:
     remove_parity(NEWER)
     log = hash_files(NEWER / "log")
@@ -65,6 +64,7 @@ def test_indexes_are_rebuilt_without_parity(operator: Operator) -> None:
     assert hash_files(RESTORED / "log") == log
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("fault", ["two stripes", "truncated"])
 def test_old_records_beyond_repair_can_be_accepted(operator: Operator, fault: str) -> None:
     run_day()
@@ -82,6 +82,7 @@ def test_old_records_beyond_repair_can_be_accepted(operator: Operator, fault: st
     operator.run("audit --data restored --from-checkpoint")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("part", ["reference data", "binding", "header", "newest segment", "index of removed records"])
 def test_damage_that_would_fail_the_start_is_refused(operator: Operator, part: str) -> None:
     run_day()
@@ -102,6 +103,7 @@ def test_damage_that_would_fail_the_start_is_refused(operator: Operator, part: s
     assert not RESTORED.exists()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", [SEGMENT, INDEX, f"parity/{SEGMENT}.xor"])
 def test_daily_job_repairs_the_whole_chain(operator: Operator, monkeypatch: pytest.MonkeyPatch, name: str) -> None:
     monkeypatch.setattr("ordinal.backup.chain.CHECK_EVERY", 1)
@@ -113,6 +115,7 @@ def test_daily_job_repairs_the_whole_chain(operator: Operator, monkeypatch: pyte
         operator.run(f"audit backups/{number}")
 
 
+@pytest.mark.long
 def test_audit_says_how_to_have_its_finding_repaired(operator: Operator) -> None:
     rot(NEWER / SEGMENT, -1)
     assert "if you touch the file" in operator.run("audit backups/2", 1)
@@ -121,6 +124,7 @@ def test_audit_says_how_to_have_its_finding_repaired(operator: Operator) -> None
     operator.run("audit backups/2")
 
 
+@pytest.mark.long
 def test_daily_job_leaves_a_chain_that_it_cannot_repair(operator: Operator, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("ordinal.backup.chain.CHECK_EVERY", 1)
     rot(OLDER / SEGMENT, 30, -1)
@@ -130,6 +134,7 @@ def test_daily_job_leaves_a_chain_that_it_cannot_repair(operator: Operator, monk
     assert "it continues the audit of backups/3," in operator.back_up(4)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_damaged", [False, True])
 def test_chain_of_release_1_3_gets_the_parity_of_intact_files(operator: Operator, is_damaged: bool) -> None:
     remove_parity(OLDER, NEWER)
@@ -140,6 +145,7 @@ def test_chain_of_release_1_3_gets_the_parity_of_intact_files(operator: Operator
     assert "restored from its parity" in operator.restore(3)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("may_repair", [True, False])
 def test_missing_parity_does_not_end_a_chain(
     operator: Operator, monkeypatch: pytest.MonkeyPatch, may_repair: bool

@@ -162,7 +162,7 @@ async def test_a_gateway_returns_by_itself_once_its_port_is_free(
         finally:
             venue.process.send_signal(signal.SIGCONT)
         with squatter:
-            wait_until(lambda: len(venue.poll_events("service crashed")) >= 4)
+            venue.wait_for_events("service crashed", 4)
             wait_until(lambda: venue.http("/health/ready")[1], lambda document: reason in document)
         venue.wait_until_healthy()
         await trade_once(await venue.logged_on("ACME-1"), await venue.logged_on("BOLT-1"), 1, "ALFA")

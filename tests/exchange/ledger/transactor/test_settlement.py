@@ -104,7 +104,6 @@ def test_later_amendment_ends_as_if_it_had_come_first(
     assert (totals(partition, "ALFA"), totals(partition, "USD"), alerts(amendment)) == ([0, 0, 0, 0], cash, [])
 
 
-@pytest.mark.long
 def test_many_positions_are_converted_once_across_restarts(partition: ClearingPartition) -> None:
     for number in range(4_200):
         partition.trade(buyer=f"P{number}", quantity=1)

@@ -66,7 +66,6 @@ def test_trading_never_spoils_a_cut() -> None:
     assert {take_cut(random.Random(seed), TRADING) for seed in range(300)} == {"consistent"}
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("backward", BACKWARD, ids=lambda chain: chain[0])
 def test_cut_is_discarded_if_a_record_may_have_crossed_it_backwards(backward: tuple[str, ...]) -> None:
     outcomes = Counter(take_cut(random.Random(seed), (*TRADING, backward)) for seed in range(1000))

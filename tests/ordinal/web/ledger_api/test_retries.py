@@ -186,14 +186,13 @@ async def test_only_a_repeat_looks_up_every_numbered_reference(
     assert (await run(command), len(lookups), await read_total(small)) == ((0, "ok"), 134, "90.00")
 
 
-@pytest.mark.long
 async def test_repeat_of_every_kind_of_operation_is_recognized(small: Api, run: Run, tmp_path: Path) -> None:
     (tmp_path / "chain").write_text(json.dumps([JSON, {"type": "reversal", "transaction": 7}]))
     lines = (
         "transfer alice bob 1.5 USD", "open cy", "asset GBP 2", "freeze cy", "unfreeze cy", "deposit cy 1 GBP",
         "hold h1 alice bob 2 USD --timeout 3600", "post h1 1 USD --force", "hold h2 alice bob 2 USD", "post h2",
         "hold h3 alice bob 2 USD", "release h3", f"chain {tmp_path}/chain", "reverse 4 --force",
-        f"function register split {LEDGER.parent}/functions/split_payment.wat",
+        f"function register split {shlex.quote(str(LEDGER.parent))}/functions/split_payment.wat",
         "function call split --account cy --account bob --account alice --asset GBP 100 250", "function remove split",
     )  # fmt: skip
     for _ in range(2):
