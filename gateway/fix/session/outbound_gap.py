@@ -91,7 +91,8 @@ class OutboundGap:
     def trusted_seq_num(self) -> int:
         """The MsgSeqNum up to which an exchange of Logouts suggests, without proof, that the peer has everything."""
         is_recovering = self.position is PeerPosition.BEHIND or self._has_request_crossed_logout
-        return 0 if is_recovering else min(self._logout_seq_num, self.peer_logout_covers)
+        may_lack_earlier = max(self._acks.acked_seq_num, self._requested_until) < self._last_before_logon
+        return 0 if is_recovering or may_lack_earlier else min(self._logout_seq_num, self.peer_logout_covers)
 
     def on_reset_requested(self) -> None:
         """Note that the peer has restarted its count, so that it waits for no earlier message."""

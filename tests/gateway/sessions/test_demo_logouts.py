@@ -99,6 +99,14 @@ async def test_logout_of_the_venue_needs_an_orderly_reply(demo: Venue, answer: s
     assert (await log_on(demo))[1] == repeated
 
 
+async def test_logout_does_not_cover_a_report_that_an_earlier_connection_may_have_lost(demo: Venue) -> None:
+    client, _ = await log_on(demo)
+    await place(client)
+    client.close()
+    await (await demo.reconnect(client, 4)).log_off()
+    assert (await log_on(demo))[1] == ["A1"]
+
+
 async def test_report_can_still_be_requested_without_a_reset(demo: Venue) -> None:
     client, _ = await log_on(demo)
     await place(client)
