@@ -266,13 +266,14 @@ clean:
 
 # Recreate the venv after an interrupted install: pip treats partly installed packages as complete.
 # Type checkers cannot follow the import hook of an editable install, so they get a path to a link (decision 105).
+# That path is relative, because Python 3.11 does not start if the locale cannot decode it.
 define install
 	@test ! -e $(VENV)/.installing || $(PYTHON) -m venv --clear $(VENV)
 	@touch $(VENV)/.installing
 	@echo 'installing packages into $(VENV): this is repeated only when dependencies change'
 	$(BIN)/pip install --quiet --disable-pip-version-check --constraint $(CONSTRAINTS) --editable '$(1)' $(2)
 	@mkdir -p $(VENV)/checkout && ln -sfn "$$PWD/ordinal" $(VENV)/checkout/ordinal
-	@for site in $(VENV)/lib/*/site-packages; do (cd $(VENV)/checkout && pwd) > $$site/ordinal-checkout.pth; done
+	@for site in $(VENV)/lib/*/site-packages; do echo ../../../checkout > $$site/ordinal-checkout.pth; done
 	@rm $(VENV)/.installing
 	@touch $@ $(INSTALLED)
 endef

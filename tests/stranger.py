@@ -59,8 +59,8 @@ def copy_checkout(directory: Path) -> None:
 
 
 def create_tmpdir(parent: Path) -> Path:
-    """Return a temporary directory with a long path. As on macOS, the path leads through a symbolic link."""
-    link = Path(str(parent / "tmp").ljust(_TMPDIR_BYTES, "-"))
+    """Return a temporary directory with a long path that has a space. As on macOS, it is a symbolic link."""
+    link = Path(str(parent / "temporary files").ljust(_TMPDIR_BYTES, "-"))
     target = parent / "private" / link.name
     target.mkdir(parents=True)
     link.symlink_to(target)
@@ -69,6 +69,7 @@ def create_tmpdir(parent: Path) -> Path:
 
 def become_stranger() -> None:
     """Give up root, and take a stranger's limits. It runs in the child process."""
+    os.nice(10)
     os.umask(0o002)  # as on Ubuntu
     _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (_OPEN_FILES, hard_limit))

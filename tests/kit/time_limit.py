@@ -15,6 +15,7 @@ from types import FrameType
 
 import pytest
 
+_ATTEMPTS = 3
 _REPEAT_S = 10
 """A test can hang again while it cleans up."""
 
@@ -34,12 +35,16 @@ def pytest_runtest_call(item: pytest.Item) -> Iterator[None]:
     if not limit_s:
         return (yield)
 
+    # Hypothesis catches HungTest, and tries further examples. Only an interrupt stops it, and with it the whole run.
+    errors = iter([HungTest] * _ATTEMPTS)
+
     def fail(number: int, frame: FrameType | None) -> None:
         _print_stacks()
-        raise HungTest(f"{item.name} has not ended within {limit_s:g} s; if it is only slow, raise --time-limit")
+        error = next(errors, KeyboardInterrupt)
+        raise error(f"{item.name} has not ended within {limit_s:g} s; if it is only slow, raise --time-limit")
 
     signal.signal(signal.SIGALRM, fail)
-    signal.setitimer(signal.ITIMER_REAL, limit_s, _REPEAT_S)
+    signal.setitimer(signal.ITIMER_REAL, limit_s, min(limit_s, _REPEAT_S))
     try:
         return (yield)
     finally:
@@ -47,6 +52,12 @@ def pytest_runtest_call(item: pytest.Item) -> Iterator[None]:
 
 
 pytest_runtest_setup = pytest_runtest_teardown = pytest_runtest_call
+
+
+def pytest_unconfigure(config: pytest.Config) -> None:
+    """Have the process killed if it cannot exit, because a test has left a hung thread."""
+    signal.signal(signal.SIGALRM, signal.SIG_DFL)
+    signal.setitimer(signal.ITIMER_REAL, config.option.time_limit)
 
 
 def pytest_enter_pdb() -> None:

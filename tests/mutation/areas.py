@@ -74,6 +74,5 @@ AREAS = {
             "tests/gateway/drop_copy/test_sessions.py",
             "tests/gateway/drop_copy/test_unread.py",
         ),
-        "not normal_priority and not budget_of_guesses",  # these fail under `nice`
     ),
 }

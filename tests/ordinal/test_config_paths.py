@@ -161,9 +161,7 @@ def test_file_may_be_beside_the_link_or_its_target_but_not_both(name: str, key: 
 
     assert Path.cwd() / "real" / name in list_files()
     shutil.copy(f"real/{name}", name)
-    with pytest.raises(
-        ConfigError, match=rf"^link.toml: {key}: both \S*{name} \(beside the link\) and \S+/real/{name}"
-    ):
+    with pytest.raises(ConfigError, match=rf"^link.toml: {key}: both .*{name} \(beside the link\) and .+/real/{name}"):
         load_venue(LINK)
     Path("real", name).unlink()
     assert Path.cwd() / name in list_files()

@@ -9,7 +9,9 @@ from contextlib import closing, suppress
 
 import pytest
 
+from ordinal.exchange.operating_system import USES_LINUX_CALLS
 from ordinal.gateway.sessions.credentials import Authenticator, HashingPool, WrongCredentialsError, hashed_password
+from tests.kit.macos import needs_linux
 
 
 async def list_priorities(attempts: list[tuple[str, bool]]) -> list[str]:
@@ -17,8 +19,9 @@ async def list_priorities(attempts: list[tuple[str, bool]]) -> list[str]:
     priorities, own = {}, os.nice(0)
 
     def check(number: str) -> bool:
-        niceness = os.getpriority(os.PRIO_PROCESS, threading.get_native_id())
-        priorities[int(number)] = "normal" if niceness == own else "low"
+        is_low = threading.current_thread().name.startswith("guesses")  # under `nice`, both have the same niceness
+        assert os.nice(0) == (max(10, own) if is_low and USES_LINUX_CALLS else own)
+        priorities[int(number)] = "low" if is_low else "normal"
         return attempts[int(number)][1]
 
     with closing(HashingPool()) as pool:
@@ -40,6 +43,7 @@ async def test_budget_of_guesses_is_renewed(monkeypatch: pytest.MonkeyPatch) -> 
     assert await list_priorities([("guesser", False)] * 5) == ["normal"] * 5
 
 
+@needs_linux
 def test_password_threads_start_in_a_process_of_the_lowest_priority() -> None:
     """Only root may raise a priority, so an attempt would fail every Logon of a venue that runs under `nice`."""
     program = (

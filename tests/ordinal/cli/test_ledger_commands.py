@@ -58,7 +58,7 @@ def test_every_command(ledger: Commands, tmp_path: Path, monkeypatch: pytest.Mon
         for line in (
             *("asset GBP 2", "open a", "open b", "deposit a 1000 GBP --ref r", "deposit a 1000.00 GBP --ref r"),
             *("withdraw a 50 GBP", "hold h1 a b 123 GBP", "post h1 100 GBP", "hold h2 a b 5 GBP", "release h2"),
-            *("hold h3 a b 7 GBP --timeout 3600", f"chain {tmp_path}/chain"),
+            *("hold h3 a b 7 GBP --timeout 3600", f"chain '{tmp_path}/chain'"),
             f"function register split {shlex.quote(str(CONFIGS))}/functions/split_payment.wat",
             "function call split --account a --account b --account @fees --asset GBP 10000 250",
             "function remove split",
@@ -68,7 +68,9 @@ def test_every_command(ledger: Commands, tmp_path: Path, monkeypatch: pytest.Mon
         number = json.loads(ledger.run("transfer a b 9 GBP --json --ref '\x1b[2J'"))["transaction"]
         assert ledger.run(f"reverse {number} --wait computed") == f"transaction {number + 1}: ok: provisional\n"
         for _ in range(2):
-            assert ledger.run(f"batch {tmp_path}/batch --ref b", 1).startswith(f"[1] transaction {number + 3}: unknown")
+            assert ledger.run(f"batch '{tmp_path}/batch' --ref b", 1).startswith(
+                f"[1] transaction {number + 3}: unknown"
+            )
         assert "insufficient_funds" in ledger.run("withdraw a 740.01 GBP", 1)
         assert "reference_conflict" in ledger.run("deposit a 1 GBP --ref r", 1)
         assert "too many decimal places" in ledger.run("deposit a 0.001 GBP", 2)
@@ -116,7 +118,7 @@ def test_errors_without_a_venue(ledger: Commands) -> None:
     assert "--data" in ledger.run("balance a", 3)
     assert "--data" in ledger.run("open a", 3)
     assert "--ref: empty" in ledger.run("open a --ref ''", 2)
-    assert "JSON is malformed" in ledger.run(f"chain {ledger.config}", 2)
+    assert "JSON is malformed" in ledger.run(f"chain '{ledger.config}'", 2)
     assert "no such file" in ledger.run("function register f missing.wat", 2)
     ledger.config = DEMO
     assert "has no ledger" in ledger.run("balance a", 2)

@@ -63,7 +63,7 @@ def test_trial_starts_nothing_if_a_server_port_is_taken(tmp_path: Path) -> None:
         2,
         f"{CLUSTER}: node.n2.nats_port: {base + 42} on 127.0.0.1: address already in use; "
         "choose a free port\n"
-        f"To use free ports, run: ordinal run-cluster {quote(str(CLUSTER))} --data {tmp_path} --port-base",
+        f"To use free ports, run: ordinal run-cluster {quote(str(CLUSTER))} --data {quote(str(tmp_path))} --port-base",
     )
 
 

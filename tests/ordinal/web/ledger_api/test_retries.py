@@ -134,14 +134,14 @@ async def test_edited_batch_pays_only_its_new_lines(small: Api, run: Run, tmp_pa
     assert await run("withdraw alice 1 USD --ref wire-7") == (0, "ok")
     await fill_window(small)
     (tmp_path / "batch").write_text(json.dumps([{"operation": JSON, "reference": f"wire-{n}"} for n in range(30)]))
-    code, _ = await run(f"batch {tmp_path}/batch")
+    code, _ = await run(f"batch '{tmp_path}/batch'")
     assert (code, await read_total(small)) == (0, "70.00")
 
 
 def write_payouts(file: Path, *amounts: object) -> str:
     """Write a batch without references, and return the command that runs it."""
     file.write_text(json.dumps([{"operation": JSON | {"amount": str(amount)}} for amount in amounts]))
-    return f"batch {file} --ref run1"
+    return f"batch '{file}' --ref run1"
 
 
 async def read_total(api: Api, account: str = "alice") -> str:
@@ -191,7 +191,7 @@ async def test_repeat_of_every_kind_of_operation_is_recognized(small: Api, run: 
     lines = (
         "transfer alice bob 1.5 USD", "open cy", "asset GBP 2", "freeze cy", "unfreeze cy", "deposit cy 1 GBP",
         "hold h1 alice bob 2 USD --timeout 3600", "post h1 1 USD --force", "hold h2 alice bob 2 USD", "post h2",
-        "hold h3 alice bob 2 USD", "release h3", f"chain {tmp_path}/chain", "reverse 4 --force",
+        "hold h3 alice bob 2 USD", "release h3", f"chain '{tmp_path}/chain'", "reverse 4 --force",
         f"function register split {shlex.quote(str(LEDGER.parent))}/functions/split_payment.wat",
         "function call split --account cy --account bob --account alice --asset GBP 100 250", "function remove split",
     )  # fmt: skip
@@ -218,7 +218,7 @@ async def test_conflict_tells_the_user_to_look_first(api: Api) -> None:
 
 async def test_command_that_is_run_again_does_not_pay_again(small: Api, run: Run, tmp_path: Path) -> None:
     (tmp_path / "batch").write_text(json.dumps([{"operation": JSON, "reference": "wire-8"}]))
-    withdraw, batch = "withdraw alice 1 USD --ref", f"batch {tmp_path}/batch"
+    withdraw, batch = "withdraw alice 1 USD --ref", f"batch '{tmp_path}/batch'"
     assert [await run(f"{withdraw} wire-7"), await run(batch)] == [(0, "ok")] * 2
     for token, reference in (("bank", "wire-9"), ("write", "private")):
         await (await small.connect(token)).submit(WITHDRAWAL, reference)
