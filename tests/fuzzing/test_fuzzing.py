@@ -27,6 +27,7 @@ def test_seed_determines_frames() -> None:
     assert run_trial(7).frames == run_trial(7).frames
 
 
+@pytest.mark.long
 async def test_fuzzed_connection_does_not_affect_another_session() -> None:
     random, member = Random(0), Member(Version.FIX_4_4, "ACME-1", "ORDINAL", "ALFA")
     reports = []

@@ -41,6 +41,7 @@ def quickfix_port(tmp_path: Path) -> Iterator[int]:
             process.kill()
 
 
+@pytest.mark.long
 @needs_quickfix
 async def test_documented_example_trades_with_quickfix(quickfix_port: int, capsys: pytest.CaptureFixture[str]) -> None:
     example = {}

@@ -276,6 +276,7 @@ hostile_ledger_records = st.sampled_from(ledger_inputs).flatmap(
 )
 
 
+@pytest.mark.long
 @given(st.lists(hostile_ledger_records, min_size=4, max_size=12))
 @settings(max_examples=count_examples(100))
 def test_transactor_answers_every_record_and_quarantine_changes_no_table(hostile: Hostile) -> None:

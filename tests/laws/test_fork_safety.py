@@ -21,6 +21,7 @@ ALLOWED = (
 FORBIDDEN = ("ordinal.exchange.telemetry", "ordinal.exchange.ledger.functions.sandbox")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("case", CASES, ids=[case.name for case in CASES])
 def test_snapshot_calls_only_code_that_is_safe_after_a_fork(case: Case) -> None:
     called: set[str] = set()

@@ -155,6 +155,7 @@ async def test_cancelling_kills_the_child(tmp_path: Path) -> None:
     await until(lambda: not psutil.pid_exists(int(pid.read_text())))
 
 
+@pytest.mark.long
 async def test_checkpoints_go_on_after_a_stuck_child(tmp_path: Path) -> None:
     async with echo_venue(tmp_path) as venue, echo_replica(venue, stopping_echo(1)) as driver:
         await venue.publish(12)
@@ -163,6 +164,7 @@ async def test_checkpoints_go_on_after_a_stuck_child(tmp_path: Path) -> None:
         await until(lambda: [checkpoint.input_end for checkpoint in venue.checkpoints()] == [20])
 
 
+@pytest.mark.long
 async def test_final_checkpoint_is_written_despite_stuck_children(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

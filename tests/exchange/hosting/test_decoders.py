@@ -28,6 +28,7 @@ def test_every_decoder_has_law_and_golden_cases() -> None:
     assert {spec.kind for spec in DECODERS} <= {case.name for case in CASES} & recordings.CASES.keys()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("case", CASES, ids=lambda case: case.name)
 def test_each_output_stream_is_declared_by_its_decoder_alone(case: Case) -> None:
     streams = {(output.partition, output.stream) for output in rederive(case.make, case.inputs(0, 200))}

@@ -66,6 +66,7 @@ def feed(merge: Merge, partitions: Partitions, random: Random, close: bool) -> l
     return output + drain(merge)
 
 
+@pytest.mark.long
 @given(PARTITIONS, RANDOMS)
 def test_every_interleaving_gives_the_sorted_records(partitions: Partitions, random: Random) -> None:
     assert feed(Merge(dict.fromkeys(partitions, 0)), partitions, random, close=True) == sort_all(partitions)

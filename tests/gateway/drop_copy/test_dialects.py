@@ -15,6 +15,8 @@ from tests.kit.fix_client import FixClient, numbers, utc_now, values
 from tests.kit.in_process_venue import COPIES, Venue
 from tests.kit.waiting import until
 
+pytestmark = pytest.mark.long
+
 EXTENDED = {"dialect": "extended"}
 STRICT = {"dialect": "strict"}
 

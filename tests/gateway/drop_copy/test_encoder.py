@@ -165,6 +165,7 @@ def test_order_entry_and_drop_copies_share_one_rendering() -> None:
     assert copy(FILL, reports=[(b"8", reported)]) == (f"35=8|115=CL1|627=1|628=sym-1/ACME|630=7|{text(reported)}797=Y|")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "record",
     [

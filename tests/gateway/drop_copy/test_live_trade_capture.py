@@ -24,6 +24,8 @@ from tests.kit.in_process_venue import Venue, tick, venue
 from tests.kit.records import day_end_at
 from tests.kit.waiting import until
 
+pytestmark = pytest.mark.long
+
 ENDED = "35=B|148=SUBSCRIPTION_ENDED|33=1|58=S|"
 
 
@@ -135,7 +137,6 @@ async def test_both_sides_of_an_auction_trade_are_valid_in_quickfix(
             validate_frame(frame, *pair[: 1 + (version is Version.FIX_5_0_SP2)])
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("level", [None, 1])
 async def test_trades_that_race_with_the_snapshot_are_sent_once(running: Venue, level: int | None) -> None:
     running.session("ALL-DC").level = level

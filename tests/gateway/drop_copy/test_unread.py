@@ -21,6 +21,8 @@ from tests.kit.fix_client import FixClient, values
 from tests.kit.in_process_venue import Venue, tick, venue
 from tests.kit.waiting import until
 
+pytestmark = pytest.mark.long
+
 MINUTE_NS = 60 * SECOND_NS
 RESET_LOGON = "98=0|108=30|141=Y|554=demo|"
 DAYS = ("Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun")
@@ -261,7 +263,6 @@ async def test_measurement_that_keeps_failing_is_reported(running: Venue, monkey
     assert running.gateway.status().unmeasured_drop_copies == 0
 
 
-@pytest.mark.long
 async def test_age_counts_only_from_the_opening_of_the_market(running: Venue) -> None:
     await log_on_and_vanish(running)
     midnight_ns = DAY_NS - time.time_ns() % DAY_NS
@@ -290,7 +291,6 @@ async def trade_at_the_close(running: Venue) -> int:
     return midnight_ns
 
 
-@pytest.mark.long
 async def test_close_does_not_hide_a_reader_that_died_before_it(running: Venue) -> None:
     await log_out(running, await running.logged_on("ACME-DC"))
     await log_on_and_vanish(running)
@@ -302,7 +302,6 @@ async def test_close_does_not_hide_a_reader_that_died_before_it(running: Venue) 
         assert (await measure(running)).age_ms // 3_600_000 == age_h
 
 
-@pytest.mark.long
 async def test_reader_that_has_logged_out_may_stay_away_until_the_market_opens(running: Venue) -> None:
     await log_out(running, await running.logged_on("ACME-DC"))
     midnight_ns = await trade_at_the_close(running)

@@ -323,6 +323,7 @@ def test_caches_do_not_change_reports() -> None:
             assert f"|6={written.rstrip('0')}|" in body
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("record", REPORTS)
 def test_reports_pass_quickfix_validation(dictionary: quickfix.DataDictionary, record: Report) -> None:
     validate_stock(dictionary, *render(record, "sym-1", "CL1"))

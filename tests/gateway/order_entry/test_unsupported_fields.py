@@ -113,6 +113,7 @@ def test_a_mass_cancel_with_an_unsupported_filter_cancels_nothing(extra: str) ->
     assert "|531=7|533=1|" in client.send("q", "55=[N/A]|58=stop|453=1|448=ME|")
 
 
+@pytest.mark.long
 def test_the_group_and_data_tables_match_the_stock_dictionaries() -> None:
     groups: dict[bytes, tuple[bytes, frozenset[bytes]]] = {}
     data_tags = set()

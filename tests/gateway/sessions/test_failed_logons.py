@@ -96,6 +96,7 @@ async def test_the_operator_sees_which_credential_failed_and_the_peer_does_not(r
         assert rejected_logons(running)[-1] == (session, f"{REJECTED} ({cause})")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("configured", "sent", "reply"), [(None, "demo", "35=A"), ("new", "new", "35=A"), ("new", "demo", "35=5")]
 )

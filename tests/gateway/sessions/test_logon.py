@@ -306,6 +306,7 @@ async def test_logon_fails_if_another_gateway_acquires_the_session_meanwhile(run
     assert rejected_logons(running) == [("ACME-1", "ALREADY_LOGGED_ON: the session is already connected")]
 
 
+@pytest.mark.long
 async def test_logon_at_another_gateway_evicts_a_dead_connection() -> None:
     async with venue(probe_after_s=0) as running:
         dead = await running.logged_on()

@@ -24,6 +24,7 @@ async def receive_report(running: Venue, name: str) -> FixClient:
     return client
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("reaction", "repeated"), [("reply", []), ("request", ["A1"]), ("silence", ["A1"]), ("gateway killed", ["A1"])]
 )
@@ -64,6 +65,7 @@ async def list_repeats(running: Venue, client: FixClient) -> list[str]:
     return values([frame for frame in await client.heartbeat("END") if "|97=Y|" in frame], 11)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("answers", "repeated"), [(True, []), (False, ["A1"])])
 @pytest.mark.parametrize("ending", ["own Logout", "reset"])
 async def test_orderly_end_repeats_nothing_to_a_client_that_answers(

@@ -14,6 +14,8 @@ from tests.kit.in_process_venue import Venue
 from tests.kit.records import instrument_set
 from tests.kit.waiting import until
 
+pytestmark = pytest.mark.long
+
 
 async def read_news(client: FixClient, headline: str) -> int:
     """Return the MsgSeqNum of the next News with this headline."""
@@ -44,7 +46,6 @@ async def test_end_of_a_subscription_counts(running: Venue) -> None:
     assert await reject(running, client, await read_news(client, "SUBSCRIPTION_ENDED")) == 1
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("is_late", [False, True])
 async def test_settlement_counts(running: Venue, is_late: bool) -> None:
     client = await running.logged_on("ACME-DC")
@@ -53,7 +54,6 @@ async def test_settlement_counts(running: Venue, is_late: bool) -> None:
     assert await reject(running, await continue_on_new_gateway(running, client) if is_late else client, news) == 1
 
 
-@pytest.mark.long
 async def test_feed_heartbeat_does_not_count(running: Venue) -> None:
     await running.configure("ACME-DC", feed_heartbeat_s=1)
     client = await running.logged_on("ACME-DC")

@@ -106,6 +106,7 @@ async def test_reset_is_not_repeated_after_a_first_request(name: str, cause: str
         await check_recovery(running, client)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("name", "moment"), [*product(REQUESTS, ["received", "answered"]), ("ACME-1", "not journalled")]
 )
@@ -142,6 +143,7 @@ async def test_client_that_missed_the_reply_is_told_again_after_failover(next_nu
         assert await client.frames(1) == ["35=A|49=ORDINAL|56=ACME-1|34=1|52=T|98=0|108=30|141=Y|"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("name", "moment"), list(product(REQUESTS, ["in transit", "not journalled", "answered"])))
 async def test_reset_by_the_client_is_not_repeated(name: str, moment: str, days: Days) -> None:
     async with announced(name, 9, "operator", days) as (running, before):

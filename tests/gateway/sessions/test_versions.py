@@ -109,6 +109,7 @@ async def test_unsupported_logon_option_gets_a_logout(
     assert await client.frames(1) == [f"35=A|49=ORDINAL|56=ACME-1|34=2|52=T|98=0|108=30|{appl}"]
 
 
+@pytest.mark.long
 async def test_second_logon_evicts_an_unresponsive_connection() -> None:
     async with venue(probe_after_s=0) as running:
         first = await running.logged_on()

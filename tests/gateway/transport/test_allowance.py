@@ -9,6 +9,8 @@ from tests.kit.fix_client import utc_now, values
 from tests.kit.in_process_venue import NEVER_STALE_MS, Venue, venue
 from tests.kit.waiting import until
 
+pytestmark = pytest.mark.long
+
 MILLISECOND = 1_000_000
 NOW = 5_000 * MILLISECOND
 MESSAGE = b"8=FIX.4.4\x019=5\x0135=0\x0110=163\x01"

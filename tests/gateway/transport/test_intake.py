@@ -16,6 +16,8 @@ from tests.kit.fix_client import FixClient, utc_now, values
 from tests.kit.in_process_venue import Venue, venue
 from tests.kit.waiting import until
 
+pytestmark = pytest.mark.long
+
 MS = 1_000_000
 
 
@@ -43,7 +45,6 @@ def run_saturated(per_ms: int, distance_ms: int) -> tuple[int, int]:
     return len(latencies) * per_ms, max(latencies)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("per_ms", "distance_ms", "latency_ms"), [(1, 0, 500), (5, 0, 375), (50, 0, 375), (5, 200, 375)]
 )
@@ -133,7 +134,6 @@ async def test_status_requests_of_a_drop_copy_count_too(running: Venue) -> None:
     assert not running.gateway.intake.is_full
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("count", [1_000, 5_000], ids=["short queue", "queue beyond the read-ahead"])
 async def test_member_that_dies_with_a_queue_is_disconnected_before_the_queue_is_processed(count: int) -> None:
     async with venue(messages_per_s=50) as running:
@@ -159,7 +159,6 @@ async def test_member_that_closes_with_a_queue_is_disconnected_before_the_queue_
         assert (dict(fix.rejections), fix.next_in < 1_000) == ({}, True)
 
 
-@pytest.mark.long
 async def test_member_whose_heartbeats_wait_in_its_queue_stays_connected() -> None:
     async with venue(in_flight_orders=10) as running:
         acme = await running.logged_on(heart_bt_int=1)

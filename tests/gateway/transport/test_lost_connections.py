@@ -17,6 +17,7 @@ from tests.kit.waiting import until
 EXPECTING = re.compile(r"expecting (\d+) but")
 
 
+@pytest.mark.long
 async def test_pipelined_orders_have_one_outcome_each_after_a_tcp_reset(running: Venue) -> None:
     acme = await running.logged_on()
     assert await acme.log_off() == []

@@ -20,6 +20,7 @@ def select_outputs(events: Iterable[tuple[Any, ...]], after: int) -> list[tuple[
     return [event for event in events if event[0] != "snapshot" and event[1] > after]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", [name for name in CASES if path_of(name, RELEASE).exists()])
 def test_decoder_reproduces_the_output_of_release_1_0(name: str) -> None:
     source, make = CASES[name]

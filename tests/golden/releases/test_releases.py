@@ -143,6 +143,7 @@ def test_each_key_and_choice_of_an_entity_waits_for_the_rules_of_its_release(tmp
                     assert required.release == f"1.{added}", f"{model.__name__}.{name} = {choice!r} needs {remedy}"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("previous", "name"), [*pairwise(RELEASES)])
 def test_the_log_has_everything_that_its_release_adds(previous: str, name: str, tmp_path: Path) -> None:
     release = unpack(name, tmp_path)
@@ -164,6 +165,9 @@ def test_every_record_is_decoded_and_encoded_to_the_same_bytes(release: Path) ->
         assert [encode(decode_record(payload)) for payload in payloads] == payloads
 
 
+@pytest.mark.parametrize(
+    "release", [*(pytest.param(name, marks=pytest.mark.long) for name in RELEASES[:-1]), RELEASES[-1]], indirect=True
+)
 def test_the_audit_reproduces_the_output_and_the_published_digests(release: Path) -> None:
     audit = ordinal("audit", str(release / "backup"), "--verify", str(release / "digests.txt"))
     assert audit.returncode == 0, audit.stdout + audit.stderr
@@ -179,6 +183,7 @@ def test_the_audit_reproduces_the_output_after_a_restore(name: str, tmp_path: Pa
     assert audit.returncode == 0, audit.stdout + audit.stderr
 
 
+@pytest.mark.long
 def test_its_checkpoints_have_the_old_candles(release: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(run_tape_query, "publish_trade", lambda _: pytest.fail("a candle was computed from the tape"))
     history, before = open_local_history(release / "backup"), 30_000 * DAY_NS
@@ -190,6 +195,7 @@ def test_its_checkpoints_have_the_old_candles(release: Path, monkeypatch: pytest
         assert (candle.start, candle.volume) == ("2031-03-05T00:00:00.000000Z", str(volume))
 
 
+@pytest.mark.long
 def test_an_auditor_reads_it_without_our_code(release: Path) -> None:
     output = run_reader(release / "backup").stdout
     assert list((release / "backup/log").glob("*.archive"))

@@ -111,6 +111,7 @@ def answer_in_turn(
     return answer
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("method", "first", "repeat", "expected"),
     [
@@ -131,6 +132,7 @@ async def test_better_response_counts(
         assert (await client.send(HttpRequest(method, url, b"", 0.05))).status == expected
 
 
+@pytest.mark.long
 async def test_reject_gets_through_although_the_first_attempt_is_silent(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("ordinal.client.http._SILENCE_S", 2 * DEADLINE_S)
 

@@ -65,6 +65,7 @@ def test_reconciled_fills_appear_in_positions_and_fills(database, command, tmp_p
     assert command("reconcile", csv)[0] == 1
 
 
+@pytest.mark.long
 def test_rebuild_shows_the_differences_before_it_swaps(database, command, monkeypatch):
     append(database, fill("1", 1, 100), fill("2", -1, 101))
     drain(database, TradeConsumer(make_config(instrument=[{"symbol": "ALFA", "multiplier": 50}])))

@@ -36,6 +36,7 @@ def check(tmp_path, capsys):
     return run
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("delimiter", ["\x01", "|", "^A"])
 @pytest.mark.parametrize("separator", ["", "\n", "\r\n20260105-12:00:00.123 : "])
 def test_only_the_venues_messages_are_booked_in_any_layout(check, delimiter, separator):

@@ -47,6 +47,7 @@ def test_the_seed_determines_the_requests(strategy: Strategy) -> None:
     assert first == again != other
 
 
+@pytest.mark.long
 def test_a_maker_keeps_a_ladder_that_never_crosses_itself() -> None:
     bot, resting = Bot(), dict[str, NewOrderSingle]()
     for _ in range(4000):

@@ -103,6 +103,7 @@ async def test_retention_fails_only_the_reads_that_lack_records(tmp_path: Path) 
     assert consumer.read_all(records[-1].position) == [[records[-1].position]]
 
 
+@pytest.mark.long
 def test_both_encoders_give_the_same_json() -> None:
     shown = [record_to_json(Record(*fields)) for records in load_inputs().values() for fields in records[:400]]
     assert json.dumps(json.loads(msgspec.json.encode(shown))) == json.dumps(shown)

@@ -13,6 +13,7 @@ from tests.kit.in_process_venue import venue
 from tests.kit.waiting import until
 
 
+@pytest.mark.long
 async def test_trace_has_the_numbers_of_reports_and_of_drop_copies(monkeypatch: pytest.MonkeyPatch) -> None:
     async with venue() as running:
         await running.configure("ACME-DC", scope_participants=("ACME",))

@@ -34,6 +34,8 @@ from tests.kit.logs import Writes, write_derived_log, write_log
 from tests.kit.program import ordinal
 from tests.kit.records import UNITS, instrument_set, new_order, participant_set
 
+pytestmark = pytest.mark.long
+
 ACME, BOLT = "orders/ACME/ACME-1", "orders/BOLT/BOLT-1"
 BUY, SELL = Side.BUY, Side.SELL
 

@@ -140,6 +140,7 @@ def test_every_process_dies_with_a_supervisor_that_is_killed(tmp_path: Path) -> 
         assert venue.stop() == 0
 
 
+@pytest.mark.long
 def test_startup_failure_names_the_process(tmp_path: Path) -> None:
     segment = tmp_path / "data" / "log" / "segment-00000000.log"
     segment.parent.mkdir(parents=True)

@@ -156,6 +156,7 @@ def draw_operation(choice: random.Random) -> Operation:
     return choice.choice((*moves, PlaceHold(hold, source, target, "USD", cents), PostHold(hold), ReleaseHold(hold)))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(30))
 def test_outcomes_are_those_of_a_ledger_without_budgets(seed: int) -> None:
     choice, run, serial = random.Random(seed), Payouts(), Payouts(has_budgets=False)

@@ -51,6 +51,7 @@ async def test_record_beyond_the_stream_end_fails_the_client_and_is_not_stored(e
         assert list(engine.history().stream_records("sym-1", "tape")) == []
 
 
+@pytest.mark.long
 async def test_batch_may_exceed_the_engines_message_size(engine: Engine) -> None:
     payloads = [bytes([index]) * 200_000 for index in range(100)]
     async with engine.running(), engine.client("writer") as writer:

@@ -152,6 +152,7 @@ def test_learned_layout_does_not_change_outcome(
     assert_same_outcome(data, piece)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("body", [body for msg_type, body in BODIES if msg_type == "D"])
 def test_unusual_message_after_fast_path_message_has_same_outcome(body: str) -> None:
     assert_same_outcome(from_client("D", FIRST, ORDER) + from_client("D", FIRST + 1, body), 0)

@@ -1,5 +1,6 @@
 """Tests that hostile input never raises or stalls a session, and that the fast and slow paths agree."""
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -99,6 +100,7 @@ class _SlowPathVenue(Venue):
         return False
 
 
+@pytest.mark.long
 @settings(max_examples=count_examples(300))
 @given(_STREAM, st.sampled_from([0, 1, 20]))
 def test_fast_and_slow_paths_agree_on_hostile_input(stream: list[bytes], wait: int) -> None:

@@ -4,6 +4,8 @@ import re
 import time
 from datetime import date, datetime, timedelta
 
+import pytest
+
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.trading.phases import ZoneOffsets
 from tests.kit.fix_client import FixClient, values
@@ -33,6 +35,7 @@ async def take_dates(client: FixClient, count: int) -> list[str]:
     return [each.decode() for each in dates]
 
 
+@pytest.mark.long
 async def test_a_fill_keeps_its_trade_date_after_the_day_end_changes() -> None:
     day_1, day_2, day_3 = (date.today() + timedelta(days) for days in (2, 3, 4))  # a step that venue time follows
     async with venue() as running:

@@ -13,6 +13,8 @@ from ordinal.dropcopy.database.schema import booking_settings, dropcopy_log
 from tests.ordinal.dropcopy.booking.books import NOON, Books, bust, correct, fill, frame
 from tests.ordinal.dropcopy.rig import NOW
 
+pytestmark = pytest.mark.long
+
 on_sqlite = pytest.mark.parametrize("database_url", ["sqlite"], indirect=True)
 LATER = "20260105-12:00:09"
 BOTH = ["F1 3 10", "F2 2 11"]
@@ -216,7 +218,6 @@ CORRECT_FEEDS = {
 }
 
 
-@pytest.mark.long
 @on_sqlite
 @pytest.mark.parametrize("feed", CORRECT_FEEDS)
 @pytest.mark.parametrize("is_one_page", [False, True])

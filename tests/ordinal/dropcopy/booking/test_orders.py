@@ -14,6 +14,8 @@ from ordinal.runtime.times import DAY_NS
 from tests.ordinal.dropcopy.booking.books import NOON, Books, bust, correct, fill, frame
 from tests.ordinal.dropcopy.rig import NOW
 
+pytestmark = pytest.mark.long
+
 LACKS_4 = ["order O1 (buy ALFA): CumQty is 10, but the books explain 6, so 4 is missing"]
 on_sqlite = pytest.mark.parametrize("database_url", ["sqlite"], indirect=True)
 
@@ -146,7 +148,6 @@ COMPLETE = {
 }
 
 
-@pytest.mark.long
 @on_sqlite
 @pytest.mark.parametrize("history", COMPLETE)
 def test_complete_history_keeps_the_gate_open(database, history):

@@ -6,6 +6,8 @@ from ordinal.dropcopy.booking.queries import read_fills, read_positions
 from tests.ordinal.dropcopy.booking.books import NEXT_WEEK, NOON, Books, bust, correct, fill, frame, wrap
 from tests.ordinal.dropcopy.rig import NOW
 
+pytestmark = pytest.mark.long
+
 ES = {"symbol": "ESZ6", "multiplier": 50}
 FUTURE, OPTION = "55=ES|48=11|167=FUT|200=202612", "55=ES|48=22|167=OPT|200=202703|201=1|202=6000.0"
 on_sqlite = pytest.mark.parametrize("database_url", ["sqlite"], indirect=True)

@@ -18,6 +18,8 @@ from ordinal.exchange.records.platform.checkpoints import OutputEnd
 from tests.kit.configs import write_demo
 from tests.ordinal.backup.days import CHECKPOINTS, activate, list_checkpoints, run_day
 
+pytestmark = pytest.mark.long
+
 State = dict[str, Any]
 AUDIT = ["audit", "--data", "data"]
 LEAVES = 6

@@ -17,6 +17,8 @@ from tests.kit.configs import demo_venue
 from tests.kit.records import UNITS
 from tests.ordinal.history.reporting.market import Market
 
+pytestmark = pytest.mark.long
+
 DAY_RECORDS = 4_000
 OVERDUE = Reach(is_overdue=lambda: True)
 
@@ -97,7 +99,6 @@ async def test_late_request_is_found_by_its_own_id_or_by_reading_all(market: Mar
         assert (await trace(market, *arguments))[0] == f"{kinds} cancel_order cancel_rejected"
 
 
-@pytest.mark.long
 async def test_resting_order_costs_only_the_days_on_which_it_changed(market: Market, scanned: list[int]) -> None:
     async with market.running():
         await market.order("ACME-1", "A", "BUY 5 ALFA 900", TimeInForce.GOOD_TILL_CANCEL)

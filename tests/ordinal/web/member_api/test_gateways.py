@@ -37,6 +37,8 @@ from tests.kit.ports import free_port_base, is_free
 from tests.kit.waiting import DEADLINE_S, until
 from tests.ordinal.web.member_api.token_sessions import PASSWORD, SECRET, SESSION, add_token_session
 
+pytestmark = pytest.mark.long
+
 
 @asynccontextmanager
 async def probing(gateways: Gateways) -> AsyncIterator[Gateways]:
@@ -260,7 +262,6 @@ async def tunnelled(cluster: VenueConfig, directory: Path) -> AsyncIterator[tupl
         yield running, await stack.enter_async_context(probing(gateways))
 
 
-@pytest.mark.long
 async def test_a_tunnel_keeps_the_order_of_messages_while_the_gateway_does_not_read(
     cluster: VenueConfig, tmp_path: Path
 ) -> None:
@@ -280,7 +281,6 @@ async def test_a_tunnel_keeps_the_order_of_messages_while_the_gateway_does_not_r
         assert link.writer.is_closing()
 
 
-@pytest.mark.long
 async def test_another_nats_user_cannot_pose_as_a_monitor(cluster: VenueConfig, tmp_path: Path) -> None:
     address = peer_config(cluster, tmp_path, OBSERVER).jetstream
     async with tunnelled(cluster, tmp_path) as (running, _), open_relay(address, OBSERVER) as relay:

@@ -35,6 +35,8 @@ from ordinal.web.public_api.server import ROUTES
 from tests.kit.records import UNITS, instrument_set, new_order, participant_set, rules_set
 from tests.kit.symbol_partition import BUY, DAY, LIMIT, SELL
 
+pytestmark = pytest.mark.long
+
 MIDNIGHT = datetime.fromisoformat("2030-01-01T00:00:00Z")
 HOUR, DAY_S = 3_600, 86_400
 
@@ -352,7 +354,6 @@ def test_a_daily_chart_is_one_page_that_does_not_read_the_trades(monkeypatch: py
     assert market.tape_reads < 200  # of 3,280
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("seed", range(4))
 def test_checkpoints_and_tapes_give_the_same_candles(market: Market, seed: int) -> None:
     random, causes, home = Random(seed), [market.trade(0, 100)], "sym-1"
