@@ -1,13 +1,14 @@
 """The auction price, the uncross and the indicative price of one instrument (docs/reference/rules.md, auctions).
 
-The price is chosen by volume, surplus, market pressure and reference price, in that order.
+The price is chosen by volume, distance from the wide band, surplus, market pressure and reference price, in that order.
+The band costs no volume. It only keeps a mistyped limit from setting the price if as much can trade at a better one.
 """
 
 from collections.abc import Mapping
 from typing import NamedTuple
 
 from ordinal.exchange.matching.executor import Executor
-from ordinal.exchange.matching.instrument import AuctionPrice, TradedInstrument
+from ordinal.exchange.matching.instrument import ANY_PRICE, AuctionPrice, TradedInstrument
 from ordinal.exchange.matching.live_orders import LiveOrders
 from ordinal.exchange.matching.market import Market
 from ordinal.exchange.matching.max_notional import list_too_large
@@ -25,9 +26,11 @@ class Interest(NamedTuple):
     levels: Mapping[int, int]
 
 
-def find_auction_price(buys: Interest, sells: Interest, reference: int | None) -> AuctionPrice | None:
+def find_auction_price(
+    buys: Interest, sells: Interest, reference: int | None, band: tuple[int, int] = ANY_PRICE
+) -> AuctionPrice | None:
     """Return the outcome of an uncross, or None if nothing would trade. The cost depends only on the price levels."""
-    candidates = _find_best_candidates(buys, sells)
+    candidates = _find_best_candidates(buys, sells, band)
     price = _choose_price(candidates, reference) if candidates else reference
     if price is None:
         return None
@@ -36,14 +39,16 @@ def find_auction_price(buys: Interest, sells: Interest, reference: int | None) -
     return AuctionPrice(price, min(demand, supply), demand - supply) if demand and supply else None
 
 
-def _find_best_candidates(buys: Interest, sells: Interest) -> list[tuple[int, int]]:
-    """Return the price and surplus of the limits with the most volume and then the least surplus, lowest first."""
+def _find_best_candidates(buys: Interest, sells: Interest, band: tuple[int, int]) -> list[tuple[int, int]]:
+    """Return the price and surplus of the best limits by volume, distance from the band and surplus, lowest first."""
+    lowest, highest = band
     demand, supply = buys.market + sum(buys.levels.values()), sells.market
-    best = -1, 0
+    best = -1, 0, 0
     candidates: list[tuple[int, int]] = []
     for price in sorted(buys.levels.keys() | sells.levels.keys()):
         supply += sells.levels.get(price, 0)
-        rank = min(demand, supply), -abs(demand - supply)
+        distance = max(0, lowest - price, price - highest)
+        rank = min(demand, supply), -distance, -abs(demand - supply)
         if rank > best:
             best, candidates = rank, []
         if rank == best:
@@ -93,6 +98,13 @@ def is_crossed(instrument: TradedInstrument) -> bool:
     return _find_outcome(instrument) is not None
 
 
+def presses_beyond_band(instrument: TradedInstrument) -> bool:
+    """Return whether the orders alone, without regard to the band, would set an auction price outside the wide band."""
+    lowest, highest = instrument.find_wide_band()
+    outcome = find_auction_price(*_collect_interest(instrument), instrument.reference)
+    return outcome is not None and not lowest <= outcome.price <= highest
+
+
 def _cancel_too_large(market: Market, instrument: TradedInstrument, price: int, live: LiveOrders) -> bool:
     """Cancel the market buys that exceed their `max_notional` at `price`. Return whether there were any."""
     too_large = list_too_large(market, instrument.waiting.market_buys.orders(), price)
@@ -137,13 +149,17 @@ def indicate(instrument: TradedInstrument, tape: TapeWriter) -> None:
 
 
 def _find_outcome(instrument: TradedInstrument) -> AuctionPrice | None:
+    return find_auction_price(*_collect_interest(instrument), instrument.reference, instrument.find_wide_band())
+
+
+def _collect_interest(instrument: TradedInstrument) -> tuple[Interest, Interest]:
+    """Return the buys and the sells that could trade in an uncross."""
     book, waiting = instrument.book, instrument.waiting
     market_buys, market_sells = _count_lots(waiting.market_buys), _count_lots(waiting.market_sells)
     # A level beyond the best opposite price has no volume, unless the opposite side has market orders.
     bids = _collect_levels(book.bids, book.asks.best(), market_sells > 0)
     asks = _collect_levels(book.asks, book.bids.best(), market_buys > 0)
-    reference = instrument.last_trade_price or instrument.reference_price
-    return find_auction_price(Interest(market_buys, bids), Interest(market_sells, asks), reference)
+    return Interest(market_buys, bids), Interest(market_sells, asks)
 
 
 def _collect_levels(side: BookSide, best_opposite: int | None, takes_all: bool) -> dict[int, int]:

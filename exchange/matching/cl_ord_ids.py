@@ -37,6 +37,9 @@ REMEMBERED_ORDERS = 100_000
 MOVED_ORDER = -2
 """The order position of a ClOrdID whose order was entered in another partition, before its instrument moved."""
 
+RECENT_REJECTED_REPLACES = 100
+"""The number of a participant's latest rejected replaces whose ClOrdIDs stand for their orders, live or not."""
+
 PAGE = 512
 """ClOrdIDs per snapshot page. Changing it changes the snapshot format."""
 
@@ -158,13 +161,24 @@ class ClOrdIds:
     freeing it at once would stall the matcher for tens of milliseconds. `id_aging.py` also evicts by age.
     """
 
-    __slots__ = ("_evicted", "_groups", "live", "live_positions", "older", "parked_replaces", "younger")
+    __slots__ = (
+        "_evicted",
+        "_groups",
+        "live",
+        "live_positions",
+        "older",
+        "parked_replaces",
+        "rejected_replaces",
+        "younger",
+    )
 
     def __init__(self) -> None:
         self.live: dict[str, Order] = {}
         self.live_positions: dict[int, Order] = {}
         self.parked_replaces: dict[str, int] = {}
         """The order position of each replace that waits for funds, by its ClOrdID. Credit maintains it."""
+        self.rejected_replaces: dict[str, int] = {}
+        """The same for rejected replaces, oldest first. The history cannot hold them, because some stay unused."""
         self.younger = Generation(1)
         self.older = Generation(0)
         self._evicted = Generation(0)
@@ -230,6 +244,20 @@ class ClOrdIds:
         remembered = len(younger.positions)
         if not remembered % PAGE or remembered - younger.adopted >= limit:
             self._close_page(remembered - younger.adopted >= limit)
+
+    def remember_rejected_replace(self, cl_ord_id: str, order_position: int) -> None:
+        """Let a rejected replace's ClOrdID stand for its order, because the member may already have sent a cancel.
+
+        That cancel names the order's latest replace, and may wait behind any number of other requests. So the latest
+        ClOrdID of each live order is kept, in addition to the recent ones.
+        """
+        rejected = self.rejected_replaces
+        rejected.pop(cl_ord_id, None)
+        rejected[cl_ord_id] = order_position
+        if len(rejected) > 2 * (len(self.live) + RECENT_REJECTED_REPLACES):
+            latest = {position: name for name, position in rejected.items() if position in self.live_positions}
+            kept = {*latest.values(), *_last(rejected, RECENT_REJECTED_REPLACES)}
+            self.rejected_replaces = {name: position for name, position in rejected.items() if name in kept}
 
     def adopt(self, cl_ord_ids: Iterable[str], order_position: int) -> None:
         """Add ClOrdIDs from another partition with MOVED_ORDER or NO_ORDER. This evicts nothing.

@@ -412,6 +412,8 @@ class Executor:
                 self._live.remember(taker, trade)
             if instrument.has_stops:
                 instrument.waiting.trigger(price)
+            if instrument.reference_end is None and instrument.lowest_price <= price <= instrument.highest_price:
+                instrument.reference_end = self._tape.cause  # this trade confirms the operator's reference price
         instrument.last_trade_price = price
         if instrument.price_band is not None:
             instrument.move_band(price)

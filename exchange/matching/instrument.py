@@ -1,4 +1,18 @@
-"""The matcher's state for one instrument, with its price band and price protection (docs/reference/rules.md)."""
+"""The matcher's state for one instrument, with its price band and price protection (docs/reference/rules.md).
+
+The band, price protection and auctions all measure from one **reference price**. That is the last trade price, unless
+the operator has set `reference_price` since. The operator's price lasts until a trade confirms it, so that a trade with
+a forgotten order at the old price does not undo it.
+
+The band has two widths. The **ordinary band** applies while trades keep the reference price current. The **wide band**
+applies when the market may have moved without a trade: in an auction, and until the first trade after a listing, a halt
+or a new `reference_price`. It lets an ordinary gap pass, but still stops a mistyped price.
+
+With volatility auctions, the band limits trades. It is then **held** while an order and the stops that it triggers
+execute. If each of their trades moved it, a cascade of small steps could go any distance without an auction.
+
+Under the rules before release 1.5, the wide band allows any price, and the band is never held.
+"""
 
 from collections.abc import Iterator
 from itertools import chain
@@ -13,6 +27,7 @@ from ordinal.exchange.records.codec import MAX_INT
 from ordinal.exchange.records.trading.entities import DEFAULT_QUOTE_ASSET, DEFAULT_QUOTE_SCALE, Instrument, Units
 from ordinal.exchange.records.trading.order_entry import BOOK_SIDES, OrderAttributes, Side
 from ordinal.exchange.records.trading.phases import TradingPhase
+from ordinal.exchange.records.trading.rules import LATEST_RULES, Rules
 from ordinal.exchange.records.trading.terms import NO_TERMS
 from ordinal.runtime.times import UtcNs
 
@@ -21,6 +36,12 @@ _SELL = int(Side.SELL)
 
 BASIS_POINTS = 10_000
 """100%, in basis points."""
+
+WIDE_BAND_FACTOR = 4
+"""The width of the wide band, as a multiple of the ordinary one."""
+
+ANY_PRICE = 1, MAX_INT
+"""The lowest and the highest price, in ticks, where there is no band."""
 
 NO_RATES = 0, 0
 
@@ -50,6 +71,8 @@ class Auction(msgspec.Struct, gc=False):
     end: UtcNs | None = None
     indicated: AuctionPrice | None = None
     starter: Starter | None = None
+    next_phase: TradingPhase | None = None
+    """The phase that follows if the auction has been extended, and otherwise None."""
 
 
 class TradedInstrument:
@@ -68,6 +91,7 @@ class TradedInstrument:
         "has_stops",
         "has_symmetric_fees",
         "highest_price",
+        "is_band_held",
         "last_trade_price",
         "lot_quantity",
         "lowest_price",
@@ -83,7 +107,9 @@ class TradedInstrument:
         "protection_bps",
         "quote_asset",
         "quote_scale",
+        "reference_end",
         "reference_price",
+        "rules",
         "sides",
         "symbol",
         "terms",
@@ -92,8 +118,12 @@ class TradedInstrument:
         "waiting",
     )
 
-    def __init__(self, symbol: str, units: Units, max_order_qty: int, price_band: int | None) -> None:
+    def __init__(
+        self, symbol: str, units: Units, max_order_qty: int, price_band: int | None, rules: int = LATEST_RULES
+    ) -> None:
         self.symbol = symbol
+        self.rules = rules
+        """Those of the market."""
         self.base_asset, self.quote_asset = symbol, DEFAULT_QUOTE_ASSET
         self.quote_scale = DEFAULT_QUOTE_SCALE
         self.fee_rates = NO_RATES
@@ -114,21 +144,23 @@ class TradedInstrument:
         self.has_ended = False
         """Whether the terms forbid trading. The instrument then has no orders, and is closed or halted."""
         self.price_band = price_band
-        """In basis points of the last trade price; None for no band."""
-        self.band_center: int | None
-        """In ticks. None if there is no band, or no trade since listing or resumption."""
+        """In basis points of the reference price; None for no band."""
+        self.band_center: int | None = None
+        """The last trade price if the ordinary band follows it. None if there is no band, or only the wide one."""
         self.last_trade_price: int | None = None
         """In ticks. None until the first trade since the instrument was listed or its units or assets changed."""
         self.prices_start = 0
         """The position from which trades count for `last_trade_price`."""
-        self.band_start: int
+        self.band_start = 0
         """The position from which trades count for `band_center`."""
         self.protection: int | None = None
         """The distance of price protection, in ticks."""
         self.protection_bps: int | None = None
         """Or that distance in basis points: of `max_price` if there is one, and else of the order's starting price."""
         self.reference_price: int | None = None
-        """The configured reference price, in ticks."""
+        """The operator's reference price, in ticks."""
+        self.reference_end: int | None = 0
+        """The position from which trades take the place of `reference_price`. None until a trade has confirmed it."""
         self.volatility_auction_s: int | None = None
         self.barred: dict[str, int] = {}
         """The trading day, as YYYYMMDD, on which a participant may start no further volatility auction."""
@@ -136,11 +168,10 @@ class TradedInstrument:
         """In the quote asset, as (mantissa, decimals)."""
         self.waiting = WaitingOrders()
         self.has_stops = False
-        """False only if no stop has yet to execute. Derived, for speed."""
-        self.lowest_price: int
-        self.highest_price: int
-        """The lowest and the highest limit price that the band allows now, in ticks."""
-        self.lift_band(0)
+        """False only if no stop has yet to execute, and the band is not held for any. Derived, for speed."""
+        self.lowest_price, self.highest_price = ANY_PRICE
+        """The band that applies now, in ticks."""
+        self.is_band_held = False
         self.phase = TradingPhase.CONTINUOUS
         self.auction: Auction | None = None
         """None unless the phase is an auction."""
@@ -156,12 +187,24 @@ class TradedInstrument:
         """Every place in which a live order can be: the two sides of the book, and the queues outside it."""
         return self.book.bids, self.book.asks, *self.waiting.queues
 
+    @property
+    def reference(self) -> int | None:
+        """The reference price in ticks, or None if there is neither a trade nor a `reference_price`."""
+        return self.reference_price if self.reference_end is None else self.last_trade_price or self.reference_price
+
+    @property
+    def is_band_wide(self) -> bool:
+        """Whether the wide band applies in place of the ordinary one."""
+        return self.band_center is None or (self.auction is not None and self.rules >= Rules.RELEASE_1_5)
+
     def orders(self) -> Iterator[Order]:
         """Iterate over all live orders: the bids and the asks in price-time priority, then the others by OrderID."""
         return chain(self.book.orders(), self.waiting.orders())
 
     def apply_listing(self, listing: Instrument, position: int) -> None:
         """Take the settings of the listing at a position. Before a change of units, empty the book and clear prices."""
+        if listing.reference_ticks != self.reference_price and self.rules >= Rules.RELEASE_1_5:
+            self.reference_end = 0 if listing.reference_ticks is None else None
         self.units, self.max_order_qty = listing.units, listing.max_order_qty
         self.lot_quantity = find_lot_quantity(self.units)
         self.max_price, self.max_position = listing.max_price_ticks, listing.max_position_lots
@@ -171,10 +214,10 @@ class TradedInstrument:
         self.protection_bps, self.has_symmetric_fees = listing.protection_bps, listing.fee_basis == "symmetric"
         self.book.bids.is_changed = True  # the reference price affects the indicative price
         self.price_band, self.volatility_auction_s = listing.price_band_bps, listing.volatility_auction_s
-        if self.price_band is None or self.band_center is None:
-            self.lift_band(position)
+        if self.price_band is None or self.band_center is None or self.reference_end is None:
+            self.widen_band(position)
         else:
-            self.move_band(self.band_center)
+            self.update_band()
 
     def enter_phase(self, phase: TradingPhase, end: UtcNs | None = None) -> None:
         """Change the trading phase, but no order. `end` is the time limit of an auction."""
@@ -182,14 +225,56 @@ class TradedInstrument:
         self.auction = Auction(end) if phase.is_auction else None
         self.has_auction_orders |= phase in (TradingPhase.OPENING_AUCTION, TradingPhase.CLOSING_AUCTION)
         self.book.bids.is_changed = True  # a new auction has published no indicative price
+        self.update_band()
 
     def move_band(self, price: int) -> None:
-        """Center the price band on the last trade price."""
-        assert self.price_band is not None
-        width = price * self.price_band // BASIS_POINTS or 1  # at least one tick, so that a low price can move
+        """Let the band follow a trade in continuous trading: now or, if it is held, once the stops have executed."""
+        if self.reference_end is None:
+            return
         self.band_center = price
-        self.lowest_price = max(1, price - width)
-        self.highest_price = min(MAX_INT, price + width)
+        if self.volatility_auction_s and self.rules >= Rules.RELEASE_1_5:
+            self.is_band_held = self.has_stops = True
+        else:
+            self.lowest_price, self.highest_price = self._find_band(price)
+
+    def follow_uncross(self, price: int, position: int) -> None:
+        """Make an auction price the reference price."""
+        self.last_trade_price = price
+        if self.reference_end is None:
+            self.reference_end = position
+        self.band_center = None if self.price_band is None else price
+        self.update_band()
+
+    def update_band(self) -> None:
+        """Compute the band from the reference price and the phase. It is no longer held."""
+        self.is_band_held = False
+        if self.band_center is None or self.is_band_wide:
+            self.lowest_price, self.highest_price = self.find_wide_band()
+        else:
+            self.lowest_price, self.highest_price = self._find_band(self.band_center)
+
+    def find_wide_band(self) -> tuple[int, int]:
+        """Return the lowest and the highest price of the wide band, in ticks, whether or not it applies now."""
+        reference = self.reference
+        if reference is None or self.price_band is None or self.rules < Rules.RELEASE_1_5:
+            return ANY_PRICE
+        lowest, highest = self._find_band(reference, WIDE_BAND_FACTOR)
+        # Without this floor, a band of 25 % or more would let an offer at one tick pass.
+        ordinary_lowest, _ = self._find_band(reference)
+        return max(lowest, ordinary_lowest // WIDE_BAND_FACTOR), highest
+
+    def _find_band(self, center: int, factor: int = 1) -> tuple[int, int]:
+        assert self.price_band is not None
+        width = center * self.price_band // BASIS_POINTS or 1  # at least one tick, so that a low price can move
+        return max(1, center - factor * width), min(MAX_INT, center + factor * width)
+
+    def rejects_price(self, price: int, side: Side) -> bool:
+        """Return whether the band rejects a limit price in ticks."""
+        if self.volatility_auction_s:
+            return False
+        if self.is_band_wide:  # only a price that can cost its owner money
+            return price > self.highest_price if side is Side.BUY else price < self.lowest_price
+        return self.auction is None and not self.lowest_price <= price <= self.highest_price
 
     def is_through_band(self, order: Order) -> bool:
         """Return whether an order is a bid above the band or an offer below it."""
@@ -201,22 +286,23 @@ class TradedInstrument:
     def restate_last_trade(self, cause: int, price: int | None) -> None:
         """Set the prices that follow from the last trade that stands, given its cause and its price, or None."""
         self.last_trade_price = price if cause >= self.prices_start else None
-        if price is not None and self.price_band is not None and cause >= self.band_start:
-            self.move_band(price)
-        else:
-            self.lift_band(self.band_start)
+        if self.reference_end is not None and cause < self.reference_end:  # no trade that has confirmed it stands
+            self.reference_end = None
+        has_ordinary_band = self.price_band is not None and self.reference_end is not None and cause >= self.band_start
+        self.band_center = price if has_ordinary_band else None
+        self.update_band()
         self.book.bids.is_changed = True  # the last trade price affects the indicative price
 
     def clear_prices(self, position: int) -> None:
-        """Disregard the trades before a position, so that there is no last trade price and no band."""
+        """Forget the reference price and the trades before a position. The caller must then apply a listing."""
         self.last_trade_price, self.prices_start = None, position
-        self.lift_band(position)
+        self.reference_price, self.reference_end = None, 0
+        self.widen_band(position)
 
-    def lift_band(self, position: int) -> None:
-        """Allow any price until there is a trade at or after a position."""
+    def widen_band(self, position: int) -> None:
+        """Apply the wide band until there is a trade at or after a position."""
         self.band_center, self.band_start = None, position
-        self.lowest_price = 1
-        self.highest_price = MAX_INT
+        self.update_band()
 
 
 def find_lot_quantity(units: Units) -> int:
@@ -252,7 +338,7 @@ def find_market_limit(attributes: OrderAttributes, instrument: TradedInstrument)
 
 def _find_reference(instrument: TradedInstrument) -> int:
     """Return the reference price in ticks, or else the middle of a contract's prices, or else 0."""
-    return instrument.last_trade_price or instrument.reference_price or (instrument.max_price or 0) // 2
+    return instrument.reference or (instrument.max_price or 0) // 2
 
 
 def _protect(price: int | None, side: Side, instrument: TradedInstrument) -> int | None:

@@ -126,14 +126,18 @@ class LiveOrders:
             self._stop_waiting(order)
         self._end(order, self._tape.write_canceled(order, reason, requester, ends_event))
 
+    def reduce(self, order: Order, lots: int) -> None:
+        """Take `lots`, which must be less than its leaves, from a live order's total. The caller must report that."""
+        order.attributes = structs.replace(order.attributes, quantity=order.attributes.quantity - lots)
+        self.set_open_quantity(order, order.leaves - lots)
+
     def cap(self, order: Order, excess: int) -> bool:
         """Take the lots beyond `max_notional` from a live order outside the book. Return False if that cancels it."""
         if excess == order.leaves:
             self.cancel(order, CancelReason.NOTIONAL_TOO_LARGE, ends_event=True)
             return False
         if excess:
-            order.attributes = structs.replace(order.attributes, quantity=order.attributes.quantity - excess)
-            self.set_open_quantity(order, order.leaves - excess)
+            self.reduce(order, excess)
             self._tape.write_capped(order)
         return True
 

@@ -205,6 +205,10 @@ class Market:
                 self.day.set(record, now)
             case LimitSet() if record.name == RULES:
                 self.rules = record.value
+                for instrument in self.instruments.values():
+                    instrument.rules = record.value
+                    instrument.update_band()
+                    instrument.book.bids.is_changed = True  # the band affects the indicative price
             case LimitSet(name=reference_data.REMEMBERED_ORDERS):
                 self.remembered_orders = record.value
             case LimitSet(name=reference_data.REMEMBERED_ORDER_DAYS):

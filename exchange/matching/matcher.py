@@ -91,7 +91,7 @@ from ordinal.exchange.records.trading.reject_reasons import Reject, RejectReason
 from ordinal.exchange.records.trading.rules import Rules
 from ordinal.runtime.times import UtcNs
 
-VERSION = 16
+VERSION = 17
 """Increment when the output or snapshot bytes of the matcher change (docs/internals/decoder-versions.md)."""
 
 _IGNORED_STREAMS = (trade_tape.STREAM, clock.HEARTBEAT_STREAM, market_data.STREAM, "streams")

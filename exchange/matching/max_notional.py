@@ -13,9 +13,9 @@ the book, and **capped** at the position that is left. An order in the book need
 pass it only at a price that costs at least as much, and that order was within the limit as if it opened a position.
 
 Outside a collateralized contract, a buy without a limit or a price bound has no worst price while it waits for a
-trigger or an auction. It is checked when its price is known: at its trigger, or at the uncross. A sale that waits is
-checked only once, when its buyers may not have arrived. So it is valued at least at its stop price or the reference
-price. Otherwise a sale whose price and quantity were swapped by mistake would pass early in an auction.
+trigger or an auction. It is checked when its price is known: at its trigger, or at the uncross. A sale is checked only
+on entry and in a replace, when its buyers may not have arrived. So it is valued at least at the reference price, and at
+its stop price. Otherwise a sale whose price and quantity were swapped by mistake would pass while there is no bid.
 """
 
 from collections import Counter
@@ -52,7 +52,10 @@ def check_max_notional(
     likely = find_likely_price(attributes, instrument, best)
     if attributes.side is not Side.BUY:  # a sell at a very low limit would trade at the bids
         likely = max(likely, best or 0)
-        if instrument.max_price is None and market.rules >= Rules.RELEASE_1_4:
+        if instrument.max_price is None and market.rules >= Rules.RELEASE_1_5:
+            stop_price = 0 if attributes.options is None else attributes.options.stop_price
+            likely = max(likely, instrument.reference or 0, stop_price if attributes.order_type in STOP_TYPES else 0)
+        elif instrument.max_price is None and market.rules >= Rules.RELEASE_1_4:
             likely = max(likely, _estimate_later_bid(attributes, instrument, likely))
     worst = likely
     if market.rules >= Rules.RELEASE_1_2:
@@ -129,13 +132,13 @@ def _is_within(limit: tuple[int, int], instrument: TradedInstrument, price: int,
 
 
 def _estimate_later_bid(attributes: OrderAttributes, instrument: TradedInstrument, likely: int) -> int:
-    """Return the price in ticks that a sale can expect at its trigger or its auction, or 0 if it does not wait."""
+    """Return the least price in ticks at which release 1.4 values a sale: 0, unless it waits."""
     if attributes.order_type in STOP_TYPES and attributes.options is not None:
         return attributes.options.stop_price
     needs_volatility_auction = instrument.volatility_auction_s and likely < instrument.lowest_price
     if _is_for_continuous_trading(attributes, instrument) and not needs_volatility_auction:
         return 0
-    return instrument.last_trade_price or instrument.reference_price or 0
+    return instrument.reference or 0
 
 
 def _is_for_continuous_trading(attributes: OrderAttributes, instrument: TradedInstrument) -> bool:

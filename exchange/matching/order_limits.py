@@ -24,7 +24,7 @@ from ordinal.exchange.matching.order_validation import (
     check_min_qty,
     find_peak,
     validate_against_market,
-    validate_halt_and_band,
+    validate_band,
     validate_options,
 )
 from ordinal.exchange.matching.positions import check_max_position
@@ -72,7 +72,7 @@ class OrderLimits:
         if not is_plain:
             reason = validate_against_market(attributes if replaced is None else _as_priced(attributes), instrument)
         elif not instrument.lowest_price <= (attributes.price or 0) <= instrument.highest_price:
-            reason = validate_halt_and_band(attributes.price, instrument)
+            reason = validate_band(attributes, instrument)
         if reason is not None and not keeps_priority:
             stated = request if isinstance(request, ReplaceOrder) else attributes
             return build_reject(reason, instrument, stated.quantity, stated.price)

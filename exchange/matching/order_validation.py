@@ -38,7 +38,6 @@ from ordinal.runtime.times import UtcNs
 
 _AUCTION_ONLY = (AT_THE_OPENING, AT_THE_CLOSE)
 _BUY = Side.BUY  # looking up an enum member is slow
-_HALTED = TradingPhase.HALTED
 _CONTINUOUS = TradingPhase.CONTINUOUS
 _DELISTED = TradingPhase.DELISTED
 
@@ -107,13 +106,11 @@ def validate_replace_attributes(
     return validate_order_attributes(LIMIT, GOOD_TILL_CANCEL, price, quantity, instrument)
 
 
-def validate_halt_and_band(price: int | None, instrument: TradedInstrument) -> RejectReason | None:
-    """Check the halt and price band. Return the reject reason, or None. The band does not apply to a market order."""
-    if instrument.phase is _HALTED:
-        return RejectReason.INSTRUMENT_HALTED
-    if price is not None and not instrument.lowest_price <= price <= instrument.highest_price:
-        return None if instrument.volatility_auction_s else RejectReason.PRICE_OUTSIDE_BAND
-    return None
+def validate_band(attributes: OrderAttributes, instrument: TradedInstrument) -> RejectReason | None:
+    """Check the price band. Return the reject reason, or None. It does not apply to a market order or a stop."""
+    if attributes.order_type != LIMIT or attributes.price is None:
+        return None
+    return RejectReason.PRICE_OUTSIDE_BAND if instrument.rejects_price(attributes.price, attributes.side) else None
 
 
 def _validate_phase(attributes: OrderAttributes, phase: TradingPhase) -> RejectReason | None:
@@ -192,7 +189,7 @@ def validate_against_market(attributes: OrderAttributes, instrument: TradedInstr
         return RejectReason.CONTRACT_CLOSED
     reason = _validate_phase(attributes, instrument.phase)
     if reason is not None or instrument.phase is not _CONTINUOUS:
-        return reason
+        return reason or validate_band(attributes, instrument)
     options, price = attributes.options or NO_OPTIONS, attributes.price
     sign = 1 if attributes.side is _BUY else -1
     if attributes.order_type in STOP_TYPES:
@@ -200,7 +197,7 @@ def validate_against_market(attributes: OrderAttributes, instrument: TradedInstr
         return None if last is None or sign * last < sign * options.stop_price else RejectReason.STOP_PRICE_REACHED
     if attributes.order_type == MARKET_TO_LIMIT:
         return RejectReason.NO_OPPOSITE_ORDERS if price is None else None
-    reason = validate_halt_and_band(price, instrument)
+    reason = validate_band(attributes, instrument)
     if reason is None and options.post_only and price is not None:
         _, opposite = instrument.sides[attributes.side]
         best = opposite.best()
@@ -250,7 +247,7 @@ def find_likely_price(attributes: OrderAttributes, instrument: TradedInstrument,
     """Return the price in ticks at which an order is valued, or 0 if there is none."""
     if attributes.order_type == STOP and attributes.options is not None:
         return attributes.options.stop_price
-    return attributes.price or best_opposite or instrument.last_trade_price or instrument.reference_price or 0
+    return attributes.price or best_opposite or instrument.reference or 0
 
 
 def find_value(instrument: TradedInstrument, price: int, lots: int) -> tuple[int, int]:

@@ -94,6 +94,9 @@ class InstrumentSnapshot(msgspec.Struct, forbid_unknown_fields=True):
     has_ended: bool = False
     protection_bps: int | None = None
     has_symmetric_fees: bool = False
+    reference_end: int | None = 0
+    held_band: tuple[int, int] | None = None
+    next_phase: TradingPhase | None = None
 
 
 class MarketSnapshot(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
@@ -129,6 +132,8 @@ class MarketSnapshot(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=T
     is_in_safe_mode: bool = False
     missed_transitions: list[str] = []
     id_aging: AgingState | None = None
+    rejected_replaces: dict[str, dict[str, int]] = {}
+    """For each participant that has any."""
 
 
 def snapshot_market(market: Market) -> Iterator[Part]:
@@ -171,6 +176,7 @@ def _restore_state(market: Market, state: MarketSnapshot, parts: Mapping[str, by
         ids.older.restore(participant, older, parts)
         ids.younger.restore(participant, younger, parts)
         ids.younger.adopted = state.adopted_ids.get(participant, 0)
+        ids.rejected_replaces = state.rejected_replaces.get(participant, {})
         ids.older.amended, ids.younger.amended = state.amended_orders.get(participant, ({}, {}))
     market.trades.restore(state.trades, parts)
     for participant, saved in state.credit.items():
@@ -212,6 +218,9 @@ def _encode_state(market: Market) -> bytes:
             name: (ids.older.amended, ids.younger.amended)
             for name, ids in market.participants.items()
             if ids.older.amended or ids.younger.amended
+        },
+        rejected_replaces={
+            name: ids.rejected_replaces for name, ids in market.participants.items() if ids.rejected_replaces
         },
         credit={participant: credit.state() for participant, credit in market.credit.items()},
         changed_budgets=list(market.funds.changed),
@@ -276,25 +285,26 @@ def _snapshot_instrument(instrument: TradedInstrument) -> InstrumentSnapshot:
         has_ended=instrument.has_ended,
         protection_bps=instrument.protection_bps,
         has_symmetric_fees=instrument.has_symmetric_fees,
+        reference_end=instrument.reference_end,
+        held_band=(instrument.lowest_price, instrument.highest_price) if instrument.is_band_held else None,
+        next_phase=auction.next_phase,
     )
 
 
 def _restore_instrument(market: Market, state: InstrumentSnapshot, share_name: _ShareName) -> None:
-    instrument = TradedInstrument(state.symbol, state.units, state.max_order_qty, state.price_band)
+    instrument = TradedInstrument(state.symbol, state.units, state.max_order_qty, state.price_band, market.rules)
     market.instruments[state.symbol] = instrument
     instrument.enter_phase(state.phase, state.auction_end)
     if instrument.auction is not None and state.indicated is not None:
         price, volume, surplus = state.indicated
         instrument.auction.indicated = AuctionPrice(price, int(volume), int(surplus))
     if instrument.auction is not None:
-        instrument.auction.starter = state.starter
+        instrument.auction.starter, instrument.auction.next_phase = state.starter, state.next_phase
     instrument.barred = state.barred
     instrument.has_auction_orders = state.phase is not TradingPhase.CONTINUOUS
     instrument.base_asset, instrument.quote_asset = state.base_asset, state.quote_asset
     instrument.quote_scale, instrument.fee_rates = state.quote_scale, state.fee_rates
-    if state.band_center is not None:
-        instrument.move_band(state.band_center)
-    instrument.last_trade_price = state.last_trade_price
+    instrument.last_trade_price, instrument.band_center = state.last_trade_price, state.band_center
     instrument.prices_start, instrument.band_start = state.prices_start, state.band_start
     instrument.min_notional = state.min_notional
     instrument.max_price, instrument.max_position = state.max_price, state.max_position
@@ -303,7 +313,11 @@ def _restore_instrument(market: Market, state: InstrumentSnapshot, share_name: _
     market.track_closing_time(instrument)
     instrument.protection, instrument.reference_price = state.protection, state.reference_price
     instrument.protection_bps, instrument.has_symmetric_fees = state.protection_bps, state.has_symmetric_fees
-    instrument.volatility_auction_s = state.volatility_auction_s
+    instrument.volatility_auction_s, instrument.reference_end = state.volatility_auction_s, state.reference_end
+    instrument.update_band()
+    if state.held_band is not None:
+        instrument.lowest_price, instrument.highest_price = state.held_band
+        instrument.is_band_held = True
     for encoded in msgspec.msgpack.decode(state.orders, type=list[msgspec.Raw]):
         order = _restore_order(market, _decode_order(encoded), share_name)
         side, _ = instrument.sides[order.attributes.side]
@@ -312,7 +326,7 @@ def _restore_instrument(market: Market, state: InstrumentSnapshot, share_name: _
             side.show(order, state.peaks[order.position])
     for index, key, saved in state.waiting:
         instrument.waiting.queues[index].append(_restore_order(market, saved, share_name), key)
-    instrument.has_stops = instrument.waiting.has_stops()
+    instrument.has_stops = instrument.waiting.has_stops() or instrument.is_band_held
     market.count_open_lots(instrument)
 
 

@@ -66,6 +66,7 @@ from ordinal.exchange.records.trading.trade_tape import (
     OrderRejected,
     OrderReplaced,
     OrderRestated,
+    OrderRestricted,
     OrderStatus,
     OrderTriggered,
     PositionSettled,
@@ -296,6 +297,11 @@ class TapeWriter:
     def write_capped(self, order: Order) -> None:
         """Write an OrderCapped for an order outside the book that has its new quantity."""
         self._append(OrderCapped(*self._order_fields(order, order.leaves), ends_event=True))
+
+    def write_restricted(self, order: Order) -> None:
+        """Write an OrderRestricted for a live order that has its new quantity."""
+        fields = self._order_fields(order, order.leaves)
+        self._append(OrderRestricted(*fields, display=_find_display(order), ends_event=True))
 
     def end_entry(self, order: Order) -> None:
         """End the event of an incoming order that stays live, and state what it displays.

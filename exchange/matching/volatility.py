@@ -3,6 +3,10 @@
 An auction stops continuous trading for everyone, so only an order that can stay for the uncross starts one. That order
 can still be canceled, because the kill switch and cancel on disconnect rely on that. A member that abuses this is
 barred from starting another.
+
+Such an instrument accepts any limit price, so an auction can reach a price far outside the band. That is either news or
+a mistake, and only the members know which. The auction is therefore extended for them to respond, but only once, so
+that a real move gets through and no member can keep the market from opening.
 """
 
 from ordinal.exchange.matching.instrument import Auction, Starter, TradedInstrument
@@ -12,7 +16,7 @@ from ordinal.exchange.matching.order_types import OVERNIGHT
 from ordinal.exchange.matching.tape_writer import TapeWriter
 from ordinal.exchange.records.codec import MAX_INT
 from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.runtime.times import SECOND_NS, UtcNs
+from ordinal.runtime.times import MILLISECOND_NS, SECOND_NS, UtcNs
 
 
 def restrict_to_band(instrument: TradedInstrument, opposite: BookSide, limit: int | None) -> int:
@@ -38,14 +42,32 @@ def may_start_auction(market: Market, instrument: TradedInstrument, order: Order
 def start_auction(market: Market, instrument: TradedInstrument, order: Order, maker: Order, tape: TapeWriter) -> None:
     """Start a volatility auction, because only the band has kept `order` from trading with `maker`."""
     end = _find_end(instrument, tape.now)
-    instrument.enter_phase(TradingPhase.VOLATILITY_AUCTION, end)
-    assert instrument.auction is not None
     date, met_own_order = market.day.find_date(tape.now), maker.participant == order.participant
     # A resting order through the band is the cause, because it makes orders at ordinary prices start an auction.
     cause = maker if instrument.is_through_band(maker) else order
+    instrument.enter_phase(TradingPhase.VOLATILITY_AUCTION, end)
+    assert instrument.auction is not None
     instrument.auction.starter = Starter(cause.participant, cause.position, date, met_own_order)
     market.add_deadline(end)
     tape.write_phase(instrument)
+
+
+def extend_auction(market: Market, instrument: TradedInstrument, next_phase: TradingPhase, tape: TapeWriter) -> bool:
+    """Postpone an uncross that `next_phase` needs. Return False if it has been postponed before, or no time is left."""
+    auction, end = instrument.auction or Auction(), _find_end(instrument, tape.now)
+    # Orders expire and contracts close before an uncross, so a clock tick must end the auction before either is due.
+    margin_ns = 2 * market.connections.tick_interval_ms * MILLISECOND_NS
+    for deadline in (market.day.next_end, instrument.terms.closes_at):
+        if deadline is not None:
+            end = min(end, deadline - margin_ns)
+    if auction.next_phase is not None or end <= tape.now:
+        return False
+    # An auction keeps its phase, which decides what happens to at-the-opening and at-the-close orders.
+    instrument.enter_phase(instrument.phase if instrument.phase.is_auction else TradingPhase.VOLATILITY_AUCTION, end)
+    instrument.auction = Auction(end, starter=auction.starter, next_phase=next_phase)
+    market.add_deadline(end)
+    tape.write_phase(instrument)
+    return True
 
 
 def note_replace(auction: Auction, order: Order) -> None:

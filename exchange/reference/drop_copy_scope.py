@@ -20,6 +20,7 @@ from ordinal.exchange.records.trading.trade_tape import (
     OrderReplaced,
     OrderReport,
     OrderRestated,
+    OrderRestricted,
     OrderTriggered,
     ReplaceRejected,
     ScriptedMessage,
@@ -38,6 +39,7 @@ OrderEvent = (
     | OrderTriggered
     | OrderReduced
     | OrderCapped
+    | OrderRestricted
     | OrderRejected
     | CancelRejected
     | ReplaceRejected

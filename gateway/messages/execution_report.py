@@ -26,6 +26,7 @@ from ordinal.exchange.records.trading.trade_tape import (
     OrderReplaced,
     OrderReport,
     OrderRestated,
+    OrderRestricted,
     OrderStatus,
     OrderTriggered,
     ReplaceRejected,
@@ -78,6 +79,8 @@ _CANCEL_REASON_FIELDS: Final[dict[int, str]] = {
     "the order was met at a price outside the price band, and no volatility auction could start\x01",
     CancelReason.NOTIONAL_TOO_LARGE: "378=8\x0158=NOTIONAL_TOO_LARGE: "
     "at the present prices, the order would cost more than the participant's maximum\x01",
+    CancelReason.REPLACE_REFUSED: "378=8\x0158=REPLACE_REFUSED: "
+    "the order could have traded on terms that the refused replace does not allow\x01",
     CancelReason.INSUFFICIENT_CREDIT: "378=8\x0158=INSUFFICIENT_CREDIT: the funds do not cover the rest\x01",
     CancelReason.INSUFFICIENT_CREDIT_IN_PARTITION: "378=8\x0158=INSUFFICIENT_CREDIT_IN_PARTITION: "
     "the funds in this partition did not cover the rest; any others were in another partition or in the ledger, "
@@ -108,6 +111,7 @@ _RESTATEMENT_FIELDS: Final[dict[type[Report], str]] = {
     OrderTriggered: "636=Y\x01378=99\x0158=TRIGGERED: a trade reached the stop price\x01",
     OrderReduced: "378=5\x0158=SELF_TRADE: decremented instead of trading with an order of its owner\x01",
     OrderCapped: "378=5\x0158=NOTIONAL_TOO_LARGE: lowered to the position that is left to close\x01",
+    OrderRestricted: "378=5\x0158=REPLACE_REFUSED: lowered to the quantity of the refused replace\x01",
 }
 """The fields that distinguish the reports with ExecType(150)=D."""
 
@@ -125,7 +129,7 @@ _REQUEST_TYPES: Final[dict[type[Report], bytes]] = {
     CancelRejected: ORDER_CANCEL_REQUEST,
     ReplaceRejected: ORDER_CANCEL_REPLACE_REQUEST,
 }
-_RESTATEMENTS: Final = (OrderRestated, OrderTriggered, OrderReduced, OrderCapped)
+_RESTATEMENTS: Final = (OrderRestated, OrderTriggered, OrderReduced, OrderCapped, OrderRestricted)
 _REPORTS_OF_LIVE_ORDERS: Final = (OrderAccepted, Fill, OrderReplaced, *_RESTATEMENTS)
 _ORDER_REPORTS: Final = frozenset((*_REPORTS_OF_LIVE_ORDERS, OrderCanceled, OrderExpired, OrderStatus))
 """The reports that a sandbox's step can change. A lookup of the exact type is faster than `isinstance`."""

@@ -283,6 +283,8 @@ class RejectMapping(NamedTuple):
     api_sentence: str = ""
 
 
+_REFUSED_REPLACE = "A refused replace can still [reduce or cancel](rules.md#refused-replaces) its order."
+
 REJECT_MAPPINGS: Final[dict[int, RejectMapping]] = {
     RejectReason.QUARANTINED: RejectMapping(
         OTHER,
@@ -295,7 +297,8 @@ REJECT_MAPPINGS: Final[dict[int, RejectMapping]] = {
         None,
         "the rate limit is exceeded",
         "Reduce the rate and send the request again, or ask the operator to raise `records_per_s`. Cancels are still "
-        "accepted. A session with `throttle = true` that keeps exceeding its own limit is logged out.",
+        "accepted. A session with `throttle = true` that keeps exceeding its own limit is logged out. "
+        f"{_REFUSED_REPLACE}",
     ),
     RejectReason.NOT_ENTITLED: RejectMapping(
         None, None, "the session lacks the entitlement", "Ask the operator for the entitlement."
@@ -304,7 +307,7 @@ REJECT_MAPPINGS: Final[dict[int, RejectMapping]] = {
         None,
         None,
         "the instrument's partition was stalled; send the order again after the GATE_OPEN News",
-        "The ClOrdID was not used. Cancels are accepted during a stall.",
+        f"The ClOrdID was not used. Cancels are accepted during a stall. {_REFUSED_REPLACE}",
         "the instrument's partition was stalled; send the order again shortly",
     ),
     RejectReason.UNKNOWN_PARTICIPANT: RejectMapping(
@@ -324,7 +327,7 @@ REJECT_MAPPINGS: Final[dict[int, RejectMapping]] = {
         8,
         OTHER,
         "the venue sequenced the request too late; send it again with a new ClOrdID(11)",
-        "The venue was stalled, and the request had no effect. Check the price before sending it again.",
+        f"The venue was stalled. Check the price before sending the request again. {_REFUSED_REPLACE}",
     ),
     RejectReason.CLOCK_NOT_ACCEPTED: RejectMapping(
         8,
@@ -337,7 +340,7 @@ REJECT_MAPPINGS: Final[dict[int, RejectMapping]] = {
         OTHER,
         "first sent too long ago, or before a cancel on disconnect or a loss of the venue's data",
         "The order was delayed by more than `stale_after_s`, or the FIX engine resent it automatically. If it is still "
-        "wanted, send it with a new ClOrdID.",
+        f"wanted, send it with a new ClOrdID. {_REFUSED_REPLACE}",
     ),
     RejectReason.KILL_SWITCH: RejectMapping(
         OTHER,
@@ -511,7 +514,7 @@ REJECT_MAPPINGS: Final[dict[int, RejectMapping]] = {
         "Change the order type, time in force or instruction, or wait for a phase that accepts it.",
     ),
     RejectReason.PRICE_OUTSIDE_BAND: RejectMapping(
-        OTHER, OTHER, "Price(44) is too far from the last trade's price", "Send a price within the allowed range."
+        OTHER, OTHER, "Price(44) is too far from the reference price", "Send a price within the allowed range."
     ),
     RejectReason.STOP_PRICE_REACHED: RejectMapping(
         OTHER,

@@ -29,6 +29,7 @@ from ordinal.exchange.records.trading.order_entry import (
     OrderStreamPayload,
     OrderType,
     PossDupRequest,
+    RefusedReplace,
     ReplaceOrder,
     Route,
     Side,
@@ -37,6 +38,7 @@ from ordinal.exchange.records.trading.order_entry import (
     set_options,
 )
 from ordinal.exchange.records.trading.reject_reasons import ADMISSION_REJECTS, UNIT_REJECTS, RejectReason
+from ordinal.exchange.records.trading.rules import Rules
 from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.gateway.fix.codec.fields import MAX_ECHO_BYTES, Fields, encode_fields, parse_timestamp
 from ordinal.gateway.fix.codec.messages import ROUTING_TAGS, ApplicationMessage, SlowPathRequest
@@ -232,6 +234,7 @@ class RequestConverter:
         `reject_reason`, the outcome of admission, has the matcher reject an order or replace. The record goes to the
         message's normal partition, so that a resend, which might pass admission, is recognized as already sequenced
         (architecture, sessions). A possible duplicate stays flagged, so that the matcher can report the original.
+        A refused replace keeps its terms, to which the matcher restricts the order.
 
         The matcher rejects a resend older than `stale_after_s` seconds; 0 disables this. The session has checked that a
         resend has OrigSendingTime(122).
@@ -246,7 +249,10 @@ class RequestConverter:
             return outcome
         partition, request = outcome
         if reject_reason is not None:
-            request = _build_invalid_request(partition, message, route, reject_reason, "")
+            refused = _build_invalid_request(partition, message, route, reject_reason, "")
+            if isinstance(request, ReplaceOrder) and self._references[partition].state.rules >= Rules.RELEASE_1_5:
+                refused = RefusedReplace(**structs.asdict(refused), terms=request)
+            request = refused
         if not is_slow_path or isinstance(request, CancelOrder | InvalidCancel | StatusRequest):
             return partition, request
         orig_sending_time = (

@@ -115,9 +115,9 @@ async def add_instrument(
     lot: Annotated[str, typer.Option(help="Smallest quantity step, such as 1.")],
     largest_order: Annotated[str, typer.Option(help="Largest order quantity, in the units of OrderQty(38).")],
     partition: Annotated[str, typer.Option(help="The symbol partition it trades in.")] = DEFAULT_SYMBOL_PARTITION,
-    price_band: Annotated[str | None, typer.Option(help="Percent around the last trade. Default: none.")] = None,
+    price_band: Annotated[str | None, typer.Option(help="Percent around the reference price. Default: none.")] = None,
     price_protection: Annotated[str | None, typer.Option(help="Range of market and stop orders: 0.50, 5%.")] = None,
-    reference_price: Annotated[str | None, typer.Option(help="Reference for auctions until the first trade.")] = None,
+    reference_price: Annotated[str | None, typer.Option(help="Reference price until the first trade.")] = None,
     volatility_auction_s: Annotated[int | None, typer.Option(help="Length of an auction at the price band.")] = None,
     min_notional: Annotated[str | None, typer.Option(help="Smallest value of an order, in the quote asset.")] = None,
     base: Annotated[str | None, typer.Option(help="The asset that the seller delivers: BTC for BTC/USD.")] = None,
@@ -185,7 +185,10 @@ async def change_instrument(
     ] = False,
     why: Why = "",
 ) -> Result:
-    """Change some of an instrument's keys, and keep the others. A new tick, lot or partition needs a halt."""
+    """Change some of an instrument's keys, and keep the others. A new tick, lot or partition needs a halt.
+
+    After news, `--set reference_price=PRICE` moves the price band to that price.
+    """
     patch, replaced = _build_patch(Instrument, options or (), unset or ())
     return await admin.change_instrument(symbol, patch, why, replaced, confirm)
 

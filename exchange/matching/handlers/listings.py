@@ -149,7 +149,8 @@ class ListingHandler:
             self._tape.write_open_interest(instrument)
 
     def _list(self, delisted: TradedInstrument | None, listing: Instrument, halted: bool) -> None:
-        instrument = delisted or TradedInstrument(listing.symbol, listing.units, listing.max_order_qty, None)
+        rules = self._market.rules
+        instrument = delisted or TradedInstrument(listing.symbol, listing.units, listing.max_order_qty, None, rules)
         self._market.instruments[listing.symbol] = instrument
         instrument.clear_prices(self._tape.cause)
         instrument.apply_listing(listing, self._tape.cause)

@@ -4,7 +4,8 @@ Checks follow the reject precedence of docs/reference/rules.md: if several fail,
 orders belongs in order_limits.py, which new orders and replaces share.
 """
 
-from typing import NamedTuple
+from itertools import takewhile
+from typing import NamedTuple, TypeVar
 
 from msgspec import structs
 
@@ -29,16 +30,20 @@ from ordinal.exchange.matching.order_types import (
     MARKET_TO_LIMIT,
     STOP,
     STOP_LIMIT,
+    STOP_TYPES,
 )
 from ordinal.exchange.matching.order_validation import (
     NO_OPTIONS,
     build_reject,
+    check_min_notional,
     validate_listing,
     validate_order_attributes,
     validate_replace_attributes,
 )
 from ordinal.exchange.matching.quotas import ORDER_RECORDS, Work
+from ordinal.exchange.matching.refused_replaces import count_allowed_lots
 from ordinal.exchange.matching.tape_writer import TapeWriter
+from ordinal.exchange.matching.volatility import note_replace
 from ordinal.exchange.records.platform.venue_time import MAX_CLOCK_STEP_NS
 from ordinal.exchange.records.trading.credit import BlockOrders
 from ordinal.exchange.records.trading.order_entry import (
@@ -48,16 +53,24 @@ from ordinal.exchange.records.trading.order_entry import (
     ChangeRequest,
     InvalidCancel,
     InvalidOrder,
+    InvalidReplace,
     InvalidRequest,
     NewOrder,
     OrderAttributes,
     OrderOptions,
     PossDupRequest,
+    RefusedReplace,
     ReplaceOrder,
     StatusRequest,
 )
 from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.records.trading.reject_reasons import ADMISSION_REJECTS, UNIT_REJECTS, Reject, RejectReason
+from ordinal.exchange.records.trading.reject_reasons import (
+    ADMISSION_REJECTS,
+    REFUSALS,
+    UNIT_REJECTS,
+    Reject,
+    RejectReason,
+)
 from ordinal.exchange.records.trading.rules import Rules
 from ordinal.exchange.records.trading.trade_tape import CancelReason, Requester
 from ordinal.runtime.times import MILLISECOND_NS, UtcNs
@@ -68,9 +81,12 @@ _REQUESTED = CancelReason.REQUESTED
 _CONTINUOUS = TradingPhase.CONTINUOUS
 _DELISTED = TradingPhase.DELISTED
 _SAFE_MODE = Reject(RejectReason.SAFE_MODE)
+_OVERTAKEN = Reject(RejectReason.CREDIT_UNAVAILABLE, "a later replace was refused while this one waited for funds")
 _PLAIN_TIMES_IN_FORCE = frozenset({DAY, GOOD_TILL_CANCEL, IMMEDIATE_OR_CANCEL})
 
 _TYPES_BEFORE_TRIGGER = {MARKET: STOP, LIMIT: STOP_LIMIT}
+
+_Change = TypeVar("_Change", bound=ChangeRequest)
 
 
 class OrdersInScope(NamedTuple):
@@ -155,7 +171,9 @@ class OrderHandler:
     def on_cancel(self, source: OrderSource, request: CancelOrder) -> None:
         """Cancel an order, or reject the request. A cancel is never late or stale."""
         target = resolve_order(source.ids, request.orig_cl_ord_id, request.order_position)
-        if source.ids is not None and target is not None and request.orig_cl_ord_id in source.ids.parked_replaces:
+        if target is None:
+            request, target = _follow_rejected_replace(source.ids, request)
+        elif source.ids is not None and request.orig_cl_ord_id in source.ids.parked_replaces:
             request = structs.replace(request, order_position=target.order.position)  # that ID is not superseded
         reject = self._validate_request(source, request.cl_ord_id, is_cancel=True) or _validate_target(request, target)
         if reject is not None:
@@ -176,6 +194,8 @@ class OrderHandler:
     ) -> None:
         """Replace an order, park the request until it has funds, or reject it."""
         target = resolve_order(source.ids, request.orig_cl_ord_id, request.order_position)
+        if target is None:
+            request, target = _follow_rejected_replace(source.ids, request)
         if parked is not None and target is not None and target.order.position != parked.order_position:
             target = None  # its order is forgotten, and a later one has the same ClOrdID
         obstacle: Reject | Wait | None
@@ -189,7 +209,7 @@ class OrderHandler:
             parked = parked or self._build_parked(source, request, target.order.position)
             obstacle = self._credit.park(source.participant, parked)
         if obstacle is not None:
-            self._reject_change(source, request, target, obstacle)
+            self._reject_change(source, request, target, obstacle, parked)
 
     def release(self, participant: str, credit: Credit, block: BlockOrders | None = None) -> None:
         """Handle a participant's parked stops and requests again, oldest first, until one still has to wait.
@@ -228,8 +248,7 @@ class OrderHandler:
         if isinstance(request, InvalidOrder):
             self._reject_order(source, request, reject)
         else:
-            target = resolve_order(source.ids, request.orig_cl_ord_id, request.order_position)
-            self._reject_change(source, request, target, reject)
+            self._reject_change(source, request, _find_target(source.ids, request), reject)
 
     def reject(
         self,
@@ -243,8 +262,7 @@ class OrderHandler:
         if isinstance(request, NewOrder):
             self._reject_order(source, request, reject, parked)
         else:
-            target = resolve_order(source.ids, request.orig_cl_ord_id, request.order_position)
-            self._reject_change(source, request, target, reject)
+            self._reject_change(source, request, _find_target(source.ids, request), reject, parked)
 
     def on_status(self, source: OrderSource, request: StatusRequest, scope: OrdersInScope | None = None) -> None:
         """Report an order's status, without consuming a ClOrdID. An order outside `scope` is reported as unknown."""
@@ -392,10 +410,61 @@ class OrderHandler:
         self._tape.write_order_rejected(source, request, reject, None if parked is None else parked.position)
 
     def _reject_change(
-        self, source: OrderSource, request: ChangeRequest, target: ResolvedOrder | None, reject: Reject
+        self,
+        source: OrderSource,
+        request: ChangeRequest,
+        target: ResolvedOrder | None,
+        reject: Reject,
+        parked: ParkedRequest | None = None,
     ) -> None:
+        """Reject a cancel or replace. If that refuses a replace for time or load, restrict its order too."""
+        ids = source.ids
+        # An admission reject precedes the check for duplicates.
+        is_duplicate = reject.reason is RejectReason.DUPLICATE_CL_ORD_ID or (ids and ids.is_used(request.cl_ord_id))
         self._market.consume_cl_ord_id(source, request.cl_ord_id, reject)
         self._tape.write_change_rejected(source, request, target, reject)
+        if ids is None or target is None or is_duplicate or self._market.rules < Rules.RELEASE_1_5:
+            return
+        if not isinstance(request, ReplaceOrder | InvalidReplace) or not target.matches(request.symbol, request.side):
+            return
+        order = target.order
+        ids.remember_rejected_replace(request.cl_ord_id, order.position)
+        if reject.reason in REFUSALS and order.position in ids.live_positions:
+            self._restrict(order, request)
+            self._refuse_parked_replaces(order, before=self._tape.cause if parked is None else parked.position)
+
+    def _restrict(self, order: Order, refused: ReplaceOrder | InvalidReplace) -> None:
+        """Reduce or cancel a live order, so that it trades only as a refused replace allows (refused_replaces.py)."""
+        market, instrument = self._market, self._market.instruments[order.attributes.symbol]
+        terms = refused.terms if isinstance(refused, RefusedReplace) else refused
+        wanted = None
+        if isinstance(terms, ReplaceOrder) and terms.units == instrument.units:
+            wanted = _merge_attributes(order, _drop_repeats(terms, order.attributes))
+        lots = count_allowed_lots(order, wanted, market.day, self._tape.now)
+        if lots == order.leaves:
+            return
+        reduced = structs.replace(order.attributes, quantity=order.cum_qty + lots)
+        is_too_small = reduced.order_type not in STOP_TYPES and check_min_notional(reduced, instrument) is not None
+        # An order that waits for funds has had no report yet, so there is nothing to restate.
+        if not lots or is_too_small or market.is_parked(order):
+            self._live.cancel(order, CancelReason.REPLACE_REFUSED, ends_event=True)
+            return
+        if instrument.auction is not None:
+            note_replace(instrument.auction, order)
+        self._live.reduce(order, order.leaves - lots)
+        self._tape.write_restricted(order)
+
+    def _refuse_parked_replaces(self, order: Order, before: int) -> None:
+        """Refuse an order's replaces from before a position that wait for funds. They would undo its restriction."""
+        credit, ids = self._market.credit.get(order.participant), self._market.participants[order.participant]
+        if credit is None or order.position not in ids.parked_replaces.values():
+            return
+        earlier = takewhile(lambda parked: parked.position < before, credit.parked.values())
+        for parked in [
+            it for it in earlier if it.order_position == order.position and isinstance(it.request, ReplaceOrder)
+        ]:
+            credit.unpark(parked.position)
+            self.reject(OrderSource(order.participant, parked.session, ids), parked.request, _OVERTAKEN, parked)
 
 
 def _is_plain(attributes: OrderAttributes, instrument: TradedInstrument) -> bool:
@@ -406,6 +475,24 @@ def _is_plain(attributes: OrderAttributes, instrument: TradedInstrument) -> bool
         and attributes.time_in_force in _PLAIN_TIMES_IN_FORCE
         and instrument.phase is _CONTINUOUS
     )
+
+
+def _find_target(ids: ClOrdIds | None, request: ChangeRequest) -> ResolvedOrder | None:
+    target = resolve_order(ids, request.orig_cl_ord_id, request.order_position)
+    if target is None:
+        _, target = _follow_rejected_replace(ids, request)
+    return target
+
+
+def _follow_rejected_replace(ids: ClOrdIds | None, request: _Change) -> tuple[_Change, ResolvedOrder | None]:
+    """Find the order of a request whose OrigClOrdID is that of a rejected replace. Return the request with its OrderID.
+
+    A member names its latest replace before it knows the outcome (FIX 4.4 vol. 4, order state change matrices).
+    """
+    position = None if ids is None else ids.rejected_replaces.get(request.orig_cl_ord_id)
+    if position is None or request.order_position is not None:
+        return request, None
+    return structs.replace(request, order_position=position), resolve_order(ids, "", position)
 
 
 def _validate_target(

@@ -4,7 +4,7 @@ It also applies the other deadlines, the expiry of orders and closing times, bec
 In safe mode, orders expire and contracts close as usual, but transitions and time limits wait, as they do in an outage.
 """
 
-from ordinal.exchange.matching.auctions import cancel_collected, is_crossed, uncross
+from ordinal.exchange.matching.auctions import cancel_collected, is_crossed, presses_beyond_band, uncross
 from ordinal.exchange.matching.executor import Executor
 from ordinal.exchange.matching.handlers.stops import StopHandler
 from ordinal.exchange.matching.instrument import TradedInstrument
@@ -13,6 +13,7 @@ from ordinal.exchange.matching.market import AppliedSchedule, Market
 from ordinal.exchange.matching.max_notional import count_excess
 from ordinal.exchange.matching.order_types import AT_THE_CLOSE, AT_THE_OPENING
 from ordinal.exchange.matching.tape_writer import TapeWriter
+from ordinal.exchange.matching.volatility import extend_auction
 from ordinal.exchange.records.trading.operator_commands import PhaseSet
 from ordinal.exchange.records.trading.phases import Schedule, TradingPhase
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
@@ -134,8 +135,7 @@ class PhaseHandler:
             return
         for instrument in market.instruments.values():
             if (end := _find_time_limit(instrument)) is not None and end <= now:
-                closes = instrument.phase is TradingPhase.CLOSING_AUCTION
-                self._change(instrument, TradingPhase.CLOSED if closes else TradingPhase.CONTINUOUS)
+                self._change(instrument, _find_next_phase(instrument))
 
     def _change_on_command(
         self, instruments: list[TradedInstrument], phase: TradingPhase, end: UtcNs | None = None
@@ -152,12 +152,14 @@ class PhaseHandler:
             self._change(instrument, phase, end)
 
     def _change(self, instrument: TradedInstrument, phase: TradingPhase, end: UtcNs | None = None) -> None:
-        """Take an instrument to a phase, with any uncross. `end` is an auction's time limit."""
+        """Take an instrument to a phase, with any uncross, or extend its auction. `end` is an auction's time limit."""
         price = None
         if instrument.phase is TradingPhase.HALTED:
-            # Otherwise one outlier trade would block orders at the true price (docs/reference/rules.md, halts).
-            instrument.lift_band(self._tape.cause)
+            instrument.widen_band(self._tape.cause)
         if _needs_uncross(instrument, phase):
+            needs_response = instrument.volatility_auction_s and presses_beyond_band(instrument)
+            if needs_response and extend_auction(self._market, instrument, phase, self._tape):
+                return
             price = uncross(self._market, instrument, self._live, self._executor)
         elif phase.is_auction:
             is_closing = phase is TradingPhase.CLOSING_AUCTION
@@ -165,9 +167,7 @@ class PhaseHandler:
         instrument.enter_phase(phase, end)
         self._tape.write_phase(instrument)
         if price is not None:
-            instrument.last_trade_price = price
-            if instrument.price_band is not None:
-                instrument.move_band(price)
+            instrument.follow_uncross(price, self._tape.cause)
         waiting = instrument.waiting
         if phase is TradingPhase.CLOSING_AUCTION:
             while (order := waiting.at_the_close.first()) is not None:
@@ -176,10 +176,14 @@ class PhaseHandler:
                     self._live.place(instrument, order)
                     self._market.recount(order)
                     self._tape.end_entry(order)
+        if phase is TradingPhase.CONTINUOUS:
+            self._stops.cancel_through_wide_band(instrument)  # those that joined an auction
         if instrument.has_stops:
             if price is not None:
                 waiting.trigger(price)
             self._stops.run(instrument)
+            if phase is TradingPhase.CONTINUOUS:
+                self._stops.cancel_through_wide_band(instrument)  # those that waited through a halt
 
     def _enter_scheduled_phase(self, instruments: list[TradedInstrument]) -> None:
         phase = self._market.scheduled_phase
@@ -189,7 +193,7 @@ class PhaseHandler:
             elif instrument.phase is not phase:
                 self._change(instrument, phase)
             elif instrument.auction is not None:
-                instrument.auction.end = None
+                instrument.auction.end = instrument.auction.next_phase = None
 
     def _list_active(self) -> list[TradedInstrument]:
         return [it for it in self._market.instruments.values() if it.phase not in _SUSPENDED and not it.has_ended]
@@ -197,6 +201,13 @@ class PhaseHandler:
 
 def _needs_uncross(instrument: TradedInstrument, phase: TradingPhase) -> bool:
     return phase is TradingPhase.CONTINUOUS or (phase is TradingPhase.CLOSED and instrument.phase.is_auction)
+
+
+def _find_next_phase(instrument: TradedInstrument) -> TradingPhase:
+    """Return the phase that follows an auction at its time limit."""
+    if instrument.auction is not None and instrument.auction.next_phase is not None:
+        return instrument.auction.next_phase
+    return TradingPhase.CLOSED if instrument.phase is TradingPhase.CLOSING_AUCTION else TradingPhase.CONTINUOUS
 
 
 def _find_time_limit(instrument: TradedInstrument) -> UtcNs | None:

@@ -4,6 +4,8 @@ A stop buy without a limit has reserved funds only at its stop price. If the boo
 parked like a new market order until the ledger has answered, and the other stops go on.
 """
 
+from itertools import takewhile
+
 from msgspec import structs
 
 from ordinal.exchange.matching.budgets import Credit, ParkedStop
@@ -15,7 +17,7 @@ from ordinal.exchange.matching.market import Market
 from ordinal.exchange.matching.max_notional import count_excess
 from ordinal.exchange.matching.order_book import Order
 from ordinal.exchange.matching.order_types import LIMIT, MARKET, STOP, find_minimum
-from ordinal.exchange.matching.order_validation import validate_halt_and_band
+from ordinal.exchange.matching.order_validation import validate_band
 from ordinal.exchange.matching.self_trade import find_prevention
 from ordinal.exchange.matching.tape_writer import TapeWriter
 from ordinal.exchange.records.trading.phases import TradingPhase
@@ -54,7 +56,25 @@ class StopHandler:
                 self._park(instrument, order)
             else:
                 self._execute(instrument, order)
-        instrument.has_stops = instrument.waiting.has_stops()
+        waiting = instrument.waiting
+        if instrument.is_band_held and waiting.triggered.first() is None and waiting.parked_stops.first() is None:
+            instrument.update_band()  # the cascade has ended
+        instrument.has_stops = waiting.has_stops() or instrument.is_band_held
+
+    def cancel_through_wide_band(self, instrument: TradedInstrument) -> None:
+        """Cancel the stop-limit orders that rest through the wide band, which did not check them at their trigger.
+
+        They have had their chance to trade at the prices of others, and would now trade at their own. With volatility
+        auctions they can stay, because they cannot trade without one.
+        """
+        if instrument.volatility_auction_s:
+            return
+        lowest, highest = instrument.find_wide_band()
+        bids = takewhile(lambda order: order.price > highest, instrument.book.bids.orders())
+        offers = takewhile(lambda order: order.price < lowest, instrument.book.asks.orders())
+        for order in [*bids, *offers]:
+            if order.attributes.options is not None and order.attributes.options.stop_price:
+                self._live.cancel(order, CancelReason.STOP_OUTSIDE_BAND, ends_event=True)
 
     def release(self, participant: str, credit: Credit) -> None:
         """Execute a participant's parked stops, oldest first, until one still has to wait.
@@ -94,7 +114,7 @@ class StopHandler:
         order_type = MARKET if order.attributes.order_type == STOP else LIMIT
         order.attributes = structs.replace(order.attributes, order_type=order_type)
         self._tape.write_triggered(order)
-        if instrument.auction is None and validate_halt_and_band(order.attributes.price, instrument) is not None:
+        if not instrument.is_band_wide and validate_band(order.attributes, instrument) is not None:
             self._live.cancel_remainder(order, CancelReason.STOP_OUTSIDE_BAND)
         else:
             self._executor.execute(order)

@@ -283,6 +283,15 @@ class InvalidReplace(InvalidRequest, frozen=True, tag=Kind.INVALID_REPLACE.value
     """An invalid OrderCancelReplaceRequest(G)."""
 
 
+class RefusedReplace(InvalidReplace, frozen=True, tag=Kind.REFUSED_REPLACE.value):
+    """A well-formed replace that the gateway has refused for time or load. It is never executed.
+
+    The matcher rejects it with `reject_reason`, and restricts the order to what `terms` allow.
+    """
+
+    terms: ReplaceOrder
+
+
 class MassRequest(Request, frozen=True):
     """A mass cancel or mass status request. The same record is written to each symbol partition in `targets`.
 
@@ -335,7 +344,7 @@ class PossDupRequest(Payload, frozen=True, tag=Kind.POSS_DUP_REQUEST.value):
     sending_time: _Time
     stale_after: Unsigned
     poss_resend: bool
-    request: NewOrder | InvalidOrder | ReplaceOrder | InvalidReplace
+    request: NewOrder | InvalidOrder | ReplaceOrder | InvalidReplace | RefusedReplace
 
 
 MemberRequest = (
@@ -346,6 +355,7 @@ MemberRequest = (
     | InvalidOrder
     | InvalidCancel
     | InvalidReplace
+    | RefusedReplace
     | MassCancel
     | MassStatusRequest
     | PossDupRequest

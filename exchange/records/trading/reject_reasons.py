@@ -96,7 +96,7 @@ class RejectReason(IntEnum):
     WRONG_PHASE = 84
     """The current trading phase does not accept this order type, time in force or instruction."""
     PRICE_OUTSIDE_BAND = 31
-    """Price(44) is further from the last trade's price than the instrument's band allows."""
+    """Price(44) is further from the reference price than the instrument's band allows."""
     STOP_PRICE_REACHED = 85
     """The last trade price has already reached StopPx(99)."""
     POST_ONLY_WOULD_TRADE = 86
@@ -129,6 +129,18 @@ class RejectReason(IntEnum):
 
 ADMISSION_REJECTS = frozenset((RejectReason.THROTTLED, RejectReason.NOT_ENTITLED, RejectReason.GATE_CLOSED))
 """Rejects by the gateway's admission checks, whose result depends on timing. They do not consume the ClOrdID."""
+
+REFUSALS = frozenset(
+    (
+        RejectReason.THROTTLED,
+        RejectReason.GATE_CLOSED,
+        RejectReason.LATE_ORDER,
+        RejectReason.STALE_ORDER,
+        RejectReason.CLOCK_NOT_ACCEPTED,
+        RejectReason.CREDIT_UNAVAILABLE,
+    )
+)
+"""Rejects for time or load, which say nothing about a request's terms."""
 
 UNIT_REJECTS = frozenset(
     (

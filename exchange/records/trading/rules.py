@@ -22,6 +22,8 @@ class Rules(IntEnum):
     """Checkpoints have a format that release 1.2 cannot read. Matchers look up ClOrdIDs, and forget old ones."""
     RELEASE_1_4 = 5
     """Matchers apply three limits on orders differently, as docs/reference/formats.md lists."""
+    RELEASE_1_5 = 6
+    """A refused replace restricts its order, and the price band measures from the reference price in every phase."""
 
     @property
     def release(self) -> str:

@@ -68,6 +68,8 @@ class CancelReason(IntEnum):
     """A resting bid above the price band or offer below it met an order, and no volatility auction could start."""
     NOTIONAL_TOO_LARGE = 14
     """An order that has waited for a trigger or an auction would now exceed its participant's `max_notional`."""
+    REPLACE_REFUSED = 15
+    """A replace was refused for time or load, and the order could have traded on terms that it does not allow."""
     INSUFFICIENT_CREDIT = 33
     """A credit-checked participant's funds cover no more of a market order, or no longer cover an open order."""
     INSUFFICIENT_CREDIT_IN_PARTITION = 34
@@ -339,6 +341,10 @@ class OrderCapped(OrderChange, frozen=True, tag=Kind.ORDER_CAPPED.value):
     """An order that enters the book next was lowered to the position that it closes, because of `max_notional`."""
 
 
+class OrderRestricted(OrderChange, frozen=True, tag=Kind.ORDER_RESTRICTED.value):
+    """An order was lowered to the quantity of a refused replace. It keeps its ClOrdID and its time priority."""
+
+
 class OrderDisplayed(TapeRecord, frozen=True, tag=Kind.ORDER_DISPLAYED.value):
     """An order joins the book with `quantity` lots, which ends the event. It is not a report, and takes no ordinal.
 
@@ -541,6 +547,7 @@ ReportPayload = (
     | OrderTriggered
     | OrderReduced
     | OrderCapped
+    | OrderRestricted
     | OrderStatus
     | StatusUnknown
     | OrderListed

@@ -349,13 +349,16 @@ async def patch_instrument(context: Context, parameters: _PatchInstrument, body:
     """Change some keys of a listed instrument with a JSON merge patch. A new tick, lot or partition needs a halt.
 
     A contract's new description or name needs `confirm` if it has positions or open orders.
+    A `reference_price` moves the price band, if it is new or the only key.
     """
     symbol, request = parameters.symbol, _split_body(Instrument, parameters.symbol, body)
     async with claim_venue(context) as peer:
         new = _merge_entity(context, find_instrument(context.writer.log.state, symbol), request, parameters.replace)
         unconfirmed = [] if request.confirm else await _check_rewordings(context, peer, (new,))
-        planning = _plan(context, peer, Wanted(Entities(instruments=(new,))), request.why)
-        plan = await _plan_confirmed(context, planning, unconfirmed)
+        # Beside other keys, an unchanged value may only have been copied from a GET.
+        is_only_price = body.keys() - {"symbol", "why", "confirm"} == {"reference_price"}
+        wanted = Wanted(Entities(instruments=(new,)), repeats_reference_price=is_only_price)
+        plan = await _plan_confirmed(context, _plan(context, peer, wanted, request.why), unconfirmed)
         return await carry_out(context, peer, plan, f"{symbol} changed")
 
 

@@ -87,6 +87,8 @@ class Wanted:
     token_hashes: Mapping[str, str] = field(default_factory=dict)
     limits: Mapping[str, int] = field(default_factory=dict)
     """The limits that decoders receive as records."""
+    repeats_reference_price: bool = False
+    """Whether an instrument's `reference_price` takes the place of its last trade price even if it is unchanged."""
     delisted: tuple[str, ...] = ()
     settled: Mapping[str, str] = field(default_factory=dict)
     """The settlement price of each contract that ends."""
@@ -314,9 +316,23 @@ class _Planner:
             self._require_rules(Rules.RELEASE_1_2, f"{key}.{name}")  # an earlier matcher would keep the orders
             self._plan.notes.append(f"{key}: the new {name} {describe_effect(name)}")
         # A partition may still lack the earlier record, so a later one must start the instrument halted too.
-        self._add(structs.replace(record, halted=listing.halted or old.partition != new.partition), changes)
+        record = structs.replace(record, halted=listing.halted or old.partition != new.partition)
+        has_same_price = new.reference_price is not None and new.reference_ticks == old.reference_ticks
+        if has_same_price and self._wanted.repeats_reference_price:
+            self._require_rules(Rules.RELEASE_1_5, f"{key}.reference_price")
+            changes = self._remove_reference_price(record)
+        self._add(record, changes)
         if halting := [change for change in changes if change.key.removeprefix(f"{key}.") in _NEED_HALT]:
             self._plan.interruptions.append(Interruption(new.symbol, old.partition, halting))
+        self._plan.notes += _describe_reference(old, new, self._state.rules, forgets_trades=bool(halting))
+
+    def _remove_reference_price(self, record: InstrumentSet) -> list[Change]:
+        """Remove a `reference_price`, and return the change that sets it again. A matcher acts only on a change."""
+        instrument = record.instrument
+        without = structs.replace(instrument, reference_price=None)
+        self._plan.records.append(structs.replace(record, instrument=without))
+        key = f"instrument[{instrument.symbol}].reference_price"
+        return [Change(key, f"set again to {instrument.reference_price}")]
 
     def _delist(self, symbol: str) -> None:
         self._problems += check_one_of("instrument", symbol, self._state.instruments)
@@ -479,6 +495,19 @@ class _Planner:
             )
             if old is None or old.password_hash != password_hash:
                 self._plan.records.append(SessionSet(session, password_hash))
+
+
+def _describe_reference(old: Instrument, new: Instrument, rules: int, forgets_trades: bool) -> list[str]:
+    """Return a note if the price band will not measure from the price that the operator may expect."""
+    if new.price_band is None:
+        return []
+    if rules < Rules.RELEASE_1_5:
+        is_new = new.reference_price not in (None, old.reference_price)
+        return [f"{new.symbol}: moving the price band {Rules.RELEASE_1_5.requirement}"] if is_new else []
+    if not forgets_trades or new.reference_price != old.reference_price:
+        return []
+    effect = "is off" if new.reference_price is None else f"measures from {new.reference_price}"
+    return [f"the price band of {new.symbol} {effect} until its next trade; set a current reference_price"]
 
 
 def _describe_closing(old: Instrument | None, new: Instrument, now: UtcSeconds) -> list[str]:

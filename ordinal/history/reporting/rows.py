@@ -30,6 +30,7 @@ from ordinal.exchange.records.trading.trade_tape import (
     OrderReplaced,
     OrderReport,
     OrderRestated,
+    OrderRestricted,
     OrderTriggered,
     Report,
     RequestRejected,
@@ -60,6 +61,7 @@ _ORDER_EVENTS: dict[type[Report], tuple[str, OrdStatus | None]] = {
     OrderTriggered: ("TRIGGERED", None),
     OrderReduced: ("REDUCED", None),
     OrderCapped: ("REDUCED", None),
+    OrderRestricted: ("REDUCED", None),
     OrderCanceled: ("CANCELED", OrdStatus.CANCELED),
     OrderExpired: ("EXPIRED", OrdStatus.EXPIRED),
 }

@@ -27,6 +27,7 @@ from ordinal.exchange.records.trading.trade_tape import (
     OrderReduced,
     OrderReplaced,
     OrderReport,
+    OrderRestricted,
     Trade,
     TradeAmended,
 )
@@ -82,7 +83,8 @@ def analyze_events(events: Iterable[TapeEvent]) -> Findings:
             if record.maker.participant == record.taker.participant:
                 self_trades.append(build_trade_row(event, record))
         elif isinstance(
-            record, OrderAccepted | OrderReplaced | OrderReduced | OrderCapped | OrderCanceled | OrderExpired
+            record,
+            OrderAccepted | OrderReplaced | OrderReduced | OrderCapped | OrderRestricted | OrderCanceled | OrderExpired,
         ):
             reports = (record,)
         for report in reports:

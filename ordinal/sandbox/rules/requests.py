@@ -21,6 +21,7 @@ from ordinal.exchange.records.trading.order_entry import (
     MemberRequest,
     NewOrder,
     PossDupRequest,
+    RefusedReplace,
     ReplaceOrder,
     SessionRecord,
     Side,
@@ -58,7 +59,7 @@ _VERSIONS = frozenset(version.begin_string.encode() for version in Version)
 _KINDS_OF_RECORDS: dict[type, Kind] = {
     **dict.fromkeys((NewOrder, InvalidOrder), "order"),
     **dict.fromkeys((CancelOrder, InvalidCancel), "cancel"),
-    **dict.fromkeys((ReplaceOrder, InvalidReplace), "replace"),
+    **dict.fromkeys((ReplaceOrder, InvalidReplace, RefusedReplace), "replace"),
 }
 """The kind of a request without its message."""
 

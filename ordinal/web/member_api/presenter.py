@@ -58,6 +58,7 @@ _EVENTS: Mapping[type, EventKind] = {
     tape.OrderTriggered: "triggered",
     tape.OrderReduced: "reduced",
     tape.OrderCapped: "reduced",
+    tape.OrderRestricted: "reduced",
     tape.CancelRejected: "cancel_rejected",
     tape.ReplaceRejected: "replace_rejected",
     user_feed.Fill: "fill",

@@ -4,22 +4,13 @@ from dataclasses import dataclass
 
 import pytest
 
-from ordinal.exchange.matching.order_validation import (
-    validate_halt_and_band,
-    validate_order_attributes,
-    validate_replace_attributes,
-)
-from ordinal.exchange.records.trading.phases import TradingPhase
+from ordinal.exchange.matching.order_validation import validate_order_attributes, validate_replace_attributes
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 
 
 @dataclass
 class Limits:
     max_order_qty: int = 100
-    phase: TradingPhase = TradingPhase.CONTINUOUS
-    lowest_price: int = 900
-    highest_price: int = 1100
-    volatility_auction_s: int | None = None
 
 
 @pytest.mark.parametrize(
@@ -71,23 +62,3 @@ def test_replace_must_be_valid_for_a_resting_order(
     order_type: int, time_in_force: int | None, price: int | None, quantity: int, reject_reason: RejectReason | None
 ) -> None:
     assert validate_replace_attributes(order_type, time_in_force, price, quantity, Limits()) is reject_reason
-
-
-@pytest.mark.parametrize(
-    ("price", "halted", "reject_reason"),
-    [
-        (899, False, RejectReason.PRICE_OUTSIDE_BAND),
-        (900, False, None),
-        (1100, False, None),
-        (1101, False, RejectReason.PRICE_OUTSIDE_BAND),
-        (None, False, None),
-        (899, True, RejectReason.INSTRUMENT_HALTED),
-        (1000, True, RejectReason.INSTRUMENT_HALTED),
-        (None, True, RejectReason.INSTRUMENT_HALTED),
-    ],
-)
-def test_halt_precedes_price_band_and_market_orders_skip_the_band(
-    price: int | None, halted: bool, reject_reason: RejectReason | None
-) -> None:
-    phase = TradingPhase.HALTED if halted else TradingPhase.CONTINUOUS
-    assert validate_halt_and_band(price, Limits(phase=phase)) is reject_reason

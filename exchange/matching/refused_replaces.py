@@ -1,0 +1,52 @@
+"""What is left of an order when its replace is refused for time or load (docs/reference/rules.md, refused replaces).
+
+A replace is half a cancel and half a new order. A busy venue may refuse the new order, but never a cancel. If it kept
+the order unchanged, a market maker whose replaces are all refused would go on offering prices that it left minutes ago.
+
+So the half that takes risk away still applies. From the refusal on, the order trades no more than the replace allows,
+at no worse a price, and no later. A lower quantity can be applied in place. Any other change would be a new order, so
+the order is canceled instead, as in Nasdaq's OUCH. A replace that only adds risk leaves the order as it is.
+
+A stop is different, because it protects its owner. Until it executes it is only reduced, and keeps its prices.
+"""
+
+from ordinal.exchange.matching.order_book import Order
+from ordinal.exchange.matching.order_types import OVERNIGHT, STOP_TYPES
+from ordinal.exchange.matching.order_validation import NO_OPTIONS
+from ordinal.exchange.matching.trading_day import TradingDay
+from ordinal.exchange.records.codec import MAX_INT
+from ordinal.exchange.records.trading.order_entry import OrderAttributes, Side
+from ordinal.runtime.times import UtcNs
+
+
+def count_allowed_lots(order: Order, wanted: OrderAttributes | None, day: TradingDay, now: UtcNs) -> int:
+    """Return how many of a live order's open lots a refused replace lets it keep.
+
+    `wanted` are the attributes that the replace would have given it. They are None if its terms could not be read.
+    """
+    current = order.attributes
+    is_stop = current.order_type in STOP_TYPES
+    if wanted is None:
+        return order.leaves if is_stop else 0
+    ends_sooner = _find_expiry(wanted, day, now) < _find_expiry(current, day, now)
+    if not is_stop and (ends_sooner or _has_stricter_limit(wanted, current)):
+        return 0
+    return min(order.leaves, wanted.quantity - order.cum_qty)
+
+
+def _has_stricter_limit(wanted: OrderAttributes, current: OrderAttributes) -> bool:
+    if wanted.price is None or current.price is None:
+        return False
+    return wanted.price < current.price if current.side is Side.BUY else wanted.price > current.price
+
+
+def _find_expiry(attributes: OrderAttributes, day: TradingDay, now: UtcNs) -> tuple[int, int]:
+    """Return an order's last trading day as YYYYMMDD, and its expiry time on that day. MAX_INT stands for none."""
+    options = attributes.options or NO_OPTIONS
+    if options.expire_time:
+        return day.find_date(options.expire_time), options.expire_time
+    if options.expire_date:
+        return options.expire_date, MAX_INT
+    if attributes.time_in_force in OVERNIGHT or day.next_end is None:
+        return MAX_INT, MAX_INT
+    return day.find_date(now), MAX_INT
