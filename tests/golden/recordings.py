@@ -37,6 +37,7 @@ CASES: Mapping[str, tuple[str, Callable[[], Decoder]]] = {
     **{spec.kind: ("sym-1", partial(spec.factory, "sym-1")) for spec in DECODERS if spec.reads("sym-1")},
     "matcher-aging": ("aging", partial(Matcher, "sym-1")),
     "matcher-limits": ("limits", partial(Matcher, "sym-1")),
+    "matcher-prices": ("prices", partial(Matcher, "sym-1")),
     "matcher-safe-mode": ("safe-mode", partial(Matcher, "sym-1")),
     "matcher-close-outs": ("close-outs", partial(Matcher, "sym-1")),
     "matcher-order-costs": ("order-costs", partial(Matcher, "sym-1")),

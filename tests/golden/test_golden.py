@@ -27,7 +27,7 @@ def test_golden_files_cover_every_output_kind() -> None:
     output_kinds |= {Kind.REVOKE_BUDGET, Kind.BLOCK_ORDERS, Kind.CONTRACT_SETTLED, Kind.SETTLE_CONTRACT}
     output_kinds |= {kind for kind in Kind if Kind.INSTRUMENT_DEFINED <= kind <= Kind.INPUT_SKIPPED}
     output_kinds |= {Kind.ORDER_TRIGGERED, Kind.ORDER_REDUCED, Kind.ORDER_DISPLAYED, Kind.INDICATION_CHANGED}
-    output_kinds |= {Kind.AUCTION_INDICATED, Kind.PUBLIC_TRADE_AMENDED, Kind.ORDER_CAPPED}
+    output_kinds |= {Kind.AUCTION_INDICATED, Kind.PUBLIC_TRADE_AMENDED, Kind.ORDER_CAPPED, Kind.ORDER_RESTRICTED}
     output_kinds |= {Kind.POSITION_REPORTED, Kind.POSITION_SETTLED}
     output_kinds |= {Kind.TERMS_SET, Kind.OPEN_INTEREST_COUNTED, Kind.TERMS_CHANGED, Kind.OPEN_INTEREST_CHANGED}
     output_kinds |= {Kind.MARK_CHANGED, Kind.NEWS_DELIVERED, Kind.HALT_EXPLAINED, Kind.INSTRUMENT_MOVED}
@@ -45,7 +45,7 @@ def test_golden_files_cover_a_lasting_snapshot_part() -> None:
 
 
 def test_golden_files_stay_small() -> None:
-    assert sum(path.stat().st_size for path in DIRECTORY.glob("*.xz")) < 296_000
+    assert sum(path.stat().st_size for path in DIRECTORY.glob("*.xz")) < 300_000
 
 
 @pytest.mark.parametrize(("version", "is_allowed"), [("1", False), ("2", False), ("2+0f", False), ("3", True)])

@@ -235,8 +235,8 @@ def test_band_follows_the_trades_that_stand_since_the_last_halt() -> None:
     assert [partition.accepts(price) for price in (189, 190, 210, 211)] == [False, True, True, False]
     partition.halt()
     partition.resume()
-    partition.bust(partition.trade(10))
-    assert [partition.accepts(price) for price in (1, 1_000)] == [True, True]
+    partition.bust(partition.trade(170))
+    assert [partition.accepts(price) for price in (1, 240, 241)] == [True, True, False]
 
 
 def test_bust_triggers_no_stop_but_new_stops_are_checked_against_the_restored_price() -> None:

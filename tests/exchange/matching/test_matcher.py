@@ -17,6 +17,7 @@ from ordinal.exchange.records.trading.order_entry import (
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.reference_data import LimitSet
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
+from ordinal.exchange.records.trading.rules import Rules
 from ordinal.exchange.records.trading.trade_tape import (
     CancelReason,
     CancelRejected,
@@ -351,8 +352,9 @@ def test_price_band_follows_the_last_trade_and_rounds_down() -> None:
         assert outcomes(partition.order("ACME-1", f"NEAR{price}", BUY, 1, price)) == ["OrderAccepted"]
 
 
-def test_a_resumed_instrument_has_no_band_until_its_next_trade() -> None:
+def test_under_earlier_rules_a_resumed_instrument_has_no_band_until_its_next_trade() -> None:
     partition = SymbolPartition(price_band=150)
+    partition.set_rules(Rules.RELEASE_1_4)
     partition.order("ACME-1", "A1", BUY, 1, 5)
     partition.order("BOLT-1", "B1", SELL, 1, 5)
     assert partition.order("ACME-1", "A2", BUY, 1, 1000)[0].reject_reason == RejectReason.PRICE_OUTSIDE_BAND
@@ -624,6 +626,7 @@ def test_snapshot_layout_is_stable() -> None:
         "orders": [order], "peaks": {}, "waiting": [], "auction_end": None, "indicated": None, "starter": None,
         "max_price": None, "max_position": 50, "terms": {"closes_at": 2 * 10**18}, "open_interest": "4",
         "has_ended": False, "protection_bps": 500, "has_symmetric_fees": True,
+        "reference_end": 0, "held_band": None, "next_phase": None,
     }  # fmt: skip
     connection = {
         "fencing_token": 1, "gateway": "gateway-1", "instance_id": 1, "cancels": True, "grace_ticks": 0,

@@ -215,10 +215,11 @@ def test_short_sale_is_limited_by_its_value_under_the_rules_of_release_1_1() -> 
         ("CONTINUOUS", {"stop_price": 50}, 50, "value 25.50 USD, limit 25 USD"),
     ],
 )
-def test_cheap_sale_that_waits_is_valued_as_if_its_buyers_had_arrived(
+def test_release_1_4_values_a_cheap_sale_that_waits_as_if_its_buyers_had_arrived(
     phase: str, terms: Any, most_lots: int, detail: str
 ) -> None:
     market = Market("25", reference_price="1")
+    market.set_rules(Rules.RELEASE_1_4)
     market.set_phase(phase)
     assert market.try_order(SELL, most_lots, 1, **terms) == "accepted"
     assert market.try_order(SELL, most_lots + 1, 1, **terms) == detail
@@ -226,9 +227,23 @@ def test_cheap_sale_that_waits_is_valued_as_if_its_buyers_had_arrived(
     assert market.try_order(SELL, 2_500, 1, **terms) == "accepted"
 
 
+@pytest.mark.parametrize("phase", ["CONTINUOUS", "OPENING_AUCTION"])
+@pytest.mark.parametrize("terms", [{}, {"time_in_force": AT_THE_CLOSE}, {"stop_price": 50}])
+def test_sale_is_valued_at_no_less_than_the_reference_price(phase: str, terms: Any) -> None:
+    market = Market("25", reference_price="1")
+    market.set_phase(phase)
+    assert market.try_order(SELL, 25, 1, **terms) == "accepted"
+    assert market.try_order(SELL, 26, 1, **terms) == "value 26.00 USD, limit 25 USD"
+
+
+def test_sell_stop_above_the_reference_price_is_valued_at_its_stop_price() -> None:
+    assert Market("25", reference_price="1").try_order(SELL, 13, 1, stop_price=200) == "value 26.00 USD, limit 25 USD"
+
+
 @pytest.mark.parametrize("price", [94, 1, None])
-def test_sale_that_can_trade_only_in_a_volatility_auction_is_valued_at_the_last_trade(price: int | None) -> None:
+def test_release_1_4_values_a_sale_that_needs_a_volatility_auction_at_the_last_trade(price: int | None) -> None:
     market = Market("25", price_band="5", volatility_auction_s=60)
+    market.set_rules(Rules.RELEASE_1_4)
     market.trade(SELL, 1, 100)
     market.order("low", BUY, 1, 2)
     assert market.try_order(SELL, 26, price) == "value 26.00 USD, limit 25 USD"

@@ -168,7 +168,9 @@ def test_number_of_parked_requests_is_bounded(market: CreditMarket, monkeypatch:
     monkeypatch.setattr(credit, "MAX_PARKED", 2)
     assert market.enter("B", BUY, 1, 1) == []
     assert (
-        market.enter("C", BUY, 1, 1) == texts(market.replace("DUNE-1", "D", "A", BUY, 1, 1)) == ["CREDIT_UNAVAILABLE"]
+        market.enter("C", BUY, 1, 1)
+        == texts(market.replace("DUNE-1", "D", "A", BUY, 12, 1000))
+        == ["CREDIT_UNAVAILABLE"]
     )
     assert texts(market.grant(1) + market.grant(1000)) == ["Accepted A", "Accepted B"]
 

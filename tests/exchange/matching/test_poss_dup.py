@@ -59,7 +59,7 @@ class ResendPartition(SymbolPartition):
 
     def make_replace(self, cl_ord_id: str) -> Any:
         return ReplaceOrder(
-            SEQ_INDEX, self.next_position, b"", cl_ord_id, "A1", None, "ALFA", None, BUY, LIMIT, None, 10, 985, UNITS
+            SEQ_INDEX, self.next_position, b"", cl_ord_id, "A1", None, "ALFA", None, BUY, LIMIT, None, 10, 995, UNITS
         )
 
 
@@ -155,7 +155,7 @@ def test_unadmitted_resend_returns_status_if_known_and_consumes_no_cl_ord_id(rej
     replacement = InvalidReplace(
         SEQ_INDEX, partition.next_position, b"", "A2", "A1", None, "ALFA", BUY, reject_reason, ""
     )
-    assert rejections(partition.resend(replacement, 99 * SECOND)) == [reject_reason]
+    assert partition.resend(replacement, 99 * SECOND)[0].reject_reason == reject_reason
     assert outcomes(partition.order("ACME-1", "A2", BUY, 10, 980)) == ["OrderAccepted"]
 
 

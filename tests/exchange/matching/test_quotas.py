@@ -53,7 +53,7 @@ def test_used_up_quota_rejects_orders_and_replaces_of_that_participant_only() ->
     venue.set_quota()
     venue.rest_offers(2)
     assert venue.order("A", SELL, 1, 200) == ["THROTTLED"]
-    assert venue.replace("R0", SELL, LIMIT, DAY, 1, 200) == ["THROTTLED"]
+    assert venue.replace("R0", SELL, LIMIT, DAY, 2, 101) == ["THROTTLED"]
     assert venue.order("R1", SELL, 1, 200) == ["DUPLICATE_CL_ORD_ID"]
     assert venue.order("b", BUY, 1, 101) == ["Accepted b", "Trade R0/b 1@101"]
     venue.wait(0.001)

@@ -1,0 +1,278 @@
+"""A replace that is refused for time or load still restricts its order. The matcher is restored after every record."""
+
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+
+from ordinal.exchange.matching import cl_ord_ids
+from ordinal.exchange.records.trading.order_entry import (
+    CancelOrder,
+    InvalidReplace,
+    OrderOptions,
+    OrderType,
+    OrdStatus,
+    PossDupRequest,
+    RefusedReplace,
+    ReplaceOrder,
+    TimeInForce,
+)
+from ordinal.exchange.records.trading.reference_data import LimitSet
+from ordinal.exchange.records.trading.reject_reasons import RejectReason
+from ordinal.exchange.records.trading.rules import Rules
+from ordinal.runtime.times import DAY_NS, SECOND_NS
+from tests.exchange.matching.auction_venue import Venue, at, scheduled_venue, stream_of
+from tests.exchange.matching.credit_market import ORDERS, CreditMarket, texts
+from tests.kit.records import UNITS
+from tests.kit.symbol_partition import BUY, DAY, GTC, IOC, LIMIT, MARKET, SELL
+
+GTD, STOP_LIMIT = TimeInForce.GOOD_TILL_DATE, OrderType.STOP_LIMIT
+ACME = stream_of("A")
+
+
+def build_replace(
+    quantity: int | None,
+    price: int | None,
+    *,
+    name: str = "G",
+    of: str = "A",
+    side: int = SELL,
+    order_type: int = LIMIT,
+    time_in_force: int | None = None,
+    **options: Any,
+) -> ReplaceOrder:
+    terms = order_type, time_in_force, quantity, price, UNITS, OrderOptions(**options) if options else None
+    return ReplaceOrder(1, 1, b"", name, of, None, "ALFA", None, side, *terms)
+
+
+def refuse(replace: ReplaceOrder, reason: RejectReason = RejectReason.THROTTLED) -> RefusedReplace:
+    """Return the record of a gateway that does not admit a replace."""
+    ids = replace.cl_ord_id, replace.orig_cl_ord_id, replace.order_position
+    return RefusedReplace(1, 1, b"", *ids, replace.symbol, replace.side, reason, "", replace)
+
+
+def send_late(venue: Venue, replace: ReplaceOrder, delay_ns: int = 4 * SECOND_NS) -> list[str]:
+    venue.send("refdata", LimitSet("stall_timeout_ms", 3_000))
+    venue.delay = delay_ns
+    tape = venue.send(ACME, replace)
+    venue.delay = 0
+    return tape
+
+
+def send_beyond_quota(venue: Venue, replace: ReplaceOrder) -> list[str]:
+    venue.send("refdata", LimitSet("records_per_s", 1))
+    for number in range(3):
+        venue.order(f"IOC{number}", BUY, 1, 1, IOC)
+    return venue.send(ACME, replace)
+
+
+def refuse_in_gateway(reason: RejectReason) -> Callable[[Venue, ReplaceOrder], list[str]]:
+    return lambda venue, replace: venue.send(ACME, refuse(replace, reason))
+
+
+REFUSALS = [
+    ("THROTTLED", refuse_in_gateway(RejectReason.THROTTLED)),
+    ("GATE_CLOSED", refuse_in_gateway(RejectReason.GATE_CLOSED)),
+    ("STALE_ORDER", refuse_in_gateway(RejectReason.STALE_ORDER)),
+    ("STALE_ORDER", lambda venue, replace: venue.send(ACME, PossDupRequest(1, 3, 1, False, replace))),
+    ("THROTTLED", lambda venue, replace: venue.send(ACME, PossDupRequest(1, 1, 0, False, refuse(replace)))),
+    ("THROTTLED", send_beyond_quota),
+    ("LATE_ORDER", send_late),
+    ("CLOCK_NOT_ACCEPTED", lambda venue, replace: send_late(venue, replace, -1_000 * DAY_NS)),
+]
+
+
+@pytest.fixture
+def venue() -> Venue:
+    """Return a venue in which A offers 1,000 at 100."""
+    venue = Venue()
+    venue.order("A", SELL, 1_000, 100)
+    return venue
+
+
+@pytest.mark.parametrize(("reason", "send"), REFUSALS)
+def test_refused_reduction_lowers_the_order_in_its_place(venue: Venue, reason: str, send: Any) -> None:
+    venue.order("B", SELL, 5, 100)
+    assert send(venue, build_replace(10, 100)) == [reason, "Restricted A"]
+    assert venue.order("b", BUY, 2_000, 100) == ["Accepted b", "Trade A/b 10@100", "Trade B/b 5@100"]
+
+
+@pytest.mark.parametrize(("reason", "send"), REFUSALS)
+def test_refused_retreat_cancels_the_order(venue: Venue, reason: str, send: Any) -> None:
+    assert send(venue, build_replace(1_000, 113)) == [reason, "REPLACE_REFUSED A"]
+
+
+@pytest.mark.parametrize(
+    ("side", "quantity", "price", "outcome"),
+    [
+        (SELL, 2_000, 101, ["REPLACE_REFUSED A"]),
+        (BUY, None, 99, ["REPLACE_REFUSED A"]),
+        (SELL, 30, None, ["REPLACE_REFUSED A"]),
+        (SELL, 31, 99, ["Restricted A"]),
+        (BUY, 999, 101, ["Restricted A"]),
+        (SELL, 2_000, 99, []),
+        (BUY, 1_000, 101, []),
+        (SELL, None, None, []),
+    ],
+)
+def test_only_the_half_that_takes_risk_away_applies(side: int, quantity: int, price: int, outcome: list[str]) -> None:
+    venue = Venue()
+    venue.order("A", side, 1_000, 100)
+    venue.order("b", BUY + SELL - side, 30, 100)
+    assert venue.send(ACME, refuse(build_replace(quantity, price, side=side))) == ["THROTTLED", *outcome]
+
+
+def test_restatement_has_the_new_total_and_what_an_iceberg_displays() -> None:
+    venue = Venue()
+    venue.order("A", SELL, 1_000, 100, max_floor=100)
+    venue.order("b", BUY, 30, 100)
+    _, report = venue.put(ACME, refuse(build_replace(50, 100)))
+    assert (report.attributes.quantity, report.cum_qty, report.leaves_qty) == (50, 30, 20)
+    assert (report.cl_ord_id, report.display, report.ends_event) == ("A", (100, 20), True)
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "is_canceled"),
+    [
+        ({"time_in_force": GTC}, {"time_in_force": DAY}, True),
+        ({"time_in_force": GTC}, {"time_in_force": GTD, "expire_date": 2030_01_01}, True),
+        ({"time_in_force": DAY}, {"time_in_force": GTD, "expire_time": at(12)}, True),
+        ({"time_in_force": GTD, "expire_time": at(13)}, {"expire_time": at(12)}, True),
+        ({"time_in_force": DAY}, {"time_in_force": GTD, "expire_time": at(18)}, False),
+        ({"time_in_force": GTD, "expire_time": at(12)}, {"time_in_force": DAY}, False),
+        ({"time_in_force": GTD, "expire_time": at(12)}, {"time_in_force": GTC, "expire_time": at(12)}, False),
+    ],
+)
+def test_earlier_expiry_cancels_the_order(old: Any, new: Any, is_canceled: bool) -> None:
+    venue = scheduled_venue()
+    venue.tick_at(11)
+    venue.order("A", SELL, 10, 100, **old)
+    assert venue.send(ACME, refuse(build_replace(10, 100, **new)))[1:] == ["REPLACE_REFUSED A"] * is_canceled
+
+
+def test_stop_is_only_reduced() -> None:
+    venue = Venue(min_notional="5")
+    venue.order("A", SELL, 100, 90, GTC, stop_price=95)
+    tighter = build_replace(100, 94, order_type=STOP_LIMIT, time_in_force=DAY, stop_price=98)
+    assert venue.send(ACME, refuse(tighter)) == ["THROTTLED"]
+    assert venue.send(ACME, refuse(build_replace(1, 94, order_type=STOP_LIMIT))) == ["THROTTLED", "Restricted A"]
+    venue.order("bid", BUY, 100, 95)
+    assert venue.order("sale", SELL, 10, 95)[-2:] == ["Triggered A", "Trade bid/A 1@95"]
+
+
+def test_market_order_in_an_auction_is_reduced() -> None:
+    venue = Venue()
+    venue.set_phase("OPENING_AUCTION")
+    venue.order("A", SELL, 1_000, None)
+    venue.order("b", BUY, 1_000, 100)
+    assert venue.send(ACME, refuse(build_replace(10, None, order_type=MARKET))) == ["THROTTLED", "Restricted A"]
+    assert venue.set_phase("CONTINUOUS") == ["AuctionTrade b/A 10@100", "CONTINUOUS"]
+
+
+def test_refusal_cannot_leave_an_order_below_the_minimum() -> None:
+    venue = Venue(min_notional="5")
+    venue.order("A", SELL, 1_000, 100)
+    assert venue.send(ACME, refuse(build_replace(4, 100))) == ["THROTTLED", "REPLACE_REFUSED A"]
+
+
+@pytest.mark.parametrize(("reason", "outcome"), [("THROTTLED", ["REPLACE_REFUSED A"]), ("PRICE_OFF_TICK", [])])
+def test_refused_replace_with_unreadable_terms_cancels(venue: Venue, reason: str, outcome: list[str]) -> None:
+    invalid = InvalidReplace(1, 1, b"", "G", "A", None, "ALFA", SELL, RejectReason[reason], "")
+    assert venue.send(ACME, invalid) == [reason, *outcome]
+
+
+def test_duplicate_or_mismatched_replace_changes_nothing(venue: Venue) -> None:
+    assert venue.send(ACME, refuse(build_replace(1, 113, name="A"))) == ["THROTTLED"]
+    assert send_late(venue, build_replace(1, 113, name="A")) == ["DUPLICATE_CL_ORD_ID"]
+    assert venue.send(ACME, refuse(build_replace(1, 99, side=BUY))) == ["THROTTLED"]
+    assert venue.send(stream_of("b"), refuse(build_replace(1, 113))) == ["THROTTLED"]
+
+
+def test_earlier_rules_keep_the_order(venue: Venue) -> None:
+    venue.set_rules(Rules.RELEASE_1_4)
+    assert send_late(venue, build_replace(10, 113)) == ["LATE_ORDER"]
+    assert venue.cancel("G", SELL) == ["UNKNOWN_ORDER"]
+
+
+@pytest.mark.parametrize(
+    "send", [*(send for _, send in REFUSALS), lambda venue, _: venue.send(ACME, build_replace(2**63 - 1, 100))]
+)
+def test_cancel_may_name_a_rejected_replace(venue: Venue, send: Any) -> None:
+    assert len(send(venue, build_replace(2_000, 100))) == 1
+    assert venue.cancel("G", SELL) == ["REQUESTED A"]
+
+
+def test_chain_of_replaces_continues_through_refused_ones(venue: Venue) -> None:
+    venue.send(ACME, refuse(build_replace(2_000, 100, name="G1")))
+    assert venue.send(ACME, refuse(build_replace(10, 100, name="G2", of="G1"))) == ["THROTTLED", "Restricted A"]
+    (replaced,) = venue.put(ACME, build_replace(20, 101, name="G3", of="G2"))
+    assert (replaced.cl_ord_id, replaced.orig_cl_ord_id, replaced.leaves_qty) == ("G3", "A", 20)
+
+
+def test_late_cancel_learns_that_the_refusal_has_canceled_the_order(venue: Venue) -> None:
+    venue.send(ACME, refuse(build_replace(1_000, 113)))
+    (reject,) = venue.put(ACME, CancelOrder(1, 1, b"", "F", "G", None, "ALFA", SELL))
+    assert (reject.reject_reason, reject.ord_status) == (RejectReason.ORDER_ENDED, OrdStatus.CANCELED)
+
+
+def test_unused_cl_ord_id_belongs_to_the_order_that_takes_it(venue: Venue) -> None:
+    venue.send(ACME, refuse(build_replace(2_000, 100)))
+    assert venue.order("G", SELL, 1, 101) == ["Accepted G"]
+    assert venue.cancel("G", SELL) == ["REQUESTED G"]
+
+
+def test_latest_rejected_replace_of_a_live_order_outlasts_any_number_of_others(
+    venue: Venue, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(cl_ord_ids, "RECENT_REJECTED_REPLACES", 2)
+    venue.order("B", SELL, 1, 101)
+    venue.send(ACME, refuse(build_replace(2_000, 100)))
+    for number in range(20):
+        venue.send(ACME, refuse(build_replace(2, 101, name=f"H{number}", of="B")))
+    outcomes = [venue.cancel(name, SELL) for name in ("H0", "H18", "G")]
+    assert outcomes == [["UNKNOWN_ORDER"], ["REQUESTED B"], ["REQUESTED A"]]
+
+
+# DUNE has a budget of 100.00 USD.
+
+
+def test_reduction_frees_the_reserved_funds() -> None:
+    market = CreditMarket()
+    market.enter("A", BUY, 10, 1_000)
+    assert texts(market.put(ORDERS, refuse(build_replace(4, 1_000, side=BUY)))) == ["THROTTLED", "Restricted A"]
+    assert market.budget() == (10_000, 4_000)
+
+
+def test_replace_that_waits_too_long_for_funds_is_refused() -> None:
+    market = CreditMarket()
+    market.enter("A", BUY, 10, 1_000)
+    assert market.put(ORDERS, build_replace(20, 900, side=BUY)) == []
+    market.time_offset += 5 * SECOND_NS
+    assert texts(market.tick()) == ["CREDIT_UNAVAILABLE", "REPLACE_REFUSED A"]
+
+
+def test_replace_that_waits_for_funds_cannot_undo_a_later_refusal() -> None:
+    market = CreditMarket()
+    market.enter("A", BUY, 10, 1_000)
+    assert market.put(ORDERS, build_replace(20, 1_000, name="G1", side=BUY)) == []
+    tape = market.put(ORDERS, refuse(build_replace(4, 1_000, name="G2", of="G1", side=BUY)))
+    assert texts(tape) == ["THROTTLED", "Restricted A", "CREDIT_UNAVAILABLE"]
+    assert (market.grant(10_000), market.book()) == ([], ([("A", 1_000, 4)], []))
+
+
+def test_later_replace_outlives_the_refusal_of_an_earlier_one() -> None:
+    market = CreditMarket()
+    market.enter("A", BUY, 10, 1_000)
+    market.put(ORDERS, build_replace(20, 1_000, name="G1", side=BUY))
+    market.time_offset += 4 * SECOND_NS
+    market.put(ORDERS, build_replace(5, 900, name="G2", of="G1", side=BUY))
+    market.time_offset += SECOND_NS
+    assert texts(market.tick()) == ["CREDIT_UNAVAILABLE", "Replaced G2"]
+
+
+def test_order_that_waits_for_funds_is_canceled_instead_of_reduced() -> None:
+    market = CreditMarket()
+    assert market.enter("A", BUY, 11, 1_000) == []
+    tape = market.put(ORDERS, refuse(build_replace(4, 1_000, side=BUY)))
+    assert texts(tape) == ["THROTTLED", "Accepted A", "REPLACE_REFUSED A"]
+    assert market.grant(10_000) == []

@@ -1,0 +1,72 @@
+"""Generates the refused replaces and mistyped prices that the rules of releases 1.4 and 1.5 treat differently."""
+
+import random
+
+from ordinal.exchange.records.codec import Payload, encode
+from ordinal.exchange.records.positions import Record
+from ordinal.exchange.records.trading.operator_commands import PhaseSet
+from ordinal.exchange.records.trading.order_entry import (
+    CancelOrder,
+    OrderOptions,
+    OrderType,
+    PossDupRequest,
+    ReplaceOrder,
+)
+from ordinal.exchange.records.trading.phases import TradingPhase
+from ordinal.exchange.records.trading.rules import Rules
+from tests.kit.records import UNITS, instrument_set, new_order, participant_set, rules_set
+from tests.kit.symbol_partition import BUY, DAY, LIMIT, SELL
+from tests.laws.partitions import SequencedPartition
+
+
+def price_program(seed: int, length: int) -> list[Record]:
+    """Return a symbol partition in which members make the same mistakes, half of them before an upgrade."""
+    choice, partition = random.Random(seed), SequencedPartition(Rules.RELEASE_1_4)
+    members = max(2, length // 20)
+    for number in range(members):
+        if number == members // 2:
+            partition.put("refdata", encode(rules_set(Rules.RELEASE_1_5)))
+        _make_mistakes(partition, f"M{number}", f"S{number}", lots=choice.randrange(20, 50))
+    return partition.records
+
+
+def _make_mistakes(partition: SequencedPartition, member: str, symbol: str, lots: int) -> None:
+    orders = f"orders/{member}/{member}-1"
+
+    def put(stream: str, record: Payload) -> None:
+        partition.put(stream, encode(record))
+
+    def list_at(reference: int) -> None:
+        keys = {"price_band_bps": 500, "reference_ticks": reference, "volatility_auction_s": 3_600}
+        put("refdata", instrument_set(symbol, UNITS, **keys))
+
+    def enter(name: str, side: int, price: int) -> None:
+        put(orders, new_order(1, 1, name, None, symbol, side, LIMIT, DAY, lots, price))
+
+    def resend_too_late(name: str, order: str, quantity: int, price: int) -> None:
+        replace = ReplaceOrder(1, 1, b"", name, order, None, symbol, None, SELL, LIMIT, None, quantity, price, UNITS)
+        put(orders, PossDupRequest(1, 3, 1, False, replace))
+
+    list_at(100)
+    put("refdata", participant_set(member))
+    enter("offer", SELL, 104)
+    resend_too_late("reduced", "offer", 1, 104)
+    resend_too_late("raised", "reduced", 1, 113)
+    put(orders, CancelOrder(1, 1, b"", "cancel", "raised", None, symbol, SELL))
+
+    enter("first-buy", BUY, 101)
+    enter("first-sell", SELL, 101)
+    for price in (97, 94):  # a cascade
+        enter(f"bid-{price}", BUY, price)
+        stop = OrderOptions(stop_price=price + 3)
+        put(orders, new_order(1, 1, f"stop-{price}", None, symbol, SELL, OrderType.STOP, DAY, lots, None, stop))
+    enter("buy", BUY, 100)
+    enter("sell", SELL, 100)
+
+    list_at(200)
+    put("operator", PhaseSet(symbol, TradingPhase.REOPENING_AUCTION, 0, "jane", ""))
+    enter("bid", BUY, 200)
+    enter("mistyped", SELL, 2)
+    enter("mistyped-again", SELL, 2)
+    for _ in range(2):
+        put("operator", PhaseSet(symbol, TradingPhase.CONTINUOUS, 0, "jane", ""))
