@@ -234,6 +234,7 @@ def test_cascade_that_leaves_the_band_of_its_first_order_starts_an_auction() -> 
         "Trade BID91/stop94 10@91",
         "Triggered stop91",
         "VOLATILITY_AUCTION",
+        "indicated 10@88 none 0",
     ]
 
 
