@@ -100,6 +100,13 @@ class SessionContext:
         """Whether this gateway has exchanged Logons with the client, and no Logout."""
         return self.owned is not None and self.owned.fix.established
 
+    @property
+    def is_client_leaving(self) -> bool:
+        """Whether the client has sent a Logout or closed its socket, but its connection still has the session."""
+        if self.connection is None:
+            return False
+        return self.connection.has_input_ended or (self.owned is not None and self.owned.has_received_logout)
+
     def update(self, entry: Session, level: int | None) -> None:
         """Change the settings as soon as no client is connected."""
         if self.connection is None:

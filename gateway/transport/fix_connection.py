@@ -136,6 +136,8 @@ class FixConnection(asyncio.Protocol):
         """Whether the connection has ended with held input."""
         self.arrived_at = MonotonicNs(0)
         """When input last arrived, or the socket was last resumed."""
+        self.closing = asyncio.Event()
+        """Set once the connection has started to close, and so has given up its session."""
         self.writable = asyncio.Event()
         self.writable.set()
         self._is_writable = True
@@ -226,6 +228,11 @@ class FixConnection(asyncio.Protocol):
         if self._eof_timer is None and not self._handle_eof():
             return False
         return self.transport is not None and self.transport.can_write_eof()  # TLS ends both ways at once
+
+    @property
+    def has_input_ended(self) -> bool:
+        """Whether no more input will be read, although held input or the last output may keep the connection open."""
+        return self._eof_timer is not None or self._linger_timer is not None
 
     def _delay_eof(self) -> None:
         """Go on with the held input, which may end with cancels. Cancel on disconnect waits, so the time is bounded."""
@@ -321,6 +328,7 @@ class FixConnection(asyncio.Protocol):
 
     def _detach(self, reason: str) -> None:
         self.handler = None
+        self.closing.set()
         self._drop_held_input()
         self.stop_timer()
         for task in self._tasks:

@@ -9,6 +9,7 @@ from ordinal.gateway.sessions.credentials import is_address_allowed
 from ordinal.gateway.sessions.handler import SessionHandler
 from ordinal.gateway.sessions.owned_session import OwnedSession
 from ordinal.gateway.sessions.ports.logon import LogonHandler
+from ordinal.gateway.transport.fix_connection import PauseReason
 from tests.kit.fix_client import framed, numbers, utc_now, values
 from tests.kit.in_process_venue import COPIES, PASSWORD_HASH, Venue, blocked_password_checks, rejected_logons, venue
 from tests.kit.records import session_set
@@ -119,6 +120,55 @@ async def test_second_logon_is_closed_without_affecting_the_live_session(passwor
     assert await second.until_closed() == []
     assert rejected_logons(running) == [("ACME-1", "ALREADY_LOGGED_ON: the session is already connected")]
     assert await client.heartbeat("A") == ["35=0|49=ORDINAL|56=ACME-1|34=2|52=T|112=A|"]
+
+
+async def wait_for_earlier_input(running: Venue) -> None:
+    """Wait until the gateway has read what other clients have sent, by having it reject a later Logon."""
+    stranger = await running.logging_on("NOBODY")
+    await stranger.until_closed()
+
+
+@pytest.mark.parametrize("logs_out", [True, False])
+async def test_logon_waits_for_the_last_output_of_a_closed_connection(logs_out: bool, running: Venue) -> None:
+    old = await running.logged_on()
+    await running.stop_sequencer()  # so that the reply waits for the journal
+    await old.send(old.frame("5") if logs_out else old.frame("1", "112=A|"))
+    old.close()
+    await wait_for_earlier_input(running)
+    new = await running.logging_on(number=3, body="98=0|108=30|554=demo|")
+    await wait_for_earlier_input(running)
+    await running.start_sequencer()
+    assert await new.first_frame() == "35=A|49=ORDINAL|56=ACME-1|34=3|52=T|98=0|108=30|"
+
+
+@pytest.mark.parametrize(
+    ("password", "reply"),
+    [("demo", "35=A|49=ORDINAL|56=ACME-1|34=3|52=T|98=0|108=30|"), ("WRONG", CREDENTIALS_REJECTED.format(3))],
+)
+async def test_logon_after_a_logout_is_checked_once_the_old_connection_closes(
+    password: str, reply: str, running: Venue
+) -> None:
+    old = await running.logged_on()
+    await old.send(old.frame("5"))
+    await old.until("35=5|")
+    new = await running.logging_on(number=3, body=f"98=0|108=30|554={password}|")
+    await wait_for_earlier_input(running)
+    old.close()
+    assert await new.first_frame() == reply
+
+
+async def test_logon_waits_for_the_held_input_of_a_closed_connection(running: Venue) -> None:
+    old = await running.logged_on()
+    connection = running.connection()
+    connection.pause_processing(PauseReason.ALLOWANCE)
+    await old.send(old.frame("5"))
+    old.close()
+    await wait_for_earlier_input(running)
+    new = await running.logging_on(number=3, body="98=0|108=30|554=demo|")
+    await wait_for_earlier_input(running)
+    connection.resume_processing(PauseReason.ALLOWANCE)
+    assert await new.first_frame() == "35=A|49=ORDINAL|56=ACME-1|34=3|52=T|98=0|108=30|"
+    assert running.fix().next_in == 4
 
 
 async def test_exactly_one_concurrent_logon_succeeds_despite_wrong_passwords(running: Venue) -> None:
