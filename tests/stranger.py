@@ -5,18 +5,25 @@ therefore copies the checkout to a temporary directory, and tests it there with 
 could. The caller installs the packages, because only its settings reach the registry. If the caller is root, the user
 `nobody` runs the tests.
 
+The README starts the demo before the tests, so this program also occupies the default ports.
+
 It needs only the standard library. `PYTEST_ADDOPTS='-k help'` selects tests.
 """
 
 import os
 import pwd
 import resource
+import select
 import shutil
+import socket
 import subprocess
 import sys
 import tempfile
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
+from tests.kit.ports import DEFAULT_PORTS, HOST
 from tests.tidy.sources import ROOT, list_files
 
 _TMPDIR_BYTES = 118
@@ -80,6 +87,20 @@ def become_stranger() -> None:
         os.setuid(nobody.pw_uid)
 
 
+@contextmanager
+def occupy_default_ports() -> Iterator[None]:
+    """Listen on the default ports, as a running demo does. At the end, exit with an error if one was contacted."""
+    with ExitStack() as stack:
+        listeners = []
+        for port in DEFAULT_PORTS:
+            with suppress(OSError):  # a real demo has it
+                listeners.append(stack.enter_context(socket.create_server((HOST, port))))
+        yield
+        contacted, _, _ = select.select(listeners, [], [], 0)  # a connection stays queued, because none is accepted
+        if ports := ", ".join(str(listener.getsockname()[1]) for listener in contacted):
+            sys.exit(f"a test, or another program, has connected to the default port {ports}; give the test a free one")
+
+
 def main() -> int:
     """Return the exit code of `make test`."""
     with tempfile.TemporaryDirectory(prefix="ordinal-stranger-", dir="/tmp") as name:
@@ -91,7 +112,8 @@ def main() -> int:
         variables = _VARIABLES | {"TMPDIR": str(create_tmpdir(directory))}
         if os.getuid() == 0:
             subprocess.run(["chown", "-R", "nobody", directory], check=True)
-        return subprocess.call(["make", "test"], cwd=checkout, env=variables, preexec_fn=become_stranger)
+        with occupy_default_ports():
+            return subprocess.call(["make", "test"], cwd=checkout, env=variables, preexec_fn=become_stranger)
 
 
 if __name__ == "__main__":

@@ -13,8 +13,10 @@ from pathlib import Path
 
 import argon2
 
+from ordinal.config.deployment import Deployment, resolve_deployment
 from ordinal.config.loader import load_venue
 from ordinal.config.venue import Venue
+from tests.kit.ports import PORT_OFFSETS, free_port_base
 
 CONFIGS = Path(__file__).parents[2] / "config"
 MONITORING = CONFIGS / "monitoring"
@@ -143,6 +145,12 @@ def write_demo(
     directory.mkdir(parents=True, exist_ok=True)
     _write_atomically(directory / _CREDENTIALS, credentials)
     return _write_atomically(directory / "venue.toml", text)
+
+
+def deploy_stopped_demo(data_dir: Path) -> Deployment:
+    """Return a demo that seems to have run in `data_dir`. Its ports are free, because a kill switch checks that."""
+    (data_dir / "has-run").touch()
+    return resolve_deployment(load_venue(write_demo(data_dir), free_port_base(PORT_OFFSETS)), data_dir)
 
 
 def set_layout(config: Path, layout: str) -> Path:

@@ -15,12 +15,11 @@ from ordinal.admin.operator_peer import Confirmation, OperatorPeer, operator_pee
 from ordinal.admin.service import OperatorService
 from ordinal.api.admin_messages import PREFIX, AdminCall, CorrectTrade
 from ordinal.client import AdminClient, ApiError, Instrument, Token, connect_admin
-from ordinal.config.deployment import load_deployment, resolve_deployment
-from ordinal.config.loader import load_venue
+from ordinal.config.deployment import load_deployment
 from ordinal.errors import UnreachableError
 from ordinal.exchange.hosting.pending_commands import PendingCommands
 from ordinal.exchange.records.trading.operator_commands import KillScope, KillSwitchSet
-from tests.kit.configs import DISTANT_DAY_END, write_demo
+from tests.kit.configs import DISTANT_DAY_END, deploy_stopped_demo, write_demo
 from tests.kit.running_venue import RunningVenue, running_venue
 from tests.kit.waiting import wait_for
 
@@ -147,8 +146,7 @@ async def test_begun_command_is_completed_but_a_list_of_commands_ends(
 
 
 async def test_revoked_token_neither_adds_nor_removes_a_pending_command(tmp_path: Path) -> None:
-    (tmp_path / "has-run").touch()
-    deployment = resolve_deployment(load_venue(write_demo(tmp_path)), tmp_path)
+    deployment = deploy_stopped_demo(tmp_path)
     kill, unkill = (KillSwitchSet(KillScope.VENUE, "", active, "token:desk", "") for active in (True, False))
     with pytest.raises(ApiError, match="revoked"):
         await run_emergency_command(deployment, kill, authorize=refuse)

@@ -20,7 +20,7 @@ from ordinal.exchange.hosting import pending_commands
 from ordinal.exchange.hosting.pending_commands import PendingCommand, PendingCommands
 from ordinal.exchange.records.trading.operator_commands import KillScope, KillSwitchSet
 from ordinal.monitor.pending_rows import list_pending_commands
-from tests.kit.configs import DISTANT_DAY_END, write_cluster, write_demo
+from tests.kit.configs import DISTANT_DAY_END, deploy_stopped_demo, write_cluster, write_demo
 from tests.kit.fix_client import summarize_reports
 from tests.kit.operations import USER, admin
 from tests.kit.running_venue import RunningVenue, records, running_venue
@@ -112,8 +112,7 @@ async def test_kill_switch_precedes_the_orders_that_a_gateway_holds(
 async def test_command_is_pending_while_it_still_waits(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(emergency, "_UNCONNECTED_S", 0)
     monkeypatch.setattr(emergency, "_CONNECTING_S", 600)
-    (tmp_path / "has-run").touch()
-    deployment, store = resolve_deployment(load_venue(write_demo(tmp_path)), tmp_path), PendingCommands(tmp_path)
+    deployment, store = deploy_stopped_demo(tmp_path), PendingCommands(tmp_path)
     waiting = asyncio.create_task(run_emergency_command(deployment, KILL_ACME))
     while len(store.read()) < 2 and not waiting.done():  # noqa: ASYNC110
         await asyncio.sleep(0.01)
@@ -131,8 +130,7 @@ async def test_hung_venue_gets_one_instruction_for_each_command(
     monkeypatch.setattr(peers, "TIMEOUT_S", 0.05)
     for module in (emergency, pending):
         monkeypatch.setattr(module, "explain_stop", explain_no_stop)
-    (tmp_path / "has-run").touch()
-    deployment = resolve_deployment(load_venue(write_demo(tmp_path)), tmp_path)
+    deployment = deploy_stopped_demo(tmp_path)
     with pytest.raises(UnreachableError, match="PENDING: ") as killed:
         await run_emergency_command(deployment, KILL_ACME)
     assert killed.value.lines[0] == "cannot look up the participant ACME, because a partition does not respond"
