@@ -232,7 +232,8 @@ class FixConnection(asyncio.Protocol):
     @property
     def has_input_ended(self) -> bool:
         """Whether no more input will be read, although held input or the last output may keep the connection open."""
-        return self._eof_timer is not None or self._linger_timer is not None
+        is_broken = self.transport is None or self.transport.is_closing()
+        return is_broken or self._eof_timer is not None or self._linger_timer is not None
 
     def _delay_eof(self) -> None:
         """Go on with the held input, which may end with cancels. Cancel on disconnect waits, so the time is bounded."""

@@ -151,8 +151,6 @@ class LogonHandler:
             self._reject(session.name, GatewayRejectReason.WRONG_TARGET_COMP_ID.format(detail=detail))
         elif not is_address_allowed(address, session.entry.addresses):
             self._reject(session.name, GatewayRejectReason.WRONG_ADDRESS.format(detail=address))
-        elif session.connection is not None and not session.is_client_leaving:
-            self._reject_duplicate(session)
         else:
             self._start_check(session, logon)
 
@@ -165,7 +163,10 @@ class LogonHandler:
 
     async def _check(self, session: SessionContext, logon: LogonReceived) -> None:
         """Authenticate a Logon, then accept or reject it. The session is untouched until the check completes."""
-        if session.connection is not None and session.is_client_leaving:
+        if session.connection is not None:
+            if not session.is_client_leaving:
+                self._reject_duplicate(session)
+                return
             # A client can return before its last requests and the reply to its Logout are journalled.
             self._restart_timer()
             await session.connection.closing.wait()

@@ -157,6 +157,15 @@ async def test_logon_after_a_logout_is_checked_once_the_old_connection_closes(
     assert await new.first_frame() == reply
 
 
+async def test_logon_that_is_read_together_with_a_tcp_reset_is_accepted(running: Venue) -> None:
+    old = await running.logged_on()
+    new = await running.connect(number=2)
+    await wait_for_earlier_input(running)
+    new.socket.send(new.frame("A", "98=0|108=30|554=demo|"))  # no await, so the gateway does not run in between
+    old.vanish()
+    assert await new.first_frame() == "35=A|49=ORDINAL|56=ACME-1|34=2|52=T|98=0|108=30|"
+
+
 async def test_logon_waits_for_the_held_input_of_a_closed_connection(running: Venue) -> None:
     old = await running.logged_on()
     connection = running.connection()
