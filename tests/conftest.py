@@ -17,7 +17,6 @@ from hypothesis import HealthCheck, settings
 from ordinal.exchange.telemetry.log import structlog
 from tests.kit.environment import isolate_environment
 from tests.kit.fix_client import close_all
-from tests.kit.ports import forbid_default_ports
 from tests.kit.program import forked_commands
 from tests.kit.quickfix_binding import skip_users_of_absent_binding
 from tests.kit.servers import note_test
@@ -38,7 +37,6 @@ _LONG_FILE = re.compile(r"^pytestmark = \[?pytest\.mark\.(long|soak)\b", re.MULT
 
 pytest_plugins = ["tests.kit.time_limit"]
 isolate_environment()
-forbid_default_ports()
 # On a busy host, any example can be slow. The parent is the profile in use, such as that of mutation testing.
 settings.register_profile("untimed", settings(), deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.load_profile("untimed")

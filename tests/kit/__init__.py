@@ -36,8 +36,7 @@ go through `operations`. An in-process venue has its own methods for both, chief
 with `command_server` and `forked_venue`, `servers` keeps those out of `make test`, and `waiting` polls. Benchmarks
 import `running_venue`, `load` and `postgres`, so these must not import pytest.
 
-`environment` hides the settings of the user's shell, `ports` keeps tests away from the user's demo, and `time_limit`
-fails a test that hangs.
+`environment` hides the settings of the user's shell, and `time_limit` fails a test that hangs.
 
 `macos` imitates macOS on Linux, and has the marker `needs_linux`.
 """

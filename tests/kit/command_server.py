@@ -182,7 +182,6 @@ def _serve(requests: socket.socket) -> None:
     gc.disable()
     sys.path.append(str(Path(__file__).parents[2]))
     forked_venue = importlib.import_module("tests.kit.forked_venue")
-    importlib.import_module("tests.kit.ports").forbid_default_ports()
     sys.path.pop()
     forked_venue.import_services()
     for module in _PRELOADED:

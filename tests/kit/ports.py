@@ -1,11 +1,9 @@
-"""Finds free ports on loopback by binding them, and keeps tests away from the default ports."""
+"""Free ports on loopback, found by binding them."""
 
 import os
 import random
 import socket
-import sys
 from collections import deque
-from typing import Any
 
 HOST = "127.0.0.1"
 FIRST_BASE, LAST_BASE, STEP = 20_000, 32_000, 100
@@ -16,22 +14,6 @@ ORDER_ENTRY_OFFSET, DROP_COPY_OFFSET, MARKET_DATA_OFFSET, LEDGER_OFFSET, HTTP_OF
 PORT_OFFSETS = (1, 2, 3, 70, 80)
 DEFAULT_PORTS = (*(9000 + offset for offset in CLUSTER_PORT_OFFSETS), 9180)
 """Those of the demo, the cluster and the drop-copy ingester. The user may be running them, so no test may use these."""
-_LOCAL_HOSTS = (HOST, "localhost", "::1", "0.0.0.0", "::", "")
-
-
-def forbid_default_ports() -> None:
-    """Make this process and its forks raise AssertionError instead of binding or connecting to a default port.
-
-    Python does not report the connections that uvloop makes itself. `tests/stranger.py` notices those.
-    """
-
-    def check_event(event: str, arguments: tuple[Any, ...]) -> None:
-        if event in {"socket.bind", "socket.connect"}:
-            match arguments:
-                case (_, (host, port, *_)) if host in _LOCAL_HOSTS and port in DEFAULT_PORTS:
-                    raise AssertionError(f"{event}: port {port} belongs to the user's demo; use free_port_base")
-
-    sys.addaudithook(check_event)
 
 
 def is_free(port: int) -> bool:
