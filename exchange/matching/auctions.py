@@ -1,14 +1,16 @@
 """The auction price, the uncross and the indicative price of one instrument (docs/reference/rules.md, auctions).
 
-The price is chosen by volume, distance from the wide band, surplus, market pressure and reference price, in that order.
-The band costs no volume. It only keeps a mistyped limit from setting the price if as much can trade at a better one.
+The price is chosen by volume, surplus, market pressure and reference price, in that order.
+
+Market pressure lets one large order set the price at its own limit, which may be mistyped. A price outside the wide
+band is therefore moved towards the reference price, as far as the same volume still trades.
 """
 
 from collections.abc import Mapping
 from typing import NamedTuple
 
 from ordinal.exchange.matching.executor import Executor
-from ordinal.exchange.matching.instrument import ANY_PRICE, AuctionPrice, TradedInstrument
+from ordinal.exchange.matching.instrument import AuctionPrice, TradedInstrument
 from ordinal.exchange.matching.live_orders import LiveOrders
 from ordinal.exchange.matching.market import Market
 from ordinal.exchange.matching.max_notional import list_too_large
@@ -26,29 +28,27 @@ class Interest(NamedTuple):
     levels: Mapping[int, int]
 
 
-def find_auction_price(
-    buys: Interest, sells: Interest, reference: int | None, band: tuple[int, int] = ANY_PRICE
-) -> AuctionPrice | None:
+def find_auction_price(buys: Interest, sells: Interest, reference: int | None) -> AuctionPrice | None:
     """Return the outcome of an uncross, or None if nothing would trade. The cost depends only on the price levels."""
-    candidates = _find_best_candidates(buys, sells, band)
+    candidates = _find_best_candidates(buys, sells)
     price = _choose_price(candidates, reference) if candidates else reference
-    if price is None:
-        return None
+    return None if price is None else _find_outcome_at(price, buys, sells)
+
+
+def _find_outcome_at(price: int, buys: Interest, sells: Interest) -> AuctionPrice | None:
     demand = buys.market + sum(lots for limit, lots in buys.levels.items() if limit >= price)
     supply = sells.market + sum(lots for limit, lots in sells.levels.items() if limit <= price)
     return AuctionPrice(price, min(demand, supply), demand - supply) if demand and supply else None
 
 
-def _find_best_candidates(buys: Interest, sells: Interest, band: tuple[int, int]) -> list[tuple[int, int]]:
-    """Return the price and surplus of the best limits by volume, distance from the band and surplus, lowest first."""
-    lowest, highest = band
+def _find_best_candidates(buys: Interest, sells: Interest) -> list[tuple[int, int]]:
+    """Return the price and surplus of the limits with the most volume and then the least surplus, lowest first."""
     demand, supply = buys.market + sum(buys.levels.values()), sells.market
-    best = -1, 0, 0
+    best = -1, 0
     candidates: list[tuple[int, int]] = []
     for price in sorted(buys.levels.keys() | sells.levels.keys()):
         supply += sells.levels.get(price, 0)
-        distance = max(0, lowest - price, price - highest)
-        rank = min(demand, supply), -distance, -abs(demand - supply)
+        rank = min(demand, supply), -abs(demand - supply)
         if rank > best:
             best, candidates = rank, []
         if rank == best:
@@ -63,6 +63,18 @@ def _choose_price(candidates: list[tuple[int, int]], reference: int | None) -> i
     low = max((price for price, surplus in candidates if surplus > 0), default=min(prices))
     high = min((price for price, surplus in candidates if surplus < 0), default=max(prices))
     return (low + high) // 2 if reference is None else min(max(reference, low), high)
+
+
+def _move_towards(reference: int, outcome: AuctionPrice, buys: Interest, sells: Interest) -> int:
+    """Return the price nearest to the reference price at which an outcome's volume still trades."""
+    rises = outcome.price < reference
+    losing_side = buys if rises else sells
+    lots, last_limit = losing_side.market, reference
+    for limit in sorted(losing_side.levels, reverse=rises):
+        if lots >= outcome.volume:
+            break
+        lots, last_limit = lots + losing_side.levels[limit], limit
+    return min(reference, last_limit) if rises else max(reference, last_limit)
 
 
 def uncross(market: Market, instrument: TradedInstrument, live: LiveOrders, executor: Executor) -> int | None:
@@ -98,11 +110,10 @@ def is_crossed(instrument: TradedInstrument) -> bool:
     return _find_outcome(instrument) is not None
 
 
-def presses_beyond_band(instrument: TradedInstrument) -> bool:
-    """Return whether the orders alone, without regard to the band, would set an auction price outside the wide band."""
-    lowest, highest = instrument.find_wide_band()
-    outcome = find_auction_price(*_collect_interest(instrument), instrument.reference)
-    return outcome is not None and not lowest <= outcome.price <= highest
+def is_price_outside_wide_band(instrument: TradedInstrument) -> bool:
+    """Return whether the auction price is outside the wide band, before it is moved towards the reference price."""
+    outcome = find_auction_price(*_collect_interest(instrument), instrument.reference_price)
+    return outcome is not None and not instrument.is_in_wide_band(outcome.price)
 
 
 def _cancel_too_large(market: Market, instrument: TradedInstrument, price: int, live: LiveOrders) -> bool:
@@ -149,7 +160,12 @@ def indicate(instrument: TradedInstrument, tape: TapeWriter) -> None:
 
 
 def _find_outcome(instrument: TradedInstrument) -> AuctionPrice | None:
-    return find_auction_price(*_collect_interest(instrument), instrument.reference, instrument.find_wide_band())
+    buys, sells = _collect_interest(instrument)
+    reference = instrument.reference_price
+    outcome = find_auction_price(buys, sells, reference)
+    if outcome is None or reference is None or instrument.is_in_wide_band(outcome.price):
+        return outcome
+    return _find_outcome_at(_move_towards(reference, outcome, buys, sells), buys, sells)
 
 
 def _collect_interest(instrument: TradedInstrument) -> tuple[Interest, Interest]:

@@ -178,7 +178,10 @@ class ClOrdIds:
         self.parked_replaces: dict[str, int] = {}
         """The order position of each replace that waits for funds, by its ClOrdID. Credit maintains it."""
         self.rejected_replaces: dict[str, int] = {}
-        """The same for rejected replaces, oldest first. The history cannot hold them, because some stay unused."""
+        """The order position of each rejected replace, by its ClOrdID, oldest first.
+
+        It is separate from the history, because an admission reject does not consume the ClOrdID.
+        """
         self.younger = Generation(1)
         self.older = Generation(0)
         self._evicted = Generation(0)

@@ -308,7 +308,7 @@ class Executor:
             self._cause, self._refills = self._tape.cause, 0
         prevention = find_prevention(taker.participant, taker.attributes, self._self_trade_modes)
         lowest, highest = 1, MAX_INT
-        if instrument.volatility_auction_s:  # the band as it is now, because each trade moves it
+        if instrument.volatility_auction_s:  # the band as it is now, because under earlier rules each trade moves it
             lowest, highest = instrument.lowest_price, instrument.highest_price
         while taker.leaves and (maker := opposite.first()) is not None and opposite.is_within(maker.price, limit):
             if prevention is not None and prevention.covers(maker):
@@ -410,10 +410,10 @@ class Executor:
                 market.funds.spend(taker, price, lots, taker_fee)
             if not taker.leaves:
                 self._live.remember(taker, trade)
-            if instrument.has_stops:
+            if instrument.must_run_stops:
                 instrument.waiting.trigger(price)
-            if instrument.reference_end is None and instrument.lowest_price <= price <= instrument.highest_price:
-                instrument.reference_end = self._tape.cause  # this trade confirms the operator's reference price
+            if instrument.confirmed_at is None and instrument.is_confirmed_by(maker):
+                instrument.confirmed_at = self._tape.cause
         instrument.last_trade_price = price
         if instrument.price_band is not None:
             instrument.move_band(price)

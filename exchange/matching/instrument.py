@@ -85,10 +85,10 @@ class TradedInstrument:
         "barred",
         "base_asset",
         "book",
+        "confirmed_at",
         "fee_rates",
         "has_auction_orders",
         "has_ended",
-        "has_stops",
         "has_symmetric_fees",
         "highest_price",
         "is_band_held",
@@ -99,7 +99,9 @@ class TradedInstrument:
         "max_position",
         "max_price",
         "min_notional",
+        "must_run_stops",
         "open_interest",
+        "operator_price",
         "phase",
         "price_band",
         "prices_start",
@@ -107,8 +109,6 @@ class TradedInstrument:
         "protection_bps",
         "quote_asset",
         "quote_scale",
-        "reference_end",
-        "reference_price",
         "rules",
         "sides",
         "symbol",
@@ -157,17 +157,17 @@ class TradedInstrument:
         """The distance of price protection, in ticks."""
         self.protection_bps: int | None = None
         """Or that distance in basis points: of `max_price` if there is one, and else of the order's starting price."""
-        self.reference_price: int | None = None
-        """The operator's reference price, in ticks."""
-        self.reference_end: int | None = 0
-        """The position from which trades take the place of `reference_price`. None until a trade has confirmed it."""
+        self.operator_price: int | None = None
+        """The instrument's key `reference_price`, in ticks."""
+        self.confirmed_at: int | None = 0
+        """The position of the trade that confirmed `operator_price`, or None until then. 0 if none has to."""
         self.volatility_auction_s: int | None = None
         self.barred: dict[str, int] = {}
         """The trading day, as YYYYMMDD, on which a participant may start no further volatility auction."""
         self.min_notional: tuple[int, int] | None = None
         """In the quote asset, as (mantissa, decimals)."""
         self.waiting = WaitingOrders()
-        self.has_stops = False
+        self.must_run_stops = False
         """False only if no stop has yet to execute, and the band is not held for any. Derived, for speed."""
         self.lowest_price, self.highest_price = ANY_PRICE
         """The band that applies now, in ticks."""
@@ -188,9 +188,11 @@ class TradedInstrument:
         return self.book.bids, self.book.asks, *self.waiting.queues
 
     @property
-    def reference(self) -> int | None:
-        """The reference price in ticks, or None if there is neither a trade nor a `reference_price`."""
-        return self.reference_price if self.reference_end is None else self.last_trade_price or self.reference_price
+    def reference_price(self) -> int | None:
+        """The reference price in ticks, or None if there is neither a trade nor an operator's price."""
+        if self.confirmed_at is None:
+            return self.operator_price
+        return self.last_trade_price or self.operator_price
 
     @property
     def is_band_wide(self) -> bool:
@@ -203,18 +205,18 @@ class TradedInstrument:
 
     def apply_listing(self, listing: Instrument, position: int) -> None:
         """Take the settings of the listing at a position. Before a change of units, empty the book and clear prices."""
-        if listing.reference_ticks != self.reference_price and self.rules >= Rules.RELEASE_1_5:
-            self.reference_end = 0 if listing.reference_ticks is None else None
+        if listing.reference_ticks != self.operator_price and self.rules >= Rules.RELEASE_1_5:
+            self.confirmed_at = 0 if listing.reference_ticks is None else None
         self.units, self.max_order_qty = listing.units, listing.max_order_qty
         self.lot_quantity = find_lot_quantity(self.units)
         self.max_price, self.max_position = listing.max_price_ticks, listing.max_position_lots
         self.base_asset, self.quote_asset = listing.base_asset, listing.quote_asset
         self.min_notional, self.fee_rates = listing.min_value, listing.fee_rates
-        self.protection, self.reference_price = listing.protection_ticks, listing.reference_ticks
+        self.protection, self.operator_price = listing.protection_ticks, listing.reference_ticks
         self.protection_bps, self.has_symmetric_fees = listing.protection_bps, listing.fee_basis == "symmetric"
         self.book.bids.is_changed = True  # the reference price affects the indicative price
         self.price_band, self.volatility_auction_s = listing.price_band_bps, listing.volatility_auction_s
-        if self.price_band is None or self.band_center is None or self.reference_end is None:
+        if self.price_band is None or self.band_center is None or self.confirmed_at is None:
             self.widen_band(position)
         else:
             self.update_band()
@@ -229,19 +231,27 @@ class TradedInstrument:
 
     def move_band(self, price: int) -> None:
         """Let the band follow a trade in continuous trading: now or, if it is held, once the stops have executed."""
-        if self.reference_end is None:
+        if self.confirmed_at is None:
             return
         self.band_center = price
         if self.volatility_auction_s and self.rules >= Rules.RELEASE_1_5:
-            self.is_band_held = self.has_stops = True
+            self.is_band_held = self.must_run_stops = True
         else:
             self.lowest_price, self.highest_price = self._find_band(price)
+
+    def is_confirmed_by(self, maker: Order) -> bool:
+        """Return whether a trade with a resting order confirms the operator's price."""
+        assert self.operator_price is not None
+        if self.price_band is None or maker.position > self.band_start:
+            return self.is_in_wide_band(maker.price)
+        lowest, highest = self._find_band(self.operator_price)  # the order may have been priced before the news
+        return lowest <= maker.price <= highest
 
     def follow_uncross(self, price: int, position: int) -> None:
         """Make an auction price the reference price."""
         self.last_trade_price = price
-        if self.reference_end is None:
-            self.reference_end = position
+        if self.confirmed_at is None:
+            self.confirmed_at = position
         self.band_center = None if self.price_band is None else price
         self.update_band()
 
@@ -255,13 +265,18 @@ class TradedInstrument:
 
     def find_wide_band(self) -> tuple[int, int]:
         """Return the lowest and the highest price of the wide band, in ticks, whether or not it applies now."""
-        reference = self.reference
+        reference = self.reference_price
         if reference is None or self.price_band is None or self.rules < Rules.RELEASE_1_5:
             return ANY_PRICE
         lowest, highest = self._find_band(reference, WIDE_BAND_FACTOR)
         # Without this floor, a band of 25 % or more would let an offer at one tick pass.
         ordinary_lowest, _ = self._find_band(reference)
         return max(lowest, ordinary_lowest // WIDE_BAND_FACTOR), highest
+
+    def is_in_wide_band(self, price: int) -> bool:
+        """Return whether a price in ticks is within the wide band."""
+        lowest, highest = self.find_wide_band()
+        return lowest <= price <= highest
 
     def _find_band(self, center: int, factor: int = 1) -> tuple[int, int]:
         assert self.price_band is not None
@@ -286,9 +301,9 @@ class TradedInstrument:
     def restate_last_trade(self, cause: int, price: int | None) -> None:
         """Set the prices that follow from the last trade that stands, given its cause and its price, or None."""
         self.last_trade_price = price if cause >= self.prices_start else None
-        if self.reference_end is not None and cause < self.reference_end:  # no trade that has confirmed it stands
-            self.reference_end = None
-        has_ordinary_band = self.price_band is not None and self.reference_end is not None and cause >= self.band_start
+        if self.confirmed_at is not None and cause < self.confirmed_at:  # no trade that has confirmed it stands
+            self.confirmed_at = None
+        has_ordinary_band = self.price_band is not None and self.confirmed_at is not None and cause >= self.band_start
         self.band_center = price if has_ordinary_band else None
         self.update_band()
         self.book.bids.is_changed = True  # the last trade price affects the indicative price
@@ -296,7 +311,7 @@ class TradedInstrument:
     def clear_prices(self, position: int) -> None:
         """Forget the reference price and the trades before a position. The caller must then apply a listing."""
         self.last_trade_price, self.prices_start = None, position
-        self.reference_price, self.reference_end = None, 0
+        self.operator_price, self.confirmed_at = None, 0
         self.widen_band(position)
 
     def widen_band(self, position: int) -> None:
@@ -338,7 +353,7 @@ def find_market_limit(attributes: OrderAttributes, instrument: TradedInstrument)
 
 def _find_reference(instrument: TradedInstrument) -> int:
     """Return the reference price in ticks, or else the middle of a contract's prices, or else 0."""
-    return instrument.reference or (instrument.max_price or 0) // 2
+    return instrument.reference_price or (instrument.max_price or 0) // 2
 
 
 def _protect(price: int | None, side: Side, instrument: TradedInstrument) -> int | None:

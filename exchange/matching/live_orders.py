@@ -75,7 +75,7 @@ class LiveOrders:
             instrument.waiting.scripted.append(order)
         elif attributes.order_type in STOP_TYPES:
             instrument.waiting.add_stop(order)
-            instrument.has_stops = True
+            instrument.must_run_stops = True
         elif attributes.time_in_force == AT_THE_CLOSE and instrument.phase is not TradingPhase.CLOSING_AUCTION:
             instrument.waiting.at_the_close.append(order)
         elif not order.price:

@@ -250,7 +250,7 @@ class Matcher:
             if credit.parked or credit.parked_stops:
                 self._orders.release(participant, credit)
         for instrument in self._market.instruments.values():
-            if instrument.has_stops:
+            if instrument.must_run_stops:
                 self._stops.run(instrument)
         for instrument in self._market.instruments.values():
             if instrument.auction is not None:

@@ -53,8 +53,9 @@ def check_max_notional(
     if attributes.side is not Side.BUY:  # a sell at a very low limit would trade at the bids
         likely = max(likely, best or 0)
         if instrument.max_price is None and market.rules >= Rules.RELEASE_1_5:
-            stop_price = 0 if attributes.options is None else attributes.options.stop_price
-            likely = max(likely, instrument.reference or 0, stop_price if attributes.order_type in STOP_TYPES else 0)
+            likely = max(likely, instrument.reference_price or 0)
+            if attributes.order_type in STOP_TYPES and attributes.options is not None:
+                likely = max(likely, attributes.options.stop_price)
         elif instrument.max_price is None and market.rules >= Rules.RELEASE_1_4:
             likely = max(likely, _estimate_later_bid(attributes, instrument, likely))
     worst = likely
@@ -138,7 +139,7 @@ def _estimate_later_bid(attributes: OrderAttributes, instrument: TradedInstrumen
     needs_volatility_auction = instrument.volatility_auction_s and likely < instrument.lowest_price
     if _is_for_continuous_trading(attributes, instrument) and not needs_volatility_auction:
         return 0
-    return instrument.reference or 0
+    return instrument.reference_price or 0
 
 
 def _is_for_continuous_trading(attributes: OrderAttributes, instrument: TradedInstrument) -> bool:

@@ -247,7 +247,7 @@ def find_likely_price(attributes: OrderAttributes, instrument: TradedInstrument,
     """Return the price in ticks at which an order is valued, or 0 if there is none."""
     if attributes.order_type == STOP and attributes.options is not None:
         return attributes.options.stop_price
-    return attributes.price or best_opposite or instrument.reference or 0
+    return attributes.price or best_opposite or instrument.reference_price or 0
 
 
 def find_value(instrument: TradedInstrument, price: int, lots: int) -> tuple[int, int]:

@@ -94,7 +94,7 @@ class InstrumentSnapshot(msgspec.Struct, forbid_unknown_fields=True):
     has_ended: bool = False
     protection_bps: int | None = None
     has_symmetric_fees: bool = False
-    reference_end: int | None = 0
+    confirmed_at: int | None = 0
     held_band: tuple[int, int] | None = None
     next_phase: TradingPhase | None = None
 
@@ -264,7 +264,7 @@ def _snapshot_instrument(instrument: TradedInstrument) -> InstrumentSnapshot:
         min_notional=instrument.min_notional,
         price_band=instrument.price_band,
         protection=instrument.protection,
-        reference_price=instrument.reference_price,
+        reference_price=instrument.operator_price,
         volatility_auction_s=instrument.volatility_auction_s,
         phase=instrument.phase,
         last_trade_price=instrument.last_trade_price,
@@ -285,7 +285,7 @@ def _snapshot_instrument(instrument: TradedInstrument) -> InstrumentSnapshot:
         has_ended=instrument.has_ended,
         protection_bps=instrument.protection_bps,
         has_symmetric_fees=instrument.has_symmetric_fees,
-        reference_end=instrument.reference_end,
+        confirmed_at=instrument.confirmed_at,
         held_band=(instrument.lowest_price, instrument.highest_price) if instrument.is_band_held else None,
         next_phase=auction.next_phase,
     )
@@ -311,9 +311,9 @@ def _restore_instrument(market: Market, state: InstrumentSnapshot, share_name: _
     instrument.terms, instrument.open_interest, instrument.has_ended = state.terms, state.open_interest, state.has_ended
     market.positions.changed[state.symbol] = None
     market.track_closing_time(instrument)
-    instrument.protection, instrument.reference_price = state.protection, state.reference_price
+    instrument.protection, instrument.operator_price = state.protection, state.reference_price
     instrument.protection_bps, instrument.has_symmetric_fees = state.protection_bps, state.has_symmetric_fees
-    instrument.volatility_auction_s, instrument.reference_end = state.volatility_auction_s, state.reference_end
+    instrument.volatility_auction_s, instrument.confirmed_at = state.volatility_auction_s, state.confirmed_at
     instrument.update_band()
     if state.held_band is not None:
         instrument.lowest_price, instrument.highest_price = state.held_band
@@ -326,7 +326,7 @@ def _restore_instrument(market: Market, state: InstrumentSnapshot, share_name: _
             side.show(order, state.peaks[order.position])
     for index, key, saved in state.waiting:
         instrument.waiting.queues[index].append(_restore_order(market, saved, share_name), key)
-    instrument.has_stops = instrument.waiting.has_stops() or instrument.is_band_held
+    instrument.must_run_stops = instrument.waiting.has_stops() or instrument.is_band_held
     market.count_open_lots(instrument)
 
 

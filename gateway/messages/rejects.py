@@ -283,7 +283,7 @@ class RejectMapping(NamedTuple):
     api_sentence: str = ""
 
 
-_REFUSED_REPLACE = "A refused replace can still [reduce or cancel](rules.md#refused-replaces) its order."
+_REFUSED_REPLACE = "A replace with this reject can still [reduce or cancel](rules.md#refused-replaces) its order."
 
 REJECT_MAPPINGS: Final[dict[int, RejectMapping]] = {
     RejectReason.QUARANTINED: RejectMapping(
@@ -333,7 +333,8 @@ REJECT_MAPPINGS: Final[dict[int, RejectMapping]] = {
         8,
         OTHER,
         "the venue's operator must confirm the date before trading continues; cancels are accepted",
-        "The venue was stopped for more than a week, or its clock is wrong. Send the order later, with a new ClOrdID.",
+        "The venue was stopped for more than a week, or its clock is wrong. Send the order later, with a new ClOrdID. "
+        f"{_REFUSED_REPLACE}",
     ),
     RejectReason.STALE_ORDER: RejectMapping(
         8,
@@ -566,7 +567,8 @@ REJECT_MAPPINGS: Final[dict[int, RejectMapping]] = {
         OTHER,
         OTHER,
         "the funds for the request could not be checked",
-        "Send the request again shortly with a new ClOrdID. If this persists, ask the operator to check the ledger.",
+        "Send the request again shortly with a new ClOrdID. If this persists, ask the operator to check the ledger. "
+        f"{_REFUSED_REPLACE}",
     ),
     RejectReason.INSUFFICIENT_CREDIT: RejectMapping(
         3,

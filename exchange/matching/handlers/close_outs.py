@@ -135,7 +135,7 @@ class CloseOutHandler:
         with self._credit.bypass_budget(name, attributes):
             self._tape.write_accepted(order, NewOrder(0, 0, b"", cl_ord_id, attributes, instrument.units))
             self._executor.execute(order)
-        if instrument.has_stops:
+        if instrument.must_run_stops:
             self._stops.run(instrument)
 
 

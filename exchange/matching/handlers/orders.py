@@ -165,7 +165,7 @@ class OrderHandler:
         else:
             self._tape.write_accepted(order, request)
             self._executor.execute(order)
-        if instrument.has_stops:
+        if instrument.must_run_stops:
             self._stops.run(instrument)
 
     def on_cancel(self, source: OrderSource, request: CancelOrder) -> None:
@@ -342,7 +342,7 @@ class OrderHandler:
             obstacle = self._credit.check(order.participant, attributes, position, order)
         if obstacle is None:
             self._executor.replace(order, attributes, _accept_change(source, request, order), is_plain, keeps_priority)
-            if instrument.has_stops:
+            if instrument.must_run_stops:
                 self._stops.run(instrument)
         return obstacle
 
@@ -429,16 +429,15 @@ class OrderHandler:
             return
         order = target.order
         ids.remember_rejected_replace(request.cl_ord_id, order.position)
-        if reject.reason in REFUSALS and order.position in ids.live_positions:
+        if reject.reason in REFUSALS and _could_change(ids, request, order):
             self._restrict(order, request)
             self._refuse_parked_replaces(order, before=self._tape.cause if parked is None else parked.position)
 
     def _restrict(self, order: Order, refused: ReplaceOrder | InvalidReplace) -> None:
         """Reduce or cancel a live order, so that it trades only as a refused replace allows (refused_replaces.py)."""
         market, instrument = self._market, self._market.instruments[order.attributes.symbol]
-        terms = refused.terms if isinstance(refused, RefusedReplace) else refused
-        wanted = None
-        if isinstance(terms, ReplaceOrder) and terms.units == instrument.units:
+        terms, wanted = _find_terms(refused), None
+        if terms is not None and terms.units == instrument.units:
             wanted = _merge_attributes(order, _drop_repeats(terms, order.attributes))
         lots = count_allowed_lots(order, wanted, market.day, self._tape.now)
         if lots == order.leaves:
@@ -493,6 +492,22 @@ def _follow_rejected_replace(ids: ClOrdIds | None, request: _Change) -> tuple[_C
     if position is None or request.order_position is not None:
         return request, None
     return structs.replace(request, order_position=position), resolve_order(ids, "", position)
+
+
+def _could_change(ids: ClOrdIds, request: ReplaceOrder | InvalidReplace, order: Order) -> bool:
+    """Return whether a replace names a live order as it must. A refused one has no more power than one on time."""
+    terms, named = _find_terms(request), request.orig_cl_ord_id
+    if order.position not in ids.live_positions or (terms and terms.account not in (None, order.attributes.account)):
+        return False
+    is_unaccepted_replace = order.position in (ids.parked_replaces.get(named), ids.rejected_replaces.get(named))
+    return request.order_position is not None or named == order.cl_ord_id or is_unaccepted_replace
+
+
+def _find_terms(request: ReplaceOrder | InvalidReplace) -> ReplaceOrder | None:
+    """Return what a replace has asked for, or None if the gateway could not convert it."""
+    if isinstance(request, RefusedReplace):
+        return request.terms
+    return request if isinstance(request, ReplaceOrder) else None
 
 
 def _validate_target(

@@ -4,7 +4,7 @@ It also applies the other deadlines, the expiry of orders and closing times, bec
 In safe mode, orders expire and contracts close as usual, but transitions and time limits wait, as they do in an outage.
 """
 
-from ordinal.exchange.matching.auctions import cancel_collected, is_crossed, presses_beyond_band, uncross
+from ordinal.exchange.matching.auctions import cancel_collected, is_crossed, is_price_outside_wide_band, uncross
 from ordinal.exchange.matching.executor import Executor
 from ordinal.exchange.matching.handlers.stops import StopHandler
 from ordinal.exchange.matching.instrument import TradedInstrument
@@ -157,8 +157,8 @@ class PhaseHandler:
         if instrument.phase is TradingPhase.HALTED:
             instrument.widen_band(self._tape.cause)
         if _needs_uncross(instrument, phase):
-            needs_response = instrument.volatility_auction_s and presses_beyond_band(instrument)
-            if needs_response and extend_auction(self._market, instrument, phase, self._tape):
+            must_extend = instrument.volatility_auction_s and is_price_outside_wide_band(instrument)
+            if must_extend and extend_auction(self._market, instrument, phase, self._tape):
                 return
             price = uncross(self._market, instrument, self._live, self._executor)
         elif phase.is_auction:
@@ -178,7 +178,7 @@ class PhaseHandler:
                     self._tape.end_entry(order)
         if phase is TradingPhase.CONTINUOUS:
             self._stops.cancel_through_wide_band(instrument)  # those that joined an auction
-        if instrument.has_stops:
+        if instrument.must_run_stops:
             if price is not None:
                 waiting.trigger(price)
             self._stops.run(instrument)

@@ -59,7 +59,7 @@ class StopHandler:
         waiting = instrument.waiting
         if instrument.is_band_held and waiting.triggered.first() is None and waiting.parked_stops.first() is None:
             instrument.update_band()  # the cascade has ended
-        instrument.has_stops = waiting.has_stops() or instrument.is_band_held
+        instrument.must_run_stops = waiting.has_stops() or instrument.is_band_held
 
     def cancel_through_wide_band(self, instrument: TradedInstrument) -> None:
         """Cancel the stop-limit orders that rest through the wide band, which did not check them at their trigger.
@@ -87,7 +87,7 @@ class StopHandler:
             instrument = self._market.instruments[order.attributes.symbol]
             if instrument.phase is not _CONTINUOUS or self._market.is_in_safe_mode or not self._may_execute():
                 self._live.move(order, instrument.waiting.triggered)
-                instrument.has_stops = True
+                instrument.must_run_stops = True
             elif self._credit.check_wait(parked.time) is None and self._credit.must_park_stop(order, parked.position):
                 return
             else:

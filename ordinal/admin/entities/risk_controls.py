@@ -53,7 +53,7 @@ def _is_lowered(old: str | int | None, new: str | int | None) -> bool:
 
 
 def _is_changed(old: str | None, new: str | None) -> bool:
-    return old is not None and (new is None or Fraction(new) != Fraction(old))
+    return Fraction(old or 0) != Fraction(new or 0)
 
 
 def _is_later(old: str | None, new: str | None) -> bool:
@@ -97,7 +97,7 @@ CONTROLS: Mapping[type[Table], Mapping[str, _IsLooser]] = {
         **_DEFAULTED,
         "largest_order": _is_raised,
         "price_band": _is_raised,
-        "reference_price": _is_changed,  # an old file would take the price band back to an old price
+        "reference_price": _is_changed,  # any change moves the price band, perhaps to an old price
         "volatility_auction_s": _is_lowered,
         "min_notional": _is_lowered,
         "closes_at": _is_later,

@@ -176,13 +176,14 @@ def test_operator_lets_a_real_move_through_without_triggering_a_stop() -> None:
     assert venue.find_limits() == (49, 53)
 
 
-def test_trade_at_the_old_price_does_not_undo_the_new_reference_price() -> None:
+@pytest.mark.parametrize("price", [50, 85])
+def test_trade_at_the_old_price_does_not_undo_the_new_reference_price(price: int) -> None:
     venue = BandedVenue()
     venue.trade(100)
     venue.order("forgotten", BUY, 1, 99)
-    venue.change(reference_ticks=50)
-    assert venue.order("A", SELL, 2, 50) == ["Accepted A", "Trade forgotten/A 1@99"]
-    assert venue.order("b", BUY, 1, 50) == ["Accepted b", "Trade A/b 1@50"]
+    venue.change(reference_ticks=price)
+    assert venue.order("A", SELL, 2, price) == ["Accepted A", "Trade forgotten/A 1@99"]
+    assert venue.order("b", BUY, 1, price) == ["Accepted b", f"Trade A/b 1@{price}"]
 
 
 def test_other_changes_leave_the_band_at_the_last_trade() -> None:
@@ -304,7 +305,7 @@ def test_no_member_can_keep_the_market_from_opening() -> None:
     assert venue.tick_at(10.11) == ["AuctionTrade bid/MISTYPED 500@100", "CONTINUOUS"]
 
 
-def test_operator_forces_the_uncross_by_repeating_the_command() -> None:
+def test_operator_forces_the_uncross_with_a_second_command() -> None:
     venue = open_with_mistyped_sale()
     assert venue.set_phase("CONTINUOUS") == ["OPENING_AUCTION"]
     assert venue.set_phase("CONTINUOUS") == ["AuctionTrade bid/MISTYPED 500@100", "CONTINUOUS"]
@@ -327,6 +328,25 @@ def test_real_move_needs_no_operator() -> None:
     assert venue.tick_at(1.11) == ["VOLATILITY_AUCTION", "indicated 10@50 none 0"]
     assert venue.tick_at(1.22) == ["AuctionTrade b/A 10@50", "CONTINUOUS"]
     venue.trade(51)
+
+
+@pytest.mark.parametrize(
+    ("bid", "offer", "price"),
+    [
+        ((10, 200), (10, 1), 100),
+        ((10, 110), (20, 1), 100),
+        ((10, None), (20, 1), 100),
+        ((10, 70), (20, 1), 70),
+        ((20, 900), (10, 101), 101),
+        ((10, 110), (20, 80), 80),
+    ],
+)
+def test_extreme_auction_price_moves_towards_the_reference_price(bid: Any, offer: Any, price: int) -> None:
+    venue = volatile_venue()
+    venue.set_phase("OPENING_AUCTION")
+    venue.order("b", BUY, *bid)
+    venue.order("A", SELL, *offer)
+    assert f"AuctionTrade b/A 10@{price}" in venue.set_phase("CONTINUOUS") + venue.tick_at(2)
 
 
 def test_ordinary_gap_opens_on_time() -> None:

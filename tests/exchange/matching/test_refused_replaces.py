@@ -4,6 +4,7 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
+from msgspec import structs
 
 from ordinal.exchange.matching import cl_ord_ids
 from ordinal.exchange.records.trading.order_entry import (
@@ -186,6 +187,12 @@ def test_duplicate_or_mismatched_replace_changes_nothing(venue: Venue) -> None:
     assert send_late(venue, build_replace(1, 113, name="A")) == ["DUPLICATE_CL_ORD_ID"]
     assert venue.send(ACME, refuse(build_replace(1, 99, side=BUY))) == ["THROTTLED"]
     assert venue.send(stream_of("b"), refuse(build_replace(1, 113))) == ["THROTTLED"]
+
+
+def test_refused_replace_of_superseded_terms_or_another_account_changes_nothing(venue: Venue) -> None:
+    assert venue.send(ACME, build_replace(500, 99, name="B")) == ["Replaced B"]
+    assert venue.send(ACME, refuse(build_replace(1, 113))) == ["THROTTLED"]
+    assert venue.send(ACME, refuse(structs.replace(build_replace(1, 113, of="B"), account="X"))) == ["THROTTLED"]
 
 
 def test_earlier_rules_keep_the_order(venue: Venue) -> None:
