@@ -77,16 +77,24 @@ def _move_towards(reference: int, outcome: AuctionPrice, buys: Interest, sells: 
     return min(reference, last_limit) if rises else max(reference, last_limit)
 
 
-def uncross(market: Market, instrument: TradedInstrument, live: LiveOrders, executor: Executor) -> int | None:
-    """Execute the collected orders and cancel those that cannot rest. Return the price, or None if nothing traded."""
-    book, waiting = instrument.book, instrument.waiting
-    outcome, has_two_parties = _find_outcome(instrument), False
+def prepare_uncross(market: Market, instrument: TradedInstrument, live: LiveOrders) -> AuctionPrice | None:
+    """Cancel the market buys that may not trade at the auction price, and return the outcome without them."""
+    outcome = _find_outcome(instrument)
     may_lack_funds = market.credit and instrument.max_price is None  # otherwise they have reserved their worst case
     while outcome is not None and (
         _cancel_too_large(market, instrument, outcome.price, live)
         or (may_lack_funds and _cancel_unfunded(market, instrument, outcome.price, live))
     ):
         outcome = _find_outcome(instrument)
+    return outcome
+
+
+def uncross(
+    market: Market, instrument: TradedInstrument, outcome: AuctionPrice | None, live: LiveOrders, executor: Executor
+) -> None:
+    """Execute the outcome of `prepare_uncross`, and cancel the orders that cannot rest."""
+    book, waiting = instrument.book, instrument.waiting
+    has_two_parties = False
     if outcome is not None:
         price, volume, _ = outcome
         while volume:
@@ -102,7 +110,6 @@ def uncross(market: Market, instrument: TradedInstrument, live: LiveOrders, exec
         live.cancel(order, CancelReason.AUCTION_REMAINDER)
     instrument.has_auction_orders = False
     market.count_open_lots(instrument)  # continuous trading must not pay for a count that only the auction needed
-    return None if outcome is None else outcome.price
 
 
 def is_crossed(instrument: TradedInstrument) -> bool:

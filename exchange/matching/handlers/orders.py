@@ -4,7 +4,6 @@ Checks follow the reject precedence of docs/reference/rules.md: if several fail,
 orders belongs in order_limits.py, which new orders and replaces share.
 """
 
-from itertools import takewhile
 from typing import NamedTuple, TypeVar
 
 from msgspec import structs
@@ -244,6 +243,8 @@ class OrderHandler:
             if instrument is not None and instrument.phase is TradingPhase.DELISTED and reject.reason in UNIT_REJECTS:
                 reject = Reject(RejectReason.INSTRUMENT_DELISTED)
             is_cancel = isinstance(request, InvalidCancel)
+            if self._market.rules >= Rules.RELEASE_1_5:  # so that safe mode does not hide the refusal of a replace
+                stale = stale or reject.reason is RejectReason.STALE_ORDER
             reject = self._validate_request(source, request.cl_ord_id, stale=stale, is_cancel=is_cancel) or reject
         if isinstance(request, InvalidOrder):
             self._reject_order(source, request, reject)
@@ -428,10 +429,11 @@ class OrderHandler:
         if not isinstance(request, ReplaceOrder | InvalidReplace) or not target.matches(request.symbol, request.side):
             return
         order = target.order
-        ids.remember_rejected_replace(request.cl_ord_id, order.position)
         if reject.reason in REFUSALS and _could_change(ids, request, order):
             self._restrict(order, request)
-            self._refuse_parked_replaces(order, before=self._tape.cause if parked is None else parked.position)
+            if parked is None or parked.position == self._tape.cause:  # none precedes a replace that has waited
+                self._refuse_parked_replaces(order)
+        ids.remember_rejected_replace(request.cl_ord_id, order.position)
 
     def _restrict(self, order: Order, refused: ReplaceOrder | InvalidReplace) -> None:
         """Reduce or cancel a live order, so that it trades only as a refused replace allows (refused_replaces.py)."""
@@ -453,17 +455,15 @@ class OrderHandler:
         self._live.reduce(order, order.leaves - lots)
         self._tape.write_restricted(order)
 
-    def _refuse_parked_replaces(self, order: Order, before: int) -> None:
-        """Refuse an order's replaces from before a position that wait for funds. They would undo its restriction."""
+    def _refuse_parked_replaces(self, order: Order) -> None:
+        """Refuse an order's replaces that wait for funds, because they would undo its restriction."""
         credit, ids = self._market.credit.get(order.participant), self._market.participants[order.participant]
         if credit is None or order.position not in ids.parked_replaces.values():
             return
-        earlier = takewhile(lambda parked: parked.position < before, credit.parked.values())
-        for parked in [
-            it for it in earlier if it.order_position == order.position and isinstance(it.request, ReplaceOrder)
-        ]:
-            credit.unpark(parked.position)
-            self.reject(OrderSource(order.participant, parked.session, ids), parked.request, _OVERTAKEN, parked)
+        for parked in list(credit.parked.values()):
+            if parked.order_position == order.position and isinstance(parked.request, ReplaceOrder):
+                credit.unpark(parked.position)
+                self.reject(OrderSource(order.participant, parked.session, ids), parked.request, _OVERTAKEN, parked)
 
 
 def _is_plain(attributes: OrderAttributes, instrument: TradedInstrument) -> bool:

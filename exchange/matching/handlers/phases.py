@@ -4,7 +4,13 @@ It also applies the other deadlines, the expiry of orders and closing times, bec
 In safe mode, orders expire and contracts close as usual, but transitions and time limits wait, as they do in an outage.
 """
 
-from ordinal.exchange.matching.auctions import cancel_collected, is_crossed, is_price_outside_wide_band, uncross
+from ordinal.exchange.matching.auctions import (
+    cancel_collected,
+    is_crossed,
+    is_price_outside_wide_band,
+    prepare_uncross,
+    uncross,
+)
 from ordinal.exchange.matching.executor import Executor
 from ordinal.exchange.matching.handlers.stops import StopHandler
 from ordinal.exchange.matching.instrument import TradedInstrument
@@ -157,10 +163,12 @@ class PhaseHandler:
         if instrument.phase is TradingPhase.HALTED:
             instrument.widen_band(self._tape.cause)
         if _needs_uncross(instrument, phase):
+            outcome = prepare_uncross(self._market, instrument, self._live)
             must_extend = instrument.volatility_auction_s and is_price_outside_wide_band(instrument)
             if must_extend and extend_auction(self._market, instrument, phase, self._tape):
                 return
-            price = uncross(self._market, instrument, self._live, self._executor)
+            uncross(self._market, instrument, outcome, self._live, self._executor)
+            price = None if outcome is None else outcome.price
         elif phase.is_auction:
             is_closing = phase is TradingPhase.CLOSING_AUCTION
             cancel_collected(instrument, AT_THE_OPENING if is_closing else AT_THE_CLOSE, self._live)

@@ -114,10 +114,16 @@ class StopHandler:
         order_type = MARKET if order.attributes.order_type == STOP else LIMIT
         order.attributes = structs.replace(order.attributes, order_type=order_type)
         self._tape.write_triggered(order)
-        if not instrument.is_band_wide and validate_band(order.attributes, instrument) is not None:
+        if _is_checked_by_band(instrument) and validate_band(order.attributes, instrument) is not None:
             self._live.cancel_remainder(order, CancelReason.STOP_OUTSIDE_BAND)
         else:
             self._executor.execute(order)
+
+
+def _is_checked_by_band(instrument: TradedInstrument) -> bool:
+    """Return False in an auction and after a halt, when a stop must be able to follow a gap of any size."""
+    has_operator_price = instrument.confirmed_at is None
+    return instrument.auction is None and (has_operator_price or not instrument.is_band_wide)
 
 
 def _scans_orders(market: Market, order: Order, instrument: TradedInstrument) -> bool:

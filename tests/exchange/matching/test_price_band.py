@@ -186,6 +186,15 @@ def test_trade_at_the_old_price_does_not_undo_the_new_reference_price(price: int
     assert venue.order("b", BUY, 1, price) == ["Accepted b", f"Trade A/b 1@{price}"]
 
 
+def test_stop_limit_is_checked_against_the_new_reference_price() -> None:
+    venue = BandedVenue()
+    venue.trade(100)
+    venue.order("STOP", SELL, 1_000, 1, stop_price=99)
+    venue.order("forgotten", BUY, 1, 99)
+    venue.change(reference_ticks=130)
+    assert venue.order("A", SELL, 1, None)[-2:] == ["Triggered STOP", "STOP_OUTSIDE_BAND STOP"]
+
+
 def test_other_changes_leave_the_band_at_the_last_trade() -> None:
     venue = BandedVenue()
     venue.trade(120)
@@ -318,6 +327,16 @@ def test_resumption_with_an_extreme_price_starts_a_volatility_auction() -> None:
     venue.halt()
     assert venue.resume() == ["VOLATILITY_AUCTION"]
     assert venue.tick_at(1.11)[-1] == "CONTINUOUS"
+
+
+def test_unfunded_market_buy_cannot_hide_an_extreme_price() -> None:
+    market = CreditMarket()
+    market.put("refdata", instrument_set("ALFA", price_band_bps=500, reference_ticks=100, volatility_auction_s=60))
+    market.set_phase("OPENING_AUCTION")
+    market.enter("DECOY", BUY, 100, None)
+    for name, side, price in (("low", BUY, 1), ("mistyped", SELL, 1), ("offer", SELL, 110)):
+        market.enter(name, side, 50, price)
+    assert market.set_phase("CONTINUOUS") == ["INSUFFICIENT_CREDIT_IN_PARTITION DECOY", "OPENING_AUCTION"]
 
 
 def test_real_move_needs_no_operator() -> None:

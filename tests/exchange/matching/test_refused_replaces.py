@@ -18,7 +18,7 @@ from ordinal.exchange.records.trading.order_entry import (
     ReplaceOrder,
     TimeInForce,
 )
-from ordinal.exchange.records.trading.reference_data import LimitSet
+from ordinal.exchange.records.trading.reference_data import LimitSet, SafeModeSet
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.exchange.records.trading.rules import Rules
 from ordinal.runtime.times import DAY_NS, SECOND_NS
@@ -193,6 +193,11 @@ def test_refused_replace_of_superseded_terms_or_another_account_changes_nothing(
     assert venue.send(ACME, build_replace(500, 99, name="B")) == ["Replaced B"]
     assert venue.send(ACME, refuse(build_replace(1, 113))) == ["THROTTLED"]
     assert venue.send(ACME, refuse(structs.replace(build_replace(1, 113, of="B"), account="X"))) == ["THROTTLED"]
+
+
+def test_safe_mode_does_not_hide_a_refusal(venue: Venue) -> None:
+    venue.send("refdata", SafeModeSet(True, "ana", ""))
+    assert venue.send(ACME, refuse(build_replace(10, 100), RejectReason.STALE_ORDER)) == ["STALE_ORDER", "Restricted A"]
 
 
 def test_earlier_rules_keep_the_order(venue: Venue) -> None:
