@@ -211,6 +211,19 @@ def count_unsent_bytes(connected: socket.socket) -> int:
     return 0
 
 
+def is_host_answering(connected: socket.socket) -> bool:
+    """Return whether the host of a TCP peer answers our packets, even if its program reads nothing.
+
+    It does if the kernel is neither retransmitting nor waiting for the answer to a probe of a closed window. The result
+    is False for any other kind of socket, and in the fallback.
+    """
+    if sys.platform == "linux" and _may_use(socket, "TCP_INFO"):
+        with suppress(OSError, ValueError):  # it is not a TCP socket, or it has just closed
+            _state, _congestion, retransmits, probes = connected.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 4)
+            return not retransmits and not probes
+    return False
+
+
 def limit_unsent_bytes(connected: socket.socket) -> None:
     """Have the kernel accept no more output of a TCP socket while UNSENT_BYTES of it wait for the network.
 

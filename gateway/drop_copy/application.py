@@ -291,9 +291,8 @@ class DropCopyHandler(SessionHandler):
                 for writer in writers:
                     writer.stage([request.payload], LogTimeNs(now.wall))
                     self._session.on_published(
-                        writer.partition, request.participant, request.key, request.cost, now.monotonic
+                        writer.partition, request.participant, request.key, 1, request.cost, now.monotonic
                     )
-                self._session.in_flight += 1  # count it only now: an unpublished request gets no response
                 self._session.check_in_flight()
         self._connection.resume_processing(PauseReason.STATUS_REQUESTS)
 

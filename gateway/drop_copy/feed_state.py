@@ -13,7 +13,6 @@ from ordinal.exchange.records.trading.trade_tape import (
     MassCanceled,
     MassResponse,
     MassStatusReported,
-    OrderListed,
     OrderReport,
     Report,
     StatusReport,
@@ -95,8 +94,6 @@ class DropCopyFeedState:
     ) -> None:
         self.dates = dates
         self.scopes = scopes
-        self.completed_requests = 0
-        """The number of status requests completed since the caller last cleared this counter."""
         self._name = name
         self._counts = counts
         self.dialect = dialect
@@ -185,11 +182,9 @@ class DropCopyFeedState:
                     message, copied = stream.wrap(position, record.session, report), record
                 elif session is not None:
                     message, copied = stream.wrap(position, session, stream.report(record, session)), record
-            elif isinstance(record, _StatusResponse) and record.session == self._name:
-                message = self._render(stream, position, record)
-                if position >= counted and not isinstance(record, OrderListed):
-                    self.completed_requests += 1
-            elif isinstance(record, NotDelivered) and scopes.latest.reads(name):
+            elif (isinstance(record, _StatusResponse) and record.session == self._name) or (
+                isinstance(record, NotDelivered) and scopes.latest.reads(name)
+            ):
                 message = self._render(stream, position, record)
             elif scopes.has_settlement(record, name):
                 message, copied = self._render(stream, position, record), record
@@ -234,10 +229,7 @@ class DropCopyFeedState:
         """Process one symbol partition's response to a mass request. Return the resulting message, if any."""
         if isinstance(record, MassCanceled):
             return self._mass_cancels.on_record(stream, position, record, scope)
-        report = self._mass_status.on_record(stream.symbol_partition, record, MonotonicNs(0))
-        if report is not None:
-            self.completed_requests += 1
-        return report
+        return self._mass_status.on_record(stream.symbol_partition, record, MonotonicNs(0))
 
     def render_resend(self, name: str, position: int, record: UserFeedPayload, dialect: str, replayed: bool) -> Message:
         """Render a record's message again, in the dialect in which it was first sent."""

@@ -103,9 +103,6 @@ class DropCopyRenderer:
                 delivery.send_reports(feed, output, now)
         if self._subscriptions.active:
             self._send_updates(feed, first, records, now)
-        while feed_state.completed_requests:
-            feed_state.completed_requests -= 1
-            self._session.on_response()
 
     def render_resend(self, run: ReportRun, position: int, record: UserFeedPayload, dialect: str) -> Message:
         """See ReportRenderer."""

@@ -51,14 +51,12 @@ from ordinal.gateway.sessions.delivery.feed_reader import CommitLevels, FeedRead
 from ordinal.gateway.sessions.delivery.report_delivery import ReportDelivery
 from ordinal.gateway.sessions.handler import ConnectionEnd, SessionHandler
 from ordinal.gateway.sessions.order_latency import LatencyTracker
-from ordinal.gateway.sessions.owned_session import OwnedSession
+from ordinal.gateway.sessions.owned_session import LONGEST_QUEUE_S, OwnedSession
 from ordinal.gateway.transport.allowance import BULK_COST
+from ordinal.gateway.transport.fix_connection import PauseReason
 from ordinal.runtime.times import SECOND_NS, DeadlineNs, Instant, LogTimeNs, MonotonicNs
 
 log = logger()
-
-LONGEST_QUEUE_S = 180
-"""The age of a session's queue at which it is logged out, if that is also longer than the connection reads ahead."""
 
 _STATUS_REQUEST_TYPES = frozenset((ORDER_STATUS_REQUEST, ORDER_MASS_STATUS_REQUEST))
 
@@ -190,6 +188,7 @@ class OrderEntryHandler(SessionHandler):
             self.orders.sequenced.clear()
         self._renderer.is_order_list_due = self._session.entry.orders_at_logon
         self._default_fields = list_default_fields(self._session.entry)
+        self._dispatcher.logged_on(self._session.entry.participant)[self._session.name] = self._session
         self._session.check_in_flight()
 
     def next_deadline(self) -> DeadlineNs | None:
@@ -200,6 +199,7 @@ class OrderEntryHandler(SessionHandler):
 
     def on_logout(self, end: ConnectionEnd) -> None:
         del self._application.handlers[self._session]
+        self._dispatcher.logged_on(self._session.entry.participant).pop(self._session.name, None)
         self._application.cancel_on_disconnect.end(self.orders, end)
 
     async def wait_settled(self) -> None:
@@ -276,10 +276,9 @@ class OrderEntryHandler(SessionHandler):
 
     def _publish(self, partition: str, batch: _Staged, now: Instant) -> None:
         session, first, payloads = self._session, batch.first, batch.payloads
-        session.in_flight += len(payloads)
         last = batch.last.sequence_index, batch.last.msg_seq_num
         cost = len(payloads) + batch.mass_requests * BULK_COST
-        session.on_published(partition, session.entry.participant, last, cost, now.monotonic)
+        session.on_published(partition, session.entry.participant, last, len(payloads), cost, now.monotonic)
         self._application.requests += len(payloads)
         writer = self.orders.writers[partition]
         writer.stage(payloads, LogTimeNs(self._dispatcher.stalls.receive_time(partition, now.wall)))
@@ -302,8 +301,17 @@ class OrderEntryHandler(SessionHandler):
         if not owned.active or not owned.fix.established:
             return
         self._session.check_in_flight()  # its limit is lower during some stalls
+        self._limit_mass_requests()
         if owned.connection.is_socket_paused and waited_ns > LONGEST_QUEUE_S * SECOND_NS:
             self._session.log_out(GatewayRejectReason.QUEUE_TOO_LONG.format(LONGEST_QUEUE_S), ConnectionEnd.LOST)
+
+    def _limit_mass_requests(self) -> None:
+        """Pause the input while too many mass requests wait for the client. Each uses memory until it is answered."""
+        connection, limit = self._owned.connection, self._application.limits.in_flight_orders
+        if self.orders.mass_requests.count_open() >= limit and self.reports.is_catching_up():
+            connection.pause_processing(PauseReason.MASS_REQUESTS)
+        else:
+            connection.resume_processing(PauseReason.MASS_REQUESTS)
 
     def announce_stalls(self, now: Instant) -> None:
         """Announce partitions that have stalled or recovered. Call this every STALL_CHECK_MS."""

@@ -125,7 +125,6 @@ class OrderReports:
             targets=tuple(self._orders.writers),
         )
         self._mass_requests.track_logon_request(request, instant().monotonic)
-        self._session.in_flight += len(request.targets)
         self._orders.broadcast(encode(request))
 
     def _on_control_record(self, delivery: ReportDelivery, feed: Feed, control: ControlRecord, now: Instant) -> None:

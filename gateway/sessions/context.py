@@ -6,7 +6,6 @@ from collections import Counter
 from dataclasses import dataclass, field
 
 from ordinal.exchange.records.trading.entities import Session, find_token_name
-from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.exchange.records.trading.user_feed import user_stream
 from ordinal.exchange.telemetry.status import ClientEvent
 from ordinal.gateway.fix.reject_reasons import Reason
@@ -35,12 +34,12 @@ class SessionContext:
     `disabled`: whether the operator has disabled the session.
     `connection`: set from an authenticated Logon until either side closes.
     `owned`: None unless this gateway owns the session.
-    `releasing`: the task that releases it. `fencing_token` is from the last time this gateway owned it.
+    `releasing`: the task that releases it.
     `classifying`: the task that was still looking up rejected News when the last connection ended.
-    `last_numbers`: (next_in, next_out) from that time, or else from the journal when this gateway started.
+    `last_numbers`: (next_in, next_out) from when this gateway last owned it, or else from the journal at the start.
     `last_journal_end`: the end of the journal to which `last_numbers` belong.
-    `in_flight`: published requests whose responses have not been read. Neither a new logon nor a reset clears it,
-    but missing history does.
+    `in_flight`: published requests that the intake does not count as finished yet, whether or not the client has read
+    the responses. A request counts once for each of its partitions. Neither a new logon nor a reset clears it.
     `rejections`: matcher rejects by code. The FIX session counts its own rejects.
     `events`: what its clients have done on this gateway.
     `next_order_list_at`: the earliest time for the next Logon's list of open orders.
@@ -62,7 +61,6 @@ class SessionContext:
     owned: OwnedSession | None = None
     releasing: asyncio.Task[None] | None = None
     classifying: asyncio.Task[None] | None = None
-    fencing_token: int = 0
     last_numbers: tuple[int, int] | None = None
     last_journal_end: int = 0
     in_flight: int = 0
@@ -129,21 +127,24 @@ class SessionContext:
         """Return how many Logons with valid credentials have been rejected recently."""
         return len(self.logons_rejected_at) - bisect_right(self.logons_rejected_at, now - _REJECTED_LOGON_NS)
 
-    def on_response(self) -> None:
-        """Record that one in-flight request has been answered."""
-        if self.in_flight:
-            self.in_flight -= 1
-
-    def on_published(self, partition: str, participant: str, last: MessageKey, cost: int, now: MonotonicNs) -> None:
-        """Count requests for a participant, which end with `last`, as `cost` orders in the gateway's intake."""
+    def on_published(
+        self, partition: str, participant: str, last: MessageKey, count: int, cost: int, now: MonotonicNs
+    ) -> None:
+        """Put `count` requests for a participant in flight. They end with `last`, and cost as much as `cost` orders."""
         if self.intake is not None:
+            self.in_flight += count
             key = self.entry.comp_id, *last
-            self.intake.on_published(partition, user_stream(partition, participant), key, cost, now)
+            self.intake.on_published(self, partition, user_stream(partition, participant), key, count, cost, now)
 
-    def on_reject(self, reason: RejectReason) -> None:
-        """Count a reject by the matcher. A participant that ignores THROTTLED rejects is read more slowly."""
-        self.rejections[reason.name] += 1
-        if reason is RejectReason.THROTTLED and self.connection is not None:
+    def on_finished(self, count: int) -> None:
+        """See Sender."""
+        self.in_flight -= count
+        if self.connection is not None and self.connection.is_paused:
+            self.check_in_flight()
+
+    def on_throttled(self) -> None:
+        """Charge for a THROTTLED reject, so that a participant that ignores them is read more slowly."""
+        if self.connection is not None:
             self.connection.charge(REJECT_COST)
 
     def check_in_flight(self) -> None:

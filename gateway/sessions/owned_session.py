@@ -46,6 +46,12 @@ _JOURNAL_WINDOW_BYTES = 512 * 1024
 UNREAD_OUTPUT_S = 30
 """How long a client may take none of its waiting output, unless _UNREAD_HEARTBEATS heartbeat intervals are longer."""
 _UNREAD_HEARTBEATS = 3
+LONGEST_QUEUE_S = 180
+"""How long a client may take to get a queue of requests through.
+
+It is logged out if its queue is older, and also longer than the connection reads ahead. And only for this long does
+writing requests excuse it from reading.
+"""
 RESET_LOGOUT_S = 10
 """The time to answer the Logout of a sequence reset. A slow handler must first get through the reports before it."""
 log = logger()
@@ -102,6 +108,8 @@ class OwnedSession:
         self._charged_rejects = 0
         self._acked_seq_num = fix.acked_seq_num
         self._acked_at = MonotonicNs(0)
+        self._writing_at = MonotonicNs(0)
+        """When the client was last known to be writing requests."""
         self._timed_early_request_at: DeadlineNs = 0
         """The time of the request for an acknowledgement, when the timer was last set."""
         self._journalled_acked_ends = dict(self.journal.state.acked_read)
@@ -339,11 +347,22 @@ class OwnedSession:
             if is_orderly and not self.handler.cancels_on_logout and connection.poll_output(now.monotonic):
                 fix.extend_logout(now)
         elif not connection.writable.is_set():
-            # A kernel reports free space only in large steps, so an acknowledgement can show progress sooner.
-            progress_at = max(connection.find_output_progress(now.monotonic), self._acked_at)
-            limit_s = max(UNREAD_OUTPUT_S, _UNREAD_HEARTBEATS * fix.heart_bt_int)
-            if now.monotonic - progress_at >= limit_s * SECOND_NS:
-                fix.close(GatewayRejectReason.OUTPUT_UNREAD.format(limit_s))
+            self._limit_unread_time(now.monotonic)
+
+    def _limit_unread_time(self, now: MonotonicNs) -> None:
+        """Disconnect a client that reads nothing. Some engines write their whole queue first, so that gets more time.
+
+        That time is bounded too, because a program whose reader has hung may go on trading without seeing its fills.
+        """
+        if self.connection.is_blocking_peer:
+            self._writing_at = now
+        limit_s = max(UNREAD_OUTPUT_S, _UNREAD_HEARTBEATS * self.fix.heart_bt_int)
+        if now - self._writing_at < limit_s * SECOND_NS:
+            limit_s = max(limit_s, LONGEST_QUEUE_S)
+        # A kernel reports free space only in large steps, so an acknowledgement can show progress sooner.
+        progress_at = max(self.connection.find_output_progress(now), self._acked_at)
+        if now - progress_at >= limit_s * SECOND_NS:
+            self.fix.close(GatewayRejectReason.OUTPUT_UNREAD.format(limit_s))
 
     def on_eof(self) -> bool:
         """See ConnectionHandler."""
@@ -362,10 +381,12 @@ class OwnedSession:
                 messages.append(event)
                 continue
             if messages:
+                self._writing_at = now.monotonic
                 self.handler.on_messages(messages, now)
                 messages = []
             self._on_session_event(event, now)
         if messages:
+            self._writing_at = now.monotonic
             self.handler.on_messages(messages, now)
 
     def _on_session_event(self, event: Event, now: Instant) -> None:
@@ -493,7 +514,7 @@ class OwnedSession:
             if self.live:
                 self.catch_up()
             if fix.established and unsettled * 5 > limits.unsettled_seq_nums * 4:
-                connection.pause_processing(PauseReason.UNSETTLED_SEQ_NUMS)  # each reply consumes a MsgSeqNum
+                self._pause_until_settled()  # each reply consumes a MsgSeqNum
         if fix.progress.is_closing:
             self._pending_close_reason = fix.close_reason
         elif not has_only_reports or fix.progress.acks.early_request_at != self._timed_early_request_at:
@@ -505,6 +526,16 @@ class OwnedSession:
                 connection.set_timer(handler_deadline)
         if is_sendable or self._pending_close_reason is not None:
             self._write_journalled()
+
+    def _pause_until_settled(self) -> None:
+        if not self.connection.is_paused_for(PauseReason.UNSETTLED_SEQ_NUMS):
+            self.connection.pause_processing(PauseReason.UNSETTLED_SEQ_NUMS)
+            self.connection.run(self._resume_when_settled())
+
+    async def _resume_when_settled(self) -> None:
+        while self._is_journal_lagging() and not self.store.writer.lost:
+            await self.store.writer.wait_for_progress()
+        self.connection.resume_processing(PauseReason.UNSETTLED_SEQ_NUMS)
 
     def _write_journalled(self) -> None:
         """Send the output that the store releases. Complete a pending close once all of it is sent."""
@@ -583,7 +614,6 @@ class OwnedSession:
         await self.connection.writable.wait()
         if self.active and self._is_journal_lagging():
             await self.store.writer.drain()
-        self.connection.resume_processing(PauseReason.UNSETTLED_SEQ_NUMS)
 
     def _is_journal_lagging(self) -> bool:
         return self.store.count_unsettled() > self._max_journal_lag

@@ -16,7 +16,7 @@ from contextlib import suppress
 from enum import IntEnum, auto
 from typing import Protocol, cast
 
-from ordinal.exchange.operating_system import count_unsent_bytes, limit_unsent_bytes
+from ordinal.exchange.operating_system import count_unsent_bytes, is_host_answering, limit_unsent_bytes
 from ordinal.exchange.telemetry.log import logger
 from ordinal.gateway.clock import instant
 from ordinal.gateway.limits import GatewayLimits
@@ -63,8 +63,14 @@ class PauseReason(IntEnum):  # a plain Enum is hashed in Python, and a saturated
     """More than `outbound_bytes` of output waits for the client."""
     IN_FLIGHT_ORDERS = auto()
     """The session has too many unanswered requests."""
+    MASS_REQUESTS = auto()
+    """The responses to too many mass requests wait for the client."""
     STATUS_REQUESTS = auto()
     """A drop-copy session's status requests are being published."""
+
+
+_UNREAD_OUTPUT_REASONS = (PauseReason.OUTBOUND_BYTES, PauseReason.MASS_REQUESTS)
+"""The only pauses that last until the client reads. Both bound memory."""
 
 
 class ConnectionHandler(Protocol):
@@ -348,11 +354,21 @@ class FixConnection(asyncio.Protocol):
         """Return when the peer last showed that it is alive, for a connection whose input is not being processed.
 
         That is when input last arrived, or now if the socket is not being read. But a socket can go on delivering the
-        queue of a peer that has died, so the peer must also take our output.
+        queue of a peer that has died, so the peer must also take our output. If it only declines to, while its host
+        still answers, it may be an engine that reads nothing until it has written its whole queue.
         """
         if self.transport is None:
             return self.arrived_at
-        return min(now if self.is_socket_paused else self.arrived_at, self.find_output_progress(now))
+        input_at, output_at = now if self.is_socket_paused else self.arrived_at, self.find_output_progress(now)
+        connected = self.transport.get_extra_info("socket")
+        if output_at < input_at and (connected is None or not is_host_answering(connected)):
+            return output_at
+        return input_at
+
+    @property
+    def is_blocking_peer(self) -> bool:
+        """Whether the peer may be unable to finish a write, for a reason other than its own unread output."""
+        return self.is_socket_paused and self._pause_reasons.isdisjoint(_UNREAD_OUTPUT_REASONS)
 
     def find_output_progress(self, now: MonotonicNs) -> MonotonicNs:
         """Return `now`, or else the earliest call since which output has waited and the peer has taken none."""

@@ -10,7 +10,8 @@ in about one horizon, however fast the machine is and however many gateways use 
 that, the window grows, so a distant partition is not mistaken for a busy one.
 
 A partition answers in the order of its log. One answer therefore shows that all earlier requests are finished, even
-those whose answers are not delivered, or never come. No member can occupy the window by not reading.
+those whose answers are not delivered, or never come. A member that does not read thus occupies neither the window nor
+its session's limit.
 
 While a window is full, connections wait for a turn in a lane of `Turns`, where the participant that has used the least
 goes first. Decision 257 has the alternatives.
@@ -18,6 +19,7 @@ goes first. Decision 257 has the alternatives.
 
 from collections import defaultdict, deque
 from collections.abc import Collection
+from typing import Protocol
 
 from msgspec import Struct
 
@@ -43,9 +45,18 @@ RequestKey = tuple[str, int, int]
 """The session, sequence index and MsgSeqNum of a request."""
 
 
-class _Batch(Struct, frozen=True):
-    """Requests that were published together. `end` counts them and all earlier ones. `last` is the last of them."""
+class Sender(Protocol):
+    """A session that publishes requests."""
 
+    def on_finished(self, count: int) -> None:
+        """Note that this many of its requests are no longer in flight."""
+
+
+class _Batch(Struct, frozen=True):
+    """`count` requests that were published together. `end` is their cost plus that of all earlier ones."""
+
+    sender: Sender
+    count: int
     end: int
     published_at: MonotonicNs
     user_stream: str
@@ -102,11 +113,23 @@ class Intake:
         self._windows: defaultdict[str, _Window] = defaultdict(_Window)
         self._published_at = MonotonicNs(0)
 
-    def on_published(self, partition: str, user_stream: str, last: RequestKey, count: int, now: MonotonicNs) -> None:
-        """Count requests that end with `last`, and whose answers will arrive in `user_stream`."""
+    def on_published(
+        self,
+        sender: Sender,
+        partition: str,
+        user_stream: str,
+        last: RequestKey,
+        count: int,
+        cost: int,
+        now: MonotonicNs,
+    ) -> None:
+        """Add `count` requests, which take as much of the window as `cost` orders.
+
+        They end with `last`, and their answers will arrive in `user_stream`.
+        """
         window = self._windows[partition]
-        window.published = end = window.published + count
-        window.batches.append(_Batch(end, now, user_stream, last))
+        window.published = end = window.published + cost
+        window.batches.append(_Batch(sender, count, end, now, user_stream, last))
         self.awaited[user_stream][last] = end
         self._published_at = now
         if end - window.finished >= window.size:
@@ -141,6 +164,7 @@ class Intake:
         while batches and batches[0].end <= end:
             batch = batches.popleft()
             self.awaited[batch.user_stream].pop(batch.last, None)
+            batch.sender.on_finished(batch.count)
 
     def _update(self) -> None:
         windows = self._windows.values()

@@ -19,6 +19,7 @@ from ordinal.exchange.records.partitions import ALL_PARTICIPANTS
 from ordinal.exchange.records.positions import End, Position, StreamEnd, StreamPosition
 from ordinal.exchange.records.trading.entities import find_recipient
 from ordinal.exchange.records.trading.news import NewsDelivered
+from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.exchange.records.trading.trade_tape import (
     CancelReason,
     CancelRejected,
@@ -76,6 +77,7 @@ RejectReport = OrderRejected | CancelRejected | ReplaceRejected | StatusUnknown
 """The records that reject a request about a single order."""
 
 _OTHER_REPORTS = RejectReport | ScriptedMessage
+_THROTTLED = RejectReason.THROTTLED
 _MASS_CANCEL = CancelReason.MASS_CANCEL
 _TAKEN_OVER = CancelReason.TAKEN_OVER
 
@@ -89,6 +91,8 @@ class Feed:
     end: int
     live: "dict[str, Recipient]"
     """The participant's live order-entry sessions, by name."""
+    logged_on: dict[str, SessionContext]
+    """All of its order-entry sessions that are logged on at this gateway, including those with a backlog."""
     watched: "dict[str, ConnectionStateCallback]"
     """Sessions that are logging on and waiting for connection state reports."""
     drop_copies: "dict[SessionContext, DropCopyCallback]"
@@ -167,6 +171,7 @@ class ReportDispatcher:
         """The arrival time of the current batch of blocks, used as the sending time of all its reports."""
         self._next_update: asyncio.Future[None] | None = None
         self._live: dict[str, dict[str, Recipient]] = {}
+        self._logged_on: dict[str, dict[str, SessionContext]] = {}
         self._control_callbacks: dict[SessionContext, ControlCallback] = {}
         self._watched: dict[str, dict[str, ConnectionStateCallback]] = {}
         self._drop_copies: dict[str, dict[SessionContext, DropCopyCallback]] = {}
@@ -212,7 +217,7 @@ class ReportDispatcher:
         if feed.watched:
             _forward_connection_states(feed, payloads)
         live, drop_copies = feed.live, feed.drop_copies
-        if not live and not drop_copies:
+        if not live and not drop_copies and not feed.logged_on:
             if payloads and feed.is_heartbeat_stream:
                 self._on_heartbeat(feed, payloads[-1], run.sequencing_time)
             else:
@@ -220,6 +225,7 @@ class ReportDispatcher:
             return
         now = self._now = self._now or instant()
         records = list(map(decode_user_feed, payloads))
+        _charge_for_throttled(feed, records)
         self._finish_requests(feed, reversed(records))
         reports: list[Message | None] = [None] * len(records)
         if live:
@@ -287,7 +293,6 @@ class ReportDispatcher:
         for session, has_only_reports in touched.items():
             if session.owned is not None:
                 session.owned.flush(has_only_reports)  # may close the connection
-                session.check_in_flight()
 
     def next_update(self) -> asyncio.Future[None]:
         """Return a future for the next block or resubscription. It is shared, so callers must not cancel it."""
@@ -309,6 +314,7 @@ class ReportDispatcher:
             number=len(self._feed_names),
             end=end,
             live=live,
+            logged_on=self.logged_on(participant),
             watched=watched,
             drop_copies=drop_copies,
             dates=self.dates,
@@ -323,6 +329,10 @@ class ReportDispatcher:
     def feeds(self, participant: str) -> Sequence[Feed]:
         """Return a participant's feeds, one for each symbol partition that has reported to it."""
         return self._feeds_of.get(participant, ())
+
+    def logged_on(self, participant: str) -> dict[str, SessionContext]:
+        """Return `Feed.logged_on` for a participant. Its sessions add and remove themselves."""
+        return self._logged_on.setdefault(participant, {})
 
     def subscribe_order_entry(self, participant: str, recipient: Recipient, on_control_record: ControlCallback) -> None:
         """Start sending a session its own reports. They are rendered in one pass for all sessions of a participant."""
@@ -364,6 +374,15 @@ def _is_bulk(payloads: Sequence[bytes]) -> bool:
     start = (len(payloads) - _BULK_RECORDS) // 2
     first, last = decode_user_feed(payloads[start]), decode_user_feed(payloads[start + _BULK_RECORDS - 1])
     return cause_of(first) == cause_of(last)
+
+
+def _charge_for_throttled(feed: Feed, records: Records) -> None:
+    """Charge for THROTTLED rejects as they arrive, and not as they are sent, which a client can put off."""
+    for record in records:
+        if type(record) is not OrderRejected and type(record) is not ReplaceRejected:
+            continue
+        if record.reject_reason is _THROTTLED and record.session in feed.logged_on:
+            feed.logged_on[record.session].on_throttled()
 
 
 def _start_backlogs(feed: Feed) -> None:
@@ -417,9 +436,9 @@ def _find_request(record: UserFeedPayload) -> RequestKey | None:
 def render_reports(
     feed: Feed, records: Records, first: int, sessions: Mapping[str, Recipient], reports: list[Message | None]
 ) -> Collection[tuple[str, ReportBatch | ControlRecord]]:
-    """Render a feed's records, starting at position `first`, for `sessions`, and update their in-flight counts.
+    """Render a feed's records, starting at position `first`, for `sessions`, and count their rejects.
 
-    Return (session name, output) in the order in which to send. A response is counted once, even if it is sent again.
+    Return (session name, output) in the order in which to send. A reject is counted once, even if it is sent again.
     `reports` has a slot for each record, and receives the report to the record's own session for drop copies to reuse,
     unless it has routing fields.
     """
@@ -437,8 +456,6 @@ def render_reports(
                 recipient, is_response = sessions[name], False  # the session has not requested a close-out
             else:
                 continue
-            if is_response:
-                recipient.session.on_response()
             # The exact types come first, because a test for a base class of a schema is slower.
             if not (type(record) is Fill or type(record) is OrderAccepted or isinstance(record, OrderReport)):
                 if isinstance(record, ControlReport):
@@ -448,7 +465,7 @@ def render_reports(
                     continue
                 assert isinstance(record, _OTHER_REPORTS)
                 if is_response and isinstance(record, RejectReport):
-                    recipient.session.on_reject(record.reject_reason)
+                    recipient.session.rejections[record.reject_reason.name] += 1
             batch = batches.get(name)
             if batch is None:
                 batch = batches[name] = ReportBatch([], [], [])

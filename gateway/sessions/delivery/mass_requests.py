@@ -150,6 +150,10 @@ class MassRequests:
         if key not in self._open:
             self._open[key] = _OpenRequest(request, now)
 
+    def count_open(self) -> int:
+        """Return the number of the client's requests that have no final response yet."""
+        return len(self._open)
+
     def track_logon_request(self, request: _Request, now: MonotonicNs) -> None:
         """Track the gateway's own request for the session's live orders, which is being published to its targets."""
         self._at_logon = _OpenRequest(request, now)

@@ -258,7 +258,6 @@ class ReportDelivery:
                 await self._skip_missing(feed.name)
         elif not await self._renderer.send_requested(self, is_idle=True):
             return False
-        self.session.check_in_flight()
         return True
 
     def _has_sendable(self, feed: Feed) -> bool:
@@ -296,7 +295,6 @@ class ReportDelivery:
         if self._was_interrupted(stream, unsent):
             return
         if retained > unsent:
-            self.session.in_flight = 0  # the skipped records may be responses, for which reading would wait forever
             log.warning("reports skipped", session=self.session.name, stream=stream, first=unsent, end=retained)
             self._fix.send_stored(*never_sent_news(LostRange(stream, unsent, retained - 1)), instant())
             self._flush_and_advance(stream, retained)

@@ -104,10 +104,6 @@ class SessionRegistry:
                 session.entry, profile, resets, connection, open_handler, begin_string, is_wanted, preempts
             )
             owned.event_counters = self.events, session.events
-            fencing_token = owned.fencing_token
-            if fencing_token > session.fencing_token + 1:
-                session.in_flight = 0  # another gateway received the responses
-            session.fencing_token = fencing_token
             if owned.journal.has_applied_resets(self._resets_of(session.entry)):
                 return owned
             # The session had no owner when the reset was due, or its owner died before journalling it.

@@ -8,17 +8,12 @@ from msgspec import structs
 from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.partitions import SESSION
 from ordinal.exchange.records.platform.session_journal import SessionState, StateChangeReason, decode_journal_record
-from ordinal.exchange.records.trading.order_entry import MassStatusRequest
-from ordinal.exchange.reference.drop_copy_scope import Scope, ScopeHistory
-from ordinal.gateway.drop_copy.feed_state import DropCopyFeedState
-from ordinal.gateway.messages.dictionary.wire_format import Dialect
 from ordinal.gateway.transport.fix_connection import PauseReason
 from tests.gateway.drop_copy.copies import HOP, as_resent, original, report, totals, trade
 from tests.gateway.sessions.delivery.segments import remove, report_only_segments, reports_in_closed_segments
 from tests.kit.fix_client import FixClient, numbers, utc_now, values
 from tests.kit.in_process_venue import COPIES, PASSWORD_HASH, SYMBOL_PARTITIONS, Venue, venue
 from tests.kit.records import participant_set, session_set
-from tests.kit.symbol_partition import BUY, MassRequestPartition
 from tests.kit.waiting import until
 
 
@@ -163,7 +158,7 @@ async def test_status_request_is_answered_once_across_failover(running: Venue) -
     await running.stop_client("partitioner")
     request_seq_num, following = drop_copy.number, drop_copy.number + 2
     await drop_copy.send(drop_copy.frame("AF", "584=M1|585=7|"))
-    await until(lambda: running.session("ACME-DC").in_flight == 1)
+    await until(lambda: running.session("ACME-DC").in_flight == 2)
     await until(lambda: all(writer.settled for writer in running.session("ACME-DC").owned.handler._writers.values()))
     await running.fail_over()
     running.start_partitioner()
@@ -177,19 +172,6 @@ async def test_status_request_is_answered_once_across_failover(running: Venue) -
     delivered += await drop_copy.heartbeat("all")
     assert sorted(values([frame for frame in delivered if "|584=M1|" in frame], 11)) == ["A1", "A2"]
     assert values(delivered, 911) == ["2"]
-
-
-def test_mass_status_counts_as_one_completed_request() -> None:
-    partition = MassRequestPartition()
-    for name in ("A1", "A2", "A3"):
-        partition.order("ACME-1", name, BUY, 10, 980)
-    records = partition.send(MassStatusRequest, "ACME-DC", "M1", whole_participant=True)
-    scopes = ScopeHistory([(0, Scope(frozenset({"ACME"})))])
-    feed_state = DropCopyFeedState("ACME-DC", scopes, counts=False, state=b"", dialect=Dialect.STRICT)
-    feed_state.on_records("sym-1/ACME", 0, records, [None] * len(records), 0)
-    assert feed_state.completed_requests == 0, "another partition has yet to answer"
-    feed_state.on_records("sym-2/ACME", 0, records[-1:], [None], 0)
-    assert feed_state.completed_requests == 1
 
 
 async def test_the_report_of_a_mass_cancel_is_copied_once(running: Venue) -> None:

@@ -21,8 +21,18 @@ pytestmark = pytest.mark.long
 MS = 1_000_000
 
 
-def publish(intake: Intake, number: int, count: int, now_ms: int, partition: str = "sym-1") -> None:
-    intake.on_published(partition, f"{partition}/ACME", ("ACME-1", 1, number), count, now_ms * MS)
+class Sender:
+    def __init__(self) -> None:
+        self.finished: list[int] = []
+
+    def on_finished(self, count: int) -> None:
+        self.finished.append(count)
+
+
+def publish(intake: Intake, number: int, count: int, now_ms: int, partition: str = "sym-1") -> Sender:
+    sender = Sender()
+    intake.on_published(sender, partition, f"{partition}/ACME", ("ACME-1", 1, number), count, count, now_ms * MS)
+    return sender
 
 
 def answer(intake: Intake, number: int, now_ms: int, partition: str = "sym-1") -> None:
@@ -54,21 +64,21 @@ def test_window_keeps_a_partition_busy_and_its_queue_short(per_ms: int, distance
 
 def test_one_answer_finishes_all_earlier_requests() -> None:
     intake = Intake(Turns(), 3_000, 10_000)
-    publish(intake, 1, 499, 0)
-    publish(intake, 2, 1, 0)
+    first, second = publish(intake, 1, 499, 0), publish(intake, 2, 1, 0)
     assert intake.is_full
     answer(intake, 2, 1)
     assert (intake.is_full, dict(intake.awaited)) == (False, {"sym-1/ACME": {}})
+    assert (first.finished, second.finished) == ([499], [1])
 
 
 def test_requests_without_any_answer_are_forgotten_unless_the_partition_is_stalled() -> None:
     intake = Intake(Turns(), 3_000, 10_000)
-    publish(intake, 1, 500, 0)
+    sender = publish(intake, 1, 500, 0)
     intake.check(["sym-1"], 7_000 * MS)
     intake.check([], 6_000 * MS)
-    assert intake.is_full
+    assert (intake.is_full, sender.finished) == (True, [])
     intake.check([], 6_001 * MS)
-    assert not intake.is_full
+    assert (intake.is_full, sender.finished) == (False, [500])
 
 
 def test_stopped_partition_blocks_no_other_and_its_queue_is_worked_off_before_more_is_read() -> None:
@@ -119,9 +129,9 @@ async def test_member_that_is_sent_no_answers_does_not_occupy_the_window() -> No
         acme = await running.logged_on()
         running.session().owned.suspend()
         await flood(acme, 1_500)
-        await until(lambda: running.session().in_flight == 1_500)
+        await until(lambda: running.fix().next_in == 1_502)
         await until(lambda: not running.gateway.intake.awaited["sym-1/ACME"])
-        assert not running.gateway.intake.is_full
+        assert (running.gateway.intake.is_full, running.session().in_flight) == (False, 0)
 
 
 async def test_status_requests_of_a_drop_copy_count_too(running: Venue) -> None:
@@ -135,7 +145,11 @@ async def test_status_requests_of_a_drop_copy_count_too(running: Venue) -> None:
 
 
 @pytest.mark.parametrize("count", [1_000, 5_000], ids=["short queue", "queue beyond the read-ahead"])
-async def test_member_that_dies_with_a_queue_is_disconnected_before_the_queue_is_processed(count: int) -> None:
+async def test_member_that_dies_with_a_queue_is_disconnected_before_the_queue_is_processed(
+    count: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    if count > 1_000:  # only a dead host can then be told from a client that is still writing
+        monkeypatch.setattr("ordinal.gateway.transport.fix_connection.is_host_answering", lambda _: False)
     async with venue(messages_per_s=50) as running:
         acme = await running.logged_on(heart_bt_int=1, receive_buffer=1_024)
         fix = running.fix()

@@ -52,7 +52,7 @@ async def test_order_list_follows_the_backlog_and_ends_with_the_count(running: V
     (request_id,) = set(values([*listed, last], 584))
     reply_text = last.split("|52=T|")[1].split("|60=")[0]
     assert reply_text == f"37=NONE|17=0|150=I|39=8|584={request_id}|911=2|912=Y|55=[N/A]|54=7|151=0|14=0|6=0"
-    await until(lambda: running.is_live() and running.session().in_flight == 0)
+    await until(running.is_live)
     await client.order("A4", "buy 1 ALFA 9.90")
     assert summarize(await client.frames(1)) == ["150=0 39=0 11=A4"]
 
@@ -127,7 +127,7 @@ async def test_orders_are_listed_again_after_failover() -> None:
         client.vanish()
         await running.stop_client("partitioner")
         client = await reconnect(running, client)
-        await until(lambda: running.session().in_flight == 2)
+        await until(lambda: running.orders().mass_requests.awaits_order_list)
         await running.fail_over()
         enable_order_list(running)
         running.start_partitioner()
