@@ -214,13 +214,13 @@ def count_unsent_bytes(connected: socket.socket) -> int:
 def is_host_answering(connected: socket.socket) -> bool:
     """Return whether the host of a TCP peer answers our packets, even if its program reads nothing.
 
-    It does if the kernel is neither retransmitting nor waiting for the answer to a probe of a closed window. The result
-    is False for any other kind of socket, and in the fallback.
+    It does unless the kernel has repeated a packet, or probed a closed window, twice without an answer. Once is normal,
+    because Linux limits the rate of its answers to probes. The result is False for other sockets, and in the fallback.
     """
     if sys.platform == "linux" and _may_use(socket, "TCP_INFO"):
         with suppress(OSError, ValueError):  # it is not a TCP socket, or it has just closed
             _state, _congestion, retransmits, probes = connected.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 4)
-            return not retransmits and not probes
+            return retransmits < 2 and probes < 2
     return False
 
 

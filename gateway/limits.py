@@ -52,7 +52,7 @@ class GatewayLimits(Limits):
     """Messages per second that a port reads from all sessions of one participant. Further ones wait in the socket."""
 
     in_flight_orders: int = 10_000
-    """Maximum unanswered requests per session. Its input then waits until half are answered."""
+    """Maximum unanswered requests per session. Its input then waits until half are answered, even if unread."""
 
     market_data_subscriptions: int = 500
     """Maximum subscriptions per market data session, counting each symbol. Further ones are rejected with 281=2."""

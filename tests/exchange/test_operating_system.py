@@ -10,6 +10,7 @@ import subprocess
 import sys
 from functools import partial
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -155,3 +156,19 @@ def test_process_is_found_by_its_program_and_file_and_can_be_suspended(tmp_path:
         finally:
             server.kill()
     assert not operating_system.suspend_process(server.pid)
+
+
+@needs_linux
+@pytest.mark.parametrize(
+    ("retransmits", "probes", "is_answering"), [(0, 0, True), (1, 1, True), (2, 0, False), (0, 2, False)]
+)
+def test_host_may_leave_one_packet_unanswered(retransmits: int, probes: int, is_answering: bool) -> None:
+    connected = Mock(getsockopt=Mock(return_value=bytes((1, 0, retransmits, probes))))
+    assert operating_system.is_host_answering(connected) is is_answering
+
+
+@pytest.mark.usefixtures("platform")
+def test_unix_socket_has_no_host_that_answers() -> None:
+    ours, theirs = socket.socketpair()
+    with ours, theirs:
+        assert not operating_system.is_host_answering(ours)

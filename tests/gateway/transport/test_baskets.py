@@ -134,11 +134,14 @@ def pass_time(running: Venue, start: Instant, seconds: int, received: bytes = b"
 
 async def wait_until_output_is_stuck(running: Venue) -> Instant:
     """Return a time from which the kernel takes no more output."""
-    connection, taken = running.connection(), -1
-    while taken != (taken := connection.count_output()[1]):
+    connection = running.connection()
+    while True:
+        before = connection.count_output()
         await asyncio.sleep(0.25)  # longer than a delayed TCP acknowledgement
-    connection.find_output_progress((now := instant()).monotonic)
-    return now
+        if connection.count_output() == before:
+            now = instant()
+            connection.find_output_progress(now.monotonic)
+            return now
 
 
 @pytest.mark.parametrize(("request_", "limit_s"), [(order, 180), (ping, 90)])
