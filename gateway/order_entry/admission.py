@@ -40,8 +40,8 @@ class Verdict(Enum):
 class Throttle:
     """Limits the order rate of one session, over all its connections.
 
-    Cancels, status requests and mass requests are never throttled here, because a member in trouble needs them. Resends
-    are exempt because they were already counted.
+    Cancels, status requests and mass requests are never throttled here, because a member in trouble needs them.
+    Requested resends are exempt too, because orders that were sent at a legal rate then arrive at once (decision 93).
 
     Each rejected order is a breach. The count restarts after `throttle_window_ms` without one.
     """

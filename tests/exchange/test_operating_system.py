@@ -158,7 +158,7 @@ def test_process_is_found_by_its_program_and_file_and_can_be_suspended(tmp_path:
     assert not operating_system.suspend_process(server.pid)
 
 
-@needs_linux
+@pytest.mark.skipif(not operating_system.USES_LINUX_CALLS, reason="needs TCP_INFO")
 @pytest.mark.parametrize(
     ("retransmits", "probes", "is_answering"), [(0, 0, True), (1, 1, True), (2, 0, False), (0, 2, False)]
 )
