@@ -47,10 +47,9 @@ UNREAD_OUTPUT_S = 30
 """How long a client may take none of its waiting output, unless _UNREAD_HEARTBEATS heartbeat intervals are longer."""
 _UNREAD_HEARTBEATS = 3
 LONGEST_QUEUE_S = 180
-"""How long a client may take to get a queue of requests through.
+"""The maximum age of a client's queue of requests, if that is longer than the connection reads ahead.
 
-It is logged out if its queue is older, and also longer than the connection reads ahead. And only for this long does
-writing requests excuse it from reading.
+It is also the longest time for which a client that is writing requests may read nothing.
 """
 RESET_LOGOUT_S = 10
 """The time to answer the Logout of a sequence reset. A slow handler must first get through the reports before it."""

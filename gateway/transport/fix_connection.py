@@ -354,8 +354,8 @@ class FixConnection(asyncio.Protocol):
         """Return when the peer last showed that it is alive, for a connection whose input is not being processed.
 
         That is when input last arrived, or now if the socket is not being read. But a socket can go on delivering the
-        queue of a peer that has died, so the peer must also take our output. If it only declines to, while its host
-        still answers, it may be an engine that reads nothing until it has written its whole queue.
+        queue of a peer that has died, so the peer must also take our output. A peer whose host still answers counts
+        as alive even if it reads nothing, because some engines write their whole queue first.
         """
         if self.transport is None:
             return self.arrived_at
