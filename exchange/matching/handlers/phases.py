@@ -166,6 +166,7 @@ class PhaseHandler:
             outcome = prepare_uncross(self._market, instrument, self._live)
             must_extend = instrument.volatility_auction_s and is_price_outside_wide_band(instrument)
             if must_extend and extend_auction(self._market, instrument, phase, self._tape):
+                self._stops.run(instrument)  # those that have waited through a halt join the auction
                 return
             uncross(self._market, instrument, outcome, self._live, self._executor)
             price = None if outcome is None else outcome.price

@@ -386,3 +386,15 @@ def test_extended_close_ends_before_day_orders_expire(phase: str) -> None:
     assert venue.tick_at(16)[0] == phase
     venue.time_offset += at(16) + 59_900_000_000 - venue.now
     assert venue.send("clock", None) == ["AuctionTrade bid/MISTYPED 500@100", "CLOSED"]
+
+
+def test_queued_stop_joins_the_auction_that_takes_the_place_of_a_resumption(monkeypatch: pytest.MonkeyPatch) -> None:
+    venue = volatile_venue()
+    venue.order("STOP", SELL, 5, None, stop_price=100)
+    with monkeypatch.context() as patch:
+        patch.setattr(stops, "MAX_STOPS_PER_RECORD", 0)
+        venue.trade(100)
+        venue.set_phase("REOPENING_AUCTION")
+        collect_mistyped_sale(venue)
+        venue.halt()
+    assert venue.resume() == ["VOLATILITY_AUCTION", "Triggered STOP"]
