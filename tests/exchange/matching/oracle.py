@@ -16,6 +16,7 @@ from typing import Any
 
 from msgspec import structs
 
+from ordinal.exchange.records.platform.venue_time import MAX_CLOCK_STEP_NS
 from ordinal.exchange.records.trading.credit import (
     BlockOrders,
     BudgetInstruction,
@@ -48,6 +49,7 @@ from ordinal.exchange.records.trading.order_entry import (
     NewOrder,
     OrderAttributes,
     PossDupRequest,
+    RefusedReplace,
     ReplaceOrder,
     ScopedStatusRequest,
     SessionConnected,
@@ -84,6 +86,7 @@ from ordinal.exchange.records.trading.trade_tape import (
     OrderRejected,
     OrderReplaced,
     OrderRestated,
+    OrderRestricted,
     OrderStatus,
     PositionSettled,
     ReplaceRejected,
@@ -136,6 +139,13 @@ ELSEWHERE = -2
 GATEWAY_TIMEOUT_TICKS = 30
 MAX_TRACKED_CONNECTIONS = 16
 ADMISSION_REJECTS = (RejectReason.THROTTLED, RejectReason.NOT_ENTITLED, RejectReason.GATE_CLOSED)
+GATEWAY_REFUSALS = (RejectReason.STALE_ORDER, RejectReason.GATE_CLOSED, RejectReason.THROTTLED)
+REFUSALS = (
+    *GATEWAY_REFUSALS,
+    RejectReason.LATE_ORDER,
+    RejectReason.CLOCK_NOT_ACCEPTED,
+    RejectReason.CREDIT_UNAVAILABLE,
+)
 UNIT_REJECTS = (
     RejectReason.PRICE_OFF_TICK,
     RejectReason.QUANTITY_OFF_LOT,
@@ -258,7 +268,9 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
             case NewOrder() | ReplaceOrder() if self.is_late(participant, request):
                 detail = f"delay {(self.now - self.event_time) // 10**6} ms, limit {self.stall_timeout_ms} ms"
                 reject = self.reject_order if isinstance(request, NewOrder) else self.reject_request
-                return [reject(participant, session, request, RejectReason.LATE_ORDER, detail)]
+                if self.event_time > self.now:
+                    return reject(participant, session, request, RejectReason.CLOCK_NOT_ACCEPTED, "")
+                return reject(participant, session, request, RejectReason.LATE_ORDER, detail)
             case NewOrder():
                 return self.enter(participant, session, request)
             case CancelOrder():
@@ -277,17 +289,19 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
                 return self.on_connection_record(participant, session, request)
             case InvalidOrder():
                 reject_reason, detail = self.choose_reject_reason(participant, request)
-                return [self.reject_order(participant, session, request, reject_reason, detail)]
+                return self.reject_order(participant, session, request, reject_reason, detail)
             case InvalidCancel() | InvalidReplace():
                 reject_reason, detail = self.choose_reject_reason(participant, request)
-                return [self.reject_request(participant, session, request, reject_reason, detail)]
+                return self.reject_request(participant, session, request, reject_reason, detail)
         raise AssertionError(request)
 
     def is_late(self, participant: str, request: Any) -> bool:
-        if self.stall_timeout_ms is None or not isinstance(request, NewOrder | ReplaceOrder):
+        """Return whether a request was sequenced too late, or by a clock that is far behind its gateway's."""
+        if not isinstance(request, NewOrder | ReplaceOrder):
             return False
         is_new = participant in self.used and not self.is_duplicate(participant, request.cl_ord_id)
-        return is_new and self.now - self.event_time > self.stall_timeout_ms * 10**6
+        longest = float("inf") if self.stall_timeout_ms is None else self.stall_timeout_ms * 10**6
+        return is_new and not -MAX_CLOCK_STEP_NS <= self.now - self.event_time <= longest
 
     # Reference data, ticks, the operator
 
@@ -317,13 +331,19 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
             published = self.publish_phase(new, self.scheduled_phase)
             return [] if new.phase == TradingPhase.CONTINUOUS else [published]
         if is_listed and (old.units, old.options.base_asset, old.options.quote_asset) == (new.units, *assets):
-            new = replace(old, max_order_qty=listing.max_order_qty, options=listing)
-            new.band_trades = old.band_trades if old.band else []
+            new = replace(old, max_order_qty=listing.max_order_qty, options=listing, held_band=None)
+            new.band_trades = old.band_trades if old.options.price_band_bps else []
+            if listing.reference_ticks not in (None, old.options.reference_ticks):
+                new.reference_trades, new.band_trades = [], []
+                self.reached["new reference price"] += bool(old.trades)
+            elif listing.reference_ticks is None:
+                new.reference_trades = list(old.trades)
             if listing.cash_settled and listing.description != old.options.description:
                 tape = self.cancel_all(symbol, CancelReason.DESCRIPTION_CHANGED)
         elif is_listed:
             tape = [] if old.halted else [self.publish_phase(old, TradingPhase.HALTED)]
             tape += self.cancel_all(symbol, CancelReason.INSTRUMENT_CHANGED)
+        new.changed_at = self.position
         self.instruments[symbol], new.has_ended = new, is_listed and old.has_ended
         if is_listed and old.options.fee_rates != listing.fee_rates:
             self.estimate_again(self.all_live(symbol))
@@ -454,6 +474,10 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
             day = next(date for date, day_end in self.list_day_ends(end) if day_end > end)
             return order.terms.expire_date < int(f"{datetime(1970, 1, 1) + timedelta(day):%Y%m%d}")
         return order.time_in_force != GOOD_TILL_CANCEL and self.day_end is not None and self.today()[1] <= end
+
+    def last_auction_end(self, instrument: SlowInstrument) -> float:
+        ends = [instrument.options.closing_time, None if self.day_end is None else self.today()[1]]
+        return min(filter(None, ends), default=float("inf")) - 2 * self.tick_interval_ms * 10**6
 
     def expire(self, order: SlowOrder) -> OrderExpired:
         self.end_order(order, EXPIRED)
@@ -629,7 +653,8 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
         """Handle a participant's parked requests again, until one stays parked."""
         limit = min(MAX_WAIT, (self.stall_timeout_ms or 5000) * 10**6)
         tape = self.release_stops(participant, limit)
-        for parked in self.parked_of(participant):
+        while waiting := self.parked_of(participant):
+            parked = waiting[0]
             self.parked.remove(parked)
             self.orders = [order for order in self.orders if order.position != parked.position]
             self.sender = participant, parked.session
@@ -644,8 +669,9 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
                 reason = RejectReason.SAFE_MODE if self.is_in_safe_mode else reason
                 reason = next(self.validate_ids(participant, request.cl_ord_id), reason)
                 reject = self.reject_order if is_order else self.reject_request
-                rejected = reject(*self.sender, request, reason, ANY_TEXT)
-                tape.append(structs.replace(rejected, parked_at=parked.position) if is_order else rejected)
+                self.released = parked
+                tape += reject(*self.sender, request, reason, ANY_TEXT)
+                self.released = None
             if parked in self.parked:
                 break
             self.reached["released order" if is_order else "released replace"] += 1
@@ -670,6 +696,17 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
                     return order
             order_position = (dict(self.used[participant].all()) | self.parked_replaces(participant)).get(cl_ord_id)
         return next((order for order in known if order.position == order_position), None)
+
+    def resolve(self, participant: str, request: ChangeRequest) -> int | None:
+        """Return the OrderID that a request has, or for which the ClOrdID of a rejected replace stands."""
+        if request.order_position is not None or participant not in self.used:
+            return request.order_position
+        if self.find_order(participant, request.orig_cl_ord_id, None) is not None:
+            return None
+        return self.used[participant].rejected_replaces.get(request.orig_cl_ord_id)
+
+    def find_target(self, participant: str, request: ChangeRequest) -> SlowOrder | None:
+        return self.find_order(participant, request.orig_cl_ord_id, self.resolve(participant, request))
 
     # Orders
 
@@ -701,7 +738,7 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
             return []
         if reject_reason is not None:
             detail = self.detail(participant, request, reject_reason)
-            return [self.reject_order(participant, session, request, reject_reason, detail)]
+            return self.reject_order(participant, session, request, reject_reason, detail)
         order = self.draft_order(request)
         self.add_order(order)
         accepted = OrderAccepted(*self.report(order), request.sequence_index, request.msg_seq_num)
@@ -715,13 +752,10 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
     def cancel(self, participant: str, session: str, request: CancelOrder) -> list[Any]:
         reject_reason = next(self.validate_request(participant, request), None)
         if reject_reason is not None:
-            return [
-                self.reject_request(
-                    participant, session, request, reject_reason, self.detail(participant, request, reject_reason)
-                )
-            ]
-        order = self.find_order(participant, request.orig_cl_ord_id, request.order_position)
-        assert order is not None
+            detail = self.detail(participant, request, reject_reason)
+            return self.reject_request(participant, session, request, reject_reason, detail)
+        order = self.find_target(participant, request)
+        self.reached["cancel by a rejected replace"] += self.resolve(participant, request) != request.order_position
         self.use(participant, request.cl_ord_id, order.position)
         if session == order.session:
             order.route = request.route
@@ -748,13 +782,14 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
 
     def replace(self, participant: str, session: str, request: ReplaceOrder) -> list[Any]:
         reject_reason = next(self.validate_request(participant, request), None)
-        order = self.find_order(participant, request.orig_cl_ord_id, request.order_position)
+        order = self.find_target(participant, request)
         if reject_reason == MUST_WAIT and self.park(participant, session, request, order.position):
             return []
         if reject_reason is not None:
             detail = self.detail(participant, request, reject_reason)
-            return [self.reject_request(participant, session, request, reject_reason, detail)]
+            return self.reject_request(participant, session, request, reject_reason, detail)
         old, new = replace(order), self.draft_replacement(order, request)
+        self.reached["replace by a rejected replace"] += self.resolve(participant, request) != request.order_position
         loses_priority = self.loses_priority(order, new)
         self.use(participant, old.cl_ord_id, order.position)
         vars(order).update(vars(new), cl_ord_id=request.cl_ord_id, was_replaced=True)
@@ -833,8 +868,8 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
             return self.dispatch(stream, request)
         if self.is_stale(participant, session, poss_dup):
             if is_order:
-                return [self.reject_order(participant, session, request, RejectReason.STALE_ORDER, "")]
-            return [self.reject_request(participant, session, request, RejectReason.STALE_ORDER, "")]
+                return self.reject_order(participant, session, request, RejectReason.STALE_ORDER, "")
+            return self.reject_request(participant, session, request, RejectReason.STALE_ORDER, "")
         return self.dispatch(stream, request)
 
     def is_stale(self, participant: str, session: str, poss_dup: PossDupRequest) -> bool:
@@ -1053,14 +1088,14 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
     def validate_prices(self, order: SlowOrder) -> Iterator[RejectReason]:
         """Check an order that enters the market against the band, the last trade and the opposite side."""
         instrument = self.instruments[order.symbol]
-        if instrument.phase != TradingPhase.CONTINUOUS:
-            return
         if order.order_type in (STOP, STOP_LIMIT):
-            if instrument.last_price and has_reached(instrument.last_price, order.side, order.terms.stop_price):
+            last_price = instrument.last_price if instrument.phase == TradingPhase.CONTINUOUS else None
+            if last_price and has_reached(last_price, order.side, order.terms.stop_price):
                 yield RejectReason.STOP_PRICE_REACHED
         elif order.price is not None:
             took_its_price = order.order_type == MARKET_TO_LIMIT and order.place == Place.INCOMING
-            if instrument.rejects_price(order.price) and not took_its_price:
+            if instrument.rejects_price(order.side, order.price) and not took_its_price:
+                self.reached["outside the wide band"] += instrument.is_band_wide
                 yield RejectReason.PRICE_OUTSIDE_BAND
             makers = self.opposite(order)
             if instrument.options.volatility_auction_s:
@@ -1082,7 +1117,7 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
             yield RejectReason.KILL_SWITCH
         if isinstance(request, ReplaceOrder) and self.is_in_safe_mode:
             yield RejectReason.SAFE_MODE
-        order = self.find_order(participant, request.orig_cl_ord_id, request.order_position)
+        order = self.find_target(participant, request)
         awaited = [parked.order_position for parked in self.parked_of(participant) if self.released is None]
         if isinstance(request, ReplaceOrder) and order is not None and order.position in awaited:
             yield MUST_WAIT
@@ -1101,7 +1136,7 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
         if order.leaves == 0:
             yield RejectReason.ORDER_ENDED
         current_ids = order.cl_ord_id, *(self.parked_replaces(participant) if isinstance(request, CancelOrder) else ())
-        if request.order_position is None and request.orig_cl_ord_id not in current_ids:
+        if self.resolve(participant, request) is None and request.orig_cl_ord_id not in current_ids:
             yield RejectReason.SUPERSEDED_CL_ORD_ID
         if isinstance(request, ReplaceOrder):
             new = self.draft_replacement(order, request)
@@ -1129,6 +1164,8 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
             return RejectReason.UNKNOWN_PARTICIPANT, ""
         if self.is_duplicate(participant, request.cl_ord_id):
             return RejectReason.DUPLICATE_CL_ORD_ID, ""
+        if request.reject_reason == RejectReason.STALE_ORDER:
+            return RejectReason(request.reject_reason), request.detail
         if not isinstance(request, InvalidCancel) and (switch := self.find_kill_switch(*self.sender)):
             return RejectReason.KILL_SWITCH, switch
         if not isinstance(request, InvalidCancel) and self.is_in_safe_mode:
@@ -1152,7 +1189,7 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
         if reject_reason == RejectReason.UNKNOWN_ACCOUNT:
             return str(request.account)
         if reject_reason in (RejectReason.ORDER_MISMATCH, RejectReason.SUPERSEDED_CL_ORD_ID):
-            order = self.find_order(participant, request.orig_cl_ord_id, request.order_position)
+            order = self.find_target(participant, request)
             assert order is not None
             if reject_reason == RejectReason.SUPERSEDED_CL_ORD_ID:
                 return f"use {order.cl_ord_id}"
@@ -1179,31 +1216,101 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
 
     def reject_order(
         self, participant: str, session: str, request: NewOrder | InvalidOrder, reject_reason: RejectReason, detail: str
-    ) -> OrderRejected:
+    ) -> list[Any]:
         self.use_for_rejected(participant, request.cl_ord_id, reject_reason)
         order = getattr(request, "attributes", request)
         units = attributes = None
         if isinstance(request, NewOrder) and order.symbol in self.instruments:
             units, attributes = request.units, order
-        return OrderRejected(
+        rejected = OrderRejected(
             *self.head(), participant, session, request.route, request.sequence_index, request.msg_seq_num,
             request.cl_ord_id, order.account, order.symbol, order.side, attributes, units, reject_reason, detail,
             getattr(request, "amounts", b""), parked_at=self.released and self.released.position,
         )  # fmt: skip
+        return [rejected]
 
     def reject_request(
         self, participant: str, session: str, request: ChangeRequest, reject_reason: RejectReason, detail: str
-    ) -> CancelRejected | ReplaceRejected:
-        order = self.find_order(participant, request.orig_cl_ord_id, request.order_position)
+    ) -> list[Any]:
+        order = self.find_target(participant, request)
         response = (
             participant, session, request.route, request.sequence_index, request.msg_seq_num, request.cl_ord_id,
             request.orig_cl_ord_id, order.position if order else None, order.state if order else None,
             order.account if order else None, reject_reason, detail,
         )  # fmt: skip
+        is_named = order is not None and book_of(order) == book_of(request)
+        is_named = is_named and not self.is_duplicate(participant, request.cl_ord_id)
+        terms = request.terms if isinstance(request, RefusedReplace) else request
+        is_refused = is_named and reject_reason in REFUSALS and self.identifies(terms, order)
         self.use_for_rejected(participant, request.cl_ord_id, reject_reason)
         if isinstance(request, CancelOrder | InvalidCancel):
-            return CancelRejected(*self.head(), *response)
-        return ReplaceRejected(*self.head(), *response)
+            return [CancelRejected(*self.head(), *response)]
+        tape = [ReplaceRejected(*self.head(), *response)]
+        if is_named:
+            self.used[participant].rejected_replaces[request.cl_ord_id] = order.position
+        if is_refused:
+            self.reached[f"refused with {reject_reason.name}"] += 1
+            tape += self.restrict(order, terms)
+            tape += self.refuse_earlier_replaces(order)
+        return tape
+
+    # Refused replaces
+
+    def identifies(self, request: ChangeRequest, order: SlowOrder) -> bool:
+        """Return whether a request names a live order by no superseded ClOrdID, and with no other account."""
+        current_ids = order.cl_ord_id, *self.parked_replaces(order.participant)
+        is_current = self.resolve(order.participant, request) is not None or request.orig_cl_ord_id in current_ids
+        return order.leaves > 0 and is_current and getattr(request, "account", None) in (None, order.account)
+
+    def restrict(self, order: SlowOrder, request: ReplaceOrder | InvalidReplace) -> list[Any]:
+        """Cancel or lower the order of a refused replace."""
+        is_converted = isinstance(request, ReplaceOrder) and request.units == order.units
+        total = request.quantity if is_converted and request.quantity is not None else order.quantity
+        is_stop = order.order_type in (STOP, STOP_LIMIT)
+        if total <= order.cum_qty:
+            return self.cancel_refused(order, "filled total")
+        if not is_stop and not is_converted:
+            return self.cancel_refused(order, "unknown terms")
+        wanted = order if is_stop else self.draft_replacement(order, request)
+        if order.price and sign(order.side) * (wanted.price - order.price) > 0:
+            return self.cancel_refused(order, "price")
+        if self.expiry_of(wanted) < self.expiry_of(order):
+            return self.cancel_refused(order, "expiry")
+        if total >= order.quantity:
+            self.reached["refusal that changes nothing"] += 1
+            return []
+        if order.place == Place.PARKED:
+            return self.cancel_refused(order, "waiting order")
+        if not is_stop and self.is_too_small(replace(order, quantity=total)):
+            return self.cancel_refused(order, "minimum")
+        self.reached["lowered stop" if is_stop else "lowered order"] += 1
+        order.quantity, order.was_replaced = total, True
+        return [OrderRestricted(*self.report(order), display=order.display, ends_event=True)]
+
+    def cancel_refused(self, order: SlowOrder, cause: str) -> list[Any]:
+        self.reached[f"refusal cancels: {cause}"] += 1
+        return self.cancel_each([order], CancelReason.REPLACE_REFUSED)
+
+    def expiry_of(self, order: SlowOrder) -> float:
+        if order.terms.expire_time:
+            return order.terms.expire_time
+        if order.terms.expire_date:
+            return self.end_of((datetime.strptime(str(order.terms.expire_date), "%Y%m%d") - datetime(1970, 1, 1)).days)
+        lasts = self.day_end is None or order.time_in_force in (GOOD_TILL_CANCEL, GOOD_TILL_DATE)
+        return float("inf") if lasts else self.today()[1]
+
+    def refuse_earlier_replaces(self, order: SlowOrder) -> list[Any]:
+        if self.released is not None:
+            return []  # a request is released only when none is earlier
+        tape = []
+        for parked in self.parked_of(order.participant):
+            if isinstance(parked.request, ReplaceOrder) and parked.order_position == order.position:
+                self.reached["earlier replace refused"] += 1
+                self.parked.remove(parked)
+                self.released, sender = parked, (parked.participant, parked.session)
+                tape += self.reject_request(*sender, parked.request, RejectReason.CREDIT_UNAVAILABLE, ANY_TEXT)
+                self.released = None
+        return tape
 
 
 def describe_switch(scope: KillScope, name: str) -> str:

@@ -54,6 +54,7 @@ class SlowAmendments(SlowCredit):
             order.fills.append((price, lots))
             order.last_report = order.half(), order.state
         trade.price, trade.lots, trade.amended_by = price, lots, self.position
+        self.instruments[record.symbol].held_band = None
         reference = (record.cause, self.ordinals[trade.key]) if reported_by is None else (reported_by, 0)
         originals = record.maker.fee, record.taker.fee
         is_corrected = reported_by is not None

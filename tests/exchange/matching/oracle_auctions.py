@@ -24,6 +24,7 @@ from tests.exchange.matching.oracle_books import (
     SlowOrder,
     book_of,
     first_time_at,
+    is_through,
 )
 from tests.exchange.matching.oracle_trading import SlowTrading
 
@@ -95,7 +96,8 @@ class SlowAuctions(SlowTrading):
             return self.apply_transition(transition[1])
         tape = []
         for instrument in [] if self.is_in_safe_mode else self.timed_out():
-            tape += self.change_phase(instrument, CLOSED if instrument.phase == CLOSING_AUCTION else CONTINUOUS)
+            phase = CLOSED if instrument.phase == CLOSING_AUCTION else CONTINUOUS
+            tape += self.change_phase(instrument, phase if instrument.due_phase is None else instrument.due_phase)
         return tape
 
     # Changes of phase
@@ -134,13 +136,15 @@ class SlowAuctions(SlowTrading):
         tape: list[Any] = []
         price = None
         if instrument.halted:
-            instrument.band_trades = []
+            instrument.band_trades, instrument.changed_at = [], self.position
         if phase == CONTINUOUS or (phase == CLOSED and instrument.phase in AUCTIONS):
             while (price := self.indicate(instrument)[0]) and (
                 canceled := self.cancel_too_large(instrument, price)
                 or self.cancel_unfunded(self.list_market_buys(instrument), price)
             ):
                 tape += canceled
+            if extension := self.extend(instrument, phase):
+                return tape + extension
             tape += self.uncross(instrument)
             tape += self.cancel_remainders(instrument, (AT_THE_OPENING, AT_THE_CLOSE), MARKET)
         elif phase in AUCTIONS:
@@ -152,7 +156,43 @@ class SlowAuctions(SlowTrading):
                 tape += self.rest(order) if order.leaves else []
         if price is not None:
             self.trigger_stops(instrument, price)
-        return tape + self.execute_stops(instrument)
+        tape += self.cancel_stops_outside_band(instrument) + self.execute_stops(instrument)
+        return tape + self.cancel_stops_outside_band(instrument)
+
+    def cancel_stops_outside_band(self, instrument: SlowInstrument) -> list[Any]:
+        """Cancel the stop-limit orders that rest through the wide band when continuous trading begins."""
+        band = instrument.wide_band
+        if instrument.phase != CONTINUOUS or instrument.options.volatility_auction_s or band is None:
+            return []
+        resting = self.queue(instrument.symbol, BUY) + self.queue(instrument.symbol, SELL)
+        stops = [it for it in resting if it.terms.stop_price and is_through(band, it.side, it.limit)]
+        self.reached["resting stop outside the band"] += len(stops)
+        return self.cancel_each(stops, CancelReason.STOP_OUTSIDE_BAND)
+
+    def last_auction_end(self, instrument: SlowInstrument) -> float:
+        """Return the time by which an extension must end."""
+        raise NotImplementedError
+
+    def extend(self, instrument: SlowInstrument, due_phase: TradingPhase) -> list[Any]:
+        """Extend an auction whose orders would set an extreme price. Return nothing if it is to be uncrossed."""
+        duration_s, band = instrument.options.volatility_auction_s, instrument.wide_band
+        price = self.indicate(instrument, moves_price=False)[0]
+        if not (duration_s and band and price) or price in band:
+            return []
+        if instrument.due_phase is not None:
+            self.reached["extension ends" if instrument in self.timed_out() else "extension cut short"] += 1
+            return []
+        end = min(self.now + duration_s * SECOND, self.last_auction_end(instrument))
+        if end <= self.now:
+            self.reached["no time for an extension"] += 1
+            return []
+        self.reached["shortened extension"] += end < self.now + duration_s * SECOND
+        self.reached["extended auction" if instrument.phase in AUCTIONS else "auction instead of a resumption"] += 1
+        self.reached["extended close"] += due_phase == CLOSED
+        phase = instrument.phase if instrument.phase in AUCTIONS else TradingPhase.VOLATILITY_AUCTION
+        starter, published = instrument.starter, self.publish_phase(instrument, phase)
+        instrument.starter, instrument.ends_at, instrument.due_phase = starter, end, due_phase
+        return [published, *self.execute_stops(instrument)]
 
     def cancel_remainders(
         self, instrument: SlowInstrument, times_in_force: tuple[int, ...], order_type: int | None = None
@@ -173,7 +213,7 @@ class SlowAuctions(SlowTrading):
     def list_market_buys(self, instrument: SlowInstrument) -> list[SlowOrder]:
         return [order for order in self.ranked(instrument.symbol, BUY) if order.limit is None]
 
-    def indicate(self, instrument: SlowInstrument) -> tuple[int | None, int, int]:
+    def indicate(self, instrument: SlowInstrument, moves_price: bool = True) -> tuple[int | None, int, int]:
         """Return the auction price, the volume, and the demand less the supply."""
         buys, sells = self.ranked(instrument.symbol, BUY), self.ranked(instrument.symbol, SELL)
 
@@ -192,11 +232,18 @@ class SlowAuctions(SlowTrading):
         buyers_left = [price for price, surplus in kept if surplus > 0]
         sellers_left = [price for price, surplus in kept if surplus < 0]
         if buyers_left and not sellers_left:
-            return at(max(buyers_left))
-        if sellers_left and not buyers_left:
-            return at(min(sellers_left))
-        low, high = (max(buyers_left), min(sellers_left)) if least else (kept[0][0], kept[-1][0])
-        return at((low + high) // 2 if reference is None else sorted((low, reference, high))[1])
+            price = max(buyers_left)
+        elif sellers_left and not buyers_left:
+            price = min(sellers_left)
+        else:
+            low, high = (max(buyers_left), min(sellers_left)) if least else (kept[0][0], kept[-1][0])
+            price = (low + high) // 2 if reference is None else sorted((low, reference, high))[1]
+        if moves_price and instrument.wide_band and price not in instrument.wide_band:
+            as_good = [each for each in (price, reference, *limits) if at(each)[1] == most]
+            moved = min(as_good, key=lambda each: abs(each - reference))
+            self.reached["auction price is moved"] += moved != price
+            return at(moved)
+        return at(price)
 
     def cancel_too_large(self, instrument: SlowInstrument, price: int) -> list[Any]:
         too_large = self.list_too_large(self.list_market_buys(instrument), price)

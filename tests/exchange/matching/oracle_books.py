@@ -66,9 +66,17 @@ class SlowInstrument:
     options: Instrument
     phase: TradingPhase
     trades: list["SlowTrade"] = field(default_factory=list)
+    reference_trades: list["SlowTrade"] = field(default_factory=list)
+    """The trades that have set the reference price since the operator last did."""
     band_trades: list["SlowTrade"] = field(default_factory=list)
-    """The trades since the band was last lifted."""
+    """Those of them since the last halt, or the addition of the band."""
+    changed_at: int = 0
+    """The position at which it was last changed or resumed."""
+    held_band: range | None = None
+    """The band that an order found, while the stops that follow from it have yet to execute."""
     ends_at: int | None = None
+    due_phase: TradingPhase | None = None
+    """The phase that follows an extended auction."""
     indication: tuple[int | None, int, int] = NO_INDICATION
     starter: "tuple[SlowOrder, SlowOrder, int] | None" = None
     """The order that caused the volatility auction, the order that it met, and the trading day."""
@@ -89,27 +97,60 @@ class SlowInstrument:
 
     @property
     def last_price(self) -> int | None:
-        return next((trade.price for trade in reversed(self.trades) if trade.lots), None)
-
-    @property
-    def band_center(self) -> int | None:
-        return next((trade.price for trade in reversed(self.band_trades) if trade.lots), None)
+        return last_price_of(self.trades)
 
     @property
     def reference_price(self) -> int | None:
-        return self.last_price or self.options.reference_ticks
+        return last_price_of(self.reference_trades) or self.options.reference_ticks
+
+    def band_of(self, widths: int) -> range | None:
+        """Return the prices within a multiple of the ordinary distance from the reference price."""
+        center = self.reference_price
+        if self.options.price_band_bps is None or center is None:
+            return None
+        distance = max(1, center * self.options.price_band_bps // 10_000)
+        lowest = max(1, center - widths * distance, (center - distance) // widths)
+        return range(lowest, min(2**63 - 1, center + widths * distance) + 1)
+
+    @property
+    def wide_band(self) -> range | None:
+        return self.band_of(4)
+
+    @property
+    def is_band_wide(self) -> bool:
+        return self.phase != TradingPhase.CONTINUOUS or last_price_of(self.band_trades) is None
 
     @property
     def band(self) -> range | None:
-        if self.options.price_band_bps is None or self.band_center is None:
-            return None
-        width = max(1, self.band_center * self.options.price_band_bps // 10_000)
-        return range(max(1, self.band_center - width), min(2**63 - 1, self.band_center + width) + 1)
+        return self.held_band or (self.wide_band if self.is_band_wide else self.band_of(1))
 
-    def rejects_price(self, price: int) -> bool:
+    def rejects_price(self, side: int, price: int) -> bool:
         """Return whether the price band excludes a limit price."""
-        applies = self.phase == TradingPhase.CONTINUOUS and not self.options.volatility_auction_s
-        return applies and self.band is not None and price not in self.band
+        if self.options.volatility_auction_s or self.band is None:
+            return False
+        return is_through(self.band, side, price) if self.is_band_wide else price not in self.band
+
+    def add_trade(self, trade: "SlowTrade") -> None:
+        self.trades.append(trade)
+        confirming = self.band_of(1) if trade.orders[0].position < self.changed_at else self.wide_band
+        is_far = confirming is not None and trade.price not in confirming
+        if last_price_of(self.reference_trades):
+            counted = [trade]
+        elif trade.record.is_auction or not is_far:
+            counted = [it for it in self.trades if it.record.cause == trade.record.cause]
+        else:
+            counted = []
+        self.reference_trades += counted
+        self.band_trades += counted
+
+
+def last_price_of(trades: list["SlowTrade"]) -> int | None:
+    return next((trade.price for trade in reversed(trades) if trade.lots), None)
+
+
+def is_through(band: range, side: int, price: int) -> bool:
+    """Return whether a price is that of a bid above a band, or of an offer below it."""
+    return price > band[-1] if side == BUY else price < band[0]
 
 
 @dataclass(eq=False)
@@ -269,6 +310,8 @@ class UsedIds:
     """The counted day on which a tick first saw `younger`."""
     since_move: int | None = None
     """The number of ids since the last move, while that pauses aging."""
+    rejected_replaces: dict[str, int] = field(default_factory=dict)
+    """The position of the order that each rejected replace named."""
 
     def all(self) -> list[tuple[str, int | None]]:
         return self.older + self.younger
@@ -395,8 +438,9 @@ class SlowBooks:
             *self.head(), self.trade_number, instrument.units, price, lots, maker.half(), taker.half(), is_auction
         )
         trade = SlowTrade(record, (maker, taker), price, lots)
-        for trades in (self.trades, instrument.trades, instrument.band_trades):
-            trades.append(trade)
+        self.trades.append(trade)
+        instrument.add_trade(trade)
+        self.reached["trade that leaves the reference price"] += trade not in instrument.reference_trades[-1:]
         self.set_trade_window(self.remembered_trades)
         return record
 
@@ -409,6 +453,7 @@ class SlowBooks:
         self, instrument: SlowInstrument, phase: TradingPhase, duration_s: int = 0
     ) -> InstrumentStateChanged:
         instrument.phase, instrument.indication, instrument.starter = phase, NO_INDICATION, None
+        instrument.held_band = instrument.due_phase = None
         instrument.ends_at = self.now + duration_s * SECOND if duration_s else None
         return InstrumentStateChanged(*self.head(), instrument.symbol, phase)
 

@@ -101,14 +101,18 @@ class SlowLimits(SlowBooks):
         instrument = self.instruments[order.symbol]
         if instrument.max_price and largest_peak(order) == order.quantity and not self.reach(order, added_lots):
             return
+        if self.is_too_small(order):
+            yield RejectReason.NOTIONAL_TOO_SMALL
+
+    def is_too_small(self, order: SlowOrder) -> bool:
+        instrument = self.instruments[order.symbol]
         best = [maker.price for maker in self.opposite(order)[:1] if not self.waits(order)]
         prices = [order.price or (order.terms.stop_price if order.order_type == STOP else None)]
         if order.side == BUY or not prices[0]:
             prices += best
         price = min(filter(None, prices), default=instrument.reference_price)
         mantissa, decimals = instrument.options.min_value or (0, 0)
-        if price and value(order.units, price, largest_peak(order)) * 10**decimals < mantissa:
-            yield RejectReason.NOTIONAL_TOO_SMALL
+        return bool(price) and value(order.units, price, largest_peak(order)) * 10**decimals < mantissa
 
     def prevention_of(self, order: SlowOrder) -> SelfTradeMode | None:
         name = self.limits[order.participant].self_trade_prevention
@@ -144,10 +148,9 @@ class SlowLimits(SlowBooks):
         likely = likely or instrument.reference_price or 0
         if makers and order.side != BUY:
             likely = max(likely, makers[0].limit)
-        is_below_band = instrument.options.volatility_auction_s and instrument.band and likely < instrument.band[0]
-        if order.side != BUY and (self.waits(order) or is_below_band) and not instrument.max_price:
+        if order.side != BUY and not instrument.max_price:
             is_stop = order.order_type in (STOP, STOP_LIMIT)
-            likely = max(likely, order.terms.stop_price if is_stop else instrument.reference_price or 0)
+            likely = max(likely, instrument.reference_price or 0, order.terms.stop_price * is_stop)
         is_live = any(it.position == order.position for it in self.open_orders(order.participant))
         sweeps = order.order_type == MARKET and not self.waits(order) and not is_live
         if (sweeps and not self.find_first_price(order)) or (order.side != BUY and not instrument.max_price):

@@ -23,6 +23,8 @@ from tests.exchange.matching.oracle_books import (
     Place,
     SlowInstrument,
     SlowOrder,
+    is_through,
+    last_price_of,
     sign,
 )
 from tests.exchange.matching.oracle_credit import SlowCredit
@@ -78,6 +80,7 @@ class SlowTrading(SlowCredit):
         """Cancel the orders through the band that are in an incoming order's way, and then trade it."""
         instrument, bound, canceled = self.instruments[order.symbol], self.price_bound(order), []
         if instrument.options.volatility_auction_s and instrument.phase == TradingPhase.CONTINUOUS:
+            instrument.held_band = instrument.band
             makers = takewhile(lambda maker: self.gives_way(maker, order), self.reachable(order, bound, None))
             canceled = [self.mark_canceled(maker, UNSOLICITED, CancelReason.THROUGH_BAND) for maker in makers]
         return canceled + self.trade(order, bound)
@@ -162,8 +165,11 @@ class SlowTrading(SlowCredit):
                 elif ahead < order.leaves:
                     tape += self.prevent(order, maker)
         if order.leaves:
-            tape.append(self.publish_phase(instrument, TradingPhase.VOLATILITY_AUCTION, duration_s))
+            self.reached["cascade starts an auction"] += order.terms.stop_price > 0 and makers[
+                0
+            ].price in instrument.band_of(1)
             cause, met = (makers[0], order) if self.is_through_band(makers[0]) else (order, makers[0])
+            tape.append(self.publish_phase(instrument, TradingPhase.VOLATILITY_AUCTION, duration_s))
             instrument.starter, cause.was_replaced = (cause, met, self.trade_date()), False
         return tape
 
@@ -172,7 +178,7 @@ class SlowTrading(SlowCredit):
 
     def is_through_band(self, order: SlowOrder) -> bool:
         band = self.instruments[order.symbol].band
-        return bool(band and order.price) and (order.price > band[-1] if order.side == BUY else order.price < band[0])
+        return bool(band and order.price) and is_through(band, order.side, order.price)
 
     def reachable(self, order: SlowOrder, bound: int | None, band: range | None) -> list[SlowOrder]:
         """Return the opposite orders up to the first whose price the order may not trade at."""
@@ -264,6 +270,11 @@ class SlowTrading(SlowCredit):
                 order.parked_since = self.position, self.now
             else:
                 tape += self.execute_stop(instrument, order)
+        if not self.live(instrument.symbol, Place.TRIGGERED, Place.PARKED_STOP):
+            instrument.held_band = None
+        elif instrument.held_band not in (None, instrument.band_of(1)):
+            is_parked = bool(self.live(instrument.symbol, Place.PARKED_STOP))
+            self.reached["band waits for funds" if is_parked else "band waits for a tick"] += 1
         return tape
 
     def execute_stop(self, instrument: SlowInstrument, order: SlowOrder) -> list[Any]:
@@ -276,7 +287,9 @@ class SlowTrading(SlowCredit):
         order.order_type = MARKET if order.order_type == STOP else LIMIT
         order.place = Place.INCOMING
         tape.append(OrderTriggered(*self.report(order)))
-        if order.price is not None and instrument.rejects_price(order.price):
+        follows_gap = instrument.is_band_wide and last_price_of(instrument.reference_trades) is not None
+        is_checked = instrument.phase == TradingPhase.CONTINUOUS and not follows_gap
+        if order.price is not None and is_checked and instrument.rejects_price(order.side, order.price):
             return [*tape, self.mark_canceled(order, UNSOLICITED, CancelReason.STOP_OUTSIDE_BAND)]
         return tape + self.execute(order)
 

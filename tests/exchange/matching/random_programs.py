@@ -11,7 +11,7 @@ from typing import Any
 
 from msgspec import structs
 
-from ordinal.exchange.record_text import time_text
+from ordinal.exchange.record_text import price_text, time_text
 from ordinal.exchange.records.kinds import Kind
 from ordinal.exchange.records.platform.epochs import EpochBegan
 from ordinal.exchange.records.trading.credit import BlockOrders, GrantBudget, RecallBudget, RevokeBudget
@@ -42,6 +42,7 @@ from ordinal.exchange.records.trading.order_entry import (
     OrderAttributes,
     OrderOptions,
     PossDupRequest,
+    RefusedReplace,
     ReplaceOrder,
     Request,
     ScopedStatusRequest,
@@ -55,6 +56,7 @@ from ordinal.exchange.records.trading.order_entry import (
 from ordinal.exchange.records.trading.phases import Schedule, TradingPhase, ZoneOffsets
 from ordinal.exchange.records.trading.reference_data import (
     InstrumentDelisted,
+    InstrumentSet,
     LimitSet,
     PaymentHeld,
     ResultAnnounced,
@@ -62,7 +64,7 @@ from ordinal.exchange.records.trading.reference_data import (
     SafeModeSet,
 )
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from tests.exchange.matching.oracle import SlowMatcher
+from tests.exchange.matching.oracle import GATEWAY_REFUSALS, SlowMatcher
 from tests.exchange.matching.oracle_books import (
     AT_THE_CLOSE,
     AT_THE_OPENING,
@@ -104,6 +106,12 @@ A_DAY = 86_400 * SECOND
 
 Step = tuple[int, str, Any]
 """Nanoseconds that pass before an input, its stream, and its record (None for a tick)."""
+HALT: Step = 0, "operator", InstrumentHalted("ALFA", "jane", "")
+RESUME: Step = 0, "operator", InstrumentResumed("ALFA", "jane", "")
+
+
+def phase_step(phase: TradingPhase, duration_s: int = 0) -> Step:
+    return 0, "operator", PhaseSet("ALFA", phase, duration_s, "jane", "")
 
 
 class RandomProgram:
@@ -116,6 +124,8 @@ class RandomProgram:
             self.enter: 50,
             self.cancel: choice.choice((2, 10, 25)),
             self.replace: choice.choice((5, 25, 60)),
+            self.refuse_replace: choice.choice((1, 5, 15)),
+            self.set_reference_price: choice.choice((0, 1, 3)),
             self.request_status: 8,
             self.request_scoped_status: 4,
             self.send_invalid: 2,
@@ -145,6 +155,8 @@ class RandomProgram:
             self.steps[self.tick] = 20
         self.is_volatile = self.one_in(3)
         """Whether the band is so narrow that orders often meet it."""
+        self.mistypes = self.one_in(2)
+        """Whether some limit prices are far from the market."""
         self.has_fees = self.one_in(2)
         self.is_short_of_cash = self.steps[self.change_budget] > 0 and self.one_in(2)
         """Whether buyers get little cash and send many market orders, also in auctions."""
@@ -167,6 +179,10 @@ class RandomProgram:
         self.has_position_limits = self.one_in(3)
         self.steps[self.plan_dear_stop] = 0 if self.is_short_of_cash else self.steps[self.set_participant]
         self.steps[self.plan_capped_order] = 0 if self.max_prices else self.steps[self.plan_dear_stop] / 2
+        if not (self.max_prices or self.is_short_of_cash) and self.one_in(2):
+            plans = self.plan_extension, self.plan_cascade, self.plan_news, self.plan_refusal, self.plan_stop
+            self.steps |= dict(zip(plans, (3, 4, 1, 2, 2), strict=True))
+            self.steps[self.plan_mistyped_stop] = 2
         if self.max_prices or self.has_position_limits:
             self.steps[self.carry_positions] = 2
 
@@ -239,11 +255,15 @@ class RandomProgram:
         return f"N{self.choice.randrange(self.position) if self.one_in(30) else self.position}"
 
     def price(self, side: int) -> int:
-        """Return a price near the last trade, with bids usually below asks."""
+        """Return a price near the reference price, with bids usually below asks, or one near the wide band's edge."""
         alfa = self.slow.instruments["ALFA"]
-        middle = (
-            max(self.spread, alfa.last_price or self.first_price) + (-self.spread if side == BUY else self.spread) // 2
-        )
+        center = max(self.spread, alfa.reference_price or self.first_price)
+        if self.mistypes and self.one_in(12):
+            band = alfa.wide_band or range(center // 2, center + 9)
+            return max(
+                1, min(2**63 - 1, self.choice.choice((band[0], band[-1])) + self.choice.choice((-5, -1, 0, 1, 5)))
+            )
+        middle = center + (-self.spread if side == BUY else self.spread) // 2
         return max(1, middle + self.choice.randrange(-self.spread, self.spread + 1))
 
     def enter(self) -> Step:
@@ -340,6 +360,9 @@ class RandomProgram:
         """Pick one of the participant's orders, usually a live one."""
         own = [order for order in self.slow.orders if order.participant == session.split("-")[0]]
         live = [order for order in own if order.leaves]
+        waiting = [order for order in live if order.position in {it.order_position for it in self.slow.parked}]
+        if waiting and self.one_in(3):
+            return self.choice.choice(waiting)
         orders = own if not live or self.one_in(5) else live
         return self.choice.choice(orders[-20:]) if orders else None
 
@@ -349,6 +372,11 @@ class RandomProgram:
         parked = [name for name, of in self.slow.parked_replaces(order.participant).items() if of == order.position]
         if parked and self.one_in(2):
             return self.choice.choice(parked), None
+        rejected = [
+            name for name, of in self.slow.used[order.participant].rejected_replaces.items() if of == order.position
+        ]
+        if rejected and self.one_in(3):
+            return self.choice.choice(rejected), None
         if draw < 6:
             return order.cl_ord_id, None
         if draw < 8:
@@ -408,6 +436,16 @@ class RandomProgram:
             ),
         )  # fmt: skip
 
+    def refuse_replace(self) -> Step:
+        """Return a replace that the gateway has not passed on, with its terms or without."""
+        _, stream, terms = self.replace()
+        ids = terms.cl_ord_id, terms.orig_cl_ord_id, terms.order_position
+        reason = self.choice.choice((*GATEWAY_REFUSALS, RejectReason.NOT_ENTITLED))
+        fields = SEQ_INDEX, self.position, terms.route, *ids, terms.symbol, terms.side, reason, ""
+        if reason == RejectReason.NOT_ENTITLED or self.one_in(8):
+            return 0, stream, InvalidReplace(*fields)
+        return 0, stream, RefusedReplace(*fields, terms)
+
     def request_status(self) -> Step:
         session, _, (_, cl_ord_id, order_position), instrument = self.target()
         request_id = self.choice.choice((None, "Q1"))
@@ -438,7 +476,7 @@ class RandomProgram:
 
     def resend(self) -> Step:
         """Return a resent order or replace, timed near the staleness limit or a cancel on disconnect."""
-        make = self.choice.choice((self.enter, self.enter, self.replace, self.send_invalid))
+        make = self.choice.choice((self.enter, self.enter, self.replace, self.refuse_replace, self.send_invalid))
         _, stream, request = make()
         if request.kind == Kind.INVALID_CANCEL:
             return 0, stream, request
@@ -626,9 +664,10 @@ class RandomProgram:
         ]
         buy = new_order(SEQ_INDEX, position, f"B{position}", None, "ALFA", BUY, LIMIT, IOC, 9, price)
         amount = str(price * lots * EXACT // 50)
+        band = {"price_band_bps": 100, "reference_ticks": price - 1, "volatility_auction_s": 2}
         fresh_book: list[Step] = [
             (0, "refdata", InstrumentDelisted("ALFA")),
-            (0, "refdata", instrument_set("ALFA", UNITS, LARGEST_ORDER)),
+            (0, "refdata", instrument_set("ALFA", UNITS, LARGEST_ORDER, **({} if self.one_in(3) else band))),
             (0, "operator", InstrumentResumed("ALFA", "jane", "")),
             (0, "refdata", participant_set("CRUX")),
         ]
@@ -702,6 +741,122 @@ class RandomProgram:
         ]
         return grant("ACME", 100 * EXACT)
 
+    def set_reference_price(self) -> Step:
+        """Change only ALFA's `reference_price`."""
+        alfa = self.slow.instruments["ALFA"]
+        price = min(alfa.reference_price or self.first_price, 10**8) * self.choice.choice((5, 9, 10, 11, 20)) // 10
+        text = None if self.one_in(8) else price_text(min(max(1, price), alfa.max_price or 10**9), alfa.units)
+        return 0, "refdata", InstrumentSet(structs.replace(alfa.options, reference_price=text), False)
+
+    def plan_in_fresh_book(self, steps: list[Step], **keys: Any) -> Step:
+        """Plan some steps after listing ALFA again, with a band of 3 % around 100 ticks."""
+        if self.has_fees:
+            keys |= {"maker_fee": "-1", "taker_fee": "10"}
+        listing = instrument_set("ALFA", UNITS, LARGEST_ORDER, price_band_bps=300, reference_ticks=100, **keys)
+        crux = participant_set("CRUX")
+        self.planned = [(0, "refdata", listing), (0, "refdata", crux), RESUME, *steps]
+        return 0, "refdata", InstrumentDelisted("ALFA")
+
+    def limit_order(self, side: int, lots: int, price: int, stop_price: int = 0) -> Step:
+        """Return a GTC order of CRUX in ALFA, which is a stop-limit order if it has a stop price."""
+        order_type, options = (STOP_LIMIT, OrderOptions(stop_price=stop_price)) if stop_price else (LIMIT, None)
+        cl_ord_id = f"P{self.position}-{side}-{lots}-{price}-{stop_price}"
+        terms = side, order_type, GTC, lots, price, options
+        return 0, order_stream("CRUX", "CRUX-1"), new_order(SEQ_INDEX, self.position, cl_ord_id, None, "ALFA", *terms)
+
+    def plan_extension(self) -> Step:
+        """Cross an auction's book at an extreme price, and end the auction in one of the ways that there are."""
+        keys: dict[str, Any] = {"volatility_auction_s": self.choice.choice((2, 2, 3600))}
+        if self.has_closings and self.one_in(2):
+            keys["closes_at"] = time_text(self.now + self.choice.choice((1, 3)) * SECOND)
+        auction = self.choice.choice([phase for phase in OPERATOR_PHASES if phase.is_auction])
+        late = 0 if self.slow.day_end is None else max(0, self.until_day_end() - self.choice.choice((1, 10)) * 10**8)
+        endings = (
+            [phase_step(TradingPhase.CONTINUOUS)],
+            [phase_step(TradingPhase.CLOSED)],
+            [(late, "clock", None), phase_step(TradingPhase.CONTINUOUS)],
+            [HALT, RESUME],
+            [],  # the time limit or the schedule
+        )
+        steps = [
+            phase_step(auction, self.choice.choice((0, 1))),
+            self.limit_order(BUY, 5, self.choice.choice((50, 100))),
+            self.limit_order(SELL, 12, 49),
+            *self.choice.choice(endings),
+        ]
+        return self.plan_in_fresh_book(steps, **keys)
+
+    def plan_cascade(self) -> Step:
+        """Build a ladder of bids and sell stops, each step of which is within the band of the last, and set it off."""
+        prices, limit = (98, 97, 96, 94, 92), self.choice.choice((50, None))
+        seller = self.limit_order(SELL, 2, prices[0])
+        auction = [phase_step(TradingPhase.REOPENING_AUCTION), seller]
+        _, stream, sale = self.limit_order(SELL, 7, 96)
+        options = OrderOptions(self_trade_mode=SelfTradeMode.CANCEL_OLDEST)
+        endings = (
+            [(0, stream, amend(sale, time_in_force=FOK, options=options)), seller],  # it searches the ladder
+            [(0, stream, amend(sale, order_type=MARKET, quantity=9))],
+            [seller],
+            [seller, HALT, RESUME],
+            [*auction, phase_step(TradingPhase.CONTINUOUS)],
+            [*auction, *map(phase_step, (TradingPhase.CLOSED, TradingPhase.OPENING_AUCTION, TradingPhase.CONTINUOUS))],
+        )
+        steps = [
+            *(self.limit_order(side, 1, 99) for side in (BUY, SELL)),
+            *(self.limit_order(BUY, 2, price) for price in prices),
+            *(self.limit_order(SELL, 2 if price > 92 else 9, limit or price - 2, price) for price in prices),
+            *self.choice.choice(endings),
+        ]
+        return self.plan_in_fresh_book(
+            steps, protection_ticks=15, volatility_auction_s=self.choice.choice((None, 2, 2))
+        )
+
+    def plan_mistyped_stop(self) -> Step:
+        """Let the closing price trigger a stop-limit order whose limit is far below the band, and open again."""
+        opening = [phase_step(TradingPhase.OPENING_AUCTION)] if self.one_in(2) else [HALT]
+        steps = [
+            phase_step(TradingPhase.CLOSING_AUCTION),
+            self.limit_order(SELL, 30, 1, stop_price=110),
+            *(self.limit_order(side, 1, 100) for side in (BUY, SELL)),
+            phase_step(TradingPhase.CLOSED),
+            *opening,
+            phase_step(TradingPhase.CONTINUOUS),
+        ]
+        return self.plan_in_fresh_book(steps)
+
+    def plan_news(self) -> Step:
+        """Halve `reference_price`, sell to a forgotten bid and to a new one, and perhaps bust a trade."""
+        listing = instrument_set("ALFA", UNITS, LARGEST_ORDER, price_band_bps=300, reference_ticks=50)
+        steps = [
+            self.limit_order(BUY, 2, 100),
+            self.limit_order(SELL, 9, self.choice.choice((1, 50)), stop_price=100),
+            (0, "refdata", listing),
+            self.limit_order(BUY, 2, 50),
+            self.limit_order(SELL, self.choice.choice((2, 4)), 50),
+        ]
+        self.steps[self.amend_trade] = 10
+        return self.plan_in_fresh_book(steps)
+
+    def plan_refusal(self) -> Step:
+        """Refuse a reduction to below `min_notional`, perhaps of an order that waits for funds with a replace."""
+        _, stream, order = self.limit_order(BUY, 9, 100)
+
+        def replace(name: str, total: int) -> ReplaceOrder:
+            ids = f"{name}{self.position}", order.cl_ord_id, None
+            return ReplaceOrder(SEQ_INDEX, self.position, b"", *ids, "ALFA", None, BUY, LIMIT, None, total, None, UNITS)
+
+        grant = GrantBudget("CRUX", "USD", "sym-1", self.position + 20, str(10 * EXACT), SCALES["USD"])
+        stale = PossDupRequest(0, self.now, SECOND, False, replace("S", self.choice.choice((1, 5))))
+        steps = [
+            (0, "refdata", participant_set("CRUX", credit_check=True)),
+            (0, stream, order),
+            *([] if self.one_in(3) else [(0, "credit", grant)]),
+            (0, stream, replace("R", 12)),
+            (0, stream, stale),
+            (0, "refdata", participant_set("CRUX")),
+        ]
+        return self.plan_in_fresh_book(steps, min_notional="2")
+
     def carry_positions(self) -> Step:
         """Return the positions that a move brings, or that a bust in an earlier partition has changed."""
         names = self.choice.sample(("ACME", "BOLT", "CRUX", "NOBODY"), 2)
@@ -724,7 +879,12 @@ class RandomProgram:
     def draw_price_options(self) -> dict[str, Any]:
         if self.is_volatile:
             protection, duration_s = self.choice.choice((None, 15)), self.choice.choice((None, 2, 2))
-            return {"price_band_bps": 100, "protection_ticks": protection, "volatility_auction_s": duration_s}
+            return {
+                "price_band_bps": 100,
+                "protection_ticks": protection,
+                "volatility_auction_s": duration_s,
+                "reference_ticks": self.choice.choice((None, min(self.first_price, 10**9))),
+            }
         band, reference = self.choice.choice(BANDS), min(self.first_price, 10**9)  # a config price has 9 digits
         return {
             "price_band_bps": band,

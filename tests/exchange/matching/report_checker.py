@@ -26,6 +26,7 @@ from ordinal.exchange.records.trading.trade_tape import (
     OrderReplaced,
     OrderReport,
     OrderRestated,
+    OrderRestricted,
     OrderTriggered,
     ReplaceRejected,
     StatusReport,
@@ -83,7 +84,7 @@ class ReportChecker:
                 case OrderDisplayed():
                     assert record.symbol == self.live(record).symbol
                     self.check_display(record, (record.price, record.quantity))
-                case OrderTriggered() | OrderReduced() | OrderCapped():
+                case OrderTriggered() | OrderReduced() | OrderCapped() | OrderRestricted():
                     self.apply_restatement(record)
                 case TradeAmended():
                     self.apply_amendment(record)
@@ -144,7 +145,7 @@ class ReportChecker:
         assert displayed_price == price or (price is None and not self.is_continuous(reported.symbol))
         assert 0 < quantity <= min(reported.leaves, (options and options.max_floor) or reported.leaves)
 
-    def apply_restatement(self, record: OrderTriggered | OrderReduced | OrderCapped) -> None:
+    def apply_restatement(self, record: OrderTriggered | OrderReduced | OrderCapped | OrderRestricted) -> None:
         """Apply a trigger, which changes only the order type, or a decrement, which lowers only the quantity."""
         reported = self.live(record)
         expected = list(reported.attributes)

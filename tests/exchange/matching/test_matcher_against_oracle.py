@@ -16,6 +16,7 @@ from hypothesis import strategies as st
 from ordinal.exchange.matching import connection_tracker, executor, self_trade
 from ordinal.exchange.matching.handlers import credit, stops
 from ordinal.exchange.records.kinds import Kind
+from ordinal.exchange.records.platform.venue_time import MAX_CLOCK_STEP_NS
 from ordinal.exchange.records.trading.credit import (
     BudgetReturned,
     BudgetsClosed,
@@ -50,7 +51,7 @@ BOUNDS = [
 KINDS = (
     *(kind for kind in Kind if Kind.ORDER_ACCEPTED <= kind <= Kind.ORDER_RESTATED and kind != Kind.INPUT_REJECTED),
     Kind.LISTING_CHANGED, Kind.KILL_SWITCH_CHANGED, Kind.ORDER_TRIGGERED, Kind.ORDER_REDUCED, Kind.ORDER_DISPLAYED,
-    Kind.AUCTION_INDICATED, Kind.TRADE_AMENDED, Kind.CONTRACT_SETTLED, Kind.ORDER_CAPPED,
+    Kind.AUCTION_INDICATED, Kind.TRADE_AMENDED, Kind.CONTRACT_SETTLED, Kind.ORDER_CAPPED, Kind.ORDER_RESTRICTED,
 )  # fmt: skip
 REJECTS = (
     *(reason for reason in RejectReason if RejectReason.INVALID_EXPIRY <= reason <= RejectReason.TOO_MANY_OPEN_ORDERS),
@@ -70,6 +71,14 @@ EXPECTED_OUTCOMES = (
     "too many parked", "uncovered", "funds used up", "unfunded in an auction", "carried fee", "carried rebate",
     "released stop", "collateralized fill", "collateralized auction", "collateralized self-trade",
     "order that needs no cash", "uncovered in a contract", "a seller's funds used up", "old ids forgotten",
+    *(f"refused with {reason.name}" for reason in oracle.REFUSALS),
+    *(f"refusal cancels: {cause}" for cause in ("filled total", "unknown terms", "price", "expiry", "minimum")),
+    "refusal cancels: waiting order", "refusal that changes nothing", "lowered stop", "lowered order",
+    "earlier replace refused", "cancel by a rejected replace", "replace by a rejected replace",
+    "new reference price", "trade that leaves the reference price", "outside the wide band",
+    "resting stop outside the band", "cascade starts an auction", "band waits for a tick", "band waits for funds",
+    "auction price is moved", "extended auction", "extended close", "auction instead of a resumption",
+    "extension ends", "extension cut short", "shortened extension", "no time for an extension",
 )  # fmt: skip
 
 
@@ -101,6 +110,8 @@ class Comparison:
         elapsed, stream, request = step
         self.partition.time_offset += elapsed
         self.partition.delay = self.choice.choice((0, 0, SECOND, -1))
+        if self.partition.next_position % 31 == 0 and stream.startswith("orders/"):
+            self.partition.delay = -MAX_CLOCK_STEP_NS - 1
         now = self.partition.now
         expected = self.slow.apply(self.partition.next_position, now - self.partition.delay, now, stream, request)
         tape = self.partition.put(stream, request)
