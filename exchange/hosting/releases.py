@@ -13,7 +13,7 @@ from ordinal.exchange.hosting.status_client import StatusClient
 from ordinal.exchange.records.trading.rules import LATEST_RULES, Rules
 from ordinal.exchange.telemetry.status import HostStatus, ProcessStatus
 
-PREVIOUS_RELEASE = Rules.RELEASE_1_3
+PREVIOUS_RELEASE = Rules.RELEASE_1_4
 _STORAGE_SERVICES = frozenset(("committer", "sequencer", INDEXER))
 
 

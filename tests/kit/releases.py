@@ -12,6 +12,7 @@ RELEASE_1_0_0 = "00a2e504d79c65744214fe150d4f9b2d02c81896"
 RELEASE_1_1_0 = "f96be6ff017e3a94c105ccd119a245d921d89f14"
 RELEASE_1_2_0 = "4d864737fd5adc03e858a6b29abc005bb01283ad"
 RELEASE_1_3_0 = "8b866f339485b77abb766c13881f6956eb63747d"
+RELEASE_1_4_0 = "02f2f3ed9183c82ab43c48cfb3db9de8cd655855"
 
 
 def extract_release(commit: str, directory: Path) -> None:

@@ -1,6 +1,6 @@
 """Upgrades a venue that an earlier release itself has written, with the commands of docs/venue/upgrade.md.
 
-The tests take the releases from the git history. They upgrade 1.3.0 during trading, and every release with a stop.
+The tests take the releases from the git history. They upgrade 1.4.0 during trading, and every release with a stop.
 """
 
 import os
@@ -24,7 +24,14 @@ from tests.kit.fix_client import FixClient, values
 from tests.kit.guide import Guide
 from tests.kit.operations import edit_config
 from tests.kit.program import environment, forked_commands, ordinal
-from tests.kit.releases import RELEASE_1_0_0, RELEASE_1_1_0, RELEASE_1_2_0, RELEASE_1_3_0, extract_release
+from tests.kit.releases import (
+    RELEASE_1_0_0,
+    RELEASE_1_1_0,
+    RELEASE_1_2_0,
+    RELEASE_1_3_0,
+    RELEASE_1_4_0,
+    extract_release,
+)
 from tests.kit.running_venue import RunningVenue, call, records, running_venue
 from tests.kit.waiting import wait_for, wait_until
 from tests.ordinal.dropcopy.conftest import postgres  # noqa: F401 - a fixture
@@ -53,7 +60,7 @@ WITHDRAWAL = {
     "reference": "wire-7",
     "operation": {"type": "withdrawal", "account": "DUNE", "amount": "100", "asset": "USD"},
 }
-TOO_OLD = "release 1.4 cannot run beside release 1.2, which runs in "
+TOO_OLD = "release 1.5 cannot run beside release 1.3, which runs in "
 
 
 def provide_release(commit: str, matcher_version: int, directory: Path) -> Iterator[Path]:
@@ -86,6 +93,12 @@ def release_1_2(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
 def release_1_3(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
     """Return a directory with the sources and configs of release 1.3.0."""
     yield from provide_release(RELEASE_1_3_0, 15, tmp_path_factory.mktemp("release"))
+
+
+@pytest.fixture(scope="module")
+def release_1_4(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
+    """Return a directory with the sources and configs of release 1.4.0."""
+    yield from provide_release(RELEASE_1_4_0, 16, tmp_path_factory.mktemp("release"))
 
 
 def write_config(old_release: Path, directory: Path, shipped: Path = CLEARING_DEMO, append: str = "") -> Path:
@@ -311,7 +324,8 @@ def test_every_command_of_the_guide_is_followed() -> None:
         pytest.param("release_1_1", signal.SIGTERM, id="1.1 stopped", marks=pytest.mark.soak),
         pytest.param("release_1_2", signal.SIGTERM, id="1.2 stopped", marks=pytest.mark.soak),
         pytest.param("release_1_3", signal.SIGTERM, id="1.3 stopped", marks=pytest.mark.soak),
-        pytest.param("release_1_3", signal.SIGKILL, id="1.3 killed", marks=pytest.mark.soak),
+        pytest.param("release_1_4", signal.SIGTERM, id="1.4 stopped", marks=pytest.mark.soak),
+        pytest.param("release_1_4", signal.SIGKILL, id="1.4 killed", marks=pytest.mark.soak),
     ],
 )
 async def test_upgrade_with_downtime(
@@ -338,7 +352,7 @@ async def test_upgrade_with_downtime(
     assert "command holds reference data that this version cannot read" in downgrade.stderr
     venue.output("audit", "--verify", str(tmp_path / "digests.txt"))
 
-    if release == "release_1_3":
+    if release == "release_1_4":
         data.rename(tmp_path / "upgraded")
         follow(venue, GO_BACK, old_release)
         with running_venue(data, config, old_release) as venue:
@@ -355,13 +369,13 @@ def check_old_command_cannot_activate(venue: RunningVenue, old_release: Path) ->
 
 
 @pytest.mark.soak
-def test_no_process_starts_beside_release_1_2(release_1_2: Path, tmp_path: Path) -> None:
-    with running_venue(tmp_path / "data", write_config(release_1_2, tmp_path), install(tmp_path, release_1_2)) as venue:
+def test_no_process_starts_beside_release_1_3(release_1_3: Path, tmp_path: Path) -> None:
+    with running_venue(tmp_path / "data", write_config(release_1_3, tmp_path), install(tmp_path, release_1_3)) as venue:
         install(tmp_path, ROOT)
         venue.kill("services")
         refusal, *_ = venue.wait_for_events("cannot start")
         assert refusal["reason"].startswith(TOO_OLD)
-        remedy = "; stop the whole venue and start it with release 1.4, or first upgrade every process to release 1.3 "
+        remedy = "; stop the whole venue and start it with release 1.5, or first upgrade every process to release 1.4 "
         assert remedy in refusal["reason"]
 
         decisions = records(venue, "command", "operator")
@@ -395,10 +409,10 @@ def restart_in_turn(venue: RunningVenue, names: list[str], flow: OrderFlow) -> N
         restart_process(venue, name)
 
 
-async def test_upgrade_during_trading(release_1_0: Path, release_1_3: Path, tmp_path: Path) -> None:
-    config = write_config(release_1_3, tmp_path, append=FLOW_INSTRUMENTS)
-    with running_venue(tmp_path / "data", config, install(tmp_path, release_1_3)) as venue:
-        history = await write_history(venue, release_1_3)
+async def test_upgrade_during_trading(release_1_0: Path, release_1_4: Path, tmp_path: Path) -> None:
+    config = write_config(release_1_4, tmp_path, append=FLOW_INSTRUMENTS)
+    with running_venue(tmp_path / "data", config, install(tmp_path, release_1_4)) as venue:
+        history = await write_history(venue, release_1_4)
         with trading(venue, release_1_0, nodes=1) as flow:
             begin_upgrade(venue)
             restart_in_turn(venue, activate_matcher(venue), flow)
@@ -406,26 +420,26 @@ async def test_upgrade_during_trading(release_1_0: Path, release_1_3: Path, tmp_
             flow.wait_for_trades()
         venue.wait_for_events("rules adopted")
         await continue_history(venue, history)
-    assert [event["release"] for event in venue.events("rules adopted")] == ["1.4"]
+    assert [event["release"] for event in venue.events("rules adopted")] == ["1.5"]
 
 
 @pytest.mark.soak
-async def test_going_back_before_the_activation_loses_nothing(release_1_3: Path, tmp_path: Path) -> None:
-    config, data = write_config(release_1_3, tmp_path, append=FLOW_INSTRUMENTS), tmp_path / "data"
-    with running_venue(data, config, install(tmp_path, release_1_3)) as venue:
-        history = await write_history(venue, release_1_3)
-        with trading(venue, release_1_3, nodes=1) as flow:
+async def test_going_back_before_the_activation_loses_nothing(release_1_4: Path, tmp_path: Path) -> None:
+    config, data = write_config(release_1_4, tmp_path, append=FLOW_INSTRUMENTS), tmp_path / "data"
+    with running_venue(data, config, install(tmp_path, release_1_4)) as venue:
+        history = await write_history(venue, release_1_4)
+        with trading(venue, release_1_4, nodes=1) as flow:
             begin_upgrade(venue)
             names = ["sequencer", "gateway-1", "clearing-a", "clearing-b"]
             restart_in_turn(venue, names, flow)
 
-            install(tmp_path, release_1_3)
+            install(tmp_path, release_1_4)
             restart_in_turn(venue, [*names, "services"], flow)
             venue.wait_until_healthy()
             flow.wait_for_trades()
         venue.assert_no_role_failed()
         venue.assert_no_events("checkpoint rejected", "rules adopted")
-    follow(venue, CHECK, release_1_3)
+    follow(venue, CHECK, release_1_4)
     with running_venue(data, config) as venue:
         await continue_history(venue, history)
 
@@ -433,33 +447,33 @@ async def test_going_back_before_the_activation_loses_nothing(release_1_3: Path,
 @pytest.mark.soak
 @pytest.mark.parametrize("layout", ["standard", "low-latency"])
 async def test_going_back_after_the_activation_needs_only_a_stop(
-    release_1_3: Path, tmp_path: Path, layout: str
+    release_1_4: Path, tmp_path: Path, layout: str
 ) -> None:
-    config, data = write_config(release_1_3, tmp_path, append=FLOW_INSTRUMENTS), tmp_path / "data"
+    config, data = write_config(release_1_4, tmp_path, append=FLOW_INSTRUMENTS), tmp_path / "data"
     edit_config(config, ("[venue]\n", f'[venue]\nlayout = "{layout}"\n'))
-    with running_venue(data, config, install(tmp_path, release_1_3)) as venue:
-        history = await write_history(venue, release_1_3)
-        with trading(venue, release_1_3, nodes=1) as flow:
+    with running_venue(data, config, install(tmp_path, release_1_4)) as venue:
+        history = await write_history(venue, release_1_4)
+        with trading(venue, release_1_4, nodes=1) as flow:
             begin_upgrade(venue)
             restart_in_turn(venue, activate_matcher(venue)[:-1], flow)
             flow.wait_for_trades()
-    with running_venue(data, config, release_1_3) as venue:
+    with running_venue(data, config, release_1_4) as venue:
         venue.wait_until_healthy()
-    follow(venue, CHECK, release_1_3)
+    follow(venue, CHECK, release_1_4)
     with running_venue(data, config) as venue:
         await continue_history(venue, history)
 
 
 @pytest.mark.soak
-def test_crash_does_not_complete_the_upgrade_and_a_late_downgrade_is_named(release_1_3: Path, tmp_path: Path) -> None:
-    config = write_config(release_1_3, tmp_path)
-    with running_venue(tmp_path / "data", config, install(tmp_path, release_1_3)) as venue:
+def test_crash_does_not_complete_the_upgrade_and_a_late_downgrade_is_named(release_1_4: Path, tmp_path: Path) -> None:
+    config = write_config(release_1_4, tmp_path)
+    with running_venue(tmp_path / "data", config, install(tmp_path, release_1_4)) as venue:
         begin_upgrade(venue)
         assert activate_matcher(venue) == ["gateway-1", "clearing-a", "clearing-b"]
         restart_process(venue, "gateway-1")
         restart_process(venue, "clearing-a")
 
-        install(tmp_path, release_1_3)
+        install(tmp_path, release_1_4)
         last = venue.pids()["clearing-b"]
         venue.process.send_signal(signal.SIGSTOP)  # so that the process stays down until the monitor has seen that
         try:
@@ -472,24 +486,24 @@ def test_crash_does_not_complete_the_upgrade_and_a_late_downgrade_is_named(relea
         install(tmp_path, ROOT)
         restart_process(venue, "clearing-b")
         venue.wait_until_healthy()
-        install(tmp_path, release_1_3)
+        install(tmp_path, release_1_4)
         restart_process(venue, "gateway-1")
-        problem = "the venue has the rules of release 1.4, but an earlier release runs in gateway-1; "
+        problem = "the venue has the rules of release 1.5, but an earlier release runs in gateway-1; "
         assert wait_until(venue.health, lambda health: problem in str(health))["status"] != "ok"
 
 
 @pytest.mark.soak
-async def test_cluster_is_upgraded_node_by_node_while_it_trades(release_1_3: Path, tmp_path: Path) -> None:
-    config = write_config(release_1_3, tmp_path, CLUSTER, FLOW_INSTRUMENTS)
-    with running_venue(tmp_path / "data", config, install(tmp_path, release_1_3)) as venue:
-        history, nodes = await write_history(venue, release_1_3), list_nodes(venue)
-        with trading(venue, release_1_3, nodes=3) as flow:
+async def test_cluster_is_upgraded_node_by_node_while_it_trades(release_1_4: Path, tmp_path: Path) -> None:
+    config = write_config(release_1_4, tmp_path, CLUSTER, FLOW_INSTRUMENTS)
+    with running_venue(tmp_path / "data", config, install(tmp_path, release_1_4)) as venue:
+        history, nodes = await write_history(venue, release_1_4), list_nodes(venue)
+        with trading(venue, release_1_4, nodes=3) as flow:
             install(tmp_path, ROOT)
             nodes["n1"] = restart_node(venue, nodes["n1"])
             wait_until(lambda: "restart gateway-2" in read_missing_steps(venue))
             flow.wait_for_trades()
 
-            install(tmp_path, release_1_3)  # until the activation, the operator can go back
+            install(tmp_path, release_1_4)  # until the activation, the operator can go back
             nodes["n1"] = restart_node(venue, nodes["n1"])
             venue.wait_until_healthy()
             flow.wait_for_trades()
@@ -515,10 +529,10 @@ async def test_cluster_is_upgraded_node_by_node_while_it_trades(release_1_3: Pat
 
 
 @pytest.mark.soak
-async def test_upgrade_goes_on_after_the_only_running_matcher_is_lost(release_1_3: Path, tmp_path: Path) -> None:
-    config = write_config(release_1_3, tmp_path, CLUSTER)
-    with running_venue(tmp_path / "data", config, install(tmp_path, release_1_3)) as venue:
-        history, nodes = await write_history(venue, release_1_3), list_nodes(venue)
+async def test_upgrade_goes_on_after_the_only_running_matcher_is_lost(release_1_4: Path, tmp_path: Path) -> None:
+    config = write_config(release_1_4, tmp_path, CLUSTER)
+    with running_venue(tmp_path / "data", config, install(tmp_path, release_1_4)) as venue:
+        history, nodes = await write_history(venue, release_1_4), list_nodes(venue)
         install(tmp_path, ROOT)
         restart_node(venue, nodes["n1"])
         wait_until(lambda: "activate matcher sym-1" in read_missing_steps(venue))
@@ -554,7 +568,7 @@ def run_activate(venue: RunningVenue, *arguments: str) -> tuple[int, str]:
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("release", ["1.1", "1.2"])
+@pytest.mark.parametrize("release", ["1.1", "1.3"])
 async def test_older_cluster_is_upgraded_only_all_at_once(
     request: pytest.FixtureRequest, tmp_path: Path, release: str
 ) -> None:
@@ -567,7 +581,7 @@ async def test_older_cluster_is_upgraded_only_all_at_once(
         wait_until(lambda: not Path(f"/proc/{pid}/cwd").exists())
         options = "--node", "n1", "--data", str(data / "n1"), "--port-base", str(venue.port_base)
         refused = ordinal("run", str(config), *options)
-        assert (refused.returncode, TOO_OLD.replace("1.2", release) in refused.stderr) == (2, True), refused.stderr
+        assert (refused.returncode, TOO_OLD.replace("1.3", release) in refused.stderr) == (2, True), refused.stderr
 
     with running_venue(data, config) as venue:
         wait_until(lambda: "activate matcher sym-1" in read_missing_steps(venue))
@@ -615,7 +629,7 @@ def test_ingestion_books_each_fill_once_across_both_upgrades(release_1_0: Path, 
             check_books(member, exec_ids, fills, positions=["ALFA 29 0", "RAIN 0 60"])
 
 
-@pytest.mark.parametrize("release", soak_after(1, ["release_1_0", "release_1_1", "release_1_2", "release_1_3"]))
+@pytest.mark.parametrize("release", soak_after(1, [f"release_1_{minor}" for minor in range(5)]))
 def test_old_clients_work_with_this_release(request: pytest.FixtureRequest, tmp_path: Path, release: str) -> None:
     old_release = request.getfixturevalue(release)
     with running_venue(tmp_path / "data", write_config(old_release, tmp_path)) as venue:

@@ -192,7 +192,7 @@ async def test_new_venue_has_the_latest_rules_before_anything_else(
     async with running("local", tmp_path, monkeypatch):
         await publish_reference_data(VENUE, tmp_path)
         async with operator_peer(VENUE, tmp_path) as peer:
-            assert decode_reference_data((await peer.read("sym-2", "refdata"))[0]) == LimitSet("rules", 5)
+            assert decode_reference_data((await peer.read("sym-2", "refdata"))[0]) == LimitSet("rules", 6)
 
 
 async def test_existing_venue_adopts_the_latest_rules_once_every_reader_knows_them(
@@ -211,8 +211,8 @@ async def test_existing_venue_adopts_the_latest_rules_once_every_reader_knows_th
         await writer.reconcile(peer)
         before = len(await peer.read("sym-1", "refdata"))
         adopt = partial(adopt_latest_rules, peer, writer, is_start=True)
-        old_status = partial(HostStatus, ready=True, services={}, known_rules=4)
-        waiting = "the rules of release 1.0 still apply; those of 1.4 follow once you "
+        old_status = partial(HostStatus, ready=True, services={}, known_rules=5)
+        waiting = "the rules of release 1.0 still apply; those of 1.5 follow once you "
 
         too_old = await serve_status(run / "sequencer.sock", "sequencer", partial(old_status, known_rules=1))
         with closing(too_old), pytest.raises(UsageError, match=r"beside release 1\.0, which runs in sequencer; stop"):
@@ -225,13 +225,13 @@ async def test_existing_venue_adopts_the_latest_rules_once_every_reader_knows_th
             with closing(await serve_status(run / "gateway-1.sock", "gateway-1", old_status)):
                 assert await adopt() == waiting + "restart gateway-1"
             assert (await adopt(is_start=False)).startswith(waiting + "start gateway-1, start matcher-a, ")
-            with closing(await serve_status(run / "gateway-1.sock", "gateway-1", partial(old_status, known_rules=5))):
+            with closing(await serve_status(run / "gateway-1.sock", "gateway-1", partial(old_status, known_rules=6))):
                 assert [await adopt(), await adopt()] == [None, None]
         published = [*map(decode_reference_data, (await peer.read("sym-1", "refdata"))[before:])]
-    why = "rules of release 1.4"
+    why = "rules of release 1.5"
     assert published == [
         LimitSet("remembered_order_days", 4),
-        LimitSet("rules", 5, why=why),
+        LimitSet("rules", 6, why=why),
         ParticipantSet(dune, why=why),
     ]
 
@@ -524,7 +524,7 @@ async def test_safe_mode_is_refused_while_a_process_of_an_earlier_release_runs(
         with monkeypatch.context() as patch:
             patch.setattr(starts, "LATEST_RULES", Rules.RELEASE_1_1)
             await publish_reference_data(VENUE, tmp_path)
-        old_status = partial(HostStatus, ready=True, services={}, known_rules=4)
+        old_status = partial(HostStatus, ready=True, services={}, known_rules=5)
         with (
             closing(await serve_status(tmp_path / "run" / "gateway-1.sock", "gateway-1", old_status)),
             pytest.raises(UsageError, match=r"earlier release would ignore it; first restart gateway-1\."),
