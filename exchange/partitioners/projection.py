@@ -36,6 +36,7 @@ from ordinal.exchange.records.trading.order_entry import (
     MassRequest,
     NewOrder,
     PossDupRequest,
+    RefusedReplace,
     ReplaceOrder,
     StatusRequest,
 )
@@ -171,6 +172,8 @@ def _matches_account(account: str, record: Payload) -> bool:
             return account in (record.maker.attributes.account, record.taker.attributes.account)
         case ReplaceOrder() | InvalidOrder() | OrderRejected() | RequestRejected():
             return record.account == account
+        case RefusedReplace():
+            return record.terms.account == account
         case PossDupRequest():
             return _matches_account(account, record.request)
     return False

@@ -21,6 +21,11 @@ from ordinal.gateway.fix.dictionary.tags import (
 from ordinal.runtime.times import UtcNs
 
 TIMES_IN_FORCE: Final = {"day": "0", "gtc": "1", "open": "2", "ioc": "3", "fok": "4", "gtd": "6", "close": "7"}
+_REDUCTIONS: Final = {
+    "SELF_TRADE": "reduced by self-trade prevention",
+    "NOTIONAL_TOO_LARGE": "reduced by max_notional",
+    "REPLACE_REFUSED": "reduced by the refused replace",
+}
 _SELF_TRADE_MODES: Final = {"newest": "1", "oldest": "2", "both": "3", "decrement": "100"}
 _VALUE_TAGS: Final = {
     "stop": Tag.STOP_PX,
@@ -443,7 +448,8 @@ def _describe_fee(text: dict[bytes, str]) -> str:
 def _name_restatement(text: dict[bytes, str]) -> str:
     if text.get(Tag.WORKING_INDICATOR) == "Y":
         return "triggered"
-    return "reduced by self-trade prevention" if text.get(Tag.TEXT, "").startswith("SELF_TRADE") else "restated"
+    code, _, _ = text.get(Tag.TEXT, "").partition(":")
+    return _REDUCTIONS.get(code, "restated")
 
 
 def _order_text(text: dict[bytes, str]) -> str:

@@ -44,9 +44,11 @@ from ordinal.exchange.records.trading.order_entry import (
     CancelOrder,
     ChangeRequest,
     InvalidOrder,
+    InvalidReplace,
     NewOrder,
     OrderOptions,
     PossDupRequest,
+    RefusedReplace,
     ReplaceOrder,
     SessionRecord,
     StatusRequest,
@@ -194,9 +196,13 @@ class TraceEntry(NamedTuple):
     def describe(self, units: Units | None) -> dict[str, str]:
         """Return the main fields of the subject as printable text, with prices and quantities in `units`."""
         subject = self.subject
-        if isinstance(subject, ReplaceOrder):  # its units differ if a change of units had canceled the order
-            units = subject.units
-        fields = asdict(subject) | (asdict(subject.attributes) if isinstance(subject, NewOrder) else {})
+        fields = asdict(subject)
+        if isinstance(subject, NewOrder):
+            fields |= asdict(subject.attributes)
+        elif isinstance(subject, RefusedReplace):
+            fields |= asdict(subject.terms)
+        if isinstance(subject, ReplaceOrder | RefusedReplace):
+            units = fields["units"]  # they differ if a change of units had canceled the order
         if isinstance(options := fields.get("options"), OrderOptions):
             fields |= {name: value for name, value in asdict(options).items() if value}
         if subject.kind.name.lower() != self.kind:
@@ -484,7 +490,7 @@ class _Search:
         self._causes.add(record.position)
         self._add_needle(record.position)
         subject = unwrap_request(payload) or payload
-        if isinstance(subject, NewOrder | InvalidOrder | ReplaceOrder | CancelOrder):
+        if isinstance(subject, NewOrder | InvalidOrder | ReplaceOrder | InvalidReplace | CancelOrder):
             self._cl_ord_ids.add(subject.cl_ord_id)
             self._add_needle(subject.cl_ord_id)
         request = None

@@ -16,7 +16,14 @@ from ordinal.exchange.records.trading.entities import (
     Session,
     Units,
 )
-from ordinal.exchange.records.trading.order_entry import NewOrder, OrderAttributes, Side
+from ordinal.exchange.records.trading.order_entry import (
+    ChangeRequest,
+    NewOrder,
+    OrderAttributes,
+    RefusedReplace,
+    ReplaceOrder,
+    Side,
+)
 from ordinal.exchange.records.trading.phases import UTC, Schedule, ZoneOffsets
 from ordinal.exchange.records.trading.reference_data import (
     AccountSet,
@@ -27,6 +34,7 @@ from ordinal.exchange.records.trading.reference_data import (
     RefdataRecord,
     SessionSet,
 )
+from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.exchange.records.trading.rules import LATEST_RULES, RULES
 from ordinal.exchange.records.trading.trade_tape import Trade, TradeHalf
 
@@ -132,3 +140,9 @@ SYM_1_REFDATA: list[RefdataRecord] = [
     participant_set("BOLT", "user-2"),
     participant_set("CRUX"),
 ]
+
+
+def refuse(replace: ReplaceOrder, reason: RejectReason = RejectReason.THROTTLED) -> RefusedReplace:
+    """Build the record that a gateway writes for a replace that it does not admit."""
+    shared = {name: getattr(replace, name) for name in ChangeRequest.__struct_fields__}
+    return RefusedReplace(**shared | {"side": replace.side}, reject_reason=reason, detail="", terms=replace)

@@ -11,12 +11,12 @@ from ordinal.exchange.records.kinds import Kind
 from ordinal.exchange.records.platform.projection import FilterChanged, InstrumentMoved, Projected, ProjectionEntry
 from ordinal.exchange.records.positions import Position, Record, StreamPosition
 from ordinal.exchange.records.registry import decode_record
-from ordinal.exchange.records.trading.order_entry import CancelOrder, PossDupRequest
+from ordinal.exchange.records.trading.order_entry import CancelOrder, PossDupRequest, ReplaceOrder
 from ordinal.exchange.records.trading.reference_data import InstrumentDelisted, LimitSet
 from ordinal.exchange.records.trading.trade_tape import Trade, decode_tape
 from ordinal.exchange.records.trading.user_feed import Fill
 from ordinal.runtime.times import LogTimeNs
-from tests.kit.records import TRADE, half, new_order
+from tests.kit.records import TRADE, half, new_order, refuse
 from tests.laws.programs import apply_all, program
 
 UNITS = (1, 2, 1, 0)
@@ -40,6 +40,7 @@ RECORDS = {
     "order of ALFA": new_order(1, 2, "C1", "HOUSE", "ALFA", 1, 2, 0, 100, 990),
     "order of BETA": new_order(1, 3, "C2", None, "BETA", 1, 2, 0, 100, 990),
     "cancel in BETA": CancelOrder(1, 4, b"", "C3", "C2", None, "BETA", 1),
+    "refused replace": refuse(ReplaceOrder(1, 5, b"", "C4", "C2", None, "BETA", "HOUSE", 1, 2, None, 5, 990, UNITS)),
     "trade of ALFA": TRADE,
     "fill of ACME": fill("ACME", None),
     "fill of BOLT": fill("BOLT", "HOUSE"),
@@ -51,10 +52,10 @@ RECORDS = {
     ("key", "value", "expected"),
     [
         ("instrument", "ALFA", ["order of ALFA", "trade of ALFA", "fill of ACME", "fill of BOLT"]),
-        ("instrument", "BETA", ["order of BETA", "cancel in BETA"]),
+        ("instrument", "BETA", ["order of BETA", "cancel in BETA", "refused replace"]),
         ("fills_of", "ACME", ["trade of ALFA", "fill of ACME"]),
         ("fills_of", "CRUX", []),
-        ("account", "HOUSE", ["order of ALFA", "trade of ALFA", "fill of BOLT"]),
+        ("account", "HOUSE", ["order of ALFA", "refused replace", "trade of ALFA", "fill of BOLT"]),
         ("records", "new_order", ["order of ALFA", "order of BETA"]),
     ],
 )

@@ -291,6 +291,8 @@ def test_replace_names_the_current_order_type() -> None:
     [
         ("150=D|99=10.40|636=Y", "triggered: buy 100 ALFA @ 10.50 day stop 10.40, 100 left, OrderID sym-1-7"),
         ("150=L|99=10.40|636=Y", "triggered: buy 100 ALFA @ 10.50 day stop 10.40, 100 left, OrderID sym-1-7"),
+        ("150=D|38=60|151=60|58=REPLACE_REFUSED: lowered",
+         "reduced by the refused replace: buy 60 ALFA @ 10.50 day, 60 left, OrderID sym-1-7"),
         ("150=D|38=60|151=60|58=SELF_TRADE: decremented",
          "reduced by self-trade prevention: buy 60 ALFA @ 10.50 day, 60 left, OrderID sym-1-7"),
         ("150=D|59=6|126=20300131-15:30:00.000000|111=20|18=6",

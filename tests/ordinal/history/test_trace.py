@@ -32,7 +32,7 @@ from tests.exchange.streams.local.storage import sealed_log
 from tests.kit.configs import DEMO, demo_venue
 from tests.kit.logs import Writes, write_derived_log, write_log
 from tests.kit.program import ordinal
-from tests.kit.records import UNITS, instrument_set, new_order, participant_set
+from tests.kit.records import UNITS, instrument_set, new_order, participant_set, refuse, rules_set
 
 pytestmark = pytest.mark.long
 
@@ -96,6 +96,23 @@ def outline(traced: list[TraceEntry]) -> list[str]:
         f"{'-' if entry.request is None else ' '.join(map(str, entry.request))}"
         for entry in traced
     ]
+
+
+async def test_trace_has_the_terms_of_a_refused_replace_and_the_cancel_that_names_it(tmp_path: Path) -> None:
+    refused = encode(refuse(decode_order_stream(replace(2, "A2", "A1", 10))))
+    cancel = encode(CancelOrder(1, 3, b"", "A3", "A2", None, "ALFA", SELL))
+    requests = [order(1, "A1", SELL, 100), refused, cancel]
+    await write_derived_log(
+        tmp_path, [("sym-1", "refdata", None, [encode(rules_set())]), ("sym-1", ACME, None, requests)]
+    )
+    traced = [entry for entry in trace(tmp_path, "sym-1-7") if entry.partition == "sym-1"]
+    assert [entry.kind for entry in traced] == [
+        "new_order", "refused_replace", "cancel_order",
+        "order_accepted", "replace_rejected", "order_restricted", "order_canceled",
+    ]  # fmt: skip
+    shown = traced[1].describe(UNITS)
+    assert (shown["quantity"], shown["price"], shown["reject_reason"]) == ("10", "10.50", "THROTTLED")
+    assert traced[1].to_json()["payload"]["terms"]["quantity"] == 10
 
 
 async def test_trace_lists_all_related_records_in_order(tmp_path: Path) -> None:
