@@ -11,7 +11,7 @@ from ordinal.api.member_messages import Amendment, NewOrder, Order
 from ordinal.exchange.records.trading import trade_tape as tape
 from ordinal.exchange.records.trading.ids import format_order_id, split_order_id
 from ordinal.exchange.records.trading.order_entry import NO_ORDER, OrderAttributes
-from ordinal.exchange.records.trading.reject_reasons import ADMISSION_REJECTS, Reject, RejectReason
+from ordinal.exchange.records.trading.reject_reasons import ADMISSION_REJECTS, REFUSALS, Reject, RejectReason
 from ordinal.gateway.fix.codec.messages import Message
 from ordinal.runtime.times import MonotonicSeconds
 from ordinal.web.member_api import requests
@@ -30,7 +30,7 @@ from ordinal.web.member_api.reports import MEMBER_HISTORY, FoundOrder, MemberRep
 from ordinal.web.member_api.token_session import Responses, TokenSession
 
 MEMBER_REQUEST_TIMEOUT_S = 10
-"""Time for which a request waits for the venue. An order or replace is not sent later than this after it arrived."""
+"""Time for which a request waits for the venue. An order or replace that has waited longer is not executed."""
 _LIST_RETRY_S = 0.25
 _PARKED_S = 7
 """Longer than a request can wait for funds."""
@@ -138,12 +138,8 @@ class OrderDesk:
         cl_ord_id, terms = new.client_order_id or requests.generate_id(), (order_id, list_changes(new))
         attributes = _require_attributes(await self.find(order_id))
         check_change(new, attributes)
-        outcome = await self._execute_once(
-            cl_ord_id,
-            attributes.symbol,
-            terms,
-            lambda: requests.encode_replace(cl_ord_id, order_id, attributes, new, time.time_ns()),
-        )
+        encode = partial(self._encode_replace, cl_ord_id, order_id, attributes, new)
+        outcome = await self._execute_once(cl_ord_id, attributes.symbol, terms, encode)
         partition, record, is_own = outcome
         if type(record) is tape.OrderAccepted or not isinstance(record, tape.ReplaceRejected | tape.OrderReport):
             raise _build_conflict(cl_ord_id)
@@ -253,10 +249,18 @@ class OrderDesk:
 
     def _encode_order(self, order: NewOrder) -> Message:
         """Encode an attempt that is about to be sent. A disconnect may have happened since the request arrived."""
+        if self._is_late():
+            problem = f"the venue was busy, and the request may have waited for over {MEMBER_REQUEST_TIMEOUT_S} s"
+            raise ApiError("not_ready", f"{problem}, so it was not sent; retry if you still want it")
         if order.require_cancel_on_disconnect and not self._session.cancels_on_disconnect:
             problem = "require_cancel_on_disconnect: the token has no WebSocket with cancel_on_disconnect"
             raise ApiError("not_ready", f"{problem} at this monitor; open one, and retry")
         return requests.encode_order(order, time.time_ns())
+
+    def _encode_replace(self, cl_ord_id: str, order_id: str, order: OrderAttributes, new: Amendment) -> Message:
+        """Encode an attempt. A late one is sent too, or the order would stay on terms that the member has left."""
+        message = requests.encode_replace(cl_ord_id, order_id, order, new, time.time_ns())
+        return requests.mark_stale(message, time.time_ns()) if self._is_late() else message
 
     async def _send(self, message: Message, remedy: str = "") -> Responses:
         await self._session.wait_until_ready()
@@ -280,7 +284,6 @@ class OrderDesk:
             if attempt is not None and attempt.terms != terms:
                 raise _build_conflict(cl_ord_id)
             if attempt is None or attempt.responses.done():
-                self._check_age()
                 attempt = attempts[cl_ord_id] = Attempt(terms, self._session.send(encode()), attempt is not None)
                 attempt.responses.add_done_callback(partial(self._end_attempt, cl_ord_id, attempt))
                 if len(attempts) > MEMBER_HISTORY:
@@ -291,11 +294,9 @@ class OrderDesk:
         attempts.pop(cl_ord_id, None)
         return _Outcome(*known, is_own=False)
 
-    def _check_age(self) -> None:
-        """Raise ApiError if the request may have waited too long. The gateway counts an order's age only from here."""
-        if self._arrived_s is not None and time.monotonic() - self._arrived_s > MEMBER_REQUEST_TIMEOUT_S:
-            problem = f"the venue was busy, and the request may have waited for over {MEMBER_REQUEST_TIMEOUT_S} s"
-            raise ApiError("not_ready", f"{problem}, so it was not sent; retry if you still want it")
+    def _is_late(self) -> bool:
+        """Return whether the request may have waited too long. The gateway counts an order's age only from here."""
+        return self._arrived_s is not None and time.monotonic() - self._arrived_s > MEMBER_REQUEST_TIMEOUT_S
 
     def _end_attempt(self, cl_ord_id: str, attempt: Attempt, done: asyncio.Future[Responses]) -> None:
         """Forget an attempt that has left no doubt, even if its request has timed out since."""
@@ -371,4 +372,7 @@ def _build_conflict(cl_ord_id: str) -> ApiError:
 def _build_reject(
     record: tape.OrderRejected | tape.RequestRejected | tape.MassResponse, order_id: str | None
 ) -> ApiError:
-    return ApiError(*explain_reject(record), {"order_id": order_id})
+    code, message = explain_reject(record)
+    if isinstance(record, tape.ReplaceRejected) and record.reject_reason in REFUSALS:
+        message += f". The order may have been reduced or canceled instead: GET /api/v1/orders/{order_id}"
+    return ApiError(code, message, {"order_id": order_id})

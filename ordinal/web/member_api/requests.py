@@ -10,7 +10,7 @@ from ordinal.gateway.fix.codec.messages import Message
 from ordinal.gateway.fix.dictionary import tags
 from ordinal.gateway.fix.dictionary.tags import Tag
 from ordinal.gateway.messages.value_texts import ORDER_TYPE_CODES
-from ordinal.runtime.times import UtcNs
+from ordinal.runtime.times import SECOND_NS, UtcNs
 from ordinal.web.member_api.presenter import ORDER_TYPES, SELF_TRADE_MODES, SELL_SIDES, TIMES_IN_FORCE
 
 _SIDES = {None: None, "buy": "1", "sell": "2"}
@@ -20,6 +20,8 @@ _ORDER_TYPES = {name: ORDER_TYPE_CODES[value] for value, name in ORDER_TYPES.ite
 _TIMES_IN_FORCE = {None: None} | {name: str(int(value)) for value, name in TIMES_IN_FORCE.items()}
 _POST_ONLY = "6"
 _ONE_SYMBOL, _ALL_ORDERS = "1", "7"
+_STALE_AGE_NS = 60 * SECOND_NS
+"""More than the `stale_after_s` of a token's session, which has the default."""
 
 
 def generate_id() -> str:
@@ -73,6 +75,14 @@ def encode_replace(cl_ord_id: str, order_id: str, order: OrderAttributes, new: A
     if new.short_sale is not None and order.side is not Side.BUY:
         fields[Tag.SIDE] = _SELL_SIDES[new.short_sale]
     return _encode(tags.ORDER_CANCEL_REPLACE_REQUEST, fields | _list_changeable_fields(new), wall)
+
+
+def mark_stale(replace: Message, wall: UtcNs) -> Message:
+    """Return a replace as an old resend. The matcher refuses that with STALE_ORDER, and restricts the order."""
+    msg_type, body = replace
+    first_sent = timestamp_text(wall - _STALE_AGE_NS).decode()
+    _, header = _encode(msg_type, {Tag.POSS_DUP_FLAG: "Y", Tag.ORIG_SENDING_TIME: first_sent})
+    return msg_type, header + body
 
 
 def encode_cancel(order_id: str, order: OrderAttributes, wall: UtcNs) -> Message:

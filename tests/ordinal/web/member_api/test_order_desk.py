@@ -1,6 +1,7 @@
 """The replies of the member API when a connection is lost, or when the records of one event arrive apart."""
 
 import asyncio
+import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from functools import partial
@@ -12,7 +13,7 @@ from ordinal.api.member_messages import Amendment, NewOrder
 from ordinal.exchange.records.codec import encode
 from ordinal.gateway.fix.codec.messages import Message
 from ordinal.http.tokens import hash_token
-from ordinal.web.member_api.order_desk import OrderDesk
+from ordinal.web.member_api.order_desk import MEMBER_REQUEST_TIMEOUT_S, OrderDesk
 from ordinal.web.member_api.presenter import present_order
 from ordinal.web.member_api.reports import MemberReports, ReportStream, UserPartitionReader
 from ordinal.web.member_api.token_session import Responses, TokenSession
@@ -99,6 +100,44 @@ async def test_throttled_resend_does_not_decide_a_lost_attempt() -> None:
         session.loses_next = True
         with pytest.raises(ApiError, match=r"^outcome_unknown: .* got THROTTLED"):
             await desk.run(partial(desk.replace, order.order_id, Amendment("R2", "5")))
+
+
+async def read_order(desk: OrderDesk, order_id: str) -> tuple[str, str, str | None]:
+    """Return an order's status, open quantity and reason, as a GET does."""
+    await desk.catch_up("sym-1")
+    order = present_order(*await desk.find(order_id))
+    return order.status, order.open_quantity, order.reason
+
+
+async def test_throttled_replace_returns_its_error_and_restricts_the_order() -> None:
+    limits = {"throttle_orders": 1, "throttle_burst": 1, "throttle_window_ms": 60_000}
+    async with venue(**limits) as running, open_desk(running) as (desk, _):
+        await add_token_session(running, throttle=True)
+        order_id = (await desk.enter(NewOrder("B", "ALFA", "buy", "10", "10.00"))).order_id
+        with pytest.raises(
+            ApiError, match=rf"^THROTTLED: .* reduced or canceled instead: GET /api/v1/orders/{order_id}"
+        ):
+            await desk.run(partial(desk.replace, order_id, Amendment("R1", "5")))
+        assert await read_order(desk, order_id) == ("new", "5", None)
+        with pytest.raises(ApiError, match=r"^THROTTLED"):
+            await desk.replace(order_id, Amendment("R2", price="9.00"))
+        assert await read_order(desk, order_id) == ("canceled", "0", "REPLACE_REFUSED")
+
+
+async def test_replace_that_has_waited_in_the_monitor_restricts_its_order_and_an_order_is_not_sent() -> None:
+    async with venue() as running, open_desk(running) as (desk, session):
+        order_id = (await desk.enter(NewOrder("B", "ALFA", "buy", "10", "10.00"))).order_id
+        late = OrderDesk(desk.reports, session, {}, lambda _: None, time.monotonic() - MEMBER_REQUEST_TIMEOUT_S - 1)
+        with pytest.raises(ApiError, match=r"^not_ready: .* so it was not sent"):
+            await late.enter(NewOrder("C", "ALFA", "buy", "10", "10.00"))
+        reduction = Amendment("R1", "5", "10.50")
+        for sender in (late, desk):  # a retry gets the same outcome
+            with pytest.raises(ApiError, match=r"^STALE_ORDER"):
+                await sender.replace(order_id, reduction)
+            assert await read_order(desk, order_id) == ("new", "5", None)
+        with pytest.raises(ApiError, match=r"^STALE_ORDER"):
+            await late.replace(order_id, Amendment("R2", price="9.00"))
+        assert await read_order(desk, order_id) == ("canceled", "0", "REPLACE_REFUSED")
 
 
 async def test_order_that_ended_long_ago_is_not_shown_as_it_was_accepted(monkeypatch: pytest.MonkeyPatch) -> None:
