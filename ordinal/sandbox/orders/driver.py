@@ -71,6 +71,12 @@ _PARTITION = DEFAULT_SYMBOL_PARTITION
 _INJECTED_REJECT = Step(do="reject", reason=11)
 _DUPLICATE_REJECT = Step(do="reject", reason=6, text=DUPLICATE_TEXT.decode())
 _OTHER_REASON = 99
+_MARKET_OPTION = 8
+_REPLACE_REFUSED = Step(
+    do="cancel",
+    reason=_MARKET_OPTION,
+    text="REPLACE_REFUSED: the order could have traded on terms that the refused replace does not allow",
+)
 """ExecRestatementReason(378) of the cancels that the matcher makes for many orders at once."""
 _CANCEL_ON_DISCONNECT = Step(
     do="cancel", reason=_OTHER_REASON, text="CANCEL_ON_DISCONNECT: the session that entered the order was disconnected"
@@ -303,6 +309,9 @@ class RuleDriver:
     async def _answer(self, request: Request) -> None:
         if request.is_answered:
             return
+        if request.is_refused_replace:
+            await self._refuse_replace(request)
+            return
         run = self._open_run(request.sender, request, self.orders.list_orders(request))
         if isinstance(request.subject, MassRequest):
             await self._answer_for_missed(run, request, request.subject)
@@ -313,6 +322,19 @@ class RuleDriver:
             task.add_done_callback(self._waiting.discard)
         if isinstance(request.subject, MassCancel):
             await self._wait_for_outcomes()  # it changes orders that it does not name
+
+    async def _refuse_replace(self, request: Request) -> None:
+        """Have the matcher reject a replace and restrict its order. It cannot read a FIX-only one, so that ends."""
+        order = next(iter(self.orders.list_orders(request)), None)
+        if order is not None and order.state.stage is Stage.RECEIVED:
+            await self._end(order, ACCEPT)  # the matcher does not have it yet
+        await self._wait_for_outcomes()
+        if order is not None and order.in_matcher is not None:
+            request.change(order_position=order.in_matcher.position)  # it may not know the ID that the request names
+        await self._run_until_delay(self._open_run(request.sender, request, ()), (ACCEPT,))
+        await self._wait_for_outcomes()  # later steps must see what is left of the order
+        if order is not None and order.in_matcher is None:
+            await self._end(order, _REPLACE_REFUSED)
 
     async def _answer_for_missed(self, run: RuleRun, request: Request, mass: MassRequest) -> None:
         """Cancel or report the orders of a mass request that the venue will miss, before it answers for the others."""

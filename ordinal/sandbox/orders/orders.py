@@ -66,6 +66,8 @@ _ENDED_ORDERS = 10_000
 """The least number of ended orders that steps can still refer to."""
 _MASS_REQUESTS = 1_000
 """The number of mass requests whose totals stay correct in a resend."""
+_REFUSED_REPLACES = 10_000
+"""The number of refused replaces whose ClOrdIDs stand for their orders."""
 
 
 class ClientOrders:
@@ -85,6 +87,8 @@ class ClientOrders:
         """The order that the published records mean by LATEST_ORDER."""
         self._by_position: dict[int, Order] = {}
         self._by_cl_ord_id: dict[tuple[str, str], Order] = {}
+        self._by_refused_id: dict[tuple[str, str], Order] = {}
+        """The orders of refused replaces. These leave their ClOrdIDs unused, but a later request may name them."""
         self._by_order_id: dict[tuple[str, bytes], Order] = {}
         """The orders whose OrderID(37) is not the venue's own. Several may have had one; the latest has it now."""
         self._expiries: list[tuple[int, str]] = []
@@ -118,6 +122,8 @@ class ClientOrders:
         if isinstance(subject, NewOrder | ReplaceOrder):
             terms = subject.attributes if isinstance(subject, NewOrder) else subject
             request.exceeds_limits = (terms.quantity or 0) > self._max_quantities.get(terms.symbol, MAX_INT)
+        if request.is_refused_replace:
+            self._add_refused_replace(request)
         if request.is_refused or self._is_resent_by_token(request):
             return request
         if request.kind == "order":
@@ -137,6 +143,14 @@ class ClientOrders:
         if len(self._by_cl_ord_id) + len(self._by_order_id) + len(self.orders) > 2 * self._capacity:
             self._forget_ended()
         return request
+
+    def _add_refused_replace(self, request: Request) -> None:
+        key = request.participant, request.cl_ord_id
+        if key in self._by_cl_ord_id or (order := self._find_order(request)) is None:
+            return
+        request.order_keys, self._by_refused_id[key] = (order.key,), order
+        if len(self._by_refused_id) > _REFUSED_REPLACES:
+            del self._by_refused_id[next(iter(self._by_refused_id))]
 
     def _is_resent_by_token(self, request: Request) -> bool:
         """Return whether the member API repeats an order or a replace, which must not get a rule of its own.
@@ -194,6 +208,7 @@ class ClientOrders:
             (self._find_by_own_id(order_id) if order_id else None)
             or self._by_cl_ord_id.get((participant, cl_ord_id))
             or self._by_order_id.get((participant, order_id))
+            or (self._by_refused_id.get((participant, cl_ord_id)) if is_change else None)
         )
         if found is None or found.entry.participant != participant:
             return None
@@ -342,7 +357,7 @@ class ClientOrders:
             elif isinstance(report, OrderRejected | RequestRejected) and report.reject_reason in ADMISSION_REJECTS:
                 if (order := self._by_position.get(report.cause)) is not None:
                     self._discard(order)
-                elif isinstance(undecided, Request):
+                elif isinstance(undecided, Request) and not undecided.is_refused:  # that has not used its ClOrdID
                     self._forget_cl_ord_id(undecided)
 
     def _on_order_report(self, order: Order, report: OrderReport, undecided: Request | SendMessage | None) -> None:

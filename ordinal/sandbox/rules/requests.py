@@ -29,7 +29,7 @@ from ordinal.exchange.records.trading.order_entry import (
     unwrap,
 )
 from ordinal.exchange.records.trading.order_entry import Request as RoutedRecord
-from ordinal.exchange.records.trading.reject_reasons import ADMISSION_REJECTS, RejectReason
+from ordinal.exchange.records.trading.reject_reasons import ADMISSION_REJECTS, REFUSALS, RejectReason
 from ordinal.gateway.fix.codec.fields import Fields
 from ordinal.gateway.fix.dictionary.tags import (
     NEW_ORDER_LIST,
@@ -169,6 +169,11 @@ class Request:
     def is_refused(self) -> bool:
         """Whether the gateway has refused it, for example because of a throttle that the session was declared with."""
         return getattr(self.subject, "reject_reason", None) in ADMISSION_REJECTS
+
+    @property
+    def is_refused_replace(self) -> bool:
+        """Whether it is a replace that the gateway has refused for load, which restricts its order."""
+        return isinstance(subject := self.subject, InvalidReplace) and subject.reject_reason in REFUSALS
 
     def change(self, **fields: object) -> None:
         """Change fields of the subject."""

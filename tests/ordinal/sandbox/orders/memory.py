@@ -1,7 +1,7 @@
 """A sandbox in memory: the real driver, matcher and rendering, without sockets or sessions."""
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Collection
 from contextlib import asynccontextmanager
 from types import SimpleNamespace
 
@@ -11,6 +11,7 @@ from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.trading import scripts, trade_tape
 from ordinal.exchange.records.trading.order_entry import HeldRequest
 from ordinal.exchange.records.trading.reference_data import LimitSet
+from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from ordinal.exchange.records.trading.rules import RULES
 from ordinal.exchange.records.trading.rules import Rules as VenueRules
 from ordinal.exchange.reference.venue_state import VenueState
@@ -98,14 +99,15 @@ class MemorySandbox:
             frame = Frame(self._version.begin_string.encode(), fields).encode()
             validate_frame(frame, *stock_dictionaries(self._version))
 
-    async def send(self, *messages: str) -> None:
-        """Send a burst of messages, each from `35=` on, and wait for their steps."""
+    async def send(self, *messages: str, throttled: Collection[str] = ()) -> None:
+        """Send a burst of messages, each from `35=` on, and wait for their steps. `throttled` has ClOrdIDs."""
         for text in messages:
             fields = split_fields(f"{text}|34=2|49=OMS|60={stamp(0)}|".replace("|", "\x01").encode())
             frame = adapt_inbound(Frame(self._version.begin_string.encode(), fields), {}, is_for_rules=True)
             values = dict(frame.fields)
             message = ApplicationMessage(msg_type=frame.msg_type, sequence_index=1, msg_seq_num=2, fields=values)
-            _, request = self._converter.convert("sym-1", message)
+            refusal = RejectReason.THROTTLED if values.get(b"11", b"").decode() in throttled else None
+            _, request = self._converter.convert_slow_path("sym-1", message, 0, refusal)
             self._sequence("orders/OMS/OMS", encode(HeldRequest(request, values[b"213"])))
         await self.driver.wait_until_idle()
 
