@@ -6,7 +6,7 @@ from dataclasses import replace
 from typing import Annotated, Any, NamedTuple, TypeVar
 
 import msgspec
-from msgspec import UNSET, Meta, UnsetType
+from msgspec import UNSET, Meta, UnsetType, structs
 
 from ordinal.admin.attribution import encode_checked
 from ordinal.admin.context import (
@@ -64,6 +64,7 @@ from ordinal.api.schemas import Request
 from ordinal.config.demo_credentials import check_demo_credentials, find_guarded_host
 from ordinal.config.entity_checks import Entities, list_names
 from ordinal.errors import CheckFailedError, CommandError, UnknownNameError
+from ordinal.exchange.record_text import price_text
 from ordinal.exchange.records.authors import Author, Origin
 from ordinal.exchange.records.partitions import COMMAND
 from ordinal.exchange.records.tables import (
@@ -87,6 +88,7 @@ from ordinal.exchange.records.trading.entities import (
     find_token_name,
 )
 from ordinal.exchange.records.trading.reference_data import RefdataRecord, SessionDisabled, SessionRemoved, SessionSet
+from ordinal.exchange.records.trading.rules import Rules
 from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.streams.api import LogError
 from ordinal.gateway.sessions.credentials import find_hash_problem, hashed_password, verify_password
@@ -353,13 +355,31 @@ async def patch_instrument(context: Context, parameters: _PatchInstrument, body:
     """
     symbol, request = parameters.symbol, _split_body(Instrument, parameters.symbol, body)
     async with claim_venue(context) as peer:
-        new = _merge_entity(context, find_instrument(context.writer.log.state, symbol), request, parameters.replace)
+        old = find_instrument(context.writer.log.state, symbol)
+        new = _merge_entity(context, old, request, parameters.replace)
         unconfirmed = [] if request.confirm else await _check_rewordings(context, peer, (new,))
         # Beside other keys, an unchanged value may only have been copied from a GET.
         is_only_price = body.keys() - {"symbol", "why", "confirm"} == {"reference_price"}
-        wanted = Wanted(Entities(instruments=(new,)), repeats_reference_price=is_only_price)
+        if is_only_price and new.reference_ticks == old.reference_ticks:
+            await _shift_reference_price(context, peer, old, request.why)
+        wanted = Wanted(Entities(instruments=(new,)))
         plan = await _plan_confirmed(context, _plan(context, peer, wanted, request.why), unconfirmed)
         return await carry_out(context, peer, plan, f"{symbol} changed")
+
+
+async def _shift_reference_price(context: Context, peer: OperatorPeer, instrument: Instrument, why: str) -> None:
+    """Move any `reference_price` by one tick, so that setting it again is a change. A matcher acts only on that.
+
+    This needs a plan of its own, because a partition gets only the outcome of a plan. Removing the price instead
+    could leave the instrument without a band until the next plan.
+    """
+    if (ticks := instrument.reference_ticks) is None:
+        return
+    if context.writer.log.state.rules < Rules.RELEASE_1_5:
+        raise ApiError("conflict", f"reference_price: moving the price band {Rules.RELEASE_1_5.requirement}")
+    price = price_text(ticks - 1 if ticks > 1 else ticks + 1, instrument.units)
+    wanted = Wanted(Entities(instruments=(structs.replace(instrument, reference_price=price),)))
+    await publish_plan(context, peer, (await _plan(context, peer, wanted, why)).records)
 
 
 async def put_participant(context: Context, parameters: _PutNamed, body: Keys) -> Result:

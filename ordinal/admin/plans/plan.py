@@ -87,8 +87,6 @@ class Wanted:
     token_hashes: Mapping[str, str] = field(default_factory=dict)
     limits: Mapping[str, int] = field(default_factory=dict)
     """The limits that decoders receive as records."""
-    repeats_reference_price: bool = False
-    """Whether an instrument's `reference_price` takes the place of its last trade price even if it is unchanged."""
     delisted: tuple[str, ...] = ()
     settled: Mapping[str, str] = field(default_factory=dict)
     """The settlement price of each contract that ends."""
@@ -316,23 +314,10 @@ class _Planner:
             self._require_rules(Rules.RELEASE_1_2, f"{key}.{name}")  # an earlier matcher would keep the orders
             self._plan.notes.append(f"{key}: the new {name} {describe_effect(name)}")
         # A partition may still lack the earlier record, so a later one must start the instrument halted too.
-        record = structs.replace(record, halted=listing.halted or old.partition != new.partition)
-        has_same_price = new.reference_price is not None and new.reference_ticks == old.reference_ticks
-        if has_same_price and self._wanted.repeats_reference_price:
-            self._require_rules(Rules.RELEASE_1_5, f"{key}.reference_price")
-            changes = self._remove_reference_price(record)
-        self._add(record, changes)
+        self._add(structs.replace(record, halted=listing.halted or old.partition != new.partition), changes)
         if halting := [change for change in changes if change.key.removeprefix(f"{key}.") in _NEED_HALT]:
             self._plan.interruptions.append(Interruption(new.symbol, old.partition, halting))
         self._plan.notes += _describe_reference(old, new, self._state.rules, forgets_trades=bool(halting))
-
-    def _remove_reference_price(self, record: InstrumentSet) -> list[Change]:
-        """Remove a `reference_price`, and return the change that sets it again. A matcher acts only on a change."""
-        instrument = record.instrument
-        without = structs.replace(instrument, reference_price=None)
-        self._plan.records.append(structs.replace(record, instrument=without))
-        key = f"instrument[{instrument.symbol}].reference_price"
-        return [Change(key, f"set again to {instrument.reference_price}")]
 
     def _delist(self, symbol: str) -> None:
         self._problems += check_one_of("instrument", symbol, self._state.instruments)

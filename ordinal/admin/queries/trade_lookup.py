@@ -17,7 +17,7 @@ _BATCH_RECORDS = 256
 
 async def find_trade(peer: OperatorPeer, partition: str, command: AmendTrade) -> Trade | None:
     """Return the trade that a command names, or None if there is none. Raises LogError if the log cannot tell."""
-    async for record in _read_effects(peer, partition, command.trade_cause):
+    async for record in read_effects(peer, partition, command.trade_cause):
         if isinstance(record, Trade) and record.number == command.trade_number:
             return record
     return None
@@ -29,13 +29,13 @@ async def find_latest_terms(peer: OperatorPeer, partition: str, trade: Trade) ->
     for position, payload in reversed((await peer.read_commands(partition, Position(trade.cause))).items()):
         command = decode_operator_command(payload)
         if isinstance(command, AmendTrade) and (command.trade_cause, command.trade_number) == key:
-            async for record in _read_effects(peer, partition, position):
+            async for record in read_effects(peer, partition, position):
                 if isinstance(record, TradeAmended):
                     return record
     return trade
 
 
-async def _read_effects(peer: OperatorPeer, partition: str, cause: int) -> AsyncIterator[TapePayload]:
+async def read_effects(peer: OperatorPeer, partition: str, cause: int) -> AsyncIterator[TapePayload]:
     """Yield the tape records of one cause. Then raise HistoryRemovedError if retention may have removed others."""
     state = await peer.fetch_state(partition, (STREAM,))
     end = state.stream_ends.get(STREAM, 0)

@@ -27,8 +27,9 @@ from ordinal.admin.maintenance.activation import ReplicaPair, activate
 from ordinal.admin.maintenance.clock import accept_clock
 from ordinal.admin.maintenance.loss import check_local_engine
 from ordinal.admin.maintenance.quarantine import QuarantineTarget, interrupt_replicas, quarantine
-from ordinal.admin.operator_peer import Authority, OperatorPeer
+from ordinal.admin.operator_peer import Authority, Confirmation, OperatorPeer
 from ordinal.admin.plans.result_rules import describe_payment
+from ordinal.admin.queries.extensions import describe_extensions
 from ordinal.admin.queries.replays import FindDamage
 from ordinal.admin.queries.trade_lookup import find_trade
 from ordinal.admin.results.payments import report_held_payments, restart_delays_afterwards
@@ -68,6 +69,7 @@ from ordinal.exchange.records.trading.operator_commands import (
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.rules import Rules
 from ordinal.exchange.records.trading.trade_tape import Trade
+from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.streams.api import LogError
 from ordinal.history.venue_log import parse_order_id, parse_trade_id
 from ordinal.http.routes import Route
@@ -89,12 +91,26 @@ class _ByTradeId(Request, frozen=True):
 
 async def _send_to_matcher(peer: OperatorPeer, partition: str, command: OperatorCommand, *spares: str) -> str:
     """Publish a command, wait for the matcher and return the position as text. Raises RejectedError."""
+    return (await _confirm(peer, partition, command, *spares)).location
+
+
+async def _confirm(peer: OperatorPeer, partition: str, command: OperatorCommand, *spares: str) -> Confirmation:
     payload = encode_checked(command)
     stream = await peer.open(partition, operator_commands.STREAM, spares)
     confirmation = await peer.publish(partition, stream, [payload], await_matcher=True)
     if confirmation.rejection:
         raise RejectedError(confirmation.rejection)
-    return confirmation.location
+    return confirmation
+
+
+async def _change_phase(
+    peer: OperatorPeer, state: VenueState, partition: str, command: PhaseSet | InstrumentResumed
+) -> str:
+    """Act like `_send_to_matcher`, and add a line for each auction that is extended instead of ending."""
+    confirmation = await _confirm(peer, partition, command)
+    wanted = command.phase if isinstance(command, PhaseSet) else None
+    extensions = await describe_extensions(peer, state, partition, confirmation.positions[0], wanted)
+    return "\n".join([confirmation.location, *extensions])
 
 
 async def halt_instrument(context: Context, parameters: BySymbol, body: Halt) -> Result:
@@ -128,8 +144,8 @@ async def resume_instrument(context: Context, parameters: BySymbol, body: Comman
 
     async def resume() -> str:
         async with context.connect() as peer:
-            partition = find_partition(await context.writer.log.update(peer), symbol)
-            return f"{symbol} resumed: {await _send_to_matcher(peer, partition, command)}"
+            state = await context.writer.log.update(peer)
+            return f"{symbol} resumed: {await _change_phase(peer, state, find_partition(state, symbol), command)}"
 
     return Result(await lift_command(context.deployment, InstrumentHalted(symbol, context.who, body.why), resume))
 
@@ -151,7 +167,7 @@ async def set_phase(context: Context, parameters: Request, body: SetPhase) -> Re
             command = PhaseSet(symbol, phase, body.duration_s, context.who, body.why)
             peer.authority = Authority(context.authorize)
             try:
-                location = await _send_to_matcher(peer, partition, command)
+                outcome = await _change_phase(peer, state, partition, command)
             except RejectedError as error:
                 lines += error.lines
             except ApiError as error:
@@ -159,7 +175,7 @@ async def set_phase(context: Context, parameters: Request, body: SetPhase) -> Re
             except (CheckFailedError, UnreachableError) as error:
                 raise (CheckFailedError if is_applied else type(error))([*lines, *error.lines]) from error
             else:
-                lines.append(f"{symbol or 'instruments that are not halted'} set to {name}: {location}")
+                lines.append(f"{symbol or 'instruments that are not halted'} set to {name}: {outcome}")
                 is_applied = True
     if not is_applied:
         raise RejectedError(lines or "the venue has no market")

@@ -346,6 +346,24 @@ def test_quickfixn_dialect_waits_until_no_process_of_release_1_1_remains(log: Lo
     assert log.change(sessions=sessions) == ['session[ACME-DC].dialect: "strict" -> "quickfixn"']
 
 
+def test_new_reference_price_says_that_the_old_rules_do_not_move_the_band(log: Log) -> None:
+    def set_price(price: str) -> list[str]:
+        return log.apply(Wanted(Entities(instruments=(log.instrument("DLTA", reference_price=price),)))).notes
+
+    log.apply(Wanted(rules=Rules.RELEASE_1_4))
+    (note,) = set_price("50")
+    assert note.startswith("DLTA: moving the price band needs the rules of release 1.5")
+    log.apply(Wanted(rules=Rules.RELEASE_1_5))
+    assert set_price("60") == []
+
+
+@pytest.mark.parametrize(("price", "effect"), [(None, "is off"), ("50", "measures from 50")])
+def test_new_tick_says_what_the_price_band_then_measures_from(log: Log, price: str | None, effect: str) -> None:
+    log.apply(Wanted(Entities(instruments=(log.instrument("DLTA", reference_price=price),)), rules=LATEST_RULES))
+    plan = log.apply(Wanted(Entities(instruments=(log.instrument("DLTA", tick="0.05"),))))
+    assert plan.notes == [f"the price band of DLTA {effect} until its next trade; set a current reference_price"]
+
+
 def test_new_keys_and_values_wait_for_their_rules_and_old_values_do_not(log: Log) -> None:
     instruments = (
         instrument("RAIN", price_protection="5%", max_position=9),
