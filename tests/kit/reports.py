@@ -17,6 +17,7 @@ from ordinal.exchange.records.trading.trade_tape import (
     OrderRejected,
     OrderReplaced,
     OrderRestated,
+    OrderRestricted,
     OrderStatus,
     OrderTriggered,
     ReplaceRejected,
@@ -58,6 +59,7 @@ RESTATED = OrderRestated(60, 4, *ORDER_41, 4, 6, 3_957)
 TRIGGERED = OrderTriggered(*astuple(RESTATED))
 REDUCED = OrderReduced(*astuple(RESTATED))
 CAPPED = OrderCapped(*astuple(RESTATED))
+RESTRICTED = OrderRestricted(*astuple(RESTATED))
 AUCTION_FILL = amend(FILL, liquidity=Liquidity.AUCTION)
 REBATED_FILL = amend(FILL, fee=Fee(-2, 2, "USD", -100_000))
 STATUS = OrderStatus(60, 0, *ORDER_41, 4, 6, 3_957, 7, 9, "Q1", OrdStatus.PARTLY_FILLED)
@@ -66,7 +68,7 @@ STATUS_UNKNOWN = StatusUnknown(60, 0, *TO_CL1, 7, 9, "Q1", "A9", "ABC", 2, Rejec
 REPORTS = [
     ACCEPTED, MARKET, REJECTED, TOO_LARGE, FILL, LAST_FILL, CANCELED, BY_ANOTHER, CANCEL_REJECTED, UNKNOWN,
     REPLACED, amend(REPLACED, requester=BY_CL2), EXPIRED, RESTATED, STATUS, STATUS_UNKNOWN, REPLACE_REJECTED,
-    MASS_CANCELED, LISTED, amend(UNKNOWN, orig_cl_ord_id=""), REBATED_FILL,
+    MASS_CANCELED, LISTED, amend(UNKNOWN, orig_cl_ord_id=""), REBATED_FILL, RESTRICTED,
     *(amend(UNSOLICITED, reason=reason) for reason in UNSOLICITED_REASONS),
     *(amend(STATUS, ord_status=state) for state in (0, 1, 2, 4, 10, 12)),
     *(amend(REPLACE_REJECTED, reject_reason=reject_reason) for reject_reason in RejectReason),

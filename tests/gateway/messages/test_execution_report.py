@@ -43,6 +43,7 @@ from tests.kit.reports import (
     REPLACED,
     REPORTS,
     RESTATED,
+    RESTRICTED,
     STATUS,
     STATUS_UNKNOWN,
     TIME,
@@ -187,6 +188,12 @@ BODIES = [
     (CAPPED, "CL1", "8",
      f"37=sym-1-41|17=sym-1-60-4|150=D|39=1|11=A1|{ORDER}151=6|14=4|6=9.8925|{AT}"
      "378=5|58=NOTIONAL_TOO_LARGE: lowered to the position that is left to close|"),
+    (RESTRICTED, "CL1", "8",
+     f"37=sym-1-41|17=sym-1-60-4|150=D|39=1|11=A1|{ORDER}151=6|14=4|6=9.8925|{AT}"
+     "378=5|58=REPLACE_REFUSED: lowered to the quantity of the refused replace|"),
+    (amend(UNSOLICITED, reason=CancelReason.REPLACE_REFUSED), "CL1", "8",
+     f"37=sym-1-41|17=sym-1-60-0|150=4|39=4|11=A1|{ORDER}151=0|14=0|6=0|{AT}"
+     "378=8|58=REPLACE_REFUSED: the order could have traded on terms that the refused replace does not allow|"),
     (AUCTION_FILL, "CL1", "8",
      f"37=sym-1-41|17=sym-1-57-1|527=sym-1-57-T2|150=F|39=1|11=A1|{ORDER}32=3|31=9.89|58=LIQUIDITY_AUCTION|"
      f"151=6|14=4|6=9.8925|75=20260105|{AT}"),

@@ -17,13 +17,14 @@ from ordinal.gateway.messages.execution_report import render
 from ordinal.gateway.messages.trade_capture import TradeRequest, trade_capture_report
 from tests.kit.dictionaries import own_dictionaries, stock_dictionaries
 from tests.kit.records import amend
-from tests.kit.reports import ACCEPTED, AUCTION_FILL, EXPIRED, REDUCED, TOO_LARGE, TRIGGERED
+from tests.kit.reports import ACCEPTED, AUCTION_FILL, EXPIRED, REDUCED, RESTRICTED, TOO_LARGE, TRIGGERED
 from tests.kit.wire import NINE_O_CLOCK, framed, stamp, text
 
 OPTIONS = OrderOptions(2, 995, 3, True, NINE_O_CLOCK + 1_000, 20260106, SelfTradeMode.DECREMENT, "DESK")
 ORDERS = [
     *(amend(ACCEPTED, order_type=int(a), time_in_force=int(b)) for a, b in product(OrderType, TimeInForce)),
     *(amend(report, options=OPTIONS) for report in (ACCEPTED, AUCTION_FILL, EXPIRED, REDUCED, TOO_LARGE, TRIGGERED)),
+    RESTRICTED,
 ]
 
 

@@ -1,13 +1,16 @@
-"""A request that fails admission keeps its possible-duplicate flags."""
+"""A request that fails admission keeps its possible-duplicate flags, and a replace its terms."""
 
-from ordinal.exchange.records.trading.order_entry import InvalidOrder, PossDupRequest
+import pytest
+
+from ordinal.exchange.records.trading.order_entry import InvalidOrder, InvalidReplace, PossDupRequest, RefusedReplace
 from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.gateway.fix.codec.messages import SlowPathRequest
+from ordinal.exchange.records.trading.rules import Rules
+from ordinal.gateway.fix.codec.messages import ApplicationMessage, SlowPathRequest
 from ordinal.gateway.limits import GatewayLimits
 from ordinal.gateway.order_entry.admission import Throttle, admit
 from ordinal.gateway.order_entry.converter import RequestConverter, SessionReject
 from tests.gateway.order_entry.requests import ENTERED, FIELDS, SECOND, Reference
-from tests.kit.records import session_set
+from tests.kit.records import rules_set, session_set
 from tests.kit.wire import NINE_O_CLOCK
 
 
@@ -28,3 +31,15 @@ def test_throttled_order_keeps_its_poss_resend_flag() -> None:
         (("sym-1",), PossDupRequest(*head, ENTERED), False),
         (("sym-1",), PossDupRequest(*head, rejected), False),
     ]
+
+
+@pytest.mark.parametrize(
+    ("rules", "schema"), [(Rules.RELEASE_1_4, InvalidReplace), (Rules.RELEASE_1_5, RefusedReplace)]
+)
+def test_refused_replace_has_its_new_record_only_when_no_old_process_can_read_it(rules: Rules, schema: type) -> None:
+    reference = Reference(ALFA=(1, 2, 1, 0))
+    reference.state.apply(rules_set(rules))
+    replace = ApplicationMessage(5, b"G", {tag.encode(): value.encode() for tag, value in FIELDS["G"].items()}, 7)
+    session = session_set("CL1").session
+    (_, record), _ = admit(RequestConverter({"sym-1": reference}), session, None, replace, 0, 0, stalled=["sym-1"])
+    assert (type(record), record.reject_reason) == (schema, RejectReason.GATE_CLOSED)

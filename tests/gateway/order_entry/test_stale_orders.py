@@ -34,7 +34,7 @@ async def test_delayed_order_and_replace_are_rejected_but_not_a_cancel(
     await acme.frames(1)
     set_clock(monkeypatch, 65)
     late = acme.order_frame("LATE", "buy 2 ALFA 9.80")
-    await acme.send(late + acme.frame("G", f"11=AMEND|41=REST|55=ALFA|54=1|60={utc_now()}|38=9|40=2|44=9|"))
+    await acme.send(late + acme.frame("G", f"11=AMEND|41=REST|55=ALFA|54=1|60={utc_now()}|38=9|40=2|44=9.91|"))
     await acme.cancel("CANCEL", "REST")
     frames = await acme.until("|11=CANCEL|")
     order, replace, cancel = (frame for frame in frames if not frame.startswith("35=1|"))
