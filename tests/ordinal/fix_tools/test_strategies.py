@@ -104,7 +104,7 @@ def test_the_fair_value_reverts_to_the_configured_price() -> None:
 
 def test_a_band_reject_moves_the_fair_value_into_the_band() -> None:
     bot = Bot()
-    text = "PRICE_OUTSIDE_BAND: Price(44) is too far from the last trade's price (10.01; allowed: 45.00 to 55.00)"
+    text = "PRICE_OUTSIDE_BAND: Price(44) is too far from the reference price (10.01; allowed: 45.00 to 55.00)"
     assert bot.trader.on_message(parse(f"35=8|150=8|39=8|11={bot.enter().cl_ord_id}|58={text}")) == "PRICE_OUTSIDE_BAND"
     assert bot.market.fair_value == 4528
 

@@ -424,3 +424,11 @@ def test_accepted_spread_excuses_an_earlier_summary(database):
     accept_order(database, books.config, "all", "ann", "ticket 7", NOW)
     books.book(trade("S1", 1, 1, 1, "442=3|555=3"))
     assert books.mismatches() == []
+
+
+@on_sqlite
+def test_reduction_and_cancel_after_a_refused_replace_book_nothing(database):
+    books = Books(database)
+    reduced, canceled = event("D", 3, 1, "378=5|38=10|151=7"), event("4", 5, 3, "378=8|39=4|151=0")
+    assert books.book(trade("A", 3, 3), reduced, trade("B", 2, 5, 2), canceled) == ["ACME ALFA 5 100 0 0"]
+    assert books.mismatches() == []
