@@ -92,13 +92,15 @@ INSTRUMENTS: Mapping[str, Mapping[str, Any]] = {
 SESSIONS: Mapping[str, Mapping[str, Any]] = {
     "ACME-1": {"stale_after_s": 1},
     "ACME-2": {"mass_cancel": "participant", "orders_at_logon": True},
+    "CRUX-2": {"throttle": True},
     "ACME-DC": {"scope_participants": ("ACME", "BOLT"), "feed_heartbeat_s": 1},
     "CRUX-DC": {"scope_accounts": (ACCOUNT,), "scope_sessions": ("ACME-2", "CRUX-1"), "feed_heartbeat_s": 1},
 }
 """Overrides of the demo config.
 
 ACME-1 may not resend stale orders. ACME-2 may mass cancel for its whole participant and receives its open orders at
-each logon. ACME-DC covers whole participants in both user partitions, and CRUX-DC has a narrow scope.
+each logon. CRUX-2 is throttled. ACME-DC covers whole participants in both user partitions, and CRUX-DC has a narrow
+scope.
 """
 FEED_HEARTBEAT_NS = 200 * MILLISECOND
 """The interval that `feed_heartbeat_s = 1` stands for. A session's record can hold only whole seconds."""

@@ -145,7 +145,8 @@ class Member(FixClient):
         elif draw < 24 or not self._live:
             msg_type, body = b"D", self._order(cl_ord_id)
         else:
-            order = self._rng.choice(self._live[-12:])
+            # A request about the latest order may be in the same burst, and so finds it live and the throttle spent.
+            order = self._rng.choice(self._live[-self._rng.choice((1, 12)) :])
             if draw < 28:
                 # A status request names its order by the order's own ClOrdID, and is identified by tag 790.
                 awaited = b"Q%d" % self.requests

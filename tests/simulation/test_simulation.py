@@ -56,7 +56,8 @@ EVENTS = (
     "collateralized replace", "collateralized amendment", "collateralized payout", "fill that releases collateral",
     "reject for POSITION_LIMIT", "reject for PRICE_ABOVE_MAXIMUM", "reject for CREDIT_CHECK_REQUIRED",
     "reject for CONTRACT_CLOSED", "announced result", "reject for SAFE_MODE", "timed payment", "held payment",
-    "postponed payment", "replaced result", "withdrawn result", "payment after a kill switch",
+    "postponed payment", "replaced result", "withdrawn result", "payment after a kill switch", "OrderRestricted",
+    "cancel for a refused replace",
 )  # fmt: skip
 RARE_EVENTS = (
     "checked stop buy",

@@ -496,6 +496,8 @@ def _limits(rng: Any) -> dict[str, int]:
         "stall_timeout_ms": rng.choice((400, 3_000, 3_000)),
         "tick_interval_ms": 100,
         "messages_per_s": rng.choice((500, 5_000)),
+        "throttle_orders": 200,
+        "throttle_burst": 3,
         "delivery_interval_ms": rng.choice((1, 20, 50)),
         "conflation_ms": rng.choice((1, 100)),
         "ledger_in_flight_operations": rng.choice((4, 20_000)),
