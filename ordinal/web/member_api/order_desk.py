@@ -374,5 +374,5 @@ def _build_reject(
 ) -> ApiError:
     code, message = explain_reject(record)
     if isinstance(record, tape.ReplaceRejected) and record.reject_reason in REFUSALS:
-        message += f". The order may have been reduced or canceled instead: GET /api/v1/orders/{order_id}"
+        message += ". The order may have been reduced or canceled instead, so check it first"
     return ApiError(code, message, {"order_id": order_id})
