@@ -71,13 +71,13 @@ _PARTITION = DEFAULT_SYMBOL_PARTITION
 _INJECTED_REJECT = Step(do="reject", reason=11)
 _DUPLICATE_REJECT = Step(do="reject", reason=6, text=DUPLICATE_TEXT.decode())
 _OTHER_REASON = 99
+"""ExecRestatementReason(378) of the cancels that the matcher makes for many orders at once."""
 _MARKET_OPTION = 8
 _REPLACE_REFUSED = Step(
     do="cancel",
     reason=_MARKET_OPTION,
     text="REPLACE_REFUSED: the order could have traded on terms that the refused replace does not allow",
 )
-"""ExecRestatementReason(378) of the cancels that the matcher makes for many orders at once."""
 _CANCEL_ON_DISCONNECT = Step(
     do="cancel", reason=_OTHER_REASON, text="CANCEL_ON_DISCONNECT: the session that entered the order was disconnected"
 )
