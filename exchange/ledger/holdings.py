@@ -8,7 +8,7 @@ from collections.abc import Iterable
 
 import msgspec
 
-from ordinal.exchange.records.amounts import EXACT_DECIMALS, Amount, pack_amount
+from ordinal.exchange.records.amounts import EXACT_UNITS, Amount, pack_amount
 from ordinal.exchange.records.codec import MAX_INT
 from ordinal.exchange.records.ledger.names import RESERVED_ACCOUNTS
 from ordinal.exchange.records.ledger.trades import TradeCorrected, TradeExecuted
@@ -42,7 +42,7 @@ class Cost(msgspec.Struct, array_like=True, frozen=True, gc=False):
         position, average, quote = int(self.quantity), None if self.price is None else int(self.price), self.quote
         for lot in lots:
             before, change = position, int(lot.quantity)
-            position, price = before + change, int(lot.price) * 10 ** (EXACT_DECIMALS - lot.price_decimals)
+            position, price = before + change, int(lot.price) * EXACT_UNITS[lot.price_decimals]
             if not position:
                 average = None
             elif before * position <= 0:  # it opens or reverses the position
@@ -95,7 +95,8 @@ def record_trade(holdings: Holdings, transaction: Transaction) -> None:
         if (flows := holding.flows) is not None:
             for entry in entries:
                 if entry.account == account:
-                    flow = int(flows.get(entry.asset, 0)) + int(entry.amount)
+                    flow, amount = flows.get(entry.asset, 0), entry.amount
+                    flow = flow + amount if type(flow) is int and type(amount) is int else int(flow) + int(amount)
                     flows[entry.asset] = flow if abs(flow) <= MAX_INT else pack_amount(flow)
         if is_own:
             break  # a self-trade changes no position

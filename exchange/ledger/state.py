@@ -10,7 +10,7 @@ import msgspec
 from ordinal.exchange.decoding.decoder import Part
 from ordinal.exchange.ledger.holdings import Cost, Holding, Holdings, record_settlement, record_trade
 from ordinal.exchange.ledger.limits import LedgerLimits
-from ordinal.exchange.records.amounts import Amount, pack_amount, round_up, to_exact
+from ordinal.exchange.records.amounts import EXACT_UNITS, Amount, pack_amount, round_up, to_exact
 from ordinal.exchange.records.ledger.names import SYSTEM_ACCOUNTS, TRADES_PREFIX
 from ordinal.exchange.records.ledger.operations import Deposit, Transfer, Withdrawal
 from ordinal.exchange.records.ledger.trades import (
@@ -194,11 +194,36 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
         """Return the minor units by which trades may take a balance below zero."""
         return int(self.credit_lines.get(account, {}).get(asset, 0))
 
+    def sum_budgets(self, account: str, asset: str) -> int:
+        """Return the exact amount that the matchers may still spend. The balance already shows an overspent budget."""
+        budgeted = 0
+        if account in self.budgets:
+            for budgets in self.budgets[account].values():
+                if asset in budgets and (amount := int(budgets[asset].amount)) > 0:
+                    budgeted += amount
+        return budgeted
+
     def find_unbudgeted(self, account: str, asset: str, available: int) -> int:
         """Return the exact amount that an account's budgets leave of `available` minor units. It may be negative."""
-        # A negative budget has been spent already, which the balance shows.
-        budgeted = sum(max(0, int(budget.amount)) for budget in self.list_budgets(account, asset))
-        return to_exact(available, self.assets[asset]) + int(self.remainders.get((account, asset), 0)) - budgeted
+        remainder = int(self.remainders.get((account, asset), 0))
+        return to_exact(available, self.assets[asset]) + remainder - self.sum_budgets(account, asset)
+
+    def find_spare(self, account: str, asset: str) -> int:
+        """Return the exact amount of an account's funds and credit line that is in no budget. It may be negative."""
+        if self.is_blocked(account):
+            return -self.sum_budgets(account, asset)
+        total, held = self.accounts[account].balances.get(asset, (0, 0))
+        return self.find_unbudgeted(account, asset, int(total) - int(held) + self.find_credit_line(account, asset))
+
+    def find_uncovered(self, account: str, asset: str) -> int:
+        """Return the exact amount of an account's budgets that its funds and its credit line do not cover."""
+        budgeted = self.sum_budgets(account, asset)
+        if not budgeted or self.is_blocked(account):
+            return budgeted
+        total, held = self.accounts[account].balances.get(asset, (0, 0))
+        if budgeted <= (int(total) - int(held)) * EXACT_UNITS[self.assets[asset]]:
+            return 0  # as after nearly every trade; the remainder and the line could only add to these funds
+        return max(0, min(budgeted, -self.find_spare(account, asset)))
 
     def find_unconfirmed(self, account: str, asset: str, except_in: str = "") -> int:
         """Return the exact amount that was revoked for a block, but that fills which are yet to be booked may spend.
@@ -219,7 +244,7 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
         """
         if position >= 0 or contract not in self.max_prices:
             return 0
-        unit = to_exact(1, self.assets[self.contracts[contract].quote])
+        unit = EXACT_UNITS[self.assets[self.contracts[contract].quote]]
         return round_up(-position * int(self.max_prices[contract]), unit)
 
     def sum_collateral(self, account: str) -> dict[str, int]:
@@ -285,9 +310,7 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
             if transaction.source in self.amendments:
                 del self.amendments[transaction.source]
         for effect in details.effects:
-            self._apply_effect(effect, transaction.id)
-            if type(effect) is Contract and self.rules >= _RELEASE_1_1:
-                self._note_conversion(effect, transaction.source)
+            self._apply_effect(effect, transaction)
         self.apply_entries(transaction.id, transaction.entries, isinstance(operation, _TRADING))
         if type(operation) is not TradeExecuted:
             self._apply_after_entries(transaction)
@@ -309,11 +332,17 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
                 deposits[entry.asset] = pack_amount(int(deposits.get(entry.asset, 0)) + int(entry.amount))
         if self.checked:
             for entry in entries:
-                if entry.account in self.checked and entry.asset not in self.max_prices:
-                    deficit = int(entry.held) - int(entry.total)
-                    is_beyond_line = deficit > 0 and deficit > self.find_credit_line(entry.account, entry.asset)
-                    if is_beyond_line or entry.account in self.overdrawn:
-                        self._review(entry.account)
+                total, held = entry.total, entry.held
+                is_funded = type(total) is int and type(held) is int and total >= held  # faster than converting them
+                if not is_funded or entry.account in self.overdrawn:
+                    self._review_entry(entry)
+
+    def _review_entry(self, entry: Entry) -> None:
+        """Review the account of an entry that may have begun or ended an overdraft."""
+        if entry.account in self.checked and entry.asset not in self.max_prices:
+            is_beyond_line = int(entry.held) - int(entry.total) > self.find_credit_line(entry.account, entry.asset)
+            if is_beyond_line or entry.account in self.overdrawn:
+                self._review(entry.account)
 
     def _apply_before_effects(self, transaction: Transaction) -> None:
         """Make the changes that an operation implies, and that its transaction does not list as effects."""
@@ -365,6 +394,8 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
             self.trades_noted_since = transaction.time
 
     def _note_conversion(self, contract: Contract, source: str) -> None:
+        if self.rules < _RELEASE_1_1:
+            return
         if contract.has_positions:  # after a settlement or a later bust, which both come from a symbol partition
             self.converting[contract.asset] = source.removeprefix(TRADES_PREFIX)
         else:
@@ -430,8 +461,18 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
             if hold.expires_at > latest:
                 self.holds[name] = msgspec.structs.replace(hold, expires_at=latest)
 
-    def _apply_effect(self, effect: Effect, transaction_id: int) -> None:  # noqa: PLR0912
-        match effect:
+    def _apply_effect(self, effect: Effect, transaction: Transaction) -> None:  # noqa: PLR0912
+        match effect:  # each case that fails takes time, so the effects of a trade are first
+            case BudgetChanged():
+                self.budgets.setdefault(effect.account, {}).setdefault(effect.partition, {})[effect.asset] = effect
+            case Remainder():
+                if effect.amount:
+                    self.remainders[effect.account, effect.asset] = effect.amount
+                else:
+                    del self.remainders[effect.account, effect.asset]
+            case Contract():
+                self.contracts[effect.asset] = effect
+                self._note_conversion(effect, transaction.source)
             case AccountOpened():
                 self.accounts[effect.account] = Account()
             case AssetDefined():
@@ -448,26 +489,18 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
                     values[effect.account, effect.asset, effect.key] = effect.value
                 else:
                     values.pop((effect.account, effect.asset, effect.key), None)
-            case BudgetChanged():
-                self.budgets.setdefault(effect.account, {}).setdefault(effect.partition, {})[effect.asset] = effect
             case ParticipantChanged():
                 self.credit_lines[effect.account] = effect.credit_lines
-            case Contract():
-                self.contracts[effect.asset] = effect
             case MaxPriceSet():
                 self.max_prices[effect.asset] = effect.payout
-            case Remainder() if effect.amount:
-                self.remainders[effect.account, effect.asset] = effect.amount
-            case Remainder():
-                del self.remainders[effect.account, effect.asset]
             case RevokeBudget():
-                self._note_revocation(effect, transaction_id)
+                self._note_revocation(effect, transaction.id)
             case GrantBudget() | RecallBudget() | BlockOrders() | PositionConverted():
                 pass
             case TransactionReversed():
-                self.reversals.add(effect.transaction, transaction_id)
+                self.reversals.add(effect.transaction, transaction.id)
             case FreezeChanged() if effect.frozen:
-                self.frozen[effect.account] = transaction_id
+                self.frozen[effect.account] = transaction.id
             case FreezeChanged():
                 del self.frozen[effect.account]
             case _:

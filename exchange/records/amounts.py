@@ -13,6 +13,9 @@ MAX_AMOUNT = 2**127 - 1
 EXACT_DECIMALS = 2 * MAX_SCALE
 """An exact amount is an integer with this many decimal places, which can represent any price times any quantity."""
 
+EXACT_UNITS: tuple[int, ...] = tuple(10 ** (EXACT_DECIMALS - decimals) for decimals in range(EXACT_DECIMALS + 1))
+"""By a number of decimal places, the last of them as an exact amount. `EXACT_UNITS[scale]` is one minor unit."""
+
 EXACT = Context(prec=200)
 """A decimal context with enough digits for the product of any amount and any price."""
 
@@ -38,9 +41,8 @@ def pack_amount(amount: int) -> Amount:
 
 
 def to_exact(value: int, decimals: int) -> int:
-    """Convert value / 10**decimals to an exact amount. `to_exact(1, scale)` is one minor unit."""
-    factor: int = 10 ** (EXACT_DECIMALS - decimals)
-    return value * factor
+    """Convert value / 10**decimals to an exact amount."""
+    return value * EXACT_UNITS[decimals]
 
 
 def round_up(exact: int, unit: int) -> int:

@@ -10,7 +10,7 @@ from ordinal.exchange.decoding.driver import DecoderDriver
 from ordinal.exchange.ledger.service import view
 from ordinal.exchange.ledger.service.pipeline import SubmissionPipeline, WaitLevel
 from ordinal.exchange.ledger.state import LedgerState
-from ordinal.exchange.ledger.transactor import budgets, operations, settlement, trades, transactor
+from ordinal.exchange.ledger.transactor import operations, settlement, trades, transactor
 from ordinal.exchange.ledger.transactor.allocator import Allocator
 from ordinal.exchange.ledger.transactor.builder import TransactionBuilder
 from ordinal.exchange.ledger.transactor.deduplication import DeduplicationWindow
@@ -102,12 +102,11 @@ def uncovered_orders_stay(_: World) -> Iterator[Replacement]:
 def funds_granted_twice(_: World) -> Iterator[Replacement]:
     """Grant a partition the funds that are in the budget of another."""
 
-    def find_spare(builder: Any, account: str, asset: str) -> int:
-        budgeted = sum(int(budget.amount) for budget in builder.state.list_budgets(account, asset))
-        return original(builder, account, asset) + budgeted
+    def find_spare(state: LedgerState, account: str, asset: str) -> int:
+        return original(state, account, asset) + sum(int(it.amount) for it in state.list_budgets(account, asset))
 
-    original = budgets.find_spare
-    yield budgets, "find_spare", find_spare
+    original = LedgerState.find_spare
+    yield LedgerState, "find_spare", find_spare
 
 
 def no_recall(_: World) -> Iterator[Replacement]:

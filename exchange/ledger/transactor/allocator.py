@@ -8,13 +8,7 @@ first in the queue until they have executed, so that no order takes back what wa
 from collections import OrderedDict
 from collections.abc import Callable, Iterable
 
-from ordinal.exchange.ledger.transactor.budgets import (
-    choose_grant,
-    find_budget,
-    find_spare,
-    grant_budget,
-    revoke_budget,
-)
+from ordinal.exchange.ledger.transactor.budgets import choose_grant, find_budget, grant_budget, revoke_budget
 from ordinal.exchange.ledger.transactor.builder import TransactionBuilder
 from ordinal.exchange.ledger.transactor.ledger import SUBMISSIONS, Demand, FundsKey, Ledger, RecallProgress
 from ordinal.exchange.records.amounts import pack_amount
@@ -147,16 +141,15 @@ class Allocator:
 
     def revoke_uncovered(self, keys: Iterable[FundsKey], now: UtcNs) -> None:
         """Take back budgets that exceed the funds, as after a bust. A matcher that needs them requests them again."""
+        state = self._ledger.state
         for account, asset in keys:
-            if budgets := self._ledger.state.list_budgets(account, asset):
+            if (deficit := state.find_uncovered(account, asset)) > 0:
                 builder = TransactionBuilder(self._ledger, now)
-                deficit = -find_spare(builder, account, asset)
-                for budget in budgets:
+                for budget in state.list_budgets(account, asset):
                     if (revoked := min(deficit, int(budget.amount))) > 0:
                         revoke_budget(builder, budget, revoked)
                         deficit -= revoked
-                if builder.effects:
-                    self._emit(builder, AdjustBudgets(account, asset))
+                self._emit(builder, AdjustBudgets(account, asset))
 
     def _raise_demands(self, key: FundsKey, partition: str, returned: int) -> None:
         """Add what a partition has returned to its own waiting request, which had counted on those funds.

@@ -37,17 +37,24 @@ def book_return(builder: TransactionBuilder, partition: str, report: BudgetRetur
 
 def spend_budget(
     builder: TransactionBuilder, partition: str, account: str, asset: str, cost: int, is_maker: bool
-) -> None:
+) -> bool:
     """Deduct the exact cost of a fill from the account's budget, if it has one, as the matcher has done.
 
-    The cost is negative if a fill in a collateralized contract frees cash.
+    Return whether the budget has covered all of it. The cost is negative if a fill in a collateralized contract frees
+    cash.
     """
-    if budget := find_budget(builder, partition, account, asset):
+    budget = find_budget(builder, partition, account, asset)
+    if budget is None:
+        return False
+    amount, reserved = int(budget.amount) - cost, int(budget.reserved)
+    if is_maker:
         # A resting order has reserved this cost. Release that now, or the balance would show the fill as both paid
         # and reserved until the matcher's next report.
-        reserved = max(0, int(budget.reserved) - max(0, cost)) if is_maker else int(budget.reserved)
-        amount = int(budget.amount) - cost
-        builder.effects.append(replace(budget, amount=pack_amount(amount), reserved=pack_amount(reserved)))
+        released = cost if cost > 0 else 0
+        reserved = reserved - released if reserved > released else 0
+    changed = BudgetChanged(account, asset, partition, budget.request, pack_amount(amount), pack_amount(reserved))
+    builder.effects.append(changed)
+    return amount >= 0
 
 
 def grant_budget(builder: TransactionBuilder, budget: BudgetChanged, request: int, amount: int, is_short: bool) -> None:
@@ -94,18 +101,9 @@ def block_orders(builder: TransactionBuilder, account: str, partition: str) -> N
     builder.effects.append(BlockOrders(account, partition, request, detail))
 
 
-def find_spare(builder: TransactionBuilder, account: str, asset: str) -> int:
-    """Return the exact amount of an account's funds and credit line that is in no budget. It may be negative."""
-    state = builder.state
-    if state.is_blocked(account):
-        return -sum(max(0, int(budget.amount)) for budget in state.list_budgets(account, asset))
-    total, held = builder.balance(account, asset)
-    return state.find_unbudgeted(account, asset, total - held + state.find_credit_line(account, asset))
-
-
 def choose_grant(builder: TransactionBuilder, budget: BudgetChanged, wanted: int | None) -> tuple[int, bool]:
     """Return the exact amount to grant for a request, and whether that is less than it wants."""
-    spare = find_spare(builder, budget.account, budget.asset)
+    spare = builder.state.find_spare(budget.account, budget.asset)
     # Other matchers may still spend funds whose revocation has not reached them. This partition's matcher cannot,
     # because it receives its revocations before this grant.
     spare -= builder.state.find_unconfirmed(budget.account, budget.asset, except_in=budget.partition)
@@ -121,4 +119,7 @@ def choose_grant(builder: TransactionBuilder, budget: BudgetChanged, wanted: int
 
 def find_budget(builder: TransactionBuilder, partition: str, account: str, asset: str) -> BudgetChanged | None:
     """Return a budget as it was before this transaction, or None if the partition has not requested it."""
-    return builder.state.budgets.get(account, {}).get(partition, {}).get(asset)
+    try:
+        return builder.state.budgets[account][partition][asset]
+    except KeyError:
+        return None

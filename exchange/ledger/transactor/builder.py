@@ -65,9 +65,18 @@ class TransactionBuilder:
         self.effects: list[Effect] = []
         self.functions: list[FunctionRun] = []
         self.alerts: list[Alert] = []
+        self.sums: dict[str, int] = {}
+        """The sum of the entries in each asset. In the end, all must be 0."""
+        self.is_within_budgets = False
+        """Whether this is a trade that lowers no funds by more than their budget, and so leaves nothing to revoke."""
         self._balances: dict[tuple[str, str], tuple[int, int]] = {}
         # The slow checks run only after an available balance was negative, or a number did not fit in 64 bits.
         self._has_overdraft = self._is_wide = False
+
+    @property
+    def is_unusual(self) -> bool:
+        """Whether `find_shortfalls` or `find_overflows` can find anything."""
+        return self._has_overdraft or self._is_wide
 
     def has_account(self, account: str) -> bool:
         """Return whether an account exists."""
@@ -112,9 +121,14 @@ class TransactionBuilder:
     def add_entry(self, account: str, asset: str, amount: int, held_change: int = 0) -> None:
         """Add an entry with signed changes, without checking it. The account and the asset must exist."""
         key, stored = (account, asset), self.state.accounts.get(account, _NEW_ACCOUNT)
-        old_total, old_held = self._balances.get(key) or stored.balances.get(asset, (0, 0))
-        self._balances[key] = total, held = int(old_total) + amount, int(old_held) + held_change
-        if total < held:
+        total, held = self._balances.get(key) or stored.balances.get(asset, (0, 0))
+        if type(total) is not int or type(held) is not int:  # the test is faster than the conversion
+            total, held = int(total), int(held)
+        total += amount
+        held += held_change
+        self._balances[key] = total, held
+        self.sums[asset] = self.sums.get(asset, 0) + amount
+        if total < held and account not in RESERVED_ACCOUNTS:
             self._has_overdraft = True
         if abs(total) <= MAX_INT and abs(amount) <= MAX_INT and held <= MAX_INT:
             entry = Entry(account, asset, amount, total, held, stored.last_id)
@@ -129,6 +143,8 @@ class TransactionBuilder:
 
     def rollback(self, to: Savepoint = START) -> None:
         """Discard the entries and effects after a savepoint."""
+        for entry in self.entries[to.entries :]:
+            self.sums[entry.asset] -= int(entry.amount)
         del self.entries[to.entries :]
         del self.effects[to.effects :]
         self._balances = self._balances_at(to)
@@ -138,12 +154,12 @@ class TransactionBuilder:
 
     def check(self, since: Savepoint = START, may_overdraw: bool = False) -> None:
         """Raise RejectedError if the entries after a savepoint are unbalanced, overdraw, overflow or are too many."""
-        self.check_balanced(since)
+        self.check_balanced()
         if self.state.contracts:
             self.check_no_contract(since)
         if self.state.budgets and not may_overdraw:
             self._check_budgets(since, self.state.find_unbudgeted)
-        if self._has_overdraft or self._is_wide:
+        if self.is_unusual:
             if not may_overdraw:
                 for account, asset, shortfall in self.find_shortfalls(since):
                     raise self._reject_overdraft(account, asset, shortfall)
@@ -209,19 +225,11 @@ class TransactionBuilder:
             reject.lacking = account, asset
         return reject
 
-    def check_balanced(self, since: Savepoint = START) -> None:
-        """Raise RejectedError unless the entries after a savepoint sum to zero in every asset."""
-        if sums := self.find_excess(since):
-            asset, excess = min(sums.items())
+    def check_balanced(self) -> None:
+        """Raise RejectedError unless the entries sum to zero in every asset."""
+        if any(self.sums.values()):
+            asset, excess = min((asset, excess) for asset, excess in self.sums.items() if excess)
             raise RejectedError(Status.UNBALANCED, f"the entries sum to {self.format_amount(excess, asset)}, not zero")
-
-    def find_excess(self, since: Savepoint = START) -> dict[str, int]:
-        """Return the sum of the entries after a savepoint, for each asset in which it is not zero."""
-        sums: dict[str, int] = {}
-        for entry in self.entries[since.entries :]:
-            if excess := sums.pop(entry.asset, 0) + int(entry.amount):
-                sums[entry.asset] = excess
-        return sums
 
     def find_shortfalls(self, since: Savepoint = START) -> Iterator[tuple[str, str, int]]:
         """Yield (account, asset, shortfall) for each available balance that is negative and lower than at a savepoint.

@@ -87,9 +87,10 @@ def charge_fees(builder: TransactionBuilder, trade: TradeExecuted) -> None:
     quantity = round_up(trade.exact_quantity, to_exact(1, builder.scale(trade.base)))
     arguments = cash, quantity, _BOTH_MAKERS if trade.is_auction else int(trade.buyer_is_maker)
     savepoint = builder.savepoint()
+    builder.is_within_budgets = False  # no budget pays for this fee
     try:
         _run(builder, TRADE_FEE, (maker, taker, FEES), (trade.quote, trade.base), arguments, trade.symbol)
-        builder.check_balanced(savepoint)
+        builder.check_balanced()
         builder.check_no_contract(savepoint)
         for entry in builder.find_overflows(savepoint):
             raise RejectedError(Status.OVERFLOW, f"the fee would take {entry.account} out of the 128-bit range")

@@ -17,15 +17,15 @@ from ordinal.exchange.ledger.transactor.matcher_positions import MatcherPosition
 from ordinal.exchange.ledger.transactor.wait_list import WaitList
 from ordinal.exchange.records.amounts import Amount, pack_amount
 from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.ledger.names import OPERATIONS_PREFIX
+from ordinal.exchange.records.ledger.names import OPERATIONS_PREFIX, ROUNDING
 from ordinal.exchange.records.ledger.operations import RegisterFunction
 from ordinal.exchange.records.ledger.trades import TradeBusted, TradeCorrected, TradeExecuted
 from ordinal.exchange.records.ledger.transactions import (
-    ENTRIES_BEFORE_FEES,
     FunctionChanged,
     Hold,
     HoldClosed,
     Transaction,
+    count_entries_before_fees,
 )
 from ordinal.exchange.records.trading.reference_data import REMEMBERED_TRADES
 from ordinal.exchange.records.trading.rules import Rules
@@ -130,10 +130,8 @@ class BookedTrades:
         assert isinstance(trade, TradeExecuted)
         stream, key = transaction.source, (trade.cause, trade.number)
         fees: list[tuple[str, str, Amount]] = []
-        for index in range(ENTRIES_BEFORE_FEES, len(transaction.entries)):
-            if transaction.is_fee(index):
-                entry = transaction.entries[index]
-                fees.append((entry.account, entry.asset, entry.amount))
+        if later := transaction.entries[count_entries_before_fees(trade) :]:
+            fees = [(entry.account, entry.asset, entry.amount) for entry in later if entry.account != ROUNDING]
         if type(trade) is not TradeBusted and type(trade) is not TradeCorrected:
             if self._limit:
                 window = self._windows.get(stream) or self._open_window(stream)
@@ -267,12 +265,12 @@ class Ledger:
         """Apply the next transaction, whatever its status."""
         had_old_rules = self.state.rules < _RELEASE_1_1
         self.state.apply(transaction)
-        for effect in transaction.details.effects:
-            if isinstance(effect, Hold):
+        for effect in transaction.details.effects:  # `isinstance` is several times slower when it fails
+            if type(effect) is Hold:
                 self.expiries.add(effect)
-            elif isinstance(effect, HoldClosed):
+            elif type(effect) is HoldClosed:
                 self.window.add_closed_hold(effect.name, effect.outcome)
-            elif isinstance(effect, FunctionChanged):
+            elif type(effect) is FunctionChanged:
                 operation = transaction.operation
                 binary = operation.binary if isinstance(operation, RegisterFunction) else None
                 self.registry.replace(effect.name, binary)

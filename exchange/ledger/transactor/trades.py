@@ -17,7 +17,7 @@ from ordinal.exchange.ledger.state import LedgerState
 from ordinal.exchange.ledger.transactor.budgets import book_request, book_return, spend_budget
 from ordinal.exchange.ledger.transactor.builder import RejectedError, TransactionBuilder
 from ordinal.exchange.ledger.transactor.functions import charge_fees
-from ordinal.exchange.records.amounts import pack_amount, to_exact
+from ordinal.exchange.records.amounts import EXACT_UNITS, Amount, pack_amount
 from ordinal.exchange.records.codec import decimal_text
 from ordinal.exchange.records.ledger.names import FEES, ROUNDING, trades_stream
 from ordinal.exchange.records.ledger.trades import (
@@ -62,15 +62,17 @@ def book_market_record(builder: TransactionBuilder, partition: str, record: Mark
 
 
 def _book_trade(builder: TransactionBuilder, partition: str, trade: TradeExecuted) -> None:
-    _define_missing_assets(builder, trade)
-    for account in (trade.buyer, trade.seller):
-        if account not in builder.state.accounts:  # this saves two calls for each side
-            builder.open_if_missing(account)
-    _exchange_assets(builder, trade)
-    if trade.base in builder.state.max_prices:
-        _spend_cash_budgets(builder, partition, trade)
+    state, quantity, cash = builder.state, trade.exact_quantity, trade.exact_cash
+    if trade.base not in state.assets or trade.quote not in state.assets:
+        _define_missing_assets(builder, trade)
+    if trade.buyer not in state.accounts or trade.seller not in state.accounts:
+        builder.open_if_missing(trade.buyer)
+        builder.open_if_missing(trade.seller)
+    _exchange_assets(builder, trade, quantity, cash)
+    if trade.base in state.max_prices:
+        _spend_cash_budgets(builder, partition, trade, quantity, cash)
     else:
-        _spend_budgets(builder, partition, trade)
+        builder.is_within_budgets = _spend_budgets(builder, partition, trade, quantity, cash)
     _note_late_positions(builder, trade)
     add_rounding_entries(builder)
     _charge_fees(builder, trade)
@@ -86,9 +88,10 @@ def _amend_trade(builder: TransactionBuilder, partition: str, trade: TradeBusted
         raise RejectedError(Status.UNKNOWN_TRANSACTION, text)
     trade = replace(trade, base=booked.base, quote=booked.quote)  # the instrument may have other assets by now
     # The exact terms are reversed, not the entries: an entry can include the remainders of trades that stand.
-    _exchange_assets(builder, booked.negate(trade))
+    offset = booked.negate(trade)
+    _exchange_assets(builder, offset, offset.exact_quantity, offset.exact_cash)
     if isinstance(trade, TradeCorrected):
-        _exchange_assets(builder, trade)
+        _exchange_assets(builder, trade, trade.exact_quantity, trade.exact_cash)
     _note_late_positions(builder, trade)
     add_rounding_entries(builder)
     for account, asset, amount in booked.fees:
@@ -114,70 +117,98 @@ def _note_late_positions(builder: TransactionBuilder, trade: TradeExecuted) -> N
         builder.effects.append(replace(contract, has_positions=True))
 
 
-def _exchange_assets(builder: TransactionBuilder, trade: TradeExecuted) -> None:
-    """Add the four entries of the buyer and the seller."""
-    quantity, cash = trade.exact_quantity, trade.exact_cash
+def _exchange_assets(builder: TransactionBuilder, trade: TradeExecuted, quantity: int, cash: int) -> None:
+    """Add the four entries of the buyer and the seller, for exact amounts of the base and the quote asset."""
     add_exact_entry(builder, trade.buyer, trade.base, quantity)
     add_exact_entry(builder, trade.seller, trade.base, -quantity)
     buyer_lock = seller_lock = 0
     if trade.base in builder.state.max_prices:
-        buyer_lock, seller_lock = (_find_lock(builder.state, entry) for entry in builder.entries[-2:])
+        bought, sold = builder.entries[-2:]
+        buyer_lock, seller_lock = _find_lock(builder.state, bought), _find_lock(builder.state, sold)
     add_exact_entry(builder, trade.buyer, trade.quote, -cash, buyer_lock)
     add_exact_entry(builder, trade.seller, trade.quote, cash, seller_lock)
 
 
 def _find_lock(state: LedgerState, entry: Entry) -> int:
     """Return what an entry in a contract adds to its account's collateral, in minor units of the cash."""
-    position, earlier = int(entry.total), int(entry.total) - int(entry.amount)
+    position = int(entry.total)
+    earlier = position - int(entry.amount)
     return state.find_collateral(entry.asset, position) - state.find_collateral(entry.asset, earlier)
 
 
-def _spend_budgets(builder: TransactionBuilder, partition: str, trade: TradeExecuted) -> None:
+def _spend_budgets(builder: TransactionBuilder, partition: str, trade: TradeExecuted, quantity: int, cash: int) -> bool:
+    """Deduct what each side delivers from its budget. Return whether no spare funds of either side can have fallen.
+
+    Spare funds are the balance minus the budgets. They stay the same if a budget covers a debit, and a credit raises
+    them. The seller's fee is in no budget, so the proceeds must cover it.
+    """
+    is_buyer_covered = is_seller_covered = True
     if trade.buyer in builder.state.budgets:
-        cost = trade.exact_cash + to_exact(max(0, int(trade.buyer_fee)), trade.fee_decimals)
-        spend_budget(builder, partition, trade.buyer, trade.quote, cost, trade.buyer_is_maker)
+        cost = cash + _find_fee_cost(trade.buyer_fee, trade.fee_decimals)
+        is_buyer_covered = spend_budget(builder, partition, trade.buyer, trade.quote, cost, trade.buyer_is_maker)
     if trade.seller in builder.state.budgets:
         is_maker = trade.is_auction or not trade.buyer_is_maker
-        spend_budget(builder, partition, trade.seller, trade.base, trade.exact_quantity, is_maker)
+        is_delivery_covered = spend_budget(builder, partition, trade.seller, trade.base, quantity, is_maker)
+        is_seller_covered = is_delivery_covered and _find_fee_cost(trade.seller_fee, trade.fee_decimals) <= cash
+    is_exchange = quantity >= 0 and cash >= 0 and trade.base != trade.quote
+    return is_exchange and is_buyer_covered and is_seller_covered
 
 
-def _spend_cash_budgets(builder: TransactionBuilder, partition: str, trade: TradeExecuted) -> None:
+def _spend_cash_budgets(
+    builder: TransactionBuilder, partition: str, trade: TradeExecuted, quantity: int, cash: int
+) -> None:
     """Make both budgets follow the cash outside the collateral, in a trade of a collateralized contract."""
-    state = builder.state
-    buyer_fee, seller_fee = (
-        to_exact(max(0, int(it)), trade.fee_decimals) for it in (trade.buyer_fee, trade.seller_fee)
-    )
+    buyer_fee = _find_fee_cost(trade.buyer_fee, trade.fee_decimals)
+    seller_fee = _find_fee_cost(trade.seller_fee, trade.fee_decimals)
     if trade.buyer == trade.seller:
         spend_budget(builder, partition, trade.buyer, trade.quote, buyer_fee + seller_fee, is_maker=True)
         return
-    quantity = trade.exact_quantity // to_exact(1, builder.scale(trade.base))
+    minor_units = quantity // EXACT_UNITS[builder.scale(trade.base)]
+    payout = int(builder.state.max_prices[trade.base])
     for account, bought, paid, is_maker in (
-        (trade.buyer, quantity, trade.exact_cash + buyer_fee, trade.buyer_is_maker),
-        (trade.seller, -quantity, seller_fee - trade.exact_cash, trade.is_auction or not trade.buyer_is_maker),
+        (trade.buyer, minor_units, cash + buyer_fee, trade.buyer_is_maker),
+        (trade.seller, -minor_units, seller_fee - cash, trade.is_auction or not trade.buyer_is_maker),
     ):
-        position = builder.ledger.matcher_positions.find(partition, account, trade.base)
-        locked = (max(0, -position - bought) - max(0, -position)) * int(state.max_prices[trade.base])
-        spend_budget(builder, partition, account, trade.quote, paid + locked, is_maker)
+        before = builder.ledger.matcher_positions.find(partition, account, trade.base)
+        after = before + bought
+        added_shorts = (-after if after < 0 else 0) - (-before if before < 0 else 0)
+        spend_budget(builder, partition, account, trade.quote, paid + added_shorts * payout, is_maker)
+
+
+def _find_fee_cost(fee: Amount, decimals: int) -> int:
+    """Return the exact amount that a rate fee takes from a budget. A rebate adds nothing to it."""
+    amount = int(fee)
+    return amount * EXACT_UNITS[decimals] if amount > 0 else 0
 
 
 def _charge_fees(builder: TransactionBuilder, trade: TradeExecuted) -> None:
     """Book the rate fees that the members' reports state, and then run the fee function."""
+    scale = builder.scale(trade.quote)
     for account, fee in ((trade.buyer, int(trade.buyer_fee)), (trade.seller, int(trade.seller_fee))):
-        # The matcher has rounded to the asset's scale, so this division is exact unless the scale was unknown to it.
-        if amount := abs(fee) * 10 ** builder.scale(trade.quote) // 10**trade.fee_decimals:
-            builder.add_entry(account, trade.quote, -amount if fee > 0 else amount)
-            builder.add_entry(FEES, trade.quote, amount if fee > 0 else -amount)
+        amount = fee if trade.fee_decimals == scale else _rescale_fee(fee, trade.fee_decimals, scale)
+        if amount:
+            builder.add_entry(account, trade.quote, -amount)
+            builder.add_entry(FEES, trade.quote, amount)
     charge_fees(builder, trade)
+
+
+def _rescale_fee(fee: int, decimals: int, scale: int) -> int:
+    """Convert a fee to minor units, rounding towards zero. The matcher has done so, unless it lacked the scale."""
+    amount: int = abs(fee) * 10**scale // 10**decimals
+    return amount if fee > 0 else -amount
 
 
 def add_rounding_entries(builder: TransactionBuilder) -> None:
     """Balance the entries so far with those of `@rounding`."""
-    for asset, excess in builder.find_excess().items():
-        builder.add_entry(ROUNDING, asset, -excess)
+    for asset, excess in builder.sums.items():
+        if excess:
+            builder.add_entry(ROUNDING, asset, -excess)
 
 
 def add_balance_alerts(builder: TransactionBuilder) -> None:
     """Add an alert for each balance that the entries take beyond its credit line, or out of range."""
+    if not builder.is_unusual:
+        return
     for account, asset, shortfall in builder.find_shortfalls():
         contract = builder.state.contracts.get(asset)
         if contract is not None and (contract.settlement is not None or asset in builder.state.max_prices):
@@ -215,15 +246,12 @@ def _define_missing_assets(builder: TransactionBuilder, record: InstrumentListed
 
 def add_exact_entry(builder: TransactionBuilder, account: str, asset: str, exact: int, held_change: int = 0) -> None:
     """Add an entry for a signed exact amount and the account's remainder, rounded down."""
-    old = _find_remainder(builder, account, asset)
-    amount, new = divmod(old + exact, to_exact(1, builder.scale(asset)))
+    remainder = builder.state.remainders.get((account, asset), 0)
+    for effect in builder.effects:  # an earlier entry of this transaction may have changed it
+        if type(effect) is Remainder and effect.account == account and effect.asset == asset:
+            remainder = effect.amount
+    old = int(remainder)
+    amount, new = divmod(old + exact, EXACT_UNITS[builder.scale(asset)])
     builder.add_entry(account, asset, amount, held_change)
     if new != old:
         builder.effects.append(Remainder(account, asset, pack_amount(new)))
-
-
-def _find_remainder(builder: TransactionBuilder, account: str, asset: str) -> int:
-    for effect in reversed(builder.effects):
-        if isinstance(effect, Remainder) and (effect.account, effect.asset) == (account, asset):
-            return int(effect.amount)
-    return int(builder.state.remainders.get((account, asset), 0))

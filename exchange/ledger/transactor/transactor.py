@@ -306,13 +306,13 @@ class Transactor:
             self._emit(builder, stream, stream_position, record, _reject(builder, stream, reject))
             return
         self._emit(builder, stream, stream_position, record, (_OK, builder.details()))
-        if isinstance(record, SettleContract):
+        if type(record) is SettleContract:
             self._block_new_debtors(now)
-        if isinstance(record, BudgetReport):
+        if Contract in map(type, builder.effects):
+            self._convert_positions(now)
+        elif type(record) is not TradeExecuted and isinstance(record, BudgetReport):  # the first test is faster
             self._allocator.on_report(partition, record, now)
             self._allocator.serve(now)
-        elif any(isinstance(effect, Contract) for effect in builder.effects):
-            self._convert_positions(now)
 
     def _on_tick(self, tick: int, now: UtcNs) -> None:
         for _ in range(self.ledger.limits.hold_expiries_per_tick):
@@ -369,14 +369,19 @@ class Transactor:
         for account in [account for account, since in state.overdrawn.items() if since == state.last_id]:
             self._review_budgets(account, now)
 
-    def _follow_debits(self, transaction: Transaction) -> None:
-        """Adjust the budgets after a transaction that, unlike an ordinary submission, may have taken their funds."""
-        state = self.ledger.state
-        changed = {(each.account, each.asset): None for each in transaction.entries if each.account in state.budgets}
+    def _follow_debits(self, transaction: Transaction, is_within_budgets: bool = False) -> None:
+        """Adjust the budgets after a transaction that, unlike an ordinary submission, may have taken their funds.
+
+        All budgets are covered before each input record, so a trade that `is_within_budgets` leaves them covered.
+        """
+        state, entries = self.ledger.state, transaction.entries
         if state.overdrawn:
-            for account in {account: None for account, _ in changed if state.overdrawn.get(account) == transaction.id}:
-                self._review_budgets(account, transaction.time)
-        self._allocator.revoke_uncovered(changed, transaction.time)
+            for account in dict.fromkeys(each.account for each in entries):
+                if state.overdrawn.get(account) == transaction.id:
+                    self._review_budgets(account, transaction.time)
+        if not is_within_budgets:
+            changed = {(each.account, each.asset): None for each in entries if each.account in state.budgets}
+            self._allocator.revoke_uncovered(changed, transaction.time)
 
     def _review_budgets(self, account: str, now: UtcNs) -> None:
         """Revoke the budgets that an account's funds do not cover and, if it is blocked, have its orders canceled.
@@ -412,22 +417,23 @@ class Transactor:
         """Apply and output a transaction that has no submitter."""
         builder.check_balanced()  # only a defect can fail this, and then the replica must stop
         status, details = outcome
+        transaction_id, reference, submitter = next_transaction_id(self.ledger.state.last_id, operation), "", ""
         transaction = Transaction(
-            id=next_transaction_id(self.ledger.state.last_id, operation),
-            time=builder.time,
-            source=stream,
-            source_position=stream_position,
-            reference="",
-            submitter="",
-            operation=operation,
-            status=status,
-            entries=tuple(builder.entries),
-            details=details,
+            transaction_id,
+            builder.time,
+            stream,
+            stream_position,
+            reference,
+            submitter,
+            operation,
+            status,
+            tuple(builder.entries),
+            details,
         )
         self.ledger.apply(transaction)
         self._outputs.append((self._destination, encode(transaction)))
         if self.ledger.state.budgets and transaction.entries:
-            self._follow_debits(transaction)
+            self._follow_debits(transaction, builder.is_within_budgets)
 
 
 def _decode(decoder: Callable[[bytes], _Record], payload: bytes) -> _Record:

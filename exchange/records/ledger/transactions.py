@@ -338,14 +338,19 @@ class Transaction(Payload, frozen=True, tag=Kind.TRANSACTION.value):
 
     def is_fee(self, index: int) -> bool:
         """Return whether `entries[index]` is a trade fee."""
-        is_trade = isinstance(self.operation, TradeExecuted)
-        first_fee = ENTRIES_BEFORE_FEES * (2 if isinstance(self.operation, TradeCorrected) else 1)
-        return is_trade and index >= first_fee and self.entries[index].account != ROUNDING
+        if not isinstance(self.operation, TradeExecuted):
+            return False
+        return index >= count_entries_before_fees(self.operation) and self.entries[index].account != ROUNDING
 
     def reversal(self) -> Reversal:
         """Return the operation that reverses this transaction. It has no legs for a trade, which needs a bust."""
         entries = () if isinstance(self.operation, TradeExecuted | ConvertPositions) else self.entries
         return Reversal(self.id, tuple(Leg(each.account, each.asset, each.amount) for each in entries if each.amount))
+
+
+def count_entries_before_fees(trade: TradeExecuted) -> int:
+    """Return the number of entries of the buyer and the seller. Each later one is a fee, or belongs to `@rounding`."""
+    return 2 * ENTRIES_BEFORE_FEES if type(trade) is TradeCorrected else ENTRIES_BEFORE_FEES
 
 
 def next_transaction_id(last_id: int, operation: AnyOperation | None) -> int:

@@ -1,7 +1,9 @@
 """The amounts that the transactor grants, spends and takes back. Amounts are in cents."""
 
 import pytest
+from msgspec.structs import replace
 
+from ordinal.exchange.records.amounts import Amount
 from ordinal.exchange.records.ledger.operations import (
     DefineAsset,
     Deposit,
@@ -152,3 +154,43 @@ def test_opening_balance_is_deposited_only_once() -> None:
     for _ in range(2):
         partition.put("refdata", participant_set("ACME", opening_balances={"USD": "5"}))
         assert partition.balance("ACME") == (500, 0)
+
+
+def budget_all_funds(**cents: int) -> ClearingPartition:
+    """Return a partition in which BOLT also has 3 ALFA, and all funds are in the budgets of sym-1."""
+    partition = funded(**cents)
+    partition.submit(DefineAsset("ALFA", 0))
+    partition.submit(Deposit("BOLT", "ALFA", 3))
+    for account, asset in (("ACME", "USD"), ("BOLT", "USD"), ("BOLT", "ALFA")):
+        partition.put(TRADES, BudgetRequested(account, asset, 1, None))
+    return partition
+
+
+def revocations(transactions: list[Transaction]) -> list[tuple[str, str, Amount]]:
+    effects = (effect for each in transactions for effect in each.details.effects if isinstance(effect, RevokeBudget))
+    return [(effect.account, effect.partition, effect.amount) for effect in effects]
+
+
+@pytest.mark.parametrize(
+    ("changes", "revoked"),
+    [
+        pytest.param({"buyer_fee": 850, "seller_fee": 3150}, [], id="within the budgets"),
+        pytest.param({"seller_fee": 3151}, [("BOLT", "sym-1", exact(1))], id="fee above the proceeds"),
+        pytest.param({"price": -10, "seller_fee": -5}, [("BOLT", "sym-1", exact(25))], id="negative price"),
+    ],
+)
+def test_trade_revokes_only_what_no_budget_has_paid(changes: dict[str, int], revoked: list[object]) -> None:
+    partition = budget_all_funds(ACME=4000, BOLT=100)
+    assert revocations(partition.put(TRADES, replace(TRADE, fee_decimals=2, **changes))) == revoked
+
+
+def test_overspent_budget_is_taken_from_another_partition() -> None:
+    partition = funded(ACME=4000)
+    assert request(partition, 0) + request(partition, 2000, "sym-2") == [("sym-1", 2000, False), ("sym-2", 2000, False)]
+    assert revocations(partition.put(TRADES, TRADE)) == [("ACME", "sym-2", exact(1150))]
+
+
+def test_sale_without_a_budget_is_taken_from_another_partition() -> None:
+    partition = budget_all_funds(ACME=0, BOLT=0)
+    trade = replace(TRADE, buyer="CRUX", quantity=2)
+    assert revocations(partition.put("trades/sym-2", trade)) == [("BOLT", "sym-1", exact(2, "ALFA"))]
