@@ -8,12 +8,13 @@ import msgspec
 from ordinal.exchange.matching.cl_ord_ids import ClOrdIds
 from ordinal.exchange.matching.instrument import TradedInstrument
 from ordinal.exchange.matching.order_book import Order
-from ordinal.exchange.records.amounts import Amount, pack_amount, to_exact
+from ordinal.exchange.records.amounts import Amount, pack_amount
 from ordinal.exchange.records.trading.entities import RATE_DECIMALS
 from ordinal.exchange.records.trading.order_entry import NewOrder, ReplaceOrder, Side
 from ordinal.runtime.times import UtcNs
 
 _WHOLE: int = 10**RATE_DECIMALS
+_BUY = Side.BUY  # looking up an enum member is slow
 
 
 class Budget(msgspec.Struct, gc=False):
@@ -54,11 +55,12 @@ NO_CLAIM = Claim(0, 0)
 class Exposure:
     """The claims of a participant's live orders in one collateralized contract. See collateral.py for the rule."""
 
-    __slots__ = ("_claims", "_sum", "reserved")
+    __slots__ = ("_at_max", "_at_zero", "_claims", "reserved")
 
     def __init__(self) -> None:
         self._claims: dict[int, Claim] = {}
-        self._sum = NO_CLAIM
+        self._at_zero = self._at_max = 0
+        """The sums of the claims."""
         self.reserved = 0
         """What the orders reserve of the budget together."""
 
@@ -69,7 +71,7 @@ class Exposure:
 
     def set_claim(self, order: Order, claim: Claim | None) -> None:
         """Replace the claim of an order. None removes it."""
-        self._sum = self._add_up(order, claim or NO_CLAIM)
+        self._at_zero, self._at_max = self._add_up(order, claim or NO_CLAIM)
         if claim is None:
             self._claims.pop(order.position, None)
         else:
@@ -83,13 +85,15 @@ class Exposure:
         The claim of the order `without` is left out, and the claim `added` is included.
         """
         at_zero, at_max = self._add_up(without, added)
-        return max(at_zero, at_max - payout) - max(0, -payout)
+        uncovered = at_max - payout
+        requirement = at_zero if at_zero > uncovered else uncovered
+        return requirement + payout if payout < 0 else requirement
 
-    def _add_up(self, without: Order | None, added: Claim) -> Claim:
-        removed = NO_CLAIM if without is None else self._claims.get(without.position, NO_CLAIM)
-        return Claim(
-            self._sum.at_zero - removed.at_zero + added.at_zero, self._sum.at_max - removed.at_max + added.at_max
-        )
+    def _add_up(self, without: Order | None, added: Claim) -> tuple[int, int]:
+        at_zero, at_max = self._at_zero + added.at_zero, self._at_max + added.at_max
+        if without is not None and (removed := self._claims.get(without.position)):
+            return at_zero - removed.at_zero, at_max - removed.at_max
+        return at_zero, at_max
 
 
 class ParkedRequest(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid_unknown_fields=True):
@@ -235,13 +239,12 @@ class Credit:
 
 def find_spent_asset(instrument: TradedInstrument, side: Side) -> str:
     """Return the asset that an order spends: the quote asset, or the base asset for a sell that delivers it."""
-    return instrument.quote_asset if side is Side.BUY or instrument.max_price is not None else instrument.base_asset
+    return instrument.quote_asset if side is _BUY or instrument.max_price is not None else instrument.base_asset
 
 
 def find_lot_cost(instrument: TradedInstrument, side: Side, price: int, rate: int = 0) -> int:
     """Return what one lot at `price` ticks spends, with a fee at `rate`. A seller pays its fee from the proceeds."""
-    tick_mantissa, tick_decimals, lot_mantissa, lot_decimals = instrument.units
-    if side is not Side.BUY:
-        return to_exact(lot_mantissa, lot_decimals)
-    tick_value = to_exact(tick_mantissa * lot_mantissa, tick_decimals + lot_decimals)
-    return price * tick_value * (_WHOLE + rate) // _WHOLE
+    if side is not _BUY:
+        return instrument.lot_quantity
+    value = price * instrument.tick_value
+    return value + value * rate // _WHOLE if rate else value

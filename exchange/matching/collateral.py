@@ -35,6 +35,7 @@ from ordinal.exchange.records.trading.entities import RATE_DECIMALS
 from ordinal.exchange.records.trading.order_entry import OrderAttributes, Side
 
 _WHOLE: int = 10**RATE_DECIMALS
+_BUY = Side.BUY  # looking up an enum member is slow
 
 
 class Collateral:
@@ -56,13 +57,16 @@ class Collateral:
 
     def find_claim(self, participant: str, attributes: OrderAttributes, price: int | None, lots: int) -> Claim:
         """Return what `lots` of an order can lose in each of the two cases. Without a price, assume the worst one."""
-        instrument, is_buy = self._instruments[attributes.symbol], attributes.side is Side.BUY
+        instrument, is_buy = self._instruments[attributes.symbol], attributes.side is _BUY
         assert instrument.max_price is not None
         worst_price = instrument.max_price if is_buy else 0
-        value = _find_value(instrument, worst_price if price is None else price, lots)
-        payout = _find_value(instrument, instrument.max_price, lots)
-        fee = value * max(0, *self._fees.find(participant, instrument)) // _WHOLE
-        return Claim(value + fee, max(0, value + fee - payout)) if is_buy else Claim(0, payout - value + fee)
+        tick_value = lots * instrument.tick_value
+        value, payout = (worst_price if price is None else price) * tick_value, instrument.max_price * tick_value
+        fee = value * self._fees.find_highest(participant, instrument) // _WHOLE
+        if not is_buy:
+            return Claim(0, payout - value + fee)
+        cost = value + fee
+        return Claim(cost, cost - payout if cost > payout else 0)
 
     def find_claim_at_limit(self, order: Order, lots: int) -> Claim:
         """Return the claim of `lots` of an accepted order at its limit or its price bound, if it has one."""
@@ -99,7 +103,7 @@ class Collateral:
         """
         highest = self._instruments[order.attributes.symbol].max_price
         assert highest is not None
-        is_buy = order.attributes.side is Side.BUY
+        is_buy = order.attributes.side is _BUY
         if is_buy:
             worst_first = range(highest if limit is None else min(limit, highest), 0, -1)
         else:
@@ -112,7 +116,8 @@ class Collateral:
     def reserve(self, order: Order, lots: int) -> None:
         """Make a live order claim the present cost of `lots`, in place of what it has claimed."""
         participant, attributes = order.participant, order.attributes
-        exposure = self._credit[participant].exposures.setdefault(attributes.symbol, Exposure())
+        exposure = self._find_exposure(participant, attributes.symbol)
+        self._credit[participant].exposures[attributes.symbol] = exposure
         exposure.set_claim(order, self.find_claim_at_limit(order, lots) if lots else None)
         self.follow_position(participant, attributes.symbol)
 
@@ -161,20 +166,16 @@ class Collateral:
         return self._positions.net[symbol].get(participant, 0) * instrument.max_price * tick // unit
 
 
-def _find_value(instrument: TradedInstrument, price: int, lots: int) -> int:
-    tick, tick_decimals, _, _ = instrument.units
-    unit: int = 10**tick_decimals
-    return price * tick * lots * instrument.lot_quantity // unit
-
-
 def _find_payout_change(instrument: TradedInstrument, order: Order, lots: int) -> int:
     assert instrument.max_price is not None
-    return _find_value(instrument, instrument.max_price, lots if order.attributes.side is Side.BUY else -lots)
+    bought = lots if order.attributes.side is _BUY else -lots
+    return bought * instrument.max_price * instrument.tick_value
 
 
 def _find_budget_change(instrument: TradedInstrument, order: Order, price: int, lots: int, payout_after: int) -> int:
     """Return what a fill adds to the cash outside the collateral, without its fee."""
-    proceeds = _find_value(instrument, price, -lots if order.attributes.side is Side.BUY else lots)
+    sold = -lots if order.attributes.side is _BUY else lots
     payout_before = payout_after - _find_payout_change(instrument, order, lots)
-    collateral_before, collateral_after = max(0, -payout_before), max(0, -payout_after)
-    return proceeds + collateral_before - collateral_after
+    collateral_before = -payout_before if payout_before < 0 else 0
+    collateral_after = -payout_after if payout_after < 0 else 0
+    return sold * price * instrument.tick_value + collateral_before - collateral_after

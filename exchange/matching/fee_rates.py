@@ -38,3 +38,9 @@ class FeeRates(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
             maker_rates.get(instrument.symbol, maker_rates.get(ALL_SYMBOLS, maker)),
             taker_rates.get(instrument.symbol, taker_rates.get(ALL_SYMBOLS, taker)),
         )
+
+    def find_highest(self, participant: str, instrument: TradedInstrument) -> int:
+        """Return the rate for which an order reserves funds: the higher of the two, or 0 if both are rebates."""
+        maker, taker = self.find(participant, instrument)
+        highest = maker if maker > taker else taker
+        return highest if highest > 0 else 0

@@ -23,12 +23,14 @@ from ordinal.exchange.matching.market import Market
 from ordinal.exchange.matching.order_book import Order
 from ordinal.exchange.matching.order_types import MARKET, find_minimum
 from ordinal.exchange.matching.quotas import VISITS_PER_RECORD
-from ordinal.exchange.records.amounts import pack_amount, to_exact
+from ordinal.exchange.records.amounts import EXACT_UNITS, pack_amount, to_exact
 from ordinal.exchange.records.trading.entities import Units
 from ordinal.exchange.records.trading.fees import Fee, SymmetricRate, apply_rate, compute_fee
 from ordinal.exchange.records.trading.order_entry import Side
 from ordinal.exchange.records.trading.rules import Rules
 from ordinal.exchange.records.trading.trade_tape import TradeAmended, TradeHalf
+
+_BUY, _RELEASE_1_1 = Side.BUY, Rules.RELEASE_1_1  # looking up an enum member is slow
 
 
 def charge_fees(
@@ -43,31 +45,26 @@ def charge_fees(
     takers_maker_rate, taker_rate = market.fees.find(taker.participant, instrument)
     if is_auction:
         maker_rate, taker_rate = max(0, maker_rate), max(0, takers_maker_rate)
-    terms = price, lots, instrument.units, instrument.quote_asset, instrument.quote_scale
-    if instrument.has_symmetric_fees:
-        assert instrument.max_price is not None
-        maker_fee = compute_fee(SymmetricRate(maker_rate, instrument.max_price), *terms) if maker_rate else None
-        taker_fee = compute_fee(SymmetricRate(taker_rate, instrument.max_price), *terms) if taker_rate else None
-    else:
-        maker_fee = compute_fee(maker_rate, *terms) if maker_rate else None
-        taker_fee = compute_fee(taker_rate, *terms) if taker_rate else None
-    if market.rules < Rules.RELEASE_1_1:
-        maker_fee = _carry_as_release_1_0(market, maker, maker_fee, price, lots, is_live=True)
-        return maker_fee, _carry_as_release_1_0(market, taker, taker_fee, price, lots, is_live=is_auction)
-    if maker_fee is not None:
-        maker_fee = _collect(market, maker, taker, maker_fee, price, lots)
-    if taker_fee is not None:
-        taker_fee = _collect(market, taker, maker, taker_fee, price, lots)
-    if maker_fee is not None:
-        maker_fee = _pay_back(market, maker, maker_fee, taker_fee)
-    if taker_fee is not None:
-        taker_fee = _pay_back(market, taker, taker_fee, maker_fee)
+    if market.rules < _RELEASE_1_1:
+        maker_fee = _carry_as_release_1_0(market, maker, maker_rate, price, lots, is_live=True)
+        return maker_fee, _carry_as_release_1_0(market, taker, taker_rate, price, lots, is_live=is_auction)
+    maker_fee = taker_fee = None
+    makers_sum = takers_sum = 0
+    if maker_rate:
+        maker_fee, makers_sum = _collect(market, instrument, maker, taker, maker_rate, price, lots)
+    if taker_rate:
+        taker_fee, takers_sum = _collect(market, instrument, taker, maker, taker_rate, price, lots)
+    if makers_sum < 0 or takers_sum < 0:
+        if maker_fee is not None:
+            maker_fee = _pay_back(market, maker, maker_fee, taker_fee)
+        if taker_fee is not None:
+            taker_fee = _pay_back(market, taker, taker_fee, maker_fee)
     return maker_fee, taker_fee
 
 
 def amend_carried(market: Market, amended: TradeAmended, old_halves: tuple[TradeHalf, TradeHalf]) -> None:
     """Make the carried sums follow a bust or correction. `old_halves` have the fees that the ledger now refunds."""
-    if market.rules < Rules.RELEASE_1_1:
+    if market.rules < _RELEASE_1_1:
         return
     for old, new in zip(old_halves, (amended.maker, amended.taker), strict=True):
         if old.fee is None or new.fee is None:
@@ -85,15 +82,16 @@ def find_overdue_fees(market: Market, participant: str, instrument: TradedInstru
     That is the whole carried units beyond the first. A buyer that never leaves a unit unused would otherwise not pay.
     """
     carried = int(market.fees.carried.get((participant, instrument.quote_asset), 0))
-    if carried <= 0:
-        return 0
-    unit = to_exact(1, instrument.quote_scale)
-    return max(0, carried // unit - 1) * unit
+    unit = EXACT_UNITS[instrument.quote_scale]
+    return (carried // unit - 1) * unit if carried > unit else 0
 
 
-def _find_value(units: Units, price: int, lots: int) -> int:
-    tick, tick_decimals, lot, lot_decimals = units
-    return to_exact(price * tick * lots * lot, tick_decimals + lot_decimals)
+def _state_rate(instrument: TradedInstrument, rate: int) -> int | SymmetricRate:
+    """Return a rate as a Fee states it."""
+    if not instrument.has_symmetric_fees:
+        return rate
+    assert instrument.max_price is not None
+    return SymmetricRate(rate, instrument.max_price)
 
 
 def _find_unreported(fee: Fee, price: int, lots: int, units: Units) -> int:
@@ -101,25 +99,33 @@ def _find_unreported(fee: Fee, price: int, lots: int, units: Units) -> int:
     return apply_rate(fee.rate, price, lots, units) - to_exact(int(fee.amount), fee.decimals)
 
 
-def _collect(market: Market, order: Order, other: Order, fee: Fee, price: int, lots: int) -> Fee:
-    """Add a fee's fraction to the carried sum. Return the fee with the whole units of the sum that the fill can pay."""
-    key, unit = (order.participant, fee.asset), to_exact(1, fee.decimals)
-    instrument = market.instruments[order.attributes.symbol]
-    carried = int(market.fees.carried.get(key, 0)) + _find_unreported(fee, price, lots, instrument.units)
-    if carried >= unit and not fee.is_rebate:
-        value = _find_value(instrument.units, price, lots)
+def _collect(
+    market: Market, instrument: TradedInstrument, order: Order, other: Order, rate: int, price: int, lots: int
+) -> tuple[Fee, int]:
+    """Return the fee of an order's fill, and the carried sum after it.
+
+    The fee's fraction is added to the sum, and the fee gets the whole units of the sum that the fill can pay.
+    """
+    asset, scale, stated_rate = instrument.quote_asset, instrument.quote_scale, _state_rate(instrument, rate)
+    key, unit = (order.participant, asset), EXACT_UNITS[scale]
+    exact = apply_rate(stated_rate, price, lots, instrument.units)
+    amount = exact // unit if exact > 0 else -(-exact // unit)  # towards zero, like `compute_fee`
+    rounded = amount * unit
+    carried = int(market.fees.carried.get(key, 0)) + exact - rounded
+    if carried >= unit and rate > 0:
+        value = price * lots * instrument.tick_value
         if instrument.max_price is not None and order.participant in market.credit:
             is_self_trade = other.participant == order.participant  # both orders would count the same spare funds
-            funds = 0 if is_self_trade else _find_spare_cash(market, order, price, lots, int(fee.amount) * unit)
-        elif order.attributes.side is Side.BUY and order.participant in market.credit:
-            funds = _find_spare_budget(market, order, lots, cost=value + int(fee.amount) * unit)
+            funds = 0 if is_self_trade else _find_spare_cash(market, order, price, lots, rounded)
+        elif order.attributes.side is _BUY and order.participant in market.credit:
+            funds = _find_spare_budget(market, order, lots, cost=value + rounded)
         else:
-            funds = value - int(fee.amount) * unit  # a seller's proceeds
-        units = max(0, min(carried, funds) // unit)
-        carried -= units * unit
-        fee = structs.replace(fee, amount=pack_amount(int(fee.amount) + units))
+            funds = value - rounded  # a seller's proceeds
+        if funds >= unit:
+            units = (carried if carried < funds else funds) // unit
+            amount, carried = amount + units, carried - units * unit
     market.fees.carried[key] = pack_amount(carried)
-    return fee
+    return Fee(pack_amount(amount), scale, asset, stated_rate), carried
 
 
 def _pay_back(market: Market, order: Order, fee: Fee, other_fee: Fee | None) -> Fee:
@@ -128,7 +134,7 @@ def _pay_back(market: Market, order: Order, fee: Fee, other_fee: Fee | None) -> 
     carried = int(market.fees.carried[key])
     if carried >= 0:
         return fee
-    unit = to_exact(1, fee.decimals)
+    unit = EXACT_UNITS[fee.decimals]
     available = int(fee.amount) + (0 if other_fee is None else int(other_fee.amount))
     if not fee.is_rebate:
         available = min(available, int(fee.amount))  # a fee does not become a rebate
@@ -173,16 +179,17 @@ def _find_spare_cash(market: Market, order: Order, price: int, lots: int, fee: i
     return spare if spare >= 0 else collateral.find_spare(order, price, lots, fee, NO_CLAIM)
 
 
-def _carry_as_release_1_0(
-    market: Market, order: Order, fee: Fee | None, price: int, lots: int, is_live: bool
-) -> Fee | None:
+def _carry_as_release_1_0(market: Market, order: Order, rate: int, price: int, lots: int, is_live: bool) -> Fee | None:
     """Carry only a fee that has been rounded to 0, and charge at most one unit of the sum. Old logs need this rule."""
-    if fee is None or fee.is_rebate or fee.amount:
+    if not rate:
+        return None
+    instrument = market.instruments[order.attributes.symbol]
+    units, value = instrument.units, price * lots * instrument.tick_value
+    fee = compute_fee(_state_rate(instrument, rate), price, lots, units, instrument.quote_asset, instrument.quote_scale)
+    if fee.is_rebate or fee.amount:
         return fee
-    units = market.instruments[order.attributes.symbol].units
-    value = _find_value(units, price, lots)
     funds, leeway = market.funds, value
-    if order.attributes.side is Side.BUY and order.participant in market.credit:
+    if order.attributes.side is _BUY and order.participant in market.credit:
         leeway = funds.find_budget(order.participant, order.attributes).unused
         if not is_live and order.leaves and not order.price:
             leeway = 0

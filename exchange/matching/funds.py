@@ -12,6 +12,8 @@ from ordinal.exchange.records.amounts import to_exact
 from ordinal.exchange.records.trading.fees import Fee
 from ordinal.exchange.records.trading.order_entry import OrderAttributes, Side
 
+_BUY = Side.BUY  # looking up an enum member is slow
+
 
 class Funds:
     """The budgets of a partition's credit-checked participants.
@@ -36,9 +38,8 @@ class Funds:
     def find_cost(self, participant: str, attributes: OrderAttributes, price: int, lots: int) -> int:
         """Return the most that `lots` of an order can spend at `price` ticks, as a maker or as a taker."""
         instrument = self._instruments[attributes.symbol]
-        return lots * find_lot_cost(
-            instrument, attributes.side, price, max(0, *self._fees.find(participant, instrument))
-        )
+        rate = self._fees.find_highest(participant, instrument) if attributes.side is _BUY else 0
+        return lots * find_lot_cost(instrument, attributes.side, price, rate)
 
     def count_affordable(self, order: Order, price: int, wanted: int) -> int:
         """Return how many of `wanted` lots a checked participant's unused budget covers at `price` ticks."""
@@ -68,7 +69,7 @@ class Funds:
         if not lots:
             credit.estimates.pop(order.position, None)
             return
-        if not price and attributes.side is Side.BUY:
+        if not price and attributes.side is _BUY:
             price = credit.estimates.setdefault(order.position, estimate_price(attributes, instrument))
         cost = credit.reservations[order.position] = self.find_cost(order.participant, attributes, price, lots)
         budget.reserved += cost
@@ -96,13 +97,15 @@ class Funds:
         """
         attributes = order.attributes
         instrument = self._instruments[attributes.symbol]
-        pays_fee = attributes.side is Side.BUY or instrument.max_price is not None
-        exact_fee = to_exact(max(0, int(fee.amount)), fee.decimals) if fee is not None and pays_fee else 0
+        exact_fee = 0
+        if fee is not None and (attributes.side is _BUY or instrument.max_price is not None):
+            charged = int(fee.amount)
+            exact_fee = to_exact(charged, fee.decimals) if charged > 0 else 0
         if instrument.max_price is not None:
             self.collateral.spend(order, price, lots, exact_fee)
         else:
-            cost = lots * find_lot_cost(instrument, attributes.side, price) + exact_fee
-            self.find_budget(order.participant, attributes).amount -= cost
+            budget = self.credit[order.participant].open_budget(find_spent_asset(instrument, attributes.side))
+            budget.amount -= lots * find_lot_cost(instrument, attributes.side, price) + exact_fee
 
 
 def estimate_price(attributes: OrderAttributes, instrument: TradedInstrument) -> int:

@@ -113,6 +113,7 @@ class TradedInstrument:
         "sides",
         "symbol",
         "terms",
+        "tick_value",
         "units",
         "volatility_auction_s",
         "waiting",
@@ -134,6 +135,8 @@ class TradedInstrument:
         """In lots."""
         self.lot_quantity = find_lot_quantity(units)
         """One lot, as an exact quantity."""
+        self.tick_value = find_tick_value(units)
+        """What one lot costs at a price of one tick, as an exact amount."""
         self.max_position: int | None = None
         """In lots."""
         self.max_price: int | None = None
@@ -208,7 +211,7 @@ class TradedInstrument:
         if listing.reference_ticks != self.operator_price and self.rules >= Rules.RELEASE_1_5:
             self.confirmed_at = 0 if listing.reference_ticks is None else None
         self.units, self.max_order_qty = listing.units, listing.max_order_qty
-        self.lot_quantity = find_lot_quantity(self.units)
+        self.lot_quantity, self.tick_value = find_lot_quantity(self.units), find_tick_value(self.units)
         self.max_price, self.max_position = listing.max_price_ticks, listing.max_position_lots
         self.base_asset, self.quote_asset = listing.base_asset, listing.quote_asset
         self.min_notional, self.fee_rates = listing.min_value, listing.fee_rates
@@ -324,6 +327,12 @@ def find_lot_quantity(units: Units) -> int:
     """Return one lot as an exact quantity."""
     _, _, lot_mantissa, lot_decimals = units
     return to_exact(lot_mantissa, lot_decimals)
+
+
+def find_tick_value(units: Units) -> int:
+    """Return the exact cost of one lot at a price of one tick."""
+    tick_mantissa, tick_decimals, lot_mantissa, lot_decimals = units
+    return to_exact(tick_mantissa * lot_mantissa, tick_decimals + lot_decimals)
 
 
 def find_price_bound(attributes: OrderAttributes, instrument: TradedInstrument) -> int | None:

@@ -52,6 +52,8 @@ _TOO_MANY_PARKED = Reject(RejectReason.CREDIT_UNAVAILABLE, f"{MAX_PARKED} reques
 
 _SUSPENDED = Reject(RejectReason.CREDIT_UNAVAILABLE, "the budgets are suspended until the operator resets them")
 
+_BUY, _RELEASE_1_1 = Side.BUY, Rules.RELEASE_1_1  # looking up an enum member is slow
+
 
 class Wait(Enum):
     """The outcome for a valid request that the caller must park."""
@@ -89,8 +91,8 @@ class CreditHandler:
             return None  # it needs no more funds and takes no new place in the book
         instrument = self._market.instruments[attributes.symbol]
         lots = attributes.quantity - (0 if replaced is None else replaced.cum_qty)
-        budget = self._funds.find_budget(participant, attributes)
         asset = find_spent_asset(instrument, attributes.side)
+        budget = credit.open_budget(asset)
         wanted: int | None
         if instrument.max_price is not None:
             least, wanted = self._find_needs(participant, attributes, lots, replaced)
@@ -103,10 +105,10 @@ class CreditHandler:
         else:
             least, wanted = self._find_costs(participant, attributes, lots, replaced)
             available = budget.unused + (0 if replaced is None else self._funds.find_reservation(replaced))
-            if attributes.side is Side.BUY and self._market.rules >= Rules.RELEASE_1_1:
+            if attributes.side is _BUY and self._market.rules >= _RELEASE_1_1:
                 overdue = find_overdue_fees(self._market, participant, instrument)
                 least, wanted = least + overdue, None if wanted is None else wanted + overdue
-            if wanted == 0 and self._market.rules >= Rules.RELEASE_1_1:
+            if wanted == 0 and self._market.rules >= _RELEASE_1_1:
                 # A market buy that finds no offers needs no funds, but a blocked account must be rejected all the same.
                 wanted = self._funds.find_cost(participant, attributes, 1, 1)
         if (wanted is None or wanted > available) and position > budget.refused_through:
@@ -120,9 +122,9 @@ class CreditHandler:
         """Return whether a live stop that was triggered at `position` must wait for funds, and request them if so."""
         participant, attributes = order.participant, order.attributes
         credit, instrument = self._funds.credit.get(participant), self._market.instruments[attributes.symbol]
-        if credit is None or self._market.rules < Rules.RELEASE_1_1:
+        if credit is None or self._market.rules < _RELEASE_1_1:
             return False
-        if attributes.order_type != STOP or attributes.side is not Side.BUY or instrument.auction is not None:
+        if attributes.order_type != STOP or attributes.side is not _BUY or instrument.auction is not None:
             return False  # its reservation covers all that it can spend now
         if instrument.max_price is not None:
             return False  # it has reserved its worst case
@@ -151,8 +153,10 @@ class CreditHandler:
         overdue = find_overdue_fees(self._market, participant, instrument)
 
         def find_need(price: int | None, lots: int) -> int:
-            at_zero, at_max = collateral.find_claim(participant, attributes, price, lots)
-            claim = Claim(at_zero + overdue, at_max) if attributes.side is Side.BUY else Claim(0, at_max + overdue)
+            claim = collateral.find_claim(participant, attributes, price, lots)
+            if overdue:
+                at_zero, at_max = claim
+                claim = Claim(at_zero + overdue, at_max) if attributes.side is _BUY else Claim(0, at_max + overdue)
             return collateral.find_need(participant, attributes.symbol, claim, replaced)
 
         kept_bound = 0 if replaced is None else replaced.market_bound
@@ -177,14 +181,14 @@ class CreditHandler:
         funds, instrument = self._funds, self._market.instruments[attributes.symbol]
         kept_bound = 0 if replaced is None else replaced.market_bound
         price = attributes.price or kept_bound or find_price_bound(attributes, instrument)
-        if attributes.side is Side.BUY and _sweeps_book(attributes, instrument):
+        if attributes.side is _BUY and _sweeps_book(attributes, instrument):
             least_lots = lots if attributes.time_in_force == FILL_OR_KILL else max(1, find_minimum(attributes))
             sweep_cost = self._executor.find_sweep_cost(participant, attributes, price, lots)
             wanted = self._find_most_cost(participant, attributes, price, lots, sweep_cost)
             if least_lots == lots:
                 return sweep_cost or 0, wanted
             return self._executor.find_sweep_cost(participant, attributes, price, least_lots) or 0, wanted
-        if attributes.side is Side.BUY and not (price := price or estimate_price(attributes, instrument)):
+        if attributes.side is _BUY and not (price := price or estimate_price(attributes, instrument)):
             return funds.find_cost(participant, attributes, 1, lots), None
         cost = funds.find_cost(participant, attributes, price or 0, lots)
         return cost, cost
@@ -195,7 +199,7 @@ class CreditHandler:
         """Return the most that a market buy could spend, usually its `sweep_cost`. None means that it has no limit."""
         instrument = self._market.instruments[attributes.symbol]
         best_offer, highest_offer = instrument.book.asks.best(), instrument.book.asks.worst()
-        if best_offer is None or highest_offer is None or self._market.rules < Rules.RELEASE_1_1:
+        if best_offer is None or highest_offer is None or self._market.rules < _RELEASE_1_1:
             return sweep_cost
         has_auctions = bool(instrument.volatility_auction_s)
         is_offer_through_band = has_auctions and best_offer < instrument.lowest_price
@@ -359,7 +363,7 @@ class CreditHandler:
         # Ignore the answer to a request from before the budgets were last closed: the ledger has dropped that budget.
         elif credit is not None and record.request >= credit.since and not credit.is_suspended:
             if isinstance(record, GrantBudget):
-                if record.request > credit.blocked_through and self._market.rules >= Rules.RELEASE_1_1:
+                if record.request > credit.blocked_through and self._market.rules >= _RELEASE_1_1:
                     credit.granted_since_block[record.asset] = None
                 self._apply_grant(record, credit.open_budget(record.asset))
             elif isinstance(record, BlockOrders):
@@ -468,8 +472,9 @@ class CreditHandler:
 
 
 def _sweeps_book(attributes: OrderAttributes, instrument: TradedInstrument) -> bool:
-    is_continuous = instrument.phase is TradingPhase.CONTINUOUS
-    return attributes.order_type == MARKET and is_continuous and attributes.time_in_force != AT_THE_CLOSE
+    if attributes.order_type != MARKET:
+        return False
+    return instrument.phase is TradingPhase.CONTINUOUS and attributes.time_in_force != AT_THE_CLOSE
 
 
 def _build_reject(budget: Budget, asset: str, required: int, available: int) -> Reject:
