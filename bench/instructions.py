@@ -3,25 +3,50 @@
 valgrind counts them while bench/simulated_orders.py sends a fixed program to a venue in simulated time.
 """
 
+import json
 import os
 import re
 import shutil
 import subprocess
 import sys
 from pathlib import Path
+from typing import NamedTuple
 
 from bench.machine import ROOT
 from bench.options import LAYOUTS, STANDARD, Options
-from bench.venues import check_out
+from bench.venues import REAL_INSTRUMENT, REAL_PARTICIPANT, check_out
 from docs.generators.figures import Table
 from tests.kit.releases import RELEASE_1_1_0, RELEASE_1_2_0, RELEASE_1_3_0
 
 RELEASES = {"1.1.0": RELEASE_1_1_0, "1.2.0": RELEASE_1_2_0, "1.3.0": RELEASE_1_3_0}
 """The commits that are compared with this tree, unless the run has a baseline."""
-_LOADS = (("One order at a time", "lone", 50), ("Batches of 40 orders", "batched", 250))
-"""Each row's label, and the load and the number of rounds for simulated_orders.py."""
 _PROGRAM = Path(__file__).with_name("simulated_orders.py")
 _VALGRIND = ("valgrind", "--quiet", "--tool=callgrind", "--instr-atstart=no", "--toggle-collect=ffi_call")
+
+
+class Load(NamedTuple):
+    """A run of simulated_orders.py. Only the processes whose names start with `counted` are counted."""
+
+    pace: str
+    rounds: int
+    is_real: bool = False
+    counted: str = ""
+
+    def list_arguments(self, layout: str) -> list[str]:
+        """Return the program's arguments."""
+        terms = json.dumps((REAL_INSTRUMENT, REAL_PARTICIPANT)) if self.is_real else ""
+        return [layout, self.pace, str(self.rounds), self.counted, terms]
+
+
+_LOADS = {
+    "Real venue, one order at a time": Load("lone", 50, is_real=True),
+    "Real venue, batches of 40 orders": Load("batched", 250, is_real=True),
+    "Of that, a matcher process": Load("batched", 250, is_real=True, counted="matcher-a"),
+    "Of that, a clearing process": Load("batched", 250, is_real=True, counted="clearing-a"),
+    "Bare venue, one order at a time": Load("lone", 50),
+    "Bare venue, batches of 40 orders": Load("batched", 250),
+}
+"""By the label of its row. Single processes are counted only in `standard`, where they have no other roles."""
 
 
 def measure(options: Options, scratch: Path) -> list[Table]:
@@ -34,17 +59,21 @@ def measure(options: Options, scratch: Path) -> list[Table]:
     tables = []
     for layout in filter(LAYOUTS.__contains__, options.targets or (STANDARD,)):
         rows = []
-        for label, load, rounds in _LOADS:
-            counts = [count_per_order(tree, layout, load, options.resize(rounds), scratch) for tree in (*trees, ROOT)]
+        for label, load in _LOADS.items():
+            if load.counted and layout != STANDARD:
+                continue
+            resized = load._replace(rounds=options.resize(load.rounds))
+            counts = [count_per_order(tree, layout, resized, scratch) for tree in (*trees, ROOT)]
             rows.append([label, *counts, f"{100 * (counts[-1] / counts[-2] - 1):+.1f} %"])
         tables.append(Table(f"Instructions per order in the layout `{layout}`", columns, rows))
     return tables
 
 
-def count_per_order(tree: Path, layout: str, load: str, rounds: int, scratch: Path) -> int:
+def count_per_order(tree: Path, layout: str, load: Load, scratch: Path) -> int:
     """Return the instructions per order of a source tree. Raises RuntimeError if the program fails."""
     profile, pipe = scratch / "callgrind.out", subprocess.PIPE
-    command = [*_VALGRIND, f"--callgrind-out-file={profile}", sys.executable, "-P", _PROGRAM, layout, load, str(rounds)]
+    command = [*_VALGRIND, f"--callgrind-out-file={profile}", sys.executable, "-P", _PROGRAM]
+    command += load.list_arguments(layout)
     variables = os.environ | {"PYTHONPATH": str(tree), "PYTHONHASHSEED": "0"}
     with subprocess.Popen(command, stdin=pipe, stdout=pipe, text=True, cwd=tree, env=variables) as program:
         if orders := program.stdout.readline():

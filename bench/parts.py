@@ -20,6 +20,7 @@ from docs.generators.figures import Part, Run, Table, format_cell
 PARTS = {
     "latency": "bench.latency:measure",
     "sessions": "bench.latency:measure_many_sessions",
+    "booking": "bench.booking:measure",
     "instructions": "bench.instructions:measure",
     "recovery": "bench.recovery:measure",
     "fairness": "bench.fairness:measure",
@@ -45,6 +46,7 @@ PARTS = {
 BASELINE_PARTS = (
     "latency",
     "sessions",
+    "booking",
     "instructions",
     "fairness",
     "overload",

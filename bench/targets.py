@@ -97,7 +97,7 @@ class Target:
             cores = (sum(read_cpu_us(self.pids).values()) - before) / (SETTLE_S * 1e6)
             reports = sum(count_reports(chunk) for session in self.client.sessions for _, chunk in session.arrivals)
             copies = sum(session.received for session in self.drop_copies)
-            if cores < SETTLED_CORES and copies == reports:
+            if cores < SETTLED_CORES and (copies == reports or not self.drop_copies):
                 return
             if time.monotonic() > end:
                 raise LoadError(f"{self.name} uses {cores:.1f} cores, and sent {copies:,} drop copies of {reports:,}")

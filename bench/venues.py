@@ -1,6 +1,7 @@
 """Writes the benchmarks' configs, for this source tree or for that of another commit."""
 
 import compileall
+import json
 import re
 import subprocess
 import sys
@@ -11,6 +12,16 @@ from pathlib import Path
 from bench.machine import ROOT
 from tests.kit.load.config import read_clearing_section
 from tests.kit.load.layout import VenueLayout
+from tests.kit.load.order_program import SYMBOLS
+
+REAL_PRICE_DECIMALS = 5
+REAL_INSTRUMENT = {"tick": "0.00001", "price_band": "10", "maker_fee": "0.013", "taker_fee": "0.037"}
+REAL_PARTICIPANT = {
+    "credit_check": True,
+    "max_notional": "1000000",
+    "opening_balances": {"USD": "1000000000000", **dict.fromkeys(SYMBOLS, "10000000000")},
+}
+"""The keys that make a bare venue a real one, which handles money. Values and fees have fractions of a cent."""
 
 
 def check_out(commit: str, directory: Path) -> Path:
@@ -60,3 +71,15 @@ def write_config(
         tables = tables.replace("[venue]\n", f'[venue]\nlayout = "{layout}"\n')
     config.write_text(f"{tables}[limits]\n" + "".join(f"{key} = {value}\n" for key, value in limits.items()))
     return config
+
+
+def add_real_terms(config: Path) -> None:
+    """Give each instrument and each participant of a config from `write_config` the keys of the real venue."""
+    text = re.sub(r"^tick = .*\n", "", config.read_text(), flags=re.MULTILINE)
+    for header, keys in (("[[instrument]]\n", REAL_INSTRUMENT), ("[[participant]]\n", REAL_PARTICIPANT)):
+        text = text.replace(header, header + "".join(f"{key} = {_format_toml(it)}\n" for key, it in keys.items()))
+    config.write_text(text)
+
+
+def _format_toml(value: object) -> str:
+    return json.dumps(value, separators=(", ", " = "))

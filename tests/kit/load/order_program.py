@@ -37,11 +37,13 @@ class RestingOrder:
 class OrderProgram:
     """`bodies[session]` in the order of sending; `turns` names the session of each request of the whole program.
 
-    A request's ClOrdID ends in its index among its session's requests, six digits.
+    A request's ClOrdID ends in its index among its session's requests, six digits. A price has `price_decimals` places,
+    and is 100 at MIDDLE_TICKS. With five places, the value of a round lot has a fraction of a cent.
     """
 
     prefix: str
     sessions: int
+    price_decimals: int = 2
     bodies: list[list[str]] = field(default_factory=list)
     kinds: list[bytearray] = field(default_factory=list)
     turns: bytearray = field(default_factory=bytearray)
@@ -61,7 +63,8 @@ class OrderProgram:
     def add_order(self, session: int, symbol: str, side: int, quantity: int, ticks: int, time_in_force: int) -> str:
         """Append a limit order and return its ClOrdID."""
         cl_ord_id = self.next_id(session)
-        price = f"{ticks // 100}.{ticks % 100:02}"
+        whole, fraction = divmod(ticks - MIDDLE_TICKS, 10**self.price_decimals)
+        price = f"{100 + whole}.{fraction:0{self.price_decimals}}"
         self._append(
             session, "D", new_order_body(cl_ord_id, symbol, side, quantity, price, time_in_force, self.transact_time)
         )
@@ -117,11 +120,16 @@ class _ModelBook:
 
 
 def seeded_program(
-    orders: int, sessions: int, seed: int = 1, prefix: str = "a", traders: Mapping[str, Sequence[int]] | None = None
+    orders: int,
+    sessions: int,
+    seed: int = 1,
+    prefix: str = "a",
+    traders: Mapping[str, Sequence[int]] | None = None,
+    price_decimals: int = 2,
 ) -> OrderProgram:
     """Generate the requests of a load run. `traders` has the sessions of each symbol, by default all for SYMBOLS."""
     rng = random.Random(seed)
-    program = OrderProgram(prefix, sessions)
+    program = OrderProgram(prefix, sessions, price_decimals)
     book = _ModelBook(traders or dict.fromkeys(SYMBOLS, range(sessions)))
     while len(program) < orders:
         draw = rng.random()
