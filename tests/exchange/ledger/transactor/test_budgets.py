@@ -10,12 +10,14 @@ from ordinal.exchange.records.ledger.operations import (
     FreezeAccount,
     PlaceHold,
     PostHold,
+    RegisterFunction,
     Submission,
     Transfer,
     Withdrawal,
 )
 from ordinal.exchange.records.ledger.transactions import Status, Transaction
 from ordinal.exchange.records.trading.credit import BudgetRequested, BudgetReturned, GrantBudget, RevokeBudget
+from tests.exchange.ledger.functions.modules import load_example
 from tests.kit.clearing_partition import OPERATIONS, SECOND, TRADE, TRADES, ClearingPartition, funded
 from tests.kit.records import participant_set
 from tests.kit.symbol_partition import exact
@@ -171,17 +173,23 @@ def revocations(transactions: list[Transaction]) -> list[tuple[str, str, Amount]
     return [(effect.account, effect.partition, effect.amount) for effect in effects]
 
 
-@pytest.mark.parametrize(
-    ("changes", "revoked"),
-    [
-        pytest.param({"buyer_fee": 850, "seller_fee": 3150}, [], id="within the budgets"),
-        pytest.param({"seller_fee": 3151}, [("BOLT", "sym-1", exact(1))], id="fee above the proceeds"),
-        pytest.param({"price": -10, "seller_fee": -5}, [("BOLT", "sym-1", exact(25))], id="negative price"),
-    ],
-)
-def test_trade_revokes_only_what_no_budget_has_paid(changes: dict[str, int], revoked: list[object]) -> None:
-    partition = budget_all_funds(ACME=4000, BOLT=100)
-    assert revocations(partition.put(TRADES, replace(TRADE, fee_decimals=2, **changes))) == revoked
+@pytest.mark.parametrize(("seller_fee", "revoked"), [(3150, []), (3151, [("BOLT", "sym-1", exact(1))])])
+def test_sellers_fee_above_its_proceeds_is_revoked(seller_fee: int, revoked: list[object]) -> None:
+    trade = replace(TRADE, buyer_fee=850, seller_fee=seller_fee, fee_decimals=2)
+    assert revocations(budget_all_funds(ACME=4000, BOLT=100).put(TRADES, trade)) == revoked
+
+
+def test_fee_of_a_function_is_revoked() -> None:
+    partition = budget_all_funds(ACME=4000, BOLT=0)
+    partition.submit(RegisterFunction("trade_fee", load_example("tiered_fee")))
+    assert revocations(partition.put(TRADES, TRADE)) == [("ACME", "sym-1", exact(3))]
+
+
+def test_negative_price_gives_a_frozen_buyer_no_budget() -> None:
+    partition = budget_all_funds(ACME=4000, BOLT=0)
+    partition.put(OPERATIONS, Submission(FreezeAccount("ACME")))
+    trade = replace(TRADE, seller="CRUX", price=-10)
+    assert revocations(partition.put(TRADES, trade)) == [("ACME", "sym-1", exact(30))]
 
 
 def test_overspent_budget_is_taken_from_another_partition() -> None:
