@@ -33,10 +33,10 @@ MAX_CALLS_PER_ORDER = {"standard": 281, "single": 176}
 Only `standard` has sockets and second replicas, and only `single` has the in-memory path.
 """
 
-MAX_CALLS_WITH_FEES_AND_CREDIT = {"standard": 371, "single": 223}
+MAX_CALLS_WITH_FEES_AND_CREDIT = {"standard": 337, "single": 209}
 """The same if the member is credit-checked, and each trade has a fee and a rebate."""
 
-MAX_CALLS_WITH_COLLATERAL = {"standard": 417, "single": 247}
+MAX_CALLS_WITH_COLLATERAL = {"standard": 385, "single": 232}
 """The same if, in addition, the instrument is a collateralized contract."""
 
 MAX_CALLS_PER_LONE_ORDER = {"standard": 698, "single": 548}
