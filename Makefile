@@ -216,7 +216,7 @@ oracle: $(INSTALLED_TEST)
 	ORACLE_STEPS=$(or $(STEPS),100000) ORACLE_SEED=$(or $(SEED),0) $(BIN)/pytest -q --time-limit 0 tests/exchange/matching/test_matcher_against_oracle.py
 
 # Run the venue in the deterministic simulator, with fault injection: make simulate SEEDS=2000 SEED_START=0
-# The seeds take the layouts in turn, unless LAYOUT is separate, standard, low-latency or single.
+# The seeds take the layouts in turn, unless LAYOUT is separate, standard, low-latency, single or parallel.
 simulate: $(INSTALLED_TEST)
 	$(BIN)/python -m tests.simulation --seeds $(or $(SEEDS),1000) --start $(or $(SEED_START),0) $(if $(LAYOUT),--layout $(LAYOUT))
 

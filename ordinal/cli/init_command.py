@@ -38,7 +38,7 @@ id = "VENUE_ID"
 comp_id = "ORDINAL"                     # clients send it as TargetCompID(56)
 port_base = 9000                        # order entry 9001, drop copy 9002, market data 9003, ledger 9070, console 9080
 require_credit_check = true             # every member trades only with its funds and its credit lines
-# layout = "single"                     # one process, for a laptop; or "low-latency"; the default is "standard"
+# layout = "single"                     # for a laptop; or "low-latency"; "parallel" for many cores; default "standard"
 # day_end = "17:00"                     # when Day orders expire
 # time_zone = "America/New_York"
 
@@ -106,7 +106,7 @@ id = "VENUE_ID"
 port_base = 9000                        # order entry 9001, drop copy 9002, market data 9003, ledger 9070, console 9080
 require_credit_check = true             # every member trades only with its cash
 self_trade_prevention = "cancel_newest" # no member trades with itself
-# layout = "single"                     # one process, for a laptop; or "low-latency"; the default is "standard"
+# layout = "single"                     # for a laptop; or "low-latency"; "parallel" for many cores; default "standard"
 # time_zone = "America/New_York"        # Day orders expire at midnight in this zone
 
 [[asset]]

@@ -1,6 +1,6 @@
 """The partitions and processes of a config without `[process.NAME]` tables (decision 126)."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from ordinal.config.tables import DEFAULT_PORT_BASE
@@ -13,10 +13,11 @@ from ordinal.exchange.streams.address import JETSTREAM
 PORT_OFFSETS = {"order_entry": 1, "drop_copy": 2, "market_data": 3, "ledger": 70, "http": 80, "public": 81}
 """The distance of each port from the port base."""
 
-_PROCESSES = {
-    "standard": {"sequencer": "sequencer", "gateway": "gateway-1"},
-    "low-latency": dict.fromkeys(("sequencer", "gateway", "matcher-a"), "order-path"),
-    "single": dict.fromkeys(("sequencer", "gateway", "matcher-a", "clearing-a", "services"), "venue"),
+_PROCESSES: dict[str, dict[str, str]] = {
+    "standard": {},
+    "parallel": {},
+    "low-latency": dict.fromkeys(("sequencer", "gateway-1", "matcher-a"), "order-path"),
+    "single": dict.fromkeys(("sequencer", "gateway-1", "matcher-a", "clearing-a", "services"), "venue"),
 }
 """By layout, the process of each group of roles. A group that is not listed has a process of its own name."""
 _REFERENCES = (
@@ -38,14 +39,16 @@ def add_layout(text: dict[str, Any], errors: ConfigErrors) -> dict[str, Any]:
     `text` is not yet validated. Invalid values are kept or skipped, so that validation reports each at its own key.
     """
     venue, declared = _as_table(text.get("venue")), text.get("partition", {})
-    if "process" in text or venue.get("engine") == JETSTREAM:
+    is_cluster = venue.get("engine") == JETSTREAM
+    if "process" in text or is_cluster:
         if "layout" in venue:
-            errors.add("venue.layout", "unused, as [process.NAME] tables place the roles; remove it, or them")
+            remedy = "a cluster needs them, so remove it" if is_cluster else "remove it, or them"
+            errors.add("venue.layout", f"unused, as [process.NAME] tables place the roles; {remedy}")
         return text
     if not isinstance(declared, dict):
         return text
     layout = str(venue.get("layout")) if str(venue.get("layout")) in _PROCESSES else "standard"
-    home = _PROCESSES[layout]["sequencer"]
+    home = _PROCESSES[layout].get("sequencer", "sequencer")
     names = (DEFAULT_SYMBOL_PARTITION, DEFAULT_USER_PARTITION, *declared, *_list_named_partitions(text))
     all_names = [*names, CLEARING] if text.get("asset") else names
     tables = {name: declared.get(name, {}) for name in all_names}
@@ -54,11 +57,9 @@ def add_layout(text: dict[str, Any], errors: ConfigErrors) -> dict[str, Any]:
     if not isinstance(base, int) or not 1 <= base <= 65535 - max(PORT_OFFSETS.values()):
         base = DEFAULT_PORT_BASE
     has_public_port = bool(venue.get("public_host") or venue.get("public_url"))
-    tags = REPLICA_TAGS[:1] if layout == "single" else REPLICA_TAGS
+    groups = _list_groups(partitions, _as_table(text.get(PROJECTION)), layout, has_public_port)
     processes: dict[str, Any] = {}
-    for group, (roles, ports) in _list_groups(
-        partitions, _as_table(text.get(PROJECTION)), tags, has_public_port
-    ).items():
+    for group, (roles, ports) in groups.items():
         table = processes.setdefault(_PROCESSES[layout].get(group, group), {"runs": []})
         table["runs"] += [role for role in roles if role not in table["runs"]]
         table |= {f"{port}_port": base + PORT_OFFSETS[port] for port in ports}
@@ -80,29 +81,38 @@ def _list_named_partitions(text: Mapping[str, Any]) -> list[str]:
 
 
 def _list_groups(
-    partitions: Mapping[str, object], projections: Iterable[str], tags: Iterable[str], has_public_port: bool
+    partitions: Mapping[str, object], projections: Iterable[str], layout: str, has_public_port: bool
 ) -> dict[str, _Group]:
-    """Return the roles that share a process in every layout.
+    """Return the groups of roles that a layout places in processes.
 
-    No order waits for the `clearing` groups or for `services`. They work in long batches, and so have processes of
-    their own wherever latency matters (architecture, rule 16).
+    No order waits for the `clearing` and `transactor` groups or for `services`. They work in long batches, and so have
+    processes of their own wherever latency matters (architecture, rule 16).
     """
     symbol = PartitionKind.SYMBOL.select(partitions)
-    matching = [f"{kind}:{name}" for kind in ("matcher", "partitioner", "clock") for name in symbol]
-    following = [*(f"marketdata:{name}" for name in symbol), *(f"{PROJECTION}:{name}" for name in projections)]
-    service_ports = ["market_data", "http"]
+    is_parallel = layout == "parallel"
+    if is_parallel:
+        pairs = {f"matcher-{name.removeprefix('sym-')}": _list_matching_roles([name]) for name in symbol}
+    else:
+        pairs = {"matcher": _list_matching_roles(symbol)}
+    pairs["clearing"] = [f"marketdata:{name}" for name in symbol] + [f"{PROJECTION}:{name}" for name in projections]
+    services = _Group(["gateway", "monitor"], ["market_data", "http"])
     if has_public_port:
-        service_ports.append("public")
-    services = _Group(["gateway", "monitor"], service_ports)
+        services.ports.append("public")
     if CLEARING in partitions:
-        following += [f"clearer:{name}" for name in symbol]
-        following += [f"{kind}:{CLEARING}" for kind in ("transactor", "risk", "clock")]
+        pairs["clearing"] += [f"clearer:{name}" for name in symbol]
+        pairs.setdefault("transactor" if is_parallel else "clearing", []).append(f"transactor:{CLEARING}")
+        pairs["clearing"] += [f"risk:{CLEARING}", f"clock:{CLEARING}"]
         services.roles.append("ledger")
         services.ports.append("ledger")
-    pairs = {"matcher": matching, "clearing": following}
+    tags = REPLICA_TAGS[:1] if layout == "single" else REPLICA_TAGS
+    gateways = len(symbol) if is_parallel else 1
     return {
         "sequencer": _Group(["sequencer"], []),
         **{f"{name}-{tag}": _Group([f"{role}:{tag}" for role in pairs[name]], []) for name in pairs for tag in tags},
-        "gateway": _Group(["gateway"], ["order_entry", "drop_copy"]),
+        **{f"gateway-{number + 1}": _Group(["gateway"], ["order_entry", "drop_copy"]) for number in range(gateways)},
         "services": services,
     }
+
+
+def _list_matching_roles(partitions: Sequence[str]) -> list[str]:
+    return [f"{kind}:{name}" for kind in ("matcher", "partitioner", "clock") for name in partitions]

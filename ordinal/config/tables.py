@@ -38,7 +38,7 @@ class VenueTable(Table, frozen=True, kw_only=True):
     data_dir: Annotated[_Path, Meta(description="the path of the data directory, relative to this file")] | None = None
     comp_id: Name = "ORDINAL"
     engine: Literal["local", "jetstream"] = "local"
-    layout: Literal["standard", "low-latency", "single"] = "standard"
+    layout: Literal["standard", "parallel", "low-latency", "single"] = "standard"
     credentials: Annotated[str, Meta(description="the path of the credentials file, relative to this one")] = ""
     host: Annotated[str, Meta(min_length=1, description="the address that ports listen on, in quotes")] = "127.0.0.1"
     port_base: Annotated[int, Meta(ge=1, le=MAX_PORT_BASE, description="1 to 65000 (overridden by --port-base)")] = (

@@ -407,6 +407,15 @@ def _list_cluster_tables(status: ClusterStatus) -> list[_Table]:
     ]
 
 
+def _select_session_rows(sessions: Sequence[SessionSummary]) -> Iterator[SessionSummary]:
+    """Yield each session's rows of the gateways that it is connected to, or else only one of its rows."""
+    by_name: dict[str, list[SessionSummary]] = {}
+    for row in sessions:
+        by_name.setdefault(row.name, []).append(row)
+    for rows in by_name.values():
+        yield from [row for row in rows if row.connected] or [max(rows, key=lambda row: row.in_flight)]
+
+
 def _list_tables(status: VenueStatus) -> list[_Table]:
     processes = [
         (
@@ -426,7 +435,7 @@ def _list_tables(status: VenueStatus) -> list[_Table]:
     ]
     sessions = [
         (row.name, row.gateway, "disabled" if row.disabled else row.connected, row.next_in, row.next_out, row.in_flight)
-        for row in status.sessions
+        for row in _select_session_rows(status.sessions)
     ]
     ledgers = [
         (row.name, *astuple(row.indexes), row.in_flight, row.accounts, sum(row.alerts.values()))

@@ -23,7 +23,7 @@ MONITORING = CONFIGS / "monitoring"
 SCENARIOS = Path(__file__).parents[1] / "scenarios"
 CLEARING_DEMO = CONFIGS / "demo.toml"
 """The demo as shipped."""
-LAYOUTS = ("standard", "low-latency", "single")
+LAYOUTS = ("standard", "low-latency", "single", "parallel")
 SEPARATE = "separate"
 ALL_LAYOUTS = (SEPARATE, *LAYOUTS)
 LEDGER = CONFIGS / "ledger.toml"

@@ -211,6 +211,13 @@ class RunningVenue:
         """Return each process that runs any of these roles, once. A layout may have no process for a role."""
         return [name for name, child in self.children().items() if not set(roles).isdisjoint(child.roles)]
 
+    async def find_gateway_of(self, comp_id: str) -> str:
+        """Return the process that a session is connected to. The kernel chooses among gateways that share a port."""
+        for name in self.find_all("gateway"):
+            if any(row.name == comp_id and row.connected for row in (await self.status(name, "gateway")).sessions):
+                return name
+        raise VenueError(f"{comp_id} is not connected")
+
     def pids(self) -> dict[str, int]:
         """Return each supervised process's pid, by name."""
         return {name: child.pid for name, child in self.children().items()}

@@ -75,7 +75,7 @@ async def test_orders_are_accepted_once_after_gateway_kill(layout: str, seed: in
     program = seeded_program(RATE * SECONDS, len(COMP_IDS), seed)
 
     async def kill_the_gateway(venue: RunningVenue) -> None:
-        venue.kill(venue.find("gateway"))
+        venue.kill(await venue.find_gateway_of(COMP_IDS[0]))
 
     with running_venue(scratch / "data", config) as venue:
         rest = await burst(venue, program, kill_the_gateway)

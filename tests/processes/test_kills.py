@@ -25,9 +25,12 @@ ROLES = {
     SEPARATE: (MATCHER_A, MATCHER_B, PARTITIONER_A, PARTITIONER_B, CLOCK_A, CLOCK_B, "monitor", "sequencer"),
     "standard": (MATCHER_A, MATCHER_B, MARKET_DATA_A, MARKET_DATA_B, "monitor", "sequencer"),
     "low-latency": (MATCHER_B, MARKET_DATA_A, MARKET_DATA_B, "monitor"),
+    "parallel": (MATCHER_A, "matcher:sym-2:b", MARKET_DATA_A, "monitor", "sequencer"),
 }
 """By layout, a role of each process except that of the gateway."""
 PAIRS = (
+    ("parallel", MATCHER_A, MATCHER_B),
+    ("parallel", "matcher:sym-2:a", "sequencer"),
     ("standard", MATCHER_A, MATCHER_B),
     ("standard", MATCHER_A, "sequencer"),
     ("low-latency", MATCHER_B, MARKET_DATA_A),

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from ordinal import AsyncClient
 from ordinal.exchange.decoding.trade_window import PAGE
 from tests.kit.configs import set_layout, write_demo
 from tests.kit.load.client import LoadClient
@@ -20,7 +21,7 @@ from tests.soak import soak_after, soak_except
 
 pytestmark = [pytest.mark.long, pytest.mark.usefixtures("real_starts")]
 
-LOST_REPLICAS = (("standard", "a"), ("standard", "b"), ("low-latency", "b"))
+LOST_REPLICAS = (("standard", "a"), ("standard", "b"), ("low-latency", "b"), ("parallel", "a"), ("parallel", "b"))
 ROUNDS = 4 * PAGE
 """Each has four requests and a trade. Enough to fill the caches of one instrument, and whole pages of trades."""
 MAX_GROWTH, MAX_SAMPLES = ROUNDS // 2, 5
@@ -59,6 +60,28 @@ async def test_venue_trades_and_clears_without_one_replica_of_each_pair(layout: 
     assert_audit_passes(config, venue.data)
 
 
+async def test_parallel_venue_trades_without_one_gateway_and_the_matchers_of_another_partition(scratch: Path) -> None:
+    no_restart = "\n[limits]\ncrashes_per_minute = 1\n"
+    config = write_demo(scratch, append=no_restart, clearing=True, layout="parallel")
+    with running_venue(scratch / "data", config) as venue:
+        acme = await venue.logged_on("ACME-1", heart_bt_int=300)
+        await acme.order("A1", "buy 10 GAMA 9.90")
+        await acme.until("|150=0|")
+        victims = ["matcher-1-a", "matcher-1-b", await venue.find_gateway_of("ACME-1")]
+        venue.kill(*victims)
+        wait_for(lambda: [name for name, child in venue.children().items() if child.state != "running"], victims)
+        acme.close()
+        acme = await venue.logged_on_again(acme)
+        drop_copy = await venue.logged_on("ACME-DC", port=venue.drop_copy_port)
+        async with AsyncClient(f"http://{venue.host}:{venue.http_port}", "bolt", timeout_s=DEADLINE_S) as bolt:
+            await bolt.sell("GAMA", 10, "9.90")
+        for client in (acme, drop_copy):
+            await client.until("|150=F|")
+            client.close()
+        wait_for(lambda: read_totals(venue), {"GAMA": 10, "USD": -9_900})
+        assert [venue.pids()[name] for name in victims] == [None, None, None]
+
+
 async def trade_and_cancel(venue: RunningVenue, prefix: str) -> None:
     """Log on, and send orders that leave the books empty."""
     program = OrderProgram(prefix, len(COMP_IDS))
@@ -73,7 +96,7 @@ async def trade_and_cancel(venue: RunningVenue, prefix: str) -> None:
     await client.close()
 
 
-@pytest.mark.parametrize("layout", soak_after(1, ("single", "low-latency", "standard")))
+@pytest.mark.parametrize("layout", soak_after(1, ("single", "low-latency", "standard", "parallel")))
 async def test_no_process_grows_under_load(layout: str, scratch: Path) -> None:
     config = config_with(scratch, checkpoint_records=3_000, remembered_trades=100)
     text = config.read_text().replace("remembered_orders = 20000", "remembered_orders = 100")

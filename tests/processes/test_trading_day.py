@@ -63,8 +63,9 @@ class TradingDay:
 
     def kill(self, *roles: str) -> None:
         """Kill the processes of these roles, and wait until they have restarted and the members are logged on."""
-        # `find` skips the market data gateway.
-        names = {self.venue.find(role) for role in roles if self.venue.find_all(role)}
+        names = set(self.venue.find_all(*(role for role in roles if role != "gateway")))
+        if "gateway" in roles:  # except one that serves only market data
+            names |= set(self.venue.find_all("gateway")) - {"services", "gateway-md"}
         pids = self.venue.pids()
         for name in names:
             os.kill(pids[name], signal.SIGKILL)

@@ -18,7 +18,8 @@ from tests.simulation.venue import SimulatedVenue
 from tests.simulation.world import MILLISECOND, SECOND, SimulatedProcess
 
 Hits = Counter[tuple[str, str]]
-DECODERS = ("matcher", "partitioner", "clock", "transactor")
+PAIRS = ("matcher:sym-1", "partitioner:sym-2", "clock", "transactor")
+"""Roles that can lose both replicas. In the layout `parallel`, the first two leave the other partition running."""
 CLEARING_ROLES = ("transactor", "ledger")
 
 
@@ -111,8 +112,8 @@ class Faults:
             self._venue.kill(chosen[0])
 
     def kill_pair(self) -> None:
-        """Kill every process that runs one kind of decoder or a clock."""
-        pair = self._venue.find(self._rng.choice(DECODERS))
+        """Kill both replicas of a decoder, or every process that runs a clock."""
+        pair = self._venue.find(self._rng.choice(PAIRS))
         if all(self._venue.processes[name].alive for name in pair):
             self._hit("killed with its replica", pair[0])
             self._venue.kill(*pair)
@@ -385,8 +386,8 @@ def _clear_disk_faults(storage: Storage) -> None:
 
 
 def component(name: str) -> str:
-    """Return the kind of a process: `matcher` for `matcher-a`."""
-    return re.sub("-.$", "", name)
+    """Return the kind of a process: `matcher` for `matcher-a` and `matcher-1-a`."""
+    return re.sub("(-.)+$", "", name)
 
 
 KINDS: Mapping[str, Callable[[Faults], None]] = {

@@ -392,7 +392,7 @@ def simulated_venue(layout: str = SEPARATE, committers: int = 0, gateways: int =
     processes = {each.name: each for each in map(_remove_market_data_port, venue.processes.values()) if each.roles}
     for name in (f"committer-{number}" for number in range(2, committers + 2)):
         processes[name] = Process(name, (Role("committer"),), {}, "unix", directory=name)
-    if gateways > 1:
+    if gateways > 1 and "gateway-2" not in processes:
         (ports,) = (each.ports for each in processes.values() if "gateway" in each.services)
         fix_ports = {purpose: ports[purpose] for purpose in ("order_entry", "drop_copy")}
         processes["gateway-2"] = Process("gateway-2", (Role("gateway"),), fix_ports, "unix")

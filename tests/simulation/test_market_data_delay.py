@@ -99,7 +99,7 @@ def send_orders(layout: str, count: int, spacing_ms: int, gateway_pause_ms: int 
     return times
 
 
-@pytest.mark.parametrize("layout", ["separate", "standard", "low-latency", "single"])
+@pytest.mark.parametrize("layout", ["separate", "standard", "low-latency", "single", "parallel"])
 def test_update_on_a_quiet_market_follows_the_report_at_once(layout: str) -> None:
     times = send_orders(layout, 10, spacing_ms=110)  # at each phase of the timer and the clock, and across a heartbeat
     for order, report, update in zip(times.orders, times.reports, times.updates, strict=True):

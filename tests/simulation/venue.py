@@ -24,7 +24,6 @@ from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError, UnreachableError
 from ordinal.exchange.decoding.driver import DecoderDriver
 from ordinal.exchange.hosting.creation import PERMIT_FILE
-from ordinal.exchange.hosting.process_config import Role
 from ordinal.exchange.ledger.service.errors import UnavailableError
 from ordinal.exchange.market_data.decoder import MarketDataDecoder
 from ordinal.exchange.records.codec import Payload, encode
@@ -74,14 +73,15 @@ PLACEMENTS = (
     {"committer-2": 1, "committer-3": 2, "gateway-2": 1, "ledger": 1, "services": 1},
     {"sequencer": 1, "committer-3": 2, "gateway-2": 1},
     {"sequencer": 1, "committer-2": 2, "matcher-b": 2, "partitioner-b": 2, "clock-b": 2, "gateway-1": 2,
-     "clearing-b": 2, "ledger": 2, "marketdata-b": 2, "monitor": 2, "services": 2},
+     "clearing-b": 2, "ledger": 2, "marketdata-b": 2, "monitor": 2, "services": 2,
+     "matcher-1-b": 2, "matcher-2-a": 2, "transactor-b": 2},
 )  # fmt: skip
 """Alternative maps from process name to machine number. Unlisted processes run on machine 0.
 
 `sequencer` stands for the process that runs it.
 """
 GATEWAYS = (1, 2)
-"""Alternative numbers of gateways. The separate layout always has two."""
+"""Alternative numbers of gateways. The layouts `separate` and `parallel` always have two."""
 DURABILITIES = ((0, 1), (0, 1), (1, 1), (1, 2), (2, 2), (2, 3))
 """Alternative pairs of (extra committers, settle level)."""
 COLLUSION_PROBABILITY = 0.4
@@ -166,8 +166,9 @@ class SimulatedVenue:
         return [*self._plan]
 
     def find(self, *kinds: str) -> list[str]:
-        """Return the processes that run a role of one of these kinds, such as `matcher`."""
-        return [name for name, config in self._plan.items() if any(Role.parse(it).kind in kinds for it in config.roles)]
+        """Return the processes that run a role of one of these kinds, such as `matcher` or `matcher:sym-1`."""
+        starts = tuple(f"{kind}:" for kind in kinds)
+        return [name for name, config in self._plan.items() if any(f"{it}:".startswith(starts) for it in config.roles)]
 
     def machine(self, name: str) -> Machine:
         """Return the machine that a process runs on."""

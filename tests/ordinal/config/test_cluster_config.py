@@ -140,6 +140,9 @@ def test_servers_sync_every_write() -> None:
         ([*NO_SERVERS[1:], ("route_port = 9051\n", "")], EXTERNAL_SERVERS, [
             "node.n1.nats_port: unused, as jetstream.servers names an external cluster; remove it",
         ]),
+        ([("[venue]\n", '[venue]\nlayout = "parallel"\n')], "", [
+            "venue.layout: unused, as [process.NAME] tables place the roles; a cluster needs them, so remove it",
+        ]),
         ([("nats_port = 9042", "nats_port = 9041")], "", [
             "node.n2.nats_port: 9041 is used by node n1; choose another port",
         ]),

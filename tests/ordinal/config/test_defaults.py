@@ -99,6 +99,18 @@ MATCHING, FOLLOWING = "matcher:sym-1:{0} partitioner:sym-1:{0} clock:sym-1:{0}",
                 "services": "gateway monitor",
             },
         ),
+        (
+            "parallel",
+            {
+                "sequencer": "sequencer",
+                "matcher-1-a": MATCHING.format("a"),
+                "matcher-1-b": MATCHING.format("b"),
+                "clearing-a": FOLLOWING.format("a"),
+                "clearing-b": FOLLOWING.format("b"),
+                "gateway-1": "gateway",
+                "services": "gateway monitor",
+            },
+        ),
         ("single", {"venue": f"sequencer {MATCHING.format('a')} {FOLLOWING.format('a')} gateway monitor"}),
     ],
 )
@@ -109,6 +121,26 @@ def test_roles_of_each_layout(tmp_path: Path, layout: str, roles: dict[str, str]
     assert ports == [("order_entry", 9001), ("drop_copy", 9002), ("market_data", 9003), ("http", 9080)]
 
 
+def test_parallel_layout_has_matchers_and_a_gateway_for_each_symbol_partition(tmp_path: Path) -> None:
+    asset = '[[asset]]\nname = "USD"\nscale = 2\n'
+    venue = load(tmp_path, f'[venue]\nlayout = "parallel"\n[partition.sym-7]\n[partition.user-2]\n{MINIMAL}{asset}')
+    assert {name: " ".join(map(str, it.roles)) for name, it in venue.processes.items() if not name.endswith("-b")} == {
+        "sequencer": "sequencer",
+        "matcher-1-a": "matcher:sym-1:a partitioner:sym-1:a clock:sym-1:a",
+        "matcher-7-a": "matcher:sym-7:a partitioner:sym-7:a clock:sym-7:a",
+        "clearing-a": "marketdata:sym-1:a marketdata:sym-7:a clearer:sym-1:a clearer:sym-7:a "
+        "risk:clearing:a clock:clearing:a",
+        "transactor-a": "transactor:clearing:a",
+        "gateway-1": "gateway",
+        "gateway-2": "gateway",
+        "services": "gateway monitor ledger",
+    }
+    second_replicas = [name for name in venue.processes if name.endswith("-b")]
+    assert second_replicas == ["matcher-1-b", "matcher-7-b", "clearing-b", "transactor-b"]
+    for name in ("gateway-1", "gateway-2"):
+        assert venue.processes[name].ports == {"order_entry": 9001, "drop_copy": 9002}
+
+
 @pytest.mark.parametrize(
     ("text", "error"),
     [
@@ -116,10 +148,11 @@ def test_roles_of_each_layout(tmp_path: Path, layout: str, roles: dict[str, str]
         (MINIMAL + "partition = [1]", "instrument[BTC/USD].partition: [1] is not allowed; allowed: the name of a"),
         ('[venue]\nport_base = "1"' + MINIMAL, 'venue.port_base: "1" is not allowed; allowed: 1 to 65000'),
         ('[venue]\nlayout = "fast"' + MINIMAL, 'venue.layout: "fast" is not allowed; allowed: '),
+        ('[venue]\nlayout = "parallel"\n[partition.sym-0]' + MINIMAL, "partition.sym-0: no such kind; allowed: "),
         ("venue = 1" + MINIMAL, "venue: not a table; allowed: [venue]"),
         (MINIMAL + '[process.extra]\nruns = ["gateway"]', "partition: missing; allowed: at least one [partition.NAME]"),
     ],
-    ids=["partition name", "partition type", "port base", "layout", "venue", "own layout"],
+    ids=["partition name", "partition type", "port base", "layout", "parallel", "venue", "own layout"],
 )
 def test_an_invalid_value_gets_one_error(tmp_path: Path, text: str, error: str) -> None:
     assert [line[: len(error)] for line in list_errors(tmp_path, text)] == [error]

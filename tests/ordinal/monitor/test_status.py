@@ -62,6 +62,20 @@ def test_status_names_a_drop_copy_with_an_overdue_report_once() -> None:
     ]
 
 
+def test_status_lists_a_session_once_at_the_gateway_that_it_is_connected_to() -> None:
+    sessions = [
+        SessionSummary(gateway, name, "ACME", (gateway, name) == ("gateway-2", "ACME-1"), 2, 3, 0)
+        for gateway in ("gateway-1", "gateway-2", "gateway-3")
+        for name in ("ACME-1", "ACME-2")
+    ]
+    out = StringIO()
+    print_status(VenueStatus([], [], [], {}, [], sessions, [], [], [], Health("ok", ())), Console(file=out, width=100))
+    assert [line.split() for line in out.getvalue().splitlines()[3:]] == [
+        ["ACME-1", "gateway-2", "True", "2", "3", "0"],
+        ["ACME-2", "gateway-1", "False", "2", "3", "0"],
+    ]
+
+
 def test_status_names_a_session_whose_client_has_rejected_reports() -> None:
     sessions = [
         SessionSummary("gateway-1", name, "ACME", True, 2, 2, 0, rejected_reports=count)

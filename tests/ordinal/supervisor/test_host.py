@@ -212,7 +212,7 @@ async def test_every_kind_of_role_can_share_one_process(tmp_path: Path) -> None:
 
 async def test_a_venue_can_change_its_layout_at_a_restart(tmp_path: Path) -> None:
     config = write_demo(tmp_path, clearing=True, layout="single")
-    steps = [("single", "single", "ACME-1"), ("single", "standard", "BOLT-1"), ("standard", "low-latency", "CRUX-1")]
+    steps = [("single", "single", "ACME-1"), ("single", "parallel", "BOLT-1"), ("parallel", "low-latency", "CRUX-1")]
     for before, after, session in steps:
         edit_config(config, (f'layout = "{before}"', f'layout = "{after}"'))
         with running_venue(tmp_path / "data", config) as venue:
