@@ -567,7 +567,8 @@ class LocalClient(asyncio.Protocol):
         self._wake_waiters()
 
     def _mark_lost(self, writer: OwnedWriter) -> None:
-        log.warning("stream lost to another owner", partition=writer.partition, stream=writer.name)
+        if not writer.yielded:  # otherwise a session has only logged on at another gateway
+            log.warning("stream lost to another owner", partition=writer.partition, stream=writer.name)
         writer.mark_lost()
         self._wake_waiters()
 

@@ -41,6 +41,20 @@ async def test_held_rejections_are_not_logged(tmp_path: Path) -> None:
         assert [entry["code"] for entry in logged] == [ClaimRejectReason.FENCED]
 
 
+@pytest.mark.parametrize(("is_released", "events"), [(True, []), (False, ["stream lost to another owner"])])
+async def test_new_owner_is_logged_unless_the_stream_was_released(
+    tmp_path: Path, is_released: bool, events: list[str]
+) -> None:
+    async with sequencer(tmp_path), client(tmp_path, "gateway") as one, client(tmp_path, "writer") as other:
+        first = await own(one, 7)
+        if is_released:
+            first.release()
+        with capture_logs() as logged:
+            await own(other, 9)
+            await until(lambda: first.lost)
+        assert [entry["event"] for entry in logged if entry["log_level"] == "warning"] == events
+
+
 async def test_waiting_for_settled_raises_when_fenced(tmp_path: Path) -> None:
     async with sequencer(tmp_path), client(tmp_path, "gateway") as one, client(tmp_path, "writer") as other:
         first = await own(one, 7)
