@@ -24,6 +24,7 @@ from ordinal.exchange.records.ledger.transactions import decode_transaction
 from ordinal.exchange.records.partitions import CLEARING
 from ordinal.exchange.records.positions import StreamPosition
 from tests.kit.load.config import WARM_UP_ORDERS
+from tests.kit.load.layout import VenueLayout
 from tests.kit.load.order_program import seeded_program
 from tests.kit.load.report_check import ReportError
 
@@ -54,7 +55,7 @@ class BookingVenue:
     async def run(self, orders: int, seed: int) -> Round:
         """Send a program, and wait until its trades are booked."""
         decimals = REAL_PRICE_DECIMALS if self.is_real else _BARE_PRICE_DECIMALS
-        program = seeded_program(orders, SESSIONS, seed, f"{seed}-", price_decimals=decimals)
+        program = seeded_program(orders, len(self.target.client.sessions), seed, f"{seed}-", price_decimals=decimals)
         before = await self.target.read_usage()
         reports, _ = await self.target.run(program, window=WINDOW)
         booked_at = max(reports.last_report, await self._wait_for_bookings(reports.trades))
@@ -99,25 +100,31 @@ async def _measure(options: Options, layout: str, trees: dict[str, Path], scratc
     """Load the venues in alternating rounds. `trees` has the source trees, by the suffix of their columns."""
     async with AsyncExitStack() as stack:
         venues = [
-            await _start(stack, name + suffix, layout, is_real, tree, scratch)
+            await start_booking_venue(stack, name + suffix, layout, plan_members(SESSIONS), is_real, tree, scratch)
             for name, is_real in (("Real venue", True), ("Bare venue", False))
             for suffix, tree in trees.items()
         ]
-        for venue in venues:
-            await venue.run(options.resize(WARM_UP_ORDERS), seed=0)
-        for number in range(1, options.rounds + 1):
-            print(f"round {number} of {options.rounds}", flush=True)
-            first = number % len(venues)
-            for venue in venues[first:] + venues[:first]:
-                venue.rounds.append(await venue.run(options.resize(SATURATED_ORDERS), seed=number))
+        await run_rounds(options, venues)
     columns = {venue.target.name: _summarize(venue.rounds, venue.target.pids) for venue in venues}
     return tabulate(options, f"Layout `{layout}`, {SESSIONS} sessions, medians of {options.rounds} rounds", columns)
 
 
-async def _start(
-    stack: AsyncExitStack, name: str, layout: str, is_real: bool, tree: Path, scratch: Path
+async def run_rounds(options: Options, venues: list[BookingVenue]) -> None:
+    """Warm up the venues, and add alternating rounds to each."""
+    for venue in venues:
+        await venue.run(options.resize(WARM_UP_ORDERS), seed=0)
+    for number in range(1, options.rounds + 1):
+        print(f"round {number} of {options.rounds}", flush=True)
+        first = number % len(venues)
+        for venue in venues[first:] + venues[:first]:
+            venue.rounds.append(await venue.run(options.resize(SATURATED_ORDERS), seed=number))
+
+
+async def start_booking_venue(
+    stack: AsyncExitStack, name: str, layout: str, members: VenueLayout, is_real: bool, tree: Path, scratch: Path
 ) -> BookingVenue:
-    members = replace(plan_members(SESSIONS), drop_copy_count=0)
+    """Start a layout below `scratch`, and log on its members without drop copies."""
+    members = replace(members, drop_copy_count=0)
     config = write_config(
         scratch / "".join(filter(str.isalnum, layout + name)), members, layout, read_limits(tree), tree
     )
