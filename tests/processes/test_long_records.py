@@ -64,7 +64,7 @@ async def test_an_endless_record_is_named_and_quarantined_without_a_disconnect(
     layout: str, slow: Path, tmp_path: Path
 ) -> None:
     with running_venue(tmp_path / "data", write_config(tmp_path, layout), slow) as venue:
-        acme = await venue.logged_on("ACME-1")
+        acme = await venue.logged_on("ACME-1", heart_bt_int=300)  # so that only reports arrive, also on a slow host
         await acme.order("A1", "buy 10 ALFA 9.90")
         await acme.order("CPU-inf", "buy 10 ALFA 9.90")
         await acme.order("A2", "buy 10 ALFA 9.80")
