@@ -17,7 +17,7 @@ from ordinal.exchange.hosting.safe_mode_request import has_request
 from ordinal.exchange.hosting.service import Service, sequencer_status
 from ordinal.exchange.market_data.feed import MarketDataFeed, MarketDataLimits
 from ordinal.exchange.matching.limits import MatcherLimits
-from ordinal.exchange.records.partitions import SESSION
+from ordinal.exchange.records.partitions import CLEARING, SESSION
 from ordinal.exchange.records.platform.epochs import RecordsLost
 from ordinal.exchange.records.platform.venue_time import MAX_CLOCK_STEP_NS
 from ordinal.exchange.records.trading import scripts
@@ -33,12 +33,14 @@ from ordinal.exchange.records.trading.reference_data import (
 )
 from ordinal.exchange.reference.drop_copy_scope import ScopeHistory
 from ordinal.exchange.streams.api import LogError, StreamClient, StreamClientError, retry_until_connected
+from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.tls import Validity, read_validity, server_context
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.status import ClientEvent, GatewayCounters, GatewayStatus, SessionStatus, UnreadReports
 from ordinal.gateway.clock import instant
 from ordinal.gateway.drop_copy.application import DropCopyApplication
 from ordinal.gateway.drop_copy.unread import UnreadMeter
+from ordinal.gateway.ledger_monitor import LedgerMonitor
 from ordinal.gateway.limits import GatewayLimits
 from ordinal.gateway.market_data.application import MarketDataApplication
 from ordinal.gateway.message_log.writer import MessageLog, MessageLogLimits
@@ -60,6 +62,7 @@ from ordinal.gateway.sessions.ports.port import FixPort
 from ordinal.gateway.sessions.ports.registry import Application, SessionRegistry
 from ordinal.gateway.transport.hop import serve_hop
 from ordinal.gateway.transport.intake import Intake
+from ordinal.gateway.transport.ledger_brake import BACKLOG_CHECK_MS, LedgerBrake
 from ordinal.gateway.transport.turns import get_turns
 from ordinal.gateway.withdrawal import withdraw_while_congested
 from ordinal.runtime.tasks import log_failure, spawn, start_awaited
@@ -107,7 +110,10 @@ class Gateway:
         self._dispatchers: dict[str, ReportDispatcher] = {}
         clients, limits = self._clients, self._limits
         self._stall_timeout_ms = config.limits.select(MatcherLimits).stall_timeout_ms
-        self.intake = Intake(get_turns(), self._stall_timeout_ms, limits.in_flight_orders)
+        brake = LedgerBrake(config.limits.select(StreamLimits).delivery_interval_ms)
+        self.intake = Intake(get_turns(), self._stall_timeout_ms, limits.in_flight_orders, brake)
+        has_trades_to_book = CLEARING in clients and "order_entry" in entry.ports
+        self._ledger = LedgerMonitor(clients[CLEARING], self.intake, self._fail) if has_trades_to_book else None
         converter, levels = RequestConverter(self._references), CommitLevels(clients)
         self.order_entry = OrderEntryApplication(
             gateway=config.name,
@@ -219,6 +225,8 @@ class Gateway:
                 self.order_entry.converter.forget_listings()
             case ParticipantSet() if self._entry.serves_reports:
                 self._follow_user_partition(record.participant.user_partition)
+                if self._ledger is not None:
+                    self._ledger.on_participant(record.participant)
             case SessionSet():
                 self._session_changed(record.session.comp_id)
             case SessionRemoved() | SessionDisabled():
@@ -333,11 +341,12 @@ class Gateway:
             await asyncio.sleep(1 - instant().wall % SECOND_NS / SECOND_NS)
 
     async def monitor_stalls(self) -> None:
-        """Log stalled partitions and stale market data, and notify the clients, until cancelled."""
+        """Watch for stalled partitions, a lagging ledger and stale market data, until cancelled."""
         election_ms = ELECTION_TIMEOUT_S * 1000 if select_engine(self._config).is_clustered else 0
         cut_off = CutOffDetector(max(2 * self._stall_timeout_ms, election_ms))
+        brake = self.intake.brake
         while True:
-            await asyncio.sleep(STALL_CHECK_MS / 1000)
+            await asyncio.sleep((BACKLOG_CHECK_MS if brake.has_backlog or brake.is_behind else STALL_CHECK_MS) / 1000)
             if not self._listening:
                 continue
             now = instant()
@@ -351,6 +360,8 @@ class Gateway:
                 log.info("gate open")
             self._stalled_partitions = stalled
             self.intake.check(stalled, now.monotonic)
+            if self._ledger is not None:
+                self._ledger.check(now.monotonic)
             self.order_entry.check_stalls(cut_off, now)
             self.market_data.check_staleness(now)
 
@@ -431,6 +442,8 @@ class Gateway:
             port.close()
         self.order_entry.cancel_on_disconnect.close()
         self.market_data.close()
+        if self._ledger is not None:
+            self._ledger.close()
         for opening in self._opening.values():
             opening.cancel()
         for client in self._distinct_clients:

@@ -82,6 +82,13 @@ class StreamBatch(NamedTuple):
     is_last: bool
 
 
+class StreamSample(NamedTuple):
+    """A recent record of a stream, and the stream's end with that record."""
+
+    end: StreamEnd
+    payload: bytes
+
+
 class PartitionState(NamedTuple):
     """The sequenced and settled ends of a running partition, and of its streams by name."""
 
@@ -417,6 +424,13 @@ class StreamClient(Protocol):
 
         `max_records` is a soft limit. Raises ConnectionError if the engine is unreachable, LogError or a subclass if
         `first` is unreadable, ReadGapError, and StreamClientError if access is denied.
+        """
+
+    async def sample_stream(self, partition: str, stream: str) -> StreamSample | None:
+        """Return the latest record that has been written to a stream, without following its partition.
+
+        This only shows the writer's progress. The record may be unsettled or a repeated older one, and None means that
+        there is no sample now. Raises like `read_stream`. A denial does not fail the client.
         """
 
     async def state(self, partition: str, streams: tuple[str, ...] | None = None) -> PartitionState:

@@ -13,8 +13,8 @@ A partition answers in the order of its log. One answer therefore shows that all
 those whose answers are not delivered, or never come. A member that does not read thus occupies neither the window nor
 its session's limit.
 
-While a window is full, connections wait for a turn in a lane of `Turns`, where the participant that has used the least
-goes first. Decision 257 has the alternatives.
+While a window is full, or the `LedgerBrake` holds, connections wait for a turn in a lane of `Turns`, where the
+participant that has used the least goes first. Decision 257 has the alternatives.
 """
 
 from collections import defaultdict, deque
@@ -23,7 +23,9 @@ from typing import Protocol
 
 from msgspec import Struct
 
+from ordinal.exchange.streams.api import StreamSample
 from ordinal.gateway.clock import instant
+from ordinal.gateway.transport.ledger_brake import LedgerBrake
 from ordinal.gateway.transport.turns import Lane, Turns
 from ordinal.runtime.times import MILLISECOND_NS, MonotonicNs
 
@@ -97,7 +99,8 @@ class Intake:
     the stopped one are rejected. Its queue is bounded by `session_limit` instead.
     """
 
-    def __init__(self, turns: Turns, stall_timeout_ms: int, in_flight_orders: int) -> None:
+    def __init__(self, turns: Turns, stall_timeout_ms: int, in_flight_orders: int, brake: LedgerBrake) -> None:
+        self.brake = brake
         self.lane = Lane(turns, None, self._wait_ns)
         """Where connections wait while `is_full`, and afterwards until none is left."""
         self.is_full = False
@@ -132,7 +135,8 @@ class Intake:
         window.batches.append(_Batch(sender, count, end, now, user_stream, last))
         self.awaited[user_stream][last] = end
         self._published_at = now
-        if end - window.finished >= window.size:
+        self.brake.requests += count
+        if end - window.finished >= window.size or self.brake.is_behind:
             self._update()
 
     def on_answered(self, partition: str, end: int, now: MonotonicNs) -> None:
@@ -154,6 +158,12 @@ class Intake:
             while partition not in stalled and window.batches and self._is_overdue(window.batches[0], now):
                 self._finish(window, window.batches[0].end)
             window.resize(now - self._horizon_ns)
+        self.brake.check(now)
+        self._update()
+
+    def on_ledger_sample(self, sample: StreamSample, now: MonotonicNs) -> None:
+        """Pass the ledger's latest transaction to the brake."""
+        self.brake.on_sample(sample, now)
         self._update()
 
     def _is_overdue(self, batch: _Batch, now: MonotonicNs) -> bool:
@@ -169,7 +179,8 @@ class Intake:
     def _update(self) -> None:
         windows = self._windows.values()
         was_full = self.is_full
-        self.is_full = any(window.in_flight >= window.size and not window.has_stopped for window in windows)
+        has_full_window = any(window.in_flight >= window.size and not window.has_stopped for window in windows)
+        self.is_full = has_full_window or self.brake.is_holding
         is_crowded = any(window.has_stopped and window.in_flight >= self._in_flight_orders for window in windows)
         largest = max((window.size for window in windows), default=MIN_WINDOW)
         self.slice_bytes = FEW_REQUESTS_BYTES if self.is_full or is_crowded else largest * _SLICE_BYTES_PER_REQUEST

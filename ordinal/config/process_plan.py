@@ -56,6 +56,8 @@ RESTORER = "RESTORE"
 
 _Permission = tuple[str, tuple[str, ...], tuple[str, ...]]
 """A partition, and the patterns of the streams in it that may be read and written."""
+_LEDGER_PROGRESS: _Permission = (CLEARING, (TRANSACTIONS,), ())
+"""Lets a gateway sample the ledger's transactions, to slow down for it (architecture, rule 18)."""
 
 
 def default_data_dir(config: Path) -> Path:
@@ -243,7 +245,9 @@ def _role_permissions(venue: Venue, process: str, role: Role) -> list[_Permissio
             controls = [(name, control_streams, ()) for name in venue.symbol_partitions]
             return [*controls, journal, *_market_data_permissions(venue)]
         reports = [(name, ("*",), ()) for name in venue.user_partitions]
-        return [*orders, *reports, journal, *_market_data_permissions(venue)]
+        has_brake = CLEARING in venue.partitions and "order_entry" in venue.processes[process].ports
+        progress = [_LEDGER_PROGRESS] if has_brake else []
+        return [*orders, *reports, *progress, journal, *_market_data_permissions(venue)]
     if venue.jetstream is not None and role.kind in (INDEXER, "monitor", AUDITOR):  # they have no log files to read
         return [(name, ("*",), ()) for name in venue.partitions]
     if role.kind == "monitor":
@@ -336,7 +340,9 @@ def _jetstream_address(
     own_first = sorted(venue.server_nodes.items(), key=lambda item: item[0] != own)
     servers = settings.servers or [f"nats://{join_address(node.host, node.nats_port)}" for _, node in own_first]
     password = nats_password(venue, process.name)
-    partitions = tuple(row.partition for row in access if row.process == process.name)
+    # A gateway trades without samples of the ledger, so they have no say in its choice of a server.
+    own_rows = (row for row in access if row.process == process.name)
+    partitions = tuple(row.partition for row in own_rows if (row.partition, row.reads, row.writes) != _LEDGER_PROGRESS)
     return JetStreamAddress(
         venue=venue.name,
         servers=tuple(servers),

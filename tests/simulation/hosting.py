@@ -59,7 +59,7 @@ from ordinal.exchange.streams.api import StreamClient
 from ordinal.exchange.streams.local.client import LocalClient
 from ordinal.exchange.telemetry.status import SequencerStatus
 from ordinal.exchange.telemetry.status_socket import StatusProtocol
-from ordinal.gateway.transport import intake, turns
+from ordinal.gateway.transport import intake, ledger_brake, turns
 from ordinal.supervisor import host
 from ordinal.web.ledger_api import run_ledger
 from tests.exchange.matching import oracle
@@ -71,7 +71,7 @@ from tests.simulation.world import MILLISECOND, SECOND, Loop, SimulatedProcess, 
 DATA = Path("/simulated")
 VENUE_ID = "simulated"
 TINY_WINDOW: int | None = 4
-"""The least window of a gateway, so that members often wait for their turns. None keeps that of a real venue."""
+"""A gateway's least window and its brake's floors, so that members often wait. None keeps those of a real venue."""
 PASSWORD = b"demo"
 ACCOUNT = "A1"
 """An account of ACME's."""
@@ -322,6 +322,8 @@ def _host_replacements(world: World) -> list[tuple[ModuleType, str, Any]]:
         (ordinal.gateway.order_entry.cancel_on_disconnect, "_HEARTBEAT_INTERVAL_S", 0.25),
         (ordinal.gateway.drop_copy.application, "SECOND_NS", FEED_HEARTBEAT_NS),
         (intake, "MIN_WINDOW", TINY_WINDOW or intake.MIN_WINDOW),
+        (ledger_brake, "MIN_BRAKED_FILLS", TINY_WINDOW or ledger_brake.MIN_BRAKED_FILLS),
+        (ledger_brake, "MIN_BRAKED_REQUESTS", TINY_WINDOW or ledger_brake.MIN_BRAKED_REQUESTS),
         (deduplication, "PAGE_OPERATIONS", PAGE_OPERATIONS),
         (transactor, "POSITIONS_PER_TRANSACTION", CONVERSIONS_PER_STEP),
         (transactor, "TRANSACTIONS_PER_STEP", 1),

@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from ordinal.exchange.records.positions import Epoch, Position, StreamPosition
+from ordinal.exchange.records.positions import Epoch, Position, StreamEnd, StreamPosition
 from ordinal.exchange.streams.access import Access, AccessTable
 from ordinal.exchange.streams.address import JetStreamAddress
 from ordinal.exchange.streams.api import (
@@ -24,12 +24,13 @@ from ordinal.exchange.streams.api import (
     ReadRun,
     StreamBatch,
     StreamClientError,
+    StreamSample,
     SubscriptionHandler,
     retry_until_connected,
 )
-from ordinal.exchange.streams.jetstream.connection import Connection, NoRespondersError
+from ordinal.exchange.streams.jetstream.connection import Connection, NoRespondersError, status_of
 from ordinal.exchange.streams.jetstream.fold import EPOCH, StreamFold
-from ordinal.exchange.streams.jetstream.messages import Claim, NatsLogEntry, Release, Share
+from ordinal.exchange.streams.jetstream.messages import Append, Claim, NatsLogEntry, Release, Share, decode_attempt
 from ordinal.exchange.streams.jetstream.outbox import RESEND_S, ROUND_STREAMS, Outbox
 from ordinal.exchange.streams.jetstream.publication import JetStreamPublication
 from ordinal.exchange.streams.jetstream.stream_reader import StreamReader
@@ -42,6 +43,8 @@ from ordinal.runtime.times import MonotonicSeconds
 _LINGER_S = 2.0
 """How long `close` waits for staged records to settle."""
 _PROBE_TIMEOUT_S = 0.5
+_SAMPLE_TIMEOUT_S, _SAMPLE_SENDS = 3.0, 12
+"""A direct get goes to a random server, which may have failed."""
 _DRAIN_TIMEOUT_S = 0.25
 """How long an owner that has released a stream delays its answer while its last records settle."""
 _SILENCE_GAP_S = 5.0
@@ -312,6 +315,17 @@ class JetStreamClient:
         # The server may be ahead of the fold, and a caller must not see records before its subscription does.
         end = tailer.fold.end_of(stream)
         return StreamBatch(payloads[: end - first], first + len(payloads) >= end)
+
+    async def sample_stream(self, partition: str, stream: str) -> StreamSample | None:
+        """Return the last record of the stream's latest message, which no fold has checked."""
+        self._check_may_read(partition, (stream,))
+        subject = self._connection.subjects.sample(partition, stream)
+        (reply,) = await self._connection.request_many(subject, b"", _SAMPLE_TIMEOUT_S, lambda _: True, _SAMPLE_SENDS)
+        attempt = None if status_of(reply) else decode_attempt(reply.data)
+        if not isinstance(attempt, Append) or not attempt.runs:
+            return None
+        _, payloads = attempt.runs[-1]
+        return StreamSample(StreamEnd(attempt.first + attempt.count), payloads[-1])
 
     async def state(self, partition: str, streams: tuple[str, ...] | None = None) -> PartitionState:
         """Return the ends of a partition and its streams, including every record committed before this call."""

@@ -32,7 +32,7 @@ from ordinal.exchange.streams.jetstream.messages import (
     decode_attempt,
 )
 from ordinal.exchange.streams.jetstream.parts import decode_head, is_index_entry, join_parts
-from ordinal.exchange.streams.jetstream.subjects import is_permanent_stream
+from ordinal.exchange.streams.jetstream.subjects import DIRECT_GET_API, is_permanent_stream
 from ordinal.exchange.streams.venue_id import explain_other_venue
 from ordinal.exchange.telemetry.log import logger
 from ordinal.runtime.reasons import reason_of
@@ -144,7 +144,7 @@ class NatsLogReader:
         self._connection = connection
         self._index_subject = connection.subjects.index(partition)
         self._floor_subject = connection.subjects.floor(partition)
-        self._get_subject = f"$JS.API.DIRECT.GET.{self.name}"
+        self._get_subject = f"{DIRECT_GET_API}.{self.name}"
         self._reported_servers: set[str] = set()
 
     async def fetch_info(self, timeout_s: float = _INFO_TIMEOUT_S) -> LogInfo:

@@ -23,7 +23,7 @@ from nats.errors import NoServersError
 from ordinal.exchange.streams.address import OLDEST_SERVER, JetStreamAddress
 from ordinal.exchange.streams.api import StreamClientError
 from ordinal.exchange.streams.jetstream.log_info import INFO_API, LogInfo
-from ordinal.exchange.streams.jetstream.subjects import Subjects
+from ordinal.exchange.streams.jetstream.subjects import DIRECT_GET_API, Subjects
 from ordinal.exchange.telemetry.log import logger
 from ordinal.runtime.reasons import reason_of
 from ordinal.runtime.tasks import start_awaited
@@ -256,6 +256,9 @@ class ServerChooser:
             log.warning("reply rejected by the server", reason=reason)
         elif INFO_API.lower() in reason.lower() and time.monotonic() < link.surveyed_at + _SURVEY_TIMEOUT_S:
             pass  # a command's config may have a partition that the venue lacks, and that the command does not need
+        elif DIRECT_GET_API.lower() in reason.lower() and f".{self._subjects.root}.log.".lower() in reason.lower():
+            # A config of release 1.4 permits no sample of a stream. The request fails, and the process can do without.
+            log.warning("sample rejected by the server; generate its config again", server=link.url, reason=reason)
         elif "permissions violation" in reason:
             violation, remedy = reason.removeprefix("nats: "), "generate the server's config again"
             self._on_denied(StreamClientError(f"NATS user {self._process}: {violation}; {remedy}"))

@@ -17,6 +17,7 @@ PERMANENT_PREFIX = "emergency/"
 
 _UNSAFE = re.compile(r"[^A-Za-z0-9_-]")
 _STREAM_API = "$JS.API.STREAM"
+DIRECT_GET_API = "$JS.API.DIRECT.GET"
 
 
 def is_permanent_stream(stream: str) -> bool:
@@ -60,6 +61,10 @@ class Subjects:
     def stream(self, partition: str, stream: str) -> str:
         """Return the subject of a stream: `orders/ACME/ACME-1` has the suffix `data.orders.ACME.ACME-1`."""
         return self.log(partition, ".".join((_name_group(stream), *map(escape_token, stream.split("/")))))
+
+    def sample(self, partition: str, stream: str) -> str:
+        """Return the subject on which a server answers with the latest message of a stream."""
+        return f"{DIRECT_GET_API}.{self.log_name(partition)}.{self.stream(partition, stream)}"
 
     def index(self, partition: str) -> str:
         """Return the subject of a partition's index entries."""
@@ -131,7 +136,7 @@ def subject_permissions(
             continue
         log = subjects.log_name(row.partition)
         subscribe.add(subjects.live(row.partition))
-        publish |= {f"{_STREAM_API}.INFO.{log}", f"$JS.API.DIRECT.GET.{log}"}
+        publish |= {f"{_STREAM_API}.INFO.{log}", f"{DIRECT_GET_API}.{log}", f"{DIRECT_GET_API}.{log}.>"}
         for pattern in row.writes:
             publish.update(_match_subjects(subjects, row.partition, pattern))
         if indexes:

@@ -18,7 +18,7 @@ from typing import TypeVar, cast
 from msgspec.msgpack import Decoder, decode
 
 from ordinal.exchange.operating_system import unix_address
-from ordinal.exchange.records.positions import Epoch, Position, StreamPosition
+from ordinal.exchange.records.positions import Epoch, Position, StreamEnd, StreamPosition
 from ordinal.exchange.streams.address import SequencerAddress
 from ordinal.exchange.streams.api import (
     NEXT_TOKEN,
@@ -31,6 +31,7 @@ from ordinal.exchange.streams.api import (
     RecordsLostError,
     StreamBatch,
     StreamClientError,
+    StreamSample,
     SubscriptionHandler,
 )
 from ordinal.exchange.streams.limits import StreamLimits
@@ -302,6 +303,14 @@ class LocalClient(asyncio.Protocol):
         reply = await self._call(FrameType.READ, partition, stream, first, max_records or _NO_LIMIT)
         records = _expect(reply, replies.Records)
         return StreamBatch(_extract_payloads(records.blocks, partition, stream, first), records.is_last)
+
+    async def sample_stream(self, partition: str, stream: str) -> StreamSample | None:
+        """Request the end of a stream, and then its last record."""
+        end = (await self.state(partition, (stream,))).stream_ends.get(stream, 0)
+        if not end:
+            return None
+        payloads, _ = await self.read_stream(partition, stream, StreamPosition(end - 1), max_records=1)
+        return StreamSample(StreamEnd(end - 1 + len(payloads)), payloads[-1]) if payloads else None
 
     async def state(self, partition: str, streams: tuple[str, ...] | None = None) -> PartitionState:
         """Request the current ends of a partition and its streams."""

@@ -214,6 +214,8 @@ class ReportDispatcher:
         if count > self._max_live_records or (count >= _BULK_RECORDS and _is_bulk(payloads)):
             _start_backlogs(feed)  # before the end advances, so that they start with this run
         feed.end += count
+        if self._intake.brake.is_enabled:
+            self._intake.brake.on_reports(payloads)
         if feed.watched:
             _forward_connection_states(feed, payloads)
         live, drop_copies = feed.live, feed.drop_copies

@@ -16,7 +16,7 @@ from ordinal.config.venue import Venue
 from ordinal.errors import ConfigError, UsageError
 from ordinal.exchange.streams.address import JetStreamAddress
 from ordinal.exchange.streams.api import StreamClientError
-from ordinal.exchange.streams.jetstream.connection import Connection
+from ordinal.exchange.streams.jetstream.connection import Connection, NoRespondersError
 from ordinal.supervisor import nats_server
 from ordinal.supervisor.nats_server import find_server, write_server_config
 from tests.kit.configs import EXTERNAL_SERVERS, NO_SERVERS, write_cluster
@@ -144,6 +144,18 @@ async def test_server_rejects_a_subject_that_the_user_may_not_write(venue: Venue
             f'NATS user {user}: permissions violation for publish to "{subject.lower()}"; '
             "generate the server's config again"
         )
+
+
+@pytest.mark.long
+async def test_gateway_may_sample_the_ledger_and_survives_a_denied_sample(venue: Venue) -> None:
+    address = address_of(venue, "gateway-1")
+    assert "clearing" not in address.partitions  # a server with the permissions of release 1.4 would deny its survey
+    async with connect(address, "gateway-1") as connection:
+        connection.publish(connection.subjects.sample("unknown", "transactions"), b"")
+        for _ in range(2):  # the denial has arrived before the second request
+            with pytest.raises(NoRespondersError):  # it is permitted, but these servers have no logs
+                await connection.request(connection.subjects.sample("clearing", "transactions"), b"", DEADLINE_S)
+        assert not connection.failed.done()
 
 
 @pytest.mark.long

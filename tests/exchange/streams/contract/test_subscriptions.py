@@ -108,6 +108,20 @@ async def test_stream_is_read_from_any_position(engine: Engine) -> None:
         assert await writer.read_stream("sym-1", "unknown", StreamPosition(0)) == ([], True)
 
 
+async def test_a_sample_is_the_latest_record_and_its_denial_is_not_fatal(engine: Engine) -> None:
+    async with engine.running(), engine.client("writer") as writer, engine.client("gateway") as gateway:
+        tape = writer.publication("sym-1", "tape", "a")
+        for payloads in ([b"0"], [b"1", b"2"]):
+            tape.stage(payloads)
+            await tape.wait_settled()
+        assert await writer.sample_stream("sym-1", "tape") == (3, b"2")
+        assert await writer.sample_stream("sym-1", "unknown") is None
+        await until(lambda: gateway.connected)
+        with pytest.raises(StreamClientError, match=r"gateway may not read \('tape',\) of sym-1"):
+            await gateway.sample_stream("sym-1", "tape")
+        assert await gateway.sample_stream("sym-1", "refdata") is None
+
+
 async def test_reads_and_writes_require_permission(engine: Engine) -> None:
     async with engine.running(), engine.client("gateway") as gateway:
         Recorder(SEQUENCED, Position(0), ("tape",)).subscribe(gateway)

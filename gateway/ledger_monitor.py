@@ -1,0 +1,71 @@
+"""Reads the ledger's latest transaction for a gateway's `LedgerBrake`."""
+
+import asyncio
+from collections.abc import Callable
+
+from ordinal.exchange.records.ledger.names import TRANSACTIONS
+from ordinal.exchange.records.partitions import CLEARING
+from ordinal.exchange.records.trading.entities import Participant
+from ordinal.exchange.streams.api import LogError, StreamClient, StreamClientError
+from ordinal.exchange.telemetry.log import logger
+from ordinal.gateway.clock import instant
+from ordinal.gateway.transport.allowance import Allowance
+from ordinal.gateway.transport.intake import Intake
+from ordinal.runtime.reasons import reason_of
+from ordinal.runtime.tasks import spawn
+from ordinal.runtime.times import SECOND_NS, MonotonicNs
+
+_RETRY_S = 5
+_LINE_NS = 60 * SECOND_NS
+"""The least time between two log events of one kind."""
+log = logger()
+
+
+class LedgerMonitor:
+    """Enables the brake of an intake while any participant is credit-checked, and samples the ledger for it.
+
+    `client` is that of the clearing partition. `on_failure` receives an unexpected exception.
+    """
+
+    def __init__(self, client: StreamClient, intake: Intake, on_failure: Callable[[Exception], None]) -> None:
+        self._client = client
+        self._intake = intake
+        self._on_failure = on_failure
+        self._checked: set[str] = set()
+        self._sampling: asyncio.Task[None] | None = None
+        self._holding_lines, self._failure_lines = Allowance(1, _LINE_NS, 0), Allowance(1, _LINE_NS, 0)
+
+    def on_participant(self, participant: Participant) -> None:
+        """Apply a participant's current settings."""
+        if participant.credit_check:
+            self._checked.add(participant.name)
+        else:
+            self._checked.discard(participant.name)
+        self._intake.brake.is_enabled = bool(self._checked)
+
+    def check(self, now: MonotonicNs) -> None:
+        """Request a sample if the brake needs one, unless a request is open."""
+        brake = self._intake.brake
+        if brake.is_holding and not self._holding_lines.wait_ns(now):
+            self._holding_lines.charge(1, now)
+            log.warning("orders slowed down for the ledger")
+        if brake.needs_sample(now) and (self._sampling is None or self._sampling.done()):
+            self._sampling = spawn(self._sample(), self._on_failure)
+
+    def close(self) -> None:
+        """Cancel the open request, if any."""
+        if self._sampling is not None:
+            self._sampling.cancel()
+
+    async def _sample(self) -> None:
+        try:
+            sample = await self._client.sample_stream(CLEARING, TRANSACTIONS)
+        except (ConnectionError, LogError, StreamClientError) as error:
+            # During an upgrade, a sequencer or a NATS server may not permit this read yet. Trading must go on.
+            if not self._failure_lines.wait_ns(now := instant().monotonic):
+                self._failure_lines.charge(1, now)
+                log.warning("cannot read the ledger's progress; orders do not wait for it", reason=reason_of(error))
+            await asyncio.sleep(_RETRY_S)
+            return
+        if sample is not None:
+            self._intake.on_ledger_sample(sample, instant().monotonic)
