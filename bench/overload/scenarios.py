@@ -139,15 +139,22 @@ async def _load(
         for number, member in enumerate(trial.members):
             member.start_orders(terms(number), count, window)
             await asyncio.sleep(0)
-        logons, switches = trial.probe_logons(), trial.probe_kill_switches()
+        probes = {
+            "Logon": trial.probe_logons(),
+            "Kill switch": trial.probe_kill_switches(),
+            "First order": trial.probe_first_orders(),
+            "Withdrawal": trial.probe_withdrawals(),
+        }
         if seconds:
             await asyncio.sleep(trial.began + seconds - time.monotonic())
             for member in trial.members:
                 member.stop_orders()
         await trial.wait_for_answers()
-        await asyncio.gather(logons.stop(), switches.stop())
-    waits = trial.cancels.describe("Bystander's cancel") | logons.describe("Logon") | switches.describe("Kill switch")
-    return trial.describe_answers(seconds) | waits
+        await asyncio.gather(*(probe.stop() for probe in probes.values()))
+    figures = trial.describe_answers(seconds) | trial.cancels.describe("Bystander's cancel")
+    for name, probe in probes.items():
+        figures |= probe.describe(name)
+    return figures
 
 
 async def _open(count: int, trial: Trial) -> Figures:

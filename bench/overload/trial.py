@@ -12,11 +12,14 @@ from datetime import timezone
 
 from bench.counting_session import connect
 from bench.overload.engine import ACCEPTED, FILL, Engine, format_terms
-from bench.overload.venue import BYSTANDER, DROP_COPY, LATECOMERS, POLL_S, Observer
+from bench.overload.venue import BYSTANDER, DROP_COPY, LATECOMERS, NEWCOMERS, POLL_S, SAVERS, Observer
 from bench.targets import DEADLINE_S, paused_collector
 from docs.generators.figures import Cell
 from ordinal.api.errors import ApiError
+from ordinal.api.ledger.operations import Withdrawal
 from ordinal.client import AdminClient, connect_admin
+from ordinal.client.ledger import LedgerClient
+from ordinal.client.ledger import connect as connect_ledger
 from ordinal.config.deployment import admin_socket
 from ordinal.exchange.telemetry.status import OK
 from tests.kit.running_venue import ROLE_FAILURES, RunningVenue
@@ -28,6 +31,10 @@ _CALM_S = 2.0
 _BYSTANDER_ORDERS = 500
 """Enough for 100 s of cancels. Later ones are answered by the matcher too, with a reject."""
 _CANCEL_GAP_S, _PROBE_GAP_S = 0.2, 1.5
+_LOW_BID = format_terms(1, 1_000)
+"""It costs 10 USD, and never trades."""
+_WITHDRAWAL_USD = "9000000"
+"""More than a member has outside its budget, which its first order has given half of its funds."""
 
 Figures = dict[str, Cell]
 
@@ -76,6 +83,7 @@ class Trial:
 
     admin: AdminClient
     cancels: Probe
+    _ledger: LedgerClient
 
     def __init__(self, venue: RunningVenue, members: Sequence[str], zone: timezone) -> None:
         self.zone = zone
@@ -85,15 +93,18 @@ class Trial:
         self._earlier_trades = 0
         self._venue = venue
         self._bystander = Engine(BYSTANDER)
-        self._engines = [*self.members, self.drop_copy, self._bystander]
+        self._newcomers, self._savers = list(map(Engine, NEWCOMERS)), list(map(Engine, SAVERS))
+        self._engines = [*self.members, self.drop_copy, self._bystander, *self._newcomers, *self._savers]
         self._observer = Observer(venue)
 
     async def prepare(self, stack: AsyncExitStack) -> None:
-        """Log on, and rest the bystander's orders. Everything ends when `stack` is closed."""
+        """Log on, and rest the orders of the bystander and the savers. Everything ends when `stack` is closed."""
         venue = self._venue
         await asyncio.to_thread(venue.wait_until_healthy)
         monitor = await asyncio.to_thread(venue.find, "monitor")
         self.admin = await stack.enter_async_context(connect_admin(admin_socket(venue.data, monitor)))
+        ledger = await asyncio.to_thread(venue.find, "ledger")
+        self._ledger = await stack.enter_async_context(connect_ledger(venue.data / "run" / f"{ledger}.ledger"))
         async with asyncio.timeout(DEADLINE_S):
             for engine in self._engines:
                 port = venue.drop_copy_port if engine is self.drop_copy else venue.order_entry_port
@@ -101,8 +112,10 @@ class Trial:
             await asyncio.gather(*(engine.logged_on for engine in self._engines))
         for work in (self._observer.run(), self._keep_alive()):
             stack.callback(asyncio.create_task(work).cancel)
-        self._bystander.start_orders([format_terms(1, 1_000)], _BYSTANDER_ORDERS, window=50)
-        await self.wait_for(lambda: not self._bystander.is_waiting)
+        self._bystander.start_orders([_LOW_BID], _BYSTANDER_ORDERS, window=50)
+        for saver in self._savers:
+            saver.start_orders([_LOW_BID], 1, window=1)
+        await self.wait_for(lambda: not any(engine.is_waiting for engine in self._engines))
 
     async def _keep_alive(self) -> None:
         while True:
@@ -188,6 +201,26 @@ class Trial:
             return True
 
         return Probe(switch, _PROBE_GAP_S)
+
+    def probe_first_orders(self) -> Probe:
+        """Start to time the first orders of members that have ample funds, but no credit budget yet."""
+
+        async def bid(number: int) -> bool:
+            newcomer = self._newcomers[number]
+            newcomer.start_orders([_LOW_BID], 1, window=1)
+            await self.wait_for(lambda: not newcomer.is_waiting)
+            return [outcome for _, outcome in newcomer.read_answers()] == [ACCEPTED]
+
+        return Probe(bid, _PROBE_GAP_S, len(NEWCOMERS))
+
+    def probe_withdrawals(self) -> Probe:
+        """Start to time withdrawals that the balance covers, but whose funds are partly in a credit budget."""
+
+        async def withdraw(number: int) -> bool:
+            await self._ledger.submit(Withdrawal(SAVERS[number], _WITHDRAWAL_USD, "USD"))
+            return True
+
+        return Probe(withdraw, _PROBE_GAP_S, len(SAVERS))
 
     def describe_answers(self, least_s: float) -> Figures:
         """Return the figures of the members' orders. Rates are over the time until the last answer, or `least_s`."""

@@ -37,6 +37,10 @@ from tests.kit.running_venue import RunningVenue
 BYSTANDER, DROP_COPY = "QUIET-1", "QUIET-DC"
 LATECOMERS = [f"QUIET-{number}" for number in range(2, 22)]
 """Sessions that each log on once, because only the first Logon of a session has its password hashed."""
+NEWCOMERS = [f"NEW{number}" for number in range(1, 21)]
+"""Members that each send one order, because only the first has to wait for a credit budget."""
+SAVERS = [f"SAVER{number}" for number in range(1, 21)]
+"""Members that each withdraw once, because only the first withdrawal has to wait for the recall of a budget."""
 POLL_S = 0.25
 _POLL_TIMEOUT_S = 10.0
 _AUDIT_TIMEOUT_S = 1_800
@@ -52,7 +56,9 @@ def choose_zone() -> timezone:
 def create_venue(directory: Path, tree: Path, members: Sequence[str], zone: timezone) -> RunningVenue:
     """Run a tree's `ordinal init`, add the members, each with a session of its own name, and start the venue."""
     subprocess.run([*ordinal_command(tree), "init", str(directory)], check=True, stdout=subprocess.DEVNULL)
-    tables = [f'[[participant]]\nname = "{name}"\n{_FUNDS}' for name in (*members, "QUIET")]
+    occasional = [*NEWCOMERS, *SAVERS]
+    tables = [f'[[participant]]\nname = "{name}"\n{_FUNDS}' for name in (*members, *occasional, "QUIET")]
+    tables += [_format_session(name, name) for name in occasional]
     tables += [_format_session(name, name, "cancel_on_disconnect = true") for name in members]
     tables += [_format_session(name, "QUIET") for name in (BYSTANDER, *LATECOMERS)]
     tables.append(_format_session(DROP_COPY, "QUIET", f'purpose = "drop_copy"\nscope_participants = {list(members)}'))
@@ -60,7 +66,7 @@ def create_venue(directory: Path, tree: Path, members: Sequence[str], zone: time
     text = config.read_text().replace("[venue]\n", f'[venue]\ntime_zone = "{zone}"\n')
     config.write_text("\n\n".join([text, *tables]) + "\n")
     cheap = PasswordHasher(time_cost=2, memory_cost=8, parallelism=1).hash(PASSWORD)
-    hashes = dict.fromkeys((*members, BYSTANDER, DROP_COPY), cheap)
+    hashes = dict.fromkeys((*members, *occasional, BYSTANDER, DROP_COPY), cheap)
     hashes |= dict.fromkeys(LATECOMERS, hashed_password(PASSWORD))
     lines = "".join(f'{name} = "{hashed}"\n' for name, hashed in hashes.items())
     credentials.write_text(credentials.read_text().replace("[passwords]\n", f"[passwords]\n{lines}"))

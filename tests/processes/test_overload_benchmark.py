@@ -35,3 +35,4 @@ def test_an_open_and_a_burst_of_all_members_lose_nothing(tmp_path: Path) -> None
     burst = run_scenario(Scenario("Both", run_both), tmp_path / "venue")
     assert {label: opened[label] for label in OPEN} == OPEN
     assert {label: burst[label] for label in BURST} == BURST
+    assert None not in (burst["First order, median, s"], burst["Withdrawal, median, s"])
