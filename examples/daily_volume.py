@@ -25,7 +25,7 @@ ARCHIVE_ROW = struct.Struct("<QIQII")
 ARCHIVE_TRAILER = struct.Struct("<QIII8s")
 DIGEST_HEADER = struct.Struct("<QQqqI")
 STREAM_BOUND, TRADE, CALENDAR_SET, TRADE_AMENDED = 1, 42, 180, 221
-TAPE_KINDS = {*range(40, 58), 145, 150, 173, 182, 200, 201, 202, 203, 213, 221, 267, 311, 312, 321}
+TAPE_KINDS = {*range(40, 58), 145, 150, 173, 182, *range(200, 205), 213, 221, 267, 311, 312, 321}
 
 
 def require(condition, problem):
