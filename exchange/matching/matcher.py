@@ -29,6 +29,7 @@ from ordinal.exchange.matching.market import Market, OrderSource
 from ordinal.exchange.matching.shared_values import LARGE_ORDERS
 from ordinal.exchange.matching.snapshot import restore_market, snapshot_market
 from ordinal.exchange.matching.tape_writer import Activity, TapeWriter
+from ordinal.exchange.matching.volatility import restart_extensions
 from ordinal.exchange.records.amounts import pack_amount
 from ordinal.exchange.records.codec import encode, try_decode
 from ordinal.exchange.records.platform import epochs, projection, venue_time
@@ -296,6 +297,7 @@ class Matcher:
         elif stream == epochs.STREAM:
             if isinstance(try_decode(epochs.decode_epoch_record, payload), epochs.EpochBegan):
                 self._market.connections.on_epoch_began()
+                restart_extensions(self._market, now)
         elif stream.startswith(GATEWAY_STREAMS):
             if alive := try_decode(decode_gateway_alive, payload):
                 self._market.connections.on_gateway_alive(stream.removeprefix(GATEWAY_STREAMS), alive.instance_id)

@@ -54,12 +54,7 @@ def start_auction(market: Market, instrument: TradedInstrument, order: Order, ma
 
 def extend_auction(market: Market, instrument: TradedInstrument, next_phase: TradingPhase, tape: TapeWriter) -> bool:
     """Postpone an uncross that `next_phase` needs. Return False if it has been postponed before, or no time is left."""
-    auction, end = instrument.auction or Auction(), _find_end(instrument, tape.now)
-    # Orders expire and contracts close before an uncross, so a clock tick must end the auction before either is due.
-    margin_ns = 2 * market.connections.tick_interval_ms * MILLISECOND_NS
-    for deadline in (market.day.next_end, instrument.terms.closes_at):
-        if deadline is not None:
-            end = min(end, deadline - margin_ns)
+    auction, end = instrument.auction or Auction(), _find_extension_end(market, instrument, tape.now)
     if auction.next_phase is not None or end <= tape.now:
         return False
     # An auction keeps its phase, which decides what happens to at-the-opening and at-the-close orders.
@@ -68,6 +63,21 @@ def extend_auction(market: Market, instrument: TradedInstrument, next_phase: Tra
     market.add_deadline(end)
     tape.write_phase(instrument)
     return True
+
+
+def restart_extensions(market: Market, now: UtcNs) -> None:
+    """Give each extended auction its full time again after an outage, in which no member could respond."""
+    for instrument in market.instruments.values():
+        auction = instrument.auction
+        if auction is not None and auction.next_phase is not None and instrument.volatility_auction_s:
+            auction.end = max(auction.end or 0, _find_extension_end(market, instrument, now))
+
+
+def _find_extension_end(market: Market, instrument: TradedInstrument, now: UtcNs) -> UtcNs:
+    # Orders expire and contracts close before an uncross, so a clock tick must end the auction before either is due.
+    margin_ns = 2 * market.connections.tick_interval_ms * MILLISECOND_NS
+    deadlines = market.day.next_end, instrument.terms.closes_at
+    return min([_find_end(instrument, now), *(it - margin_ns for it in deadlines if it is not None)])
 
 
 def note_replace(auction: Auction, order: Order) -> None:

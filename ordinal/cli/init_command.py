@@ -62,7 +62,7 @@ lot = "0.0001"                          # the quantity step, in BTC
 largest_order = "100"                   # in BTC
 # price_band = "5"                      # percent around the last price; without it, a mistyped price trades
 # reference_price = "60000"             # the band measures from this until the first trade
-# volatility_auction_s = 60             # a move beyond the band starts an auction, and so needs no operator
+# volatility_auction_s = 60             # accept prices beyond the band, which then trade only in an auction
 
 [[participant]]
 name = "ACME"

@@ -258,6 +258,10 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
             return self.apply_command(request)
         if stream == "epochs":
             self.ticks_before_epoch = self.ticks
+            for instrument in self.instruments.values():
+                if instrument.due_phase is not None and (duration_s := instrument.options.volatility_auction_s):
+                    end = min(self.now + duration_s * SECOND, self.last_auction_end(instrument))
+                    instrument.ends_at = max(instrument.ends_at, end)
             return []
         if stream.startswith("gateways/"):
             self.on_gateway_alive(stream.split("/")[1], request.instance_id)

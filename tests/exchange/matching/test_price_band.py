@@ -5,6 +5,7 @@ from typing import Any
 import pytest
 
 from ordinal.exchange.matching.handlers import stops
+from ordinal.exchange.records.platform.epochs import EpochBegan
 from ordinal.exchange.records.trading.operator_commands import AmendTrade, InstrumentHalted, InstrumentResumed
 from ordinal.exchange.records.trading.order_entry import TimeInForce
 from ordinal.exchange.records.trading.rules import Rules
@@ -312,6 +313,15 @@ def test_no_member_can_keep_the_market_from_opening() -> None:
     venue.tick_at(10)
     assert venue.tick_at(10.09) == []
     assert venue.tick_at(10.11) == ["AuctionTrade bid/MISTYPED 500@100", "CONTINUOUS"]
+
+
+def test_outage_does_not_use_up_the_extension() -> None:
+    venue = open_with_mistyped_sale()
+    venue.tick_at(10)
+    venue.set_time(11)
+    venue.send("epochs", EpochBegan("sym-1", 2, 0, ()))
+    assert venue.tick_at(11.09) == []
+    assert venue.tick_at(11.11)[-1] == "CONTINUOUS"
 
 
 def test_operator_forces_the_uncross_with_a_second_command() -> None:
