@@ -269,6 +269,7 @@ class OrderEntryHandler(SessionHandler):
             assert isinstance(request, MassCancel | MassStatusRequest)
             mass_requests.track(request, now.monotonic)
             self._owned.connection.charge(BULK_COST)
+            self._limit_mass_requests()
         if must_log_out:
             self._owned.end = ConnectionEnd.LOST
             fix.logout(GatewayRejectReason.TOO_MANY_BREACHES.format(limits.throttle_breaches), now)
@@ -301,7 +302,8 @@ class OrderEntryHandler(SessionHandler):
         if not owned.active or not owned.fix.established:
             return
         self._session.check_in_flight()  # its limit is lower during some stalls
-        self._limit_mass_requests()
+        if owned.connection.is_paused:
+            self._limit_mass_requests()
         if owned.connection.is_socket_paused and waited_ns > LONGEST_QUEUE_S * SECOND_NS:
             self._session.log_out(GatewayRejectReason.QUEUE_TOO_LONG.format(LONGEST_QUEUE_S), ConnectionEnd.LOST)
 
