@@ -56,10 +56,11 @@ EVENTS = (
     "collateralized replace", "collateralized amendment", "collateralized payout", "fill that releases collateral",
     "reject for POSITION_LIMIT", "reject for PRICE_ABOVE_MAXIMUM", "reject for CREDIT_CHECK_REQUIRED",
     "reject for CONTRACT_CLOSED", "announced result", "reject for SAFE_MODE", "timed payment", "held payment",
-    "postponed payment", "replaced result", "withdrawn result", "payment after a kill switch", "OrderRestricted",
+    "postponed payment", "replaced result", "withdrawn result", "payment after a kill switch",
     "cancel for a refused replace",
 )  # fmt: skip
 RARE_EVENTS = (
+    "OrderRestricted",
     "checked stop buy",
     "collateralized stop",
     "alert for ParticipantSet",

@@ -112,7 +112,7 @@ def run_trial(seed: int) -> Counter[str]:
     return check_transactions(venue)
 
 
-@pytest.mark.parametrize("seeds", [10, pytest.param(1000, marks=pytest.mark.soak)])
+@pytest.mark.parametrize("seeds", [12, pytest.param(1000, marks=pytest.mark.soak)])
 def test_collateral_covers_every_short_position(seeds: int) -> None:
     coverage = sum(map(run_trial, range(seeds)), Counter())
     expected = "TradeExecuted OK", "Withdrawal OK", "Withdrawal INSUFFICIENT_FUNDS", "PositionReported OK"
