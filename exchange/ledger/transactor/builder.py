@@ -23,6 +23,7 @@ from ordinal.exchange.records.ledger.transactions import (
     FunctionRun,
     Status,
 )
+from ordinal.exchange.records.trading.rules import Rules
 from ordinal.runtime.times import UtcNs
 
 _NEW_ACCOUNT = Account()
@@ -216,7 +217,12 @@ class TransactionBuilder:
 
     def _reject_overdraft(self, account: str, asset: str, shortfall: int) -> RejectedError:
         text = f"the available balance of {account} is {self.format_amount(shortfall, asset)} too low"
-        if any(int(budget.amount) > 0 for budget in self.state.list_budgets(account, asset)):
+        if silent := self._list_withholding(account, asset, shortfall):
+            text = (
+                f"{account} has the funds, but {self.format_amount(shortfall, asset)} are still in a credit budget, "
+                f"because {' or '.join(silent)} is busy or stopped; a retry with a new reference can succeed"
+            )
+        elif any(int(budget.amount) > 0 for budget in self.state.list_budgets(account, asset)):
             text += "; cancel open orders to free the funds that they reserve"
         elif self.state.find_unconfirmed(account, asset):
             text += "; a symbol partition may have yet to cancel its orders, so retry in a moment"
@@ -224,6 +230,19 @@ class TransactionBuilder:
         if account in self.state.budgets:
             reject.lacking = account, asset
         return reject
+
+    def _list_withholding(self, account: str, asset: str, shortfall: int) -> list[str]:
+        """Return the partitions that have not answered a recall, if their unreserved budgets cover a shortfall."""
+        demands = self.ledger.demands.get((account, asset))
+        if not demands or self.state.rules < Rules.RELEASE_1_5:
+            return []
+        unreserved = {
+            budget.partition: int(budget.amount) - int(budget.reserved)
+            for budget in self.state.list_budgets(account, asset)
+            if budget.partition in demands[0].awaited and int(budget.amount) > int(budget.reserved)
+        }
+        is_covered = round_up(sum(unreserved.values()), to_exact(1, self.scale(asset))) >= shortfall
+        return list(unreserved) if is_covered else []
 
     def check_balanced(self) -> None:
         """Raise RejectedError unless the entries sum to zero in every asset."""

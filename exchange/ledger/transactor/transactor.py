@@ -68,7 +68,7 @@ from ordinal.exchange.records.trading.reference_data import ParticipantSet
 from ordinal.exchange.records.trading.rules import Rules
 from ordinal.runtime.times import SECOND_NS, UtcNs
 
-VERSION = 9
+VERSION = 10
 """Increment this when output or snapshot bytes change for any input (docs/internals/decoder-versions.md)."""
 
 _Record = TypeVar("_Record")

@@ -30,6 +30,7 @@ from ordinal.exchange.records.trading.operator_commands import AmendTrade, Phase
 from ordinal.exchange.records.trading.order_entry import NewOrder, OrderAttributes, OrderOptions
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.reference_data import InstrumentDelisted, LimitSet, decode_reference_data
+from ordinal.exchange.records.trading.rules import RULES, Rules
 from ordinal.exchange.records.trading.trade_tape import OrderCanceled, OrderRejected, Report, Trade, decode_tape
 from ordinal.exchange.reference.venue_state import VenueState
 from tests.exchange.ledger.functions.modules import load_example
@@ -210,6 +211,38 @@ def test_batch_waits_only_once_for_a_stopped_matcher(venue: CreditVenue) -> None
     venue.tick(2)
     venue.run(["matcher:sym-2"])
     assert [each.status for each in submitted(venue)[1:]] == [Status.INSUFFICIENT_FUNDS] * 3
+
+
+BUSY = (
+    "DUNE has the funds, but 3.50 USD are still in a credit budget, because sym-2 is busy or stopped; "
+    "a retry with a new reference can succeed"
+)
+TOO_LOW = "the available balance of DUNE is {} USD too low; cancel open orders to free the funds that they reserve"
+
+
+@pytest.mark.parametrize(
+    ("operation", "rules", "text", "retried"),
+    [
+        (Withdrawal("DUNE", "USD", 700), Rules.RELEASE_1_5, BUSY, Status.OK),
+        (Transfer("DUNE", "ACME", "USD", 700), Rules.RELEASE_1_5, BUSY, Status.OK),
+        (PlaceHold("h", "DUNE", "ACME", "USD", 700), Rules.RELEASE_1_5, BUSY, Status.OK),
+        (Withdrawal("DUNE", "USD", 701), Rules.RELEASE_1_5, TOO_LOW.format("3.51"), Status.INSUFFICIENT_FUNDS),
+        (Withdrawal("DUNE", "USD", 700), Rules.RELEASE_1_4, TOO_LOW.format("3.50"), Status.OK),
+    ],
+)
+def test_reject_names_a_busy_partition_only_if_a_retry_can_succeed(
+    venue: CreditVenue, operation: Operation, rules: Rules, text: str, retried: Status
+) -> None:
+    venue.put("clearing", "refdata", LimitSet(RULES, rules))
+    assert send(venue, "BETA", BUY, 300) == ACCEPTED
+    venue.tick(1)  # the matcher reports what the order reserves
+    venue.run()
+    submit(venue, operation, stopped=["matcher:sym-2"])
+    venue.tick(2)
+    venue.run(["matcher:sym-2"])
+    reject = submitted(venue)[-1]
+    assert (reject.status, reject.details.text) == (Status.INSUFFICIENT_FUNDS, text)
+    assert submit(venue, operation).status is retried
 
 
 def test_chain_recalls_again_what_an_order_took_while_it_waited(venue: CreditVenue) -> None:

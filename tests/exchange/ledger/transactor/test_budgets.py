@@ -86,7 +86,7 @@ def test_operation_is_rejected_only_if_it_lowers_the_funds_below_the_budgets() -
     assert partition.submit(PostHold("h")).status is Status.OK
     assert partition.put(OPERATIONS, Submission(Withdrawal("ACME", "USD", 1)))[0].details.effects  # a recall
     (reject,) = partition.tick(2)
-    assert reject.details.text.startswith("the available balance of ACME is 4.01 USD too low; cancel open orders")
+    assert reject.details.text.startswith("ACME has the funds, but 4.01 USD are still in a credit budget")
 
 
 @pytest.mark.parametrize(("buyer_is_maker", "reserved"), [(True, 5), (False, 2)])
