@@ -57,18 +57,31 @@ async def adopt_latest_rules(peer: OperatorPeer, writer: VenueWriter, *, is_star
 
 
 async def _list_missing_steps(peer: OperatorPeer, is_start: bool) -> list[str]:
-    """Return what remains of the upgrade: the decoders to activate and the processes to restart."""
-    venue, steps = peer.venue, []
+    """Return what remains of the upgrade, in the order in which to do it.
+
+    An activation restarts the processes of its decoder, so it precedes the first of them.
+    """
+    venue, activations = peer.venue, {}
     decisions = [*map(decode_decision, await peer.read(COMMAND, STREAM))]
     for kind, partition in venue.decoder_pairs:
         installed = venue.decoders[kind].factory(partition).version
         if decisions_about(kind, partition, decisions).version != installed:
-            steps.append(f"activate {kind} {partition} --version {installed}")
-    return [*steps, *await list_outdated_processes(peer, includes_stopped=not is_start)]
+            activations[kind, partition] = f"activate {kind} {partition} --version {installed}"
+    steps = []
+    for name, step in (await _find_process_steps(peer, includes_stopped=not is_start)).items():
+        steps += [activations.get((role.kind, str(role.partition)), "") for role in venue.processes[name].roles]
+        steps.append(step)
+    return [*dict.fromkeys(filter(None, steps))]
 
 
-async def list_outdated_processes(peer: OperatorPeer, *, includes_stopped: bool = False) -> list[str]:
-    """Return what to do about each process that reads records, and may be running an earlier release.
+async def list_outdated_processes(peer: OperatorPeer) -> list[str]:
+    """Return what to do about each running process that reads records, and may have an earlier release."""
+    steps = await _find_process_steps(peer, includes_stopped=False)
+    return [*dict.fromkeys(filter(None, steps.values()))]
+
+
+async def _find_process_steps(peer: OperatorPeer, includes_stopped: bool) -> dict[str, str]:
+    """Return what to do, or "", for each process that reads records.
 
     Gateways come first, so that members have tried the new release while the operator can still go back.
     """
@@ -76,7 +89,7 @@ async def list_outdated_processes(peer: OperatorPeer, *, includes_stopped: bool 
     readers = [name for name, process in processes.items() if reads_records(process.services)]
     readers.sort(key=lambda name: "gateway" not in processes[name].services)
     steps = await asyncio.gather(*(_find_step_for_process(peer.statuses, name, includes_stopped) for name in readers))
-    return [*dict.fromkeys(filter(None, steps))]
+    return dict(zip(readers, steps, strict=True))
 
 
 async def _find_step_for_process(client: StatusClient, name: str, includes_stopped: bool) -> str:

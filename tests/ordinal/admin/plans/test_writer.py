@@ -220,9 +220,11 @@ async def test_existing_venue_adopts_the_latest_rules_once_every_reader_knows_th
         with closing(await serve_status(run / "sequencer.sock", "sequencer", old_status)):
             await activate(peer, matcher_version="11")
             version = VENUE.decoders["matcher"].factory("sym-1").version
-            assert await adopt() == waiting + ", ".join(f"activate matcher sym-{n} --version {version}" for n in (1, 2))
-            await activate(peer)
+            activations = ", ".join(f"activate matcher sym-{n} --version {version}" for n in (1, 2))
+            assert await adopt() == waiting + activations
             with closing(await serve_status(run / "gateway-1.sock", "gateway-1", old_status)):
+                assert await adopt() == f"{waiting}restart gateway-1, {activations}"
+                await activate(peer)
                 assert await adopt() == waiting + "restart gateway-1"
             assert (await adopt(is_start=False)).startswith(waiting + "start gateway-1, start matcher-a, ")
             with closing(await serve_status(run / "gateway-1.sock", "gateway-1", partial(old_status, known_rules=6))):
