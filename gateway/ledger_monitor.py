@@ -61,11 +61,17 @@ class LedgerMonitor:
         try:
             sample = await self._client.sample_stream(CLEARING, TRANSACTIONS)
         except (ConnectionError, LogError, StreamClientError) as error:
-            # During an upgrade, a sequencer or a NATS server may not permit this read yet. Trading must go on.
-            if not self._failure_lines.wait_ns(now := instant().monotonic):
-                self._failure_lines.charge(1, now)
-                log.warning("cannot read the ledger's progress; orders do not wait for it", reason=reason_of(error))
-            await asyncio.sleep(_RETRY_S)
+            await self._handle_failure(error, instant().monotonic)
             return
         if sample is not None:
             self._intake.on_ledger_sample(sample, instant().monotonic)
+
+    async def _handle_failure(self, error: Exception, now: MonotonicNs) -> None:
+        if not self._intake.brake.has_stopped(now):
+            return  # the next check asks again, so that one lost reply does not release the brake in a rush
+        # During an upgrade, a sequencer or a NATS server may not permit this read yet. Trading must go on.
+        if not self._failure_lines.wait_ns(now):
+            self._failure_lines.charge(1, now)
+            log.warning("cannot read the ledger's progress; orders do not wait for it", reason=reason_of(error))
+        self._intake.brake.forget_backlog()
+        await asyncio.sleep(_RETRY_S)

@@ -7,13 +7,14 @@ Every gateway receives every fill. From the ledger's latest transaction, it lear
 *allowance* is the work that the ledger has done within the last *horizon*, counted in fills. The brake holds input
 while more fills than that are unbooked. By Little's law, the ledger then lags by about one horizon.
 
-Trading goes on whatever the ledger does:
+Trading goes on whatever the ledger does. Two counts may always rise at a certain rate, which is their *floor*:
 
-- The venue may make half its allowance of fills per horizon, and at least MIN_BRAKED_FILLS. A ledger with an old
-  backlog therefore catches up while members trade.
-- Operations count as work like trades, so a flood of them does not lower the allowance.
-- Each gateway may publish MIN_BRAKED_REQUESTS per horizon, however many fills the other gateways cause.
-- A ledger that makes no progress, or cannot be read, is not waited for. That would help no request.
+- The venue's fills, by half the allowance per horizon, and by at least MIN_BRAKED_FILLS. A ledger with an old
+  backlog therefore catches up while members trade. Operations count as work like trades, so a flood of them does not
+  lower the allowance.
+- The gateway's own requests, by MIN_BRAKED_REQUESTS per horizon, however many fills the other gateways cause.
+
+A ledger that makes no progress, or cannot be read, is not waited for at all. That would help no request.
 
 Decision 257 has the alternatives.
 """
@@ -64,6 +65,24 @@ class _Progress(NamedTuple):
     transactions: int
 
 
+class _Floor:
+    """The `level` up to which a count may rise whatever the ledger does.
+
+    Requests in flight take the count beyond the level. That excess is made up for, or the queue could still grow. Only
+    a limited excess counts, so that trading does not pause for an auction's fills. Unused room does not add up either.
+    """
+
+    def __init__(self) -> None:
+        self.level = 0.0
+
+    def forgive_excess(self, count: int) -> None:
+        self.level = max(self.level, count)
+
+    def advance(self, count: int, per_horizon: int, horizons: float) -> None:
+        lowest, highest = count - _EXCESS_HORIZONS * per_horizon, count + per_horizon
+        self.level = max(lowest, min(self.level + per_horizon * horizons, highest))
+
+
 class LedgerBrake:
     """Compares the fills of all symbol partitions with the ledger's progress.
 
@@ -84,20 +103,21 @@ class LedgerBrake:
         """The latest fill, if it was received after the last check."""
         self._marks: deque[_Mark] = deque(maxlen=_MAX_MARKS)
         """Those that are not known to be booked, oldest first."""
+        self._forwarding_ns = 0
+        """How long the latest sampled trade took from its symbol partition to the ledger's queue."""
         self._progress: deque[_Progress] = deque()
         """The samples within two horizons of the latest."""
         self._advanced_at = self._checked_at = MonotonicNs(0)
         self._behind_until: DeadlineNs = 0
         self._allowed_fills = 0
-        self._fill_floor = self._request_floor = 0.0
-        """Input passes while `_fills` is within its allowance or its floor, or `requests` is within its floor."""
+        self._fill_floor, self._request_floor = _Floor(), _Floor()
 
     @property
     def is_holding(self) -> bool:
         """Whether input must wait."""
-        if not self.is_behind or self.requests < self._request_floor:
+        if not self.is_behind or self.requests < self._request_floor.level:
             return False
-        return self._fills > self._allowed_fills and self._fills > self._fill_floor
+        return self._fills > self._allowed_fills and self._fills > self._fill_floor.level
 
     @property
     def has_backlog(self) -> bool:
@@ -115,37 +135,48 @@ class LedgerBrake:
         """Return whether the ledger may be behind. A stopped one is asked only once in a horizon."""
         if not (self.has_backlog and (self.is_behind or self._has_old_mark(now))):
             return False
-        return not self._has_stopped(now) or not self._progress or now - self._progress[-1].at >= self._horizon_ns
+        return not self.has_stopped(now) or not self._progress or now - self._progress[-1].at >= self._horizon_ns
 
     def on_sample(self, sample: StreamSample, now: MonotonicNs) -> None:
         """Take the ledger's latest transaction, and then check."""
         transaction = try_decode(decode_transaction, sample.payload)
         if transaction is None:
             return
-        # Any other transaction shows that the trades which reached the ledger before it are booked.
-        operation = transaction.operation
-        booked_until = operation.transact_time if type(operation) is TradeExecuted else transaction.time
+        if type(transaction.operation) is TradeExecuted:
+            self._forwarding_ns = transaction.time - transaction.operation.transact_time
+        # Any transaction shows that the trades before it in the queue are booked, but not those still on their way.
+        booked_until = transaction.time - self._forwarding_ns
         while self._marks and self._marks[0].transact_time <= booked_until:
             self._booked_fills = self._marks.popleft().fills
         self._note_progress(sample.end, now)
-        if self._has_old_mark(now):
+        if self.has_stopped(now):
+            self.forget_backlog()
+        elif self._has_old_mark(now):
             self._behind_until = now + _BEHIND_HORIZONS * self._horizon_ns
         self.check(now)
+
+    def has_stopped(self, now: MonotonicNs) -> bool:
+        """Return whether no sample has shown progress for some seconds."""
+        return now - self._advanced_at > _HORIZONS_UNTIL_STOPPED * self._horizon_ns
+
+    def forget_backlog(self) -> None:
+        """Count all fills as booked, so that a quiet gateway does not keep asking a ledger that tells it nothing."""
+        self._booked_fills, self._unmarked_fill = self._fills, None
+        self._marks.clear()
 
     def check(self, now: MonotonicNs) -> None:
         """Apply the passing of time."""
         self._mark_fills(now)
-        self.is_behind = self.is_enabled and now < self._behind_until and not self._has_stopped(now)
+        self.is_behind = self.is_enabled and now < self._behind_until and not self.has_stopped(now)
         allowance = self._measure_allowance()
         self._allowed_fills = self._booked_fills + max(MIN_BRAKED_FILLS, allowance)
         horizons = (now - self._checked_at) / self._horizon_ns
         self._checked_at = now
-        if not self.is_behind or self._fills <= self._allowed_fills:  # there is no excess to make up for
-            self._fill_floor = max(self._fill_floor, self._fills)
-            self._request_floor = max(self._request_floor, self.requests)
-        fills_per_horizon = max(MIN_BRAKED_FILLS, allowance // 2)
-        self._fill_floor = _raise_floor(self._fill_floor, self._fills, fills_per_horizon, horizons)
-        self._request_floor = _raise_floor(self._request_floor, self.requests, MIN_BRAKED_REQUESTS, horizons)
+        if not self.is_behind or self._fills <= self._allowed_fills:
+            self._fill_floor.forgive_excess(self._fills)
+            self._request_floor.forgive_excess(self.requests)
+        self._fill_floor.advance(self._fills, max(MIN_BRAKED_FILLS, allowance // 2), horizons)
+        self._request_floor.advance(self.requests, MIN_BRAKED_REQUESTS, horizons)
 
     def _mark_fills(self, now: MonotonicNs) -> None:
         if self._unmarked_fill is None:
@@ -160,9 +191,6 @@ class LedgerBrake:
 
     def _has_old_mark(self, now: MonotonicNs) -> bool:
         return bool(self._marks) and now - self._marks[0].seen_at >= self._horizon_ns // 2
-
-    def _has_stopped(self, now: MonotonicNs) -> bool:
-        return now - self._advanced_at > _HORIZONS_UNTIL_STOPPED * self._horizon_ns
 
     def _note_progress(self, transactions: int, now: MonotonicNs) -> None:
         progress = self._progress
@@ -181,13 +209,3 @@ class LedgerBrake:
         # The ledger writes in batches, so a short period could show a rate that it cannot keep up.
         period_ns = max(last.at - first.at, self._horizon_ns // 2)
         return _FILLS_PER_TRADE * (last.transactions - first.transactions) * self._horizon_ns // period_ns
-
-
-def _raise_floor(floor: float, count: int, per_horizon: int, horizons: float) -> float:
-    """Return how far a count may rise whatever the ledger does, after some horizons have passed.
-
-    Requests in flight take the count beyond its floor. That excess is made up for, or the queue could still grow. Only
-    a limited excess counts, so that trading does not pause for an auction's fills.
-    """
-    raised = floor + per_horizon * horizons
-    return max(count - _EXCESS_HORIZONS * per_horizon, min(raised, count + per_horizon))

@@ -1,5 +1,6 @@
 """A rush of crossing orders on a simulated venue whose transactors are slow (architecture, rule 18)."""
 
+import itertools
 from collections.abc import Iterator
 from dataclasses import replace
 from typing import NamedTuple
@@ -12,7 +13,8 @@ from ordinal.config.venue import Venue
 from ordinal.exchange.decoding.driver import DecoderDriver
 from ordinal.exchange.records.ledger.names import TRADES_PREFIX
 from ordinal.exchange.records.partitions import CLEARING
-from ordinal.exchange.streams.api import ReadRun
+from ordinal.exchange.streams.api import ReadRun, StreamSample
+from ordinal.exchange.streams.local.client import LocalClient
 from ordinal.gateway.transport import intake
 from tests.simulation import hosting
 from tests.simulation import venue as simulated
@@ -88,6 +90,19 @@ def test_gateway_slows_down_for_the_ledger() -> None:
     trades, warnings = rush(checks_credit=True)
     assert 50 < trades < 140
     assert warnings == {SLOWED}
+
+
+def test_one_failed_sample_does_not_release_the_brake(monkeypatch: pytest.MonkeyPatch) -> None:
+    sample_stream, numbers = LocalClient.sample_stream, itertools.count()
+
+    async def fail_once(client: LocalClient, partition: str, stream: str) -> StreamSample | None:
+        if next(numbers) == 1:
+            raise ConnectionError("connection lost")
+        return await sample_stream(client, partition, stream)
+
+    monkeypatch.setattr(LocalClient, "sample_stream", fail_once)
+    trades, warnings = rush(checks_credit=True)
+    assert (trades < 140, warnings) == (True, {SLOWED})
 
 
 def test_venue_without_credit_checks_does_not_wait_for_its_ledger() -> None:

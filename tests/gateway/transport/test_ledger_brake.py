@@ -27,9 +27,10 @@ def encode_fill(time: int) -> bytes:
     return encode(Fill(1, 1, time, **order, units=(1, 2, 1, 0), last_px=1, last_qty=1, liquidity=1, trade_number=1))
 
 
-def encode_transaction(time: int, is_trade: bool) -> bytes:
+def encode_transaction(time: int, is_trade: bool, forwarding_ms: int = 0) -> bytes:
     trade = TradeExecuted(1, 1, time, "ALFA", "ALFA", "USD", 1, 2, 1, 0, "ACME", "BOLT", buyer_is_maker=True)
-    return encode(Transaction(1, time, "", 0, "", "", trade if is_trade else Deposit("ACME", "USD", 1), Status.OK))
+    operation = trade if is_trade else Deposit("ACME", "USD", 1)
+    return encode(Transaction(1, time + forwarding_ms * MS, "", 0, "", "", operation, Status.OK))
 
 
 @dataclass
@@ -172,6 +173,29 @@ def test_stopped_ledger_is_not_waited_for_and_catches_up_while_members_trade() -
     seconds = model.run(25)
     assert min(list_rates(seconds[1:])) >= 2_000
     assert (seconds[-1].orders, seconds[-1].lag_ms < 200) == ([4_000], True)
+
+
+def test_deposit_does_not_count_for_the_trades_that_a_slow_clearing_partitioner_still_holds() -> None:
+    brake = LedgerBrake(0)
+    brake.is_enabled = True
+    for time in (9_000 * MS, 10_000 * MS):
+        brake.on_reports([encode_fill(time)] * 1_000)
+        brake.check(time)
+    brake.on_sample(StreamSample(1, encode_transaction(8_000 * MS, True, forwarding_ms=2_000)), 10_000 * MS)
+    brake.on_sample(StreamSample(2, encode_transaction(10_100 * MS, False)), 10_100 * MS)
+    assert brake.has_backlog
+    brake.on_sample(StreamSample(3, encode_transaction(12_000 * MS, False)), 12_000 * MS)
+    assert not brake.has_backlog
+
+
+def test_quiet_gateway_stops_asking_a_stopped_ledger() -> None:
+    model = Model([4_000], ledger_rate=0)
+    model.run(2)
+    model.orders = [0]
+    model.run(5)
+    samples = model.samples
+    model.run(5)
+    assert model.samples == samples
 
 
 def test_brake_lets_go_if_the_samples_end_while_it_holds() -> None:
