@@ -222,7 +222,7 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
             return budgeted
         total, held = self.accounts[account].balances.get(asset, (0, 0))
         if budgeted <= (int(total) - int(held)) * EXACT_UNITS[self.assets[asset]]:
-            return 0  # as after nearly every trade; the remainder and the line could only add to these funds
+            return 0  # the remainder and the line could only add to these funds
         return max(0, min(budgeted, -self.find_spare(account, asset)))
 
     def find_unconfirmed(self, account: str, asset: str, except_in: str = "") -> int:

@@ -1,6 +1,6 @@
 """A credit-checked participant's state in one symbol partition (docs/internals/credit.md). Amounts are exact."""
 
-from collections import OrderedDict
+from collections import OrderedDict, defaultdict
 from typing import NamedTuple
 
 import msgspec
@@ -159,7 +159,8 @@ class Credit:
     def __init__(self, since: int, ids: ClOrdIds) -> None:
         self._ids = ids
         self.since = since
-        self.budgets: dict[str, Budget] = {}
+        self.budgets: defaultdict[str, Budget] = defaultdict(Budget)
+        """By asset. A budget is empty on first use, and is part of the snapshot from then on."""
         self.reservations: dict[int, int] = {}
         """What each live order reserves of its budget, by order position."""
         self.exposures: dict[str, Exposure] = {}
@@ -176,12 +177,6 @@ class Credit:
         """The `request` of the last BlockOrders."""
         self.granted_since_block: dict[str, None] = {}
         """The assets granted for a request after `blocked_through`. Such a grant shows that the block has ended."""
-
-    def open_budget(self, asset: str) -> Budget:
-        """Return a budget, which is empty on first use."""
-        if asset not in self.budgets:
-            self.budgets[asset] = Budget()
-        return self.budgets[asset]
 
     def park(self, parked: ParkedRequest) -> None:
         """Add a request at the back or, if it is older than the others, at the front."""

@@ -86,7 +86,7 @@ class Collateral:
     def is_affordable(self, order: Order, price: int | None, lots: int) -> bool:
         """Return whether the unused budget covers `lots` of an incoming order at `price`, or at any if that is None."""
         participant, attributes = order.participant, order.attributes
-        unused = self._credit[participant].open_budget(self._instruments[attributes.symbol].quote_asset).unused
+        unused = self._credit[participant].budgets[self._instruments[attributes.symbol].quote_asset].unused
         claim = self.find_claim(participant, attributes, price, lots)
         return self.find_need(participant, attributes.symbol, claim) <= unused
 
@@ -128,7 +128,7 @@ class Collateral:
             return
         asset = self._instruments[symbol].quote_asset
         reserved = exposure.find_reservation(self._find_payout(participant, symbol))
-        credit.open_budget(asset).reserved += reserved - exposure.reserved
+        credit.budgets[asset].reserved += reserved - exposure.reserved
         exposure.reserved = reserved
         self._changed[participant, asset] = None
         if exposure.is_empty:
@@ -139,7 +139,7 @@ class Collateral:
         participant, instrument = order.participant, self._instruments[order.attributes.symbol]
         payout_after = self._find_payout(participant, instrument.symbol)
         change = _find_budget_change(instrument, order, price, lots, payout_after) - fee
-        self._credit[participant].open_budget(instrument.quote_asset).amount += change
+        self._credit[participant].budgets[instrument.quote_asset].amount += change
         self.follow_position(participant, instrument.symbol)
 
     def find_spare(self, order: Order, price: int, lots: int, fee: int, rest: Claim) -> int:
@@ -152,7 +152,7 @@ class Collateral:
         payout_after = self._find_payout(participant, instrument.symbol) + _find_payout_change(instrument, order, lots)
         freed = exposure.reserved - exposure.find_reservation(payout_after, order, rest)
         change = _find_budget_change(instrument, order, price, lots, payout_after) - fee
-        return self._credit[participant].open_budget(instrument.quote_asset).unused + change + freed
+        return self._credit[participant].budgets[instrument.quote_asset].unused + change + freed
 
     def _find_exposure(self, participant: str, symbol: str) -> Exposure:
         return self._credit[participant].exposures.get(symbol) or Exposure()

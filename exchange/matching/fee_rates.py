@@ -3,7 +3,7 @@
 import msgspec
 
 from ordinal.exchange.matching.instrument import TradedInstrument
-from ordinal.exchange.records.amounts import Amount
+from ordinal.exchange.records.amounts import Amount, pack_amount
 from ordinal.exchange.records.trading.entities import ALL_SYMBOLS, Participant, parse_rate
 from ordinal.exchange.records.trading.fees import Fee
 
@@ -13,12 +13,27 @@ Fees = tuple[Fee | None, Fee | None]
 NO_FEES: Fees = None, None
 
 
-class FeeRates(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
-    """`overrides` has the maker's and the taker's rates by symbol, for each participant that has its own."""
+class FeeRatesSnapshot(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
+    """The stored form of FeeRates."""
 
     overrides: dict[str, tuple[dict[str, int], dict[str, int]]] = {}
     carried: dict[tuple[str, str], Amount] = {}
+
+
+class FeeRates(msgspec.Struct):
+    """`overrides` has the maker's and the taker's rates by symbol, for each participant that has its own."""
+
+    overrides: dict[str, tuple[dict[str, int], dict[str, int]]] = {}
+    carried: dict[tuple[str, str], int] = {}
     """By participant and asset, the exact fees that fills have yet to report (ordinal.exchange.matching.fees)."""
+
+    def state(self) -> FeeRatesSnapshot:
+        """Return the state for a snapshot."""
+        return FeeRatesSnapshot(self.overrides, {key: pack_amount(amount) for key, amount in self.carried.items()})
+
+    def restore(self, state: FeeRatesSnapshot) -> None:
+        """Load the result of `state`."""
+        self.overrides, self.carried = state.overrides, {key: int(amount) for key, amount in state.carried.items()}
 
     def set_participant(self, participant: Participant) -> None:
         """Replace a participant's own rates."""

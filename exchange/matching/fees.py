@@ -73,7 +73,7 @@ def amend_carried(market: Market, amended: TradeAmended, old_halves: tuple[Trade
         if amended.quantity:
             change += _find_unreported(new.fee, amended.price, amended.quantity, amended.units)
         key = old.participant, old.fee.asset
-        market.fees.carried[key] = pack_amount(int(market.fees.carried.get(key, 0)) + change)
+        market.fees.carried[key] = market.fees.carried.get(key, 0) + change
 
 
 def find_overdue_fees(market: Market, participant: str, instrument: TradedInstrument) -> int:
@@ -81,7 +81,7 @@ def find_overdue_fees(market: Market, participant: str, instrument: TradedInstru
 
     That is the whole carried units beyond the first. A buyer that never leaves a unit unused would otherwise not pay.
     """
-    carried = int(market.fees.carried.get((participant, instrument.quote_asset), 0))
+    carried = market.fees.carried.get((participant, instrument.quote_asset), 0)
     unit = EXACT_UNITS[instrument.quote_scale]
     return (carried // unit - 1) * unit if carried > unit else 0
 
@@ -111,7 +111,7 @@ def _collect(
     exact = apply_rate(stated_rate, price, lots, instrument.units)
     amount = exact // unit if exact > 0 else -(-exact // unit)  # towards zero, like `compute_fee`
     rounded = amount * unit
-    carried = int(market.fees.carried.get(key, 0)) + exact - rounded
+    carried = market.fees.carried.get(key, 0) + exact - rounded
     if carried >= unit and rate > 0:
         value = price * lots * instrument.tick_value
         if instrument.max_price is not None and order.participant in market.credit:
@@ -124,14 +124,14 @@ def _collect(
         if funds >= unit:
             units = (carried if carried < funds else funds) // unit
             amount, carried = amount + units, carried - units * unit
-    market.fees.carried[key] = pack_amount(carried)
+    market.fees.carried[key] = carried
     return Fee(pack_amount(amount), scale, asset, stated_rate), carried
 
 
 def _pay_back(market: Market, order: Order, fee: Fee, other_fee: Fee | None) -> Fee:
     """Return a fee or rebate less the whole units of a negative carried sum, as far as the trade's fees cover them."""
     key = order.participant, fee.asset
-    carried = int(market.fees.carried[key])
+    carried = market.fees.carried[key]
     if carried >= 0:
         return fee
     unit = EXACT_UNITS[fee.decimals]
@@ -141,7 +141,7 @@ def _pay_back(market: Market, order: Order, fee: Fee, other_fee: Fee | None) -> 
     units = min(-carried // unit, available)
     if units <= 0:
         return fee
-    market.fees.carried[key] = pack_amount(carried + units * unit)
+    market.fees.carried[key] = carried + units * unit
     return structs.replace(fee, amount=pack_amount(int(fee.amount) - units))
 
 
@@ -196,7 +196,7 @@ def _carry_as_release_1_0(market: Market, order: Order, rate: int, price: int, l
         elif not is_live:
             leeway -= value + funds.find_cost(order.participant, order.attributes, order.price, order.leaves)
     key, unit = (order.participant, fee.asset), to_exact(1, fee.decimals)
-    carried = int(market.fees.carried.get(key, 0)) + _find_unreported(fee, price, lots, units)
+    carried = market.fees.carried.get(key, 0) + _find_unreported(fee, price, lots, units)
     is_due = carried >= unit and leeway >= unit
-    market.fees.carried[key] = pack_amount(carried - unit if is_due else carried)
+    market.fees.carried[key] = carried - unit if is_due else carried
     return structs.replace(fee, amount=1) if is_due else fee

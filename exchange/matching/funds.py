@@ -33,7 +33,7 @@ class Funds:
     def find_budget(self, participant: str, attributes: OrderAttributes) -> Budget:
         """Return the budget from which a checked participant's order spends."""
         asset = find_spent_asset(self._instruments[attributes.symbol], attributes.side)
-        return self.credit[participant].open_budget(asset)
+        return self.credit[participant].budgets[asset]
 
     def find_cost(self, participant: str, attributes: OrderAttributes, price: int, lots: int) -> int:
         """Return the most that `lots` of an order can spend at `price` ticks, as a maker or as a taker."""
@@ -63,7 +63,7 @@ class Funds:
             self.collateral.reserve(order, lots)
             return
         asset = find_spent_asset(instrument, attributes.side)
-        budget = credit.open_budget(asset)
+        budget = credit.budgets[asset]
         budget.reserved -= credit.reservations.pop(order.position, 0)
         self.changed[order.participant, asset] = None
         if not lots:
@@ -104,7 +104,7 @@ class Funds:
         if instrument.max_price is not None:
             self.collateral.spend(order, price, lots, exact_fee)
         else:
-            budget = self.credit[order.participant].open_budget(find_spent_asset(instrument, attributes.side))
+            budget = self.credit[order.participant].budgets[find_spent_asset(instrument, attributes.side)]
             budget.amount -= lots * find_lot_cost(instrument, attributes.side, price) + exact_fee
 
 

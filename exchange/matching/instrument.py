@@ -284,7 +284,8 @@ class TradedInstrument:
     def _find_band(self, center: int, factor: int = 1) -> tuple[int, int]:
         assert self.price_band is not None
         width = center * self.price_band // BASIS_POINTS or 1  # at least one tick, so that a low price can move
-        return max(1, center - factor * width), min(MAX_INT, center + factor * width)
+        lowest, highest = center - factor * width, center + factor * width
+        return lowest if lowest > 1 else 1, highest if highest < MAX_INT else MAX_INT
 
     def rejects_price(self, price: int, side: Side) -> bool:
         """Return whether the band rejects a limit price in ticks."""

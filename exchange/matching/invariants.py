@@ -154,7 +154,7 @@ def _find_wrong_reservations(market: Market) -> Iterator[str]:
             if order.position not in credit.parked:
                 funds.reserve(order, order.leaves)
         for asset in credit.budgets | expected.budgets:
-            reserved, needed = credit.budgets.get(asset, Budget()).reserved, expected.open_budget(asset).reserved
+            reserved, needed = credit.budgets.get(asset, Budget()).reserved, expected.budgets[asset].reserved
             if reserved != needed:
                 yield f"{participant} has reserved {_format(reserved)} {asset}, but its orders need {_format(needed)}"
 

@@ -25,11 +25,11 @@ from ordinal.exchange.matching.instrument import TradedInstrument, find_market_l
 from ordinal.exchange.matching.market import Market
 from ordinal.exchange.matching.open_lots import Pair
 from ordinal.exchange.matching.order_book import Order
-from ordinal.exchange.matching.order_types import AT_THE_CLOSE, MARKET, STOP_TYPES
+from ordinal.exchange.matching.order_types import AT_THE_CLOSE, LIMIT, MARKET, STOP_TYPES
 from ordinal.exchange.matching.order_validation import describe_amounts, find_likely_price, find_value
 from ordinal.exchange.matching.quotas import VISITS_PER_RECORD, Work
 from ordinal.exchange.matching.self_trade import find_prevention
-from ordinal.exchange.records.amounts import to_exact
+from ordinal.exchange.records.amounts import EXACT_UNITS, to_exact
 from ordinal.exchange.records.trading.order_entry import OrderAttributes, SelfTradeMode, Side
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.reject_reasons import Reject, RejectReason
@@ -38,6 +38,7 @@ from ordinal.runtime.times import UtcNs
 
 MAX_LEVELS = 100
 """The most price levels that are read to find how far a market order reaches. A deeper one may reach any."""
+_BUY, _RELEASE_1_2, _RELEASE_1_5 = Side.BUY, Rules.RELEASE_1_2, Rules.RELEASE_1_5  # looking up an enum member is slow
 
 
 def check_max_notional(
@@ -47,22 +48,14 @@ def check_max_notional(
     if (limit := market.limits[participant].max_notional) is None:
         return None
     instrument, lots = market.instruments[attributes.symbol], attributes.quantity
-    _, opposite = instrument.sides[attributes.side]
-    best = opposite.best()
-    likely = find_likely_price(attributes, instrument, best)
-    if attributes.side is not Side.BUY:  # a sell at a very low limit would trade at the bids
-        likely = max(likely, best or 0)
-        if instrument.max_price is None and market.rules >= Rules.RELEASE_1_5:
-            likely = max(likely, instrument.reference_price or 0)
-            if attributes.order_type in STOP_TYPES and attributes.options is not None:
-                likely = max(likely, attributes.options.stop_price)
-        elif instrument.max_price is None and market.rules >= Rules.RELEASE_1_4:
-            likely = max(likely, _estimate_later_bid(attributes, instrument, likely))
-    worst = likely
-    if market.rules >= Rules.RELEASE_1_2:
-        worst = _find_worst_cost(market, participant, attributes, replaced, likely)
-        if attributes.order_type == MARKET and _passes_own_orders(market, participant, attributes):
-            _charge_open_orders(market, participant, now)
+    if attributes.order_type == LIMIT and attributes.side is _BUY and attributes.price:
+        likely = worst = attributes.price  # whatever the book and the rules
+    else:
+        likely = worst = _find_likely_value(market, attributes, instrument)
+        if market.rules >= _RELEASE_1_2:
+            worst = _find_worst_cost(market, participant, attributes, replaced, likely)
+            if attributes.order_type == MARKET and _passes_own_orders(market, participant, attributes):
+                _charge_open_orders(market, participant, now)
     if _is_within(limit, instrument, worst, lots):
         return None
     subject, price = "value", likely
@@ -86,7 +79,7 @@ def count_excess(market: Market, order: Order) -> int:
         return 0
     if instrument.max_price is not None:
         cost = _find_cost(instrument, attributes.side, order.price)
-    elif attributes.side is Side.BUY and (order.price or instrument.auction is None):
+    elif attributes.side is _BUY and (order.price or instrument.auction is None):
         cost = order.price or _find_reach(market, participant, attributes, None) or 0
     else:
         return 0  # a sale delivers the same quantity at any price, and a buy is checked at the uncross
@@ -119,7 +112,7 @@ def list_too_large(market: Market, market_buys: Iterable[Order], price: int) -> 
 def _find_limit(market: Market, participant: str) -> tuple[int, int] | None:
     """Return the `max_notional` against which an accepted order is checked again, if any."""
     limits = market.limits.get(participant)
-    return None if limits is None or market.rules < Rules.RELEASE_1_2 else limits.max_notional
+    return None if limits is None or market.rules < _RELEASE_1_2 else limits.max_notional
 
 
 def _charge_open_orders(market: Market, participant: str, now: UtcNs) -> None:
@@ -129,7 +122,28 @@ def _charge_open_orders(market: Market, participant: str, now: UtcNs) -> None:
 
 
 def _is_within(limit: tuple[int, int], instrument: TradedInstrument, price: int, lots: int) -> bool:
-    return to_exact(*find_value(instrument, price, lots)) <= to_exact(*limit)
+    amount, decimals = limit
+    return price * lots * instrument.tick_value <= amount * EXACT_UNITS[decimals]
+
+
+def _find_likely_value(market: Market, attributes: OrderAttributes, instrument: TradedInstrument) -> int:
+    """Return the likely price in ticks, which for a sale is raised to what its buyers may pay."""
+    _, opposite = instrument.sides[attributes.side]
+    best = opposite.best()
+    likely = find_likely_price(attributes, instrument, best)
+    if attributes.side is _BUY:
+        return likely
+    if best and best > likely:  # a sell at a very low limit would trade at the bids
+        likely = best
+    if instrument.max_price is not None:
+        return likely
+    if market.rules < _RELEASE_1_5:
+        is_estimated = market.rules >= Rules.RELEASE_1_4
+        return max(likely, _estimate_later_bid(attributes, instrument, likely)) if is_estimated else likely
+    if attributes.order_type in STOP_TYPES and attributes.options is not None:
+        likely = max(likely, attributes.options.stop_price)
+    reference = instrument.reference_price
+    return reference if reference and reference > likely else likely
 
 
 def _estimate_later_bid(attributes: OrderAttributes, instrument: TradedInstrument, likely: int) -> int:
@@ -151,7 +165,7 @@ def _find_worst_cost(
 ) -> int:
     """Return the most that one lot can cost, in ticks. Where that is not known, return the likely price."""
     instrument = market.instruments[attributes.symbol]
-    if attributes.side is not Side.BUY and instrument.max_price is None:
+    if attributes.side is not _BUY and instrument.max_price is None:
         return likely  # it delivers the same quantity at any price
     kept_bound = 0 if replaced is None else replaced.market_bound
     price = attributes.price or kept_bound or find_price_bound(attributes, instrument)
@@ -167,16 +181,16 @@ def _find_cost(instrument: TradedInstrument, side: Side, price: int) -> int:
     """Return what one lot costs at a price in ticks. The price 0 stands for any, which only `max_price` bounds."""
     if instrument.max_price is None:
         return price
-    return (price or instrument.max_price) if side is Side.BUY else instrument.max_price - price
+    return (price or instrument.max_price) if side is _BUY else instrument.max_price - price
 
 
 def _find_reach(market: Market, participant: str, attributes: OrderAttributes, bound: int | None) -> int | None:
     """Return the worst price in ticks at which a market order can trade if it meets the book now, or None for any."""
-    instrument, is_buy = market.instruments[attributes.symbol], attributes.side is Side.BUY
+    instrument, is_buy = market.instruments[attributes.symbol], attributes.side is _BUY
     _, opposite = instrument.sides[attributes.side]
     lots, price = attributes.quantity, None
     if _passes_own_orders(market, participant, attributes):
-        lots += market.find_open_lots(instrument).count(participant, Side.SELL if is_buy else Side.BUY)
+        lots += market.find_open_lots(instrument).count(participant, Side.SELL if is_buy else _BUY)
     for number, level in enumerate(opposite.levels()):
         if lots <= 0 or not opposite.is_within(level.price, bound):
             break
@@ -208,13 +222,13 @@ def _count_closable(
 
     With `precedes_waiting`, stops and at-the-close orders that have yet to enter the book claim nothing.
     """
-    instrument, is_buy = market.instruments[attributes.symbol], attributes.side is Side.BUY
+    instrument, is_buy = market.instruments[attributes.symbol], attributes.side is _BUY
     position = market.positions.net[instrument.symbol].get(participant, 0)
     closable = (-position if is_buy else position) // instrument.lot_quantity
     if closable <= 0:
         return 0
     # An order that is within the limit by itself claims nothing. In ticks times lots, that is faster to test.
-    most = to_exact(*limit) // to_exact(*find_value(instrument, 1, 1))
+    most = to_exact(*limit) // instrument.tick_value
 
     def measure_claim(other: Order) -> Pair | None:
         if _find_cost(instrument, attributes.side, other.price) * other.attributes.quantity <= most:

@@ -9,7 +9,7 @@ from ordinal.exchange.decoding.decoder import Part
 from ordinal.exchange.matching.budgets import Credit, CreditSnapshot
 from ordinal.exchange.matching.cl_ord_ids import AmendedTotals, ClOrdIds, GenerationSnapshot
 from ordinal.exchange.matching.connection_tracker import ConnectionTracker
-from ordinal.exchange.matching.fee_rates import FeeRates
+from ordinal.exchange.matching.fee_rates import FeeRatesSnapshot
 from ordinal.exchange.matching.id_aging import AgingState
 from ordinal.exchange.matching.instrument import Auction, AuctionPrice, Starter, TradedInstrument
 from ordinal.exchange.matching.market import AppliedSchedule, Market
@@ -115,7 +115,7 @@ class MarketSnapshot(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=T
     changed_budgets: list[tuple[str, str]]
     adopted_ids: dict[str, int]
     """The number of adopted ClOrdIDs in the younger generation, for each participant that has any."""
-    fees: FeeRates
+    fees: FeeRatesSnapshot
     kill_switches: list[KillSwitchSet]
     limits: dict[str, ParticipantLimits]
     amended_orders: dict[str, tuple[dict[int, AmendedTotals], dict[int, AmendedTotals]]]
@@ -166,8 +166,8 @@ def _restore_state(market: Market, state: MarketSnapshot, parts: Mapping[str, by
     market.latest_released = state.latest_released
     market.id_aging.state = state.id_aging
     market.is_in_safe_mode, market.missed_transitions = state.is_in_safe_mode, dict.fromkeys(state.missed_transitions)
-    market.limits, market.fees.overrides = state.limits, state.fees.overrides
-    market.fees.carried = state.fees.carried
+    market.limits = state.limits
+    market.fees.restore(state.fees)
     market.self_trade_modes.update(state.self_trade_modes)
     for account, participant in state.account_owners.items():
         market.accounts.add(account, participant)
@@ -212,7 +212,7 @@ def _encode_state(market: Market) -> bytes:
         missed_transitions=list(market.missed_transitions),
         limits=market.limits,
         self_trade_modes=market.self_trade_modes,
-        fees=market.fees,
+        fees=market.fees.state(),
         trades=market.trades.state(),
         amended_orders={
             name: (ids.older.amended, ids.younger.amended)

@@ -92,7 +92,7 @@ class CreditHandler:
         instrument = self._market.instruments[attributes.symbol]
         lots = attributes.quantity - (0 if replaced is None else replaced.cum_qty)
         asset = find_spent_asset(instrument, attributes.side)
-        budget = credit.open_budget(asset)
+        budget = credit.budgets[asset]
         wanted: int | None
         if instrument.max_price is not None:
             least, wanted = self._find_needs(participant, attributes, lots, replaced)
@@ -365,12 +365,12 @@ class CreditHandler:
             if isinstance(record, GrantBudget):
                 if record.request > credit.blocked_through and self._market.rules >= _RELEASE_1_1:
                     credit.granted_since_block[record.asset] = None
-                self._apply_grant(record, credit.open_budget(record.asset))
+                self._apply_grant(record, credit.budgets[record.asset])
             elif isinstance(record, BlockOrders):
                 credit.blocked_through, credit.granted_since_block = record.request, {}
                 self._cancel_open_orders(record.account, CancelReason.INSUFFICIENT_CREDIT)
             else:
-                credit.open_budget(record.asset).amount -= int(record.amount)
+                credit.budgets[record.asset].amount -= int(record.amount)
                 self._request_deficit(record.account, record.asset)
             return record
         return None

@@ -4,8 +4,10 @@ from typing import Annotated
 
 import msgspec
 
-from ordinal.exchange.records.amounts import EXACT_DECIMALS, Scale, WideAmount, pack_amount
+from ordinal.exchange.records.amounts import EXACT_DECIMALS, EXACT_UNITS, Scale, WideAmount, pack_amount
 from ordinal.exchange.records.trading.entities import RATE_DECIMALS, Units
+
+_WHOLE: int = 10**RATE_DECIMALS
 
 
 class SymmetricRate(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid_unknown_fields=True):
@@ -44,8 +46,8 @@ def compute_fee(rate: int | SymmetricRate, price: int, lots: int, units: Units, 
 def apply_rate(rate: int | SymmetricRate, price: int, lots: int, units: Units, decimals: int = EXACT_DECIMALS) -> int:
     """Return the amount of a fee with `decimals` places, rounded towards zero."""
     tick, tick_decimals, lot, lot_decimals = units
-    dividend: int = price * tick * lots * lot * 10**decimals
-    divisor: int = 10 ** (tick_decimals + lot_decimals + RATE_DECIMALS)
+    dividend = price * tick * lots * lot * EXACT_UNITS[tick_decimals + lot_decimals]
+    divisor = _WHOLE * EXACT_UNITS[decimals]
     if isinstance(rate, int):
         dividend *= rate
     else:

@@ -87,7 +87,7 @@ def send(venue: CreditVenue, symbol: str, side: int, price: int | None, lots: in
 def budgets(venue: CreditVenue) -> list[int]:
     """Return DUNE's budget in each matcher, in cents."""
     credits = (venue.stages[f"matcher:{name}"].decoder._market.credit["DUNE"] for name in SYMBOL_PARTITIONS)
-    return [credit.open_budget("USD").amount // to_exact(1, 2) for credit in credits]
+    return [credit.budgets["USD"].amount // to_exact(1, 2) for credit in credits]
 
 
 def total(venue: CreditVenue, asset: str = "USD", account: str = "DUNE") -> int:
