@@ -16,16 +16,16 @@ from bench.machine import ROOT
 from bench.options import LAYOUTS, STANDARD, Options
 from bench.venues import REAL_INSTRUMENT, REAL_PARTICIPANT, check_out
 from docs.generators.figures import Table
-from tests.kit.releases import RELEASE_1_1_0, RELEASE_1_2_0, RELEASE_1_3_0
+from tests.kit.releases import RELEASE_1_1_0, RELEASE_1_4_0
 
-RELEASES = {"1.1.0": RELEASE_1_1_0, "1.2.0": RELEASE_1_2_0, "1.3.0": RELEASE_1_3_0}
-"""The commits that are compared with this tree, unless the run has a baseline."""
+RELEASES = {"1.1.0": RELEASE_1_1_0, "1.4.0": RELEASE_1_4_0}
+"""The commits that are compared with this tree, unless the run has a baseline: the earliest possible and the last."""
 _PROGRAM = Path(__file__).with_name("simulated_orders.py")
 _VALGRIND = ("valgrind", "--quiet", "--tool=callgrind", "--instr-atstart=no", "--toggle-collect=ffi_call")
 
 
 class Load(NamedTuple):
-    """A run of simulated_orders.py. Only the processes whose names start with `counted` are counted."""
+    """A run of simulated_orders.py. If `counted` names a kind of decoder, only one replica's `apply` is counted."""
 
     pace: str
     rounds: int
@@ -41,12 +41,12 @@ class Load(NamedTuple):
 _LOADS = {
     "Real venue, one order at a time": Load("lone", 50, is_real=True),
     "Real venue, batches of 40 orders": Load("batched", 250, is_real=True),
-    "Of that, a matcher process": Load("batched", 250, is_real=True, counted="matcher-a"),
-    "Of that, a clearing process": Load("batched", 250, is_real=True, counted="clearing-a"),
+    "Of that, one matcher": Load("batched", 250, is_real=True, counted="matcher"),
+    "Of that, one transactor": Load("batched", 250, is_real=True, counted="transactor"),
     "Bare venue, one order at a time": Load("lone", 50),
     "Bare venue, batches of 40 orders": Load("batched", 250),
 }
-"""By the label of its row. Single processes are counted only in `standard`, where they have no other roles."""
+"""By the label of its row. A decoder does the same work in every layout, so it is counted only in `standard`."""
 
 
 def measure(options: Options, scratch: Path) -> list[Table]:

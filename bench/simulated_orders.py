@@ -2,8 +2,8 @@
 
     python simulated_orders.py LAYOUT lone|batched ROUNDS COUNTED TERMS
 
-COUNTED is how the names of the counted processes begin. TERMS is empty for the bare venue. For the real venue, it is a
-JSON array of the keys for each instrument and those for each participant.
+COUNTED is `matcher` or `transactor` for the replica `a` of that decoder, or empty for all processes. TERMS is empty for
+the bare venue. For the real venue, it is a JSON array of the keys for each instrument and those for each participant.
 
 bench/instructions.py runs this file under valgrind, with the product and the simulator of any commit since 1.1.0. So it
 imports nothing from `bench`. After the warm-up it prints the number of orders to come, and waits for a line of input.
@@ -30,9 +30,11 @@ from msgspec import structs
 
 from ordinal.config.process_plan import OBSERVER
 from ordinal.config.venue import Venue
+from ordinal.exchange.ledger.transactor.transactor import Transactor
+from ordinal.exchange.matching.matcher import Matcher
 from ordinal.exchange.records.ledger.trades import TradeExecuted
 from ordinal.exchange.records.ledger.transactions import decode_transaction
-from tests.simulation import hosting
+from tests.simulation import hosting, ledger_clients
 from tests.simulation import venue as simulated
 from tests.simulation.members import Member
 from tests.simulation.simulation import captured_log
@@ -152,6 +154,18 @@ def _add_terms(venue: Venue, terms: str) -> Venue:
     )
 
 
+def _count_decoder(world: World, kind: str) -> None:
+    """Count what the replica `a` of a decoder does with its records, without its process's other work."""
+    decoder = {"matcher": Matcher, "transactor": Transactor}[kind]
+    apply = decoder.apply
+
+    def apply_counted(*arguments: object) -> object:
+        is_counted = world.running is not None and world.running.name.endswith("-a")
+        return _call_counted(partial(apply, *arguments)) if is_counted else apply(*arguments)
+
+    decoder.apply = apply_counted
+
+
 def main() -> None:
     """Run the program on the demo venue, with its default limits and without a schedule."""
     layout, pace, count, counted, terms = sys.argv[1:]
@@ -160,6 +174,7 @@ def main() -> None:
     hosting.TINY_WINDOW = None
     simulated._limits = lambda _: {}
     simulated.draw_schedule = lambda _: None
+    ledger_clients.EXAMPLES.clear()  # a fee function would charge each trade
     simulated.draw_terms = lambda _, venue: _add_terms(venue, terms)
     world = _CountedWorld(seed=1)
     world.rng = _NoChance(1)
@@ -175,7 +190,10 @@ def main() -> None:
         program.send(range(slow_rounds, _WARM_UP_ROUNDS), batch_size)
         print(rounds * len(_REQUESTS), flush=True)
         input()
-        world.counted = {name for name in venue.names if name.startswith(counted)} - {OBSERVER}
+        if counted:
+            _count_decoder(world, counted)
+        else:
+            world.counted = set(venue.names) - {OBSERVER}
         program.send(range(_WARM_UP_ROUNDS, _WARM_UP_ROUNDS + rounds), batch_size)
         os._exit(0)  # the simulated processes are still running
 

@@ -37,9 +37,9 @@ from tests.kit.running_venue import RunningVenue
 BYSTANDER, DROP_COPY = "QUIET-1", "QUIET-DC"
 LATECOMERS = [f"QUIET-{number}" for number in range(2, 22)]
 """Sessions that each log on once, because only the first Logon of a session has its password hashed."""
-NEWCOMERS = [f"NEW{number}" for number in range(1, 21)]
+NEWCOMERS = [f"NEW{number}" for number in range(1, 51)]
 """Members that each send one order, because only the first has to wait for a credit budget."""
-SAVERS = [f"SAVER{number}" for number in range(1, 21)]
+SAVERS = [f"SAVER{number}" for number in range(1, 51)]
 """Members that each withdraw once, because only the first withdrawal has to wait for the recall of a budget."""
 POLL_S = 0.25
 _POLL_TIMEOUT_S = 10.0

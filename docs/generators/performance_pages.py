@@ -1,11 +1,11 @@
 """Write the figures of docs/figures.json into README.md and docs/performance.md, and draw the latency plot.
 
 The text between `<!-- figures: NAME -->` and `<!-- end -->` is replaced. NAME is a part of `make bench`, `conditions`,
-`summary` for the first table of part `latency`, or `overload_summary` for the main rows of part `overload`.
+or the summary of a part for the README, such as `booking_summary`.
 """
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 
 import msgspec
@@ -16,15 +16,19 @@ from docs.generators.latency_plot import draw_latency
 _DOCS = PUBLISHED.parent
 _PLOT = "images/latency.svg"
 _BLOCK = re.compile(r"<!-- figures: (\w+) -->\n.*?<!-- end -->", re.DOTALL)
-_OVERLOAD_MEASURES = (
-    "Orders sent",
-    "Accepted per second",
-    "Rejected",
-    "Unanswered",
-    "Dropped members",
-    "Bystander's cancel, longest, s",
-    "Kill switch, longest, s",
-)
+_SUMMARY_MEASURES = {
+    "booking": ("Booked orders/s", "CPU per order, µs"),
+    "overload": (
+        "Orders sent",
+        "Accepted per second",
+        "Rejected",
+        "Unanswered",
+        "Dropped members",
+        "Bystander's cancel, longest, s",
+        "Kill switch, longest, s",
+    ),
+}
+"""By part, the rows of its first table that its summary has."""
 
 
 def performance_pages() -> dict[Path, str]:
@@ -53,8 +57,8 @@ def describe_run(run: Run) -> str:
 def _format_block(name: str, parts: Mapping[str, Part]) -> str:
     if name == "summary":
         return f"{_format_table(parts['latency'].tables[0])}\n\n{describe_run(parts['latency'].run)}"
-    if name == "overload_summary":
-        return _summarize_overload(parts["overload"])
+    if (part := name.removesuffix("_summary")) != name:
+        return _summarize(parts[part], _SUMMARY_MEASURES[part])
     if name == "conditions":
         return _format_conditions(parts)
     if name not in parts:
@@ -66,10 +70,10 @@ def _format_block(name: str, parts: Mapping[str, Part]) -> str:
     )
 
 
-def _summarize_overload(part: Part) -> str:
-    loads = part.tables[0]
-    rows = {row[0]: row for row in loads.rows}
-    summary = Table(loads.title, loads.columns, [rows[measure] for measure in _OVERLOAD_MEASURES])
+def _summarize(part: Part, measures: Iterable[str]) -> str:
+    table = part.tables[0]
+    rows = {row[0]: row for row in table.rows}
+    summary = Table(table.title, table.columns, [rows[measure] for measure in measures])
     return f"{summary.title}:\n\n{_format_table(summary)}\n\n{describe_run(part.run)}"
 
 
