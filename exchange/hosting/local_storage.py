@@ -26,7 +26,7 @@ from ordinal.exchange.streams.local.replication.repair import (
     load_log_state,
     save_accepted_loss,
 )
-from ordinal.exchange.streams.local.replication.settled_mark import MARK_FILE, SettledMark, load_mark
+from ordinal.exchange.streams.local.replication.settled_mark import MARK_FILE, SettledMark, load_mark, save_empty_mark
 from ordinal.exchange.streams.local.storage.catalog_keeper import CATALOG_FILE, is_catalog_misleading
 from ordinal.exchange.streams.local.storage.damage import Damage, verify_segment
 from ordinal.exchange.streams.local.storage.disk import DISK, Disk
@@ -89,6 +89,12 @@ def locate_mark(data_dir: Path, sequencer_dir: Path) -> Path:
 def load_sequencer_mark(data_dir: Path, sequencer_dir: Path, disk: Disk = DISK) -> SettledMark | None:
     """Return a sequencer's settled mark, or else what release 1.3 has left in its own directory. Raises OSError."""
     return load_mark(disk, locate_mark(data_dir, sequencer_dir)) or load_mark(disk, sequencer_dir / MARK_FILE)
+
+
+def mark_log_as_lost(data_dir: Path, sequencer_dir: Path) -> None:
+    """Note that a sequencer has had a log, so that a start recovers it or refuses. Raises OSError."""
+    DISK.make_directory(data_dir)
+    save_empty_mark(DISK, locate_mark(data_dir, sequencer_dir))
 
 
 def has_run(data_dir: Path) -> bool:

@@ -5,9 +5,13 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from ordinal.exchange.hosting.creation import has_permit
+from ordinal.exchange.hosting.local_storage import locate_sequencer
 from ordinal.exchange.hosting.process_config import ProcessConfig
+from ordinal.exchange.hosting.second_disk import accept_disk, explain_unknown_disk
 from ordinal.exchange.hosting.service import Service, exit_code_for
 from ordinal.exchange.operating_system import listen_unix
+from ordinal.exchange.records.partitions import COMMAND
 from ordinal.exchange.streams.api import LogError
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.local.replication.log_follower import LeaderConnection, LogFollower
@@ -15,6 +19,7 @@ from ordinal.exchange.streams.local.storage.disk import DISK, Disk
 from ordinal.exchange.streams.local.storage.scrubber import Scrubber
 from ordinal.exchange.telemetry.log import logger
 from ordinal.runtime.reasons import reason_of
+from ordinal.runtime.remedies import format_command
 from ordinal.runtime.tasks import spawn
 
 _REPLACE_LOG = "; if the sequencer's log is intact, give this committer an empty directory"
@@ -25,6 +30,8 @@ async def run_committer(config: ProcessConfig, service: Service, disk: Disk = DI
     """Open the local log and follow the sequencer until shutdown. Return the exit code."""
     entry, limits = config.committers[config.name], config.limits.select(StreamLimits)
     try:
+        if config.needs_permit:
+            _check_disk(config)
         follower = LogFollower(Path(entry.directory), limits, disk, config.venue_id)
     except (LogError, OSError) as error:
         is_damaged = isinstance(error, LogError) and not error.retryable
@@ -48,3 +55,17 @@ async def run_committer(config: ProcessConfig, service: Service, disk: Disk = DI
         server.close()
         follower.close()  # also if cancelled, as it is after the sequencer in a process that has both
     return 0
+
+
+def _check_disk(config: ProcessConfig) -> None:
+    """Raise LogError if the directory may be a mount point. A retry succeeds once the disk is there. Raises OSError."""
+    entry, data_dir = config.committers[config.name], Path(config.data_dir)
+    directory = Path(entry.directory)
+    command_home = next(home.sequencer for home in config.partitions if home.name == COMMAND)
+    is_first_start = has_permit(locate_sequencer(data_dir, entry.sequencer, command_home), config.venue_id)
+    if not is_first_start and (problem := explain_unknown_disk(data_dir, config.name, directory)):
+        remedies = ["mount the second disk", f"if it is a new one, run `{format_command('admin', 'fill-disk')}`"]
+        if config.settle_level > 1:
+            remedies.append(f"to trade without it, set durability.settle_level = {config.settle_level - 1}")
+        raise LogError(f"{directory}: {problem}; {'; '.join(remedies)}", retryable=True)
+    accept_disk(data_dir, config.name, directory)

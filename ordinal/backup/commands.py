@@ -10,6 +10,7 @@ import asyncio
 import os
 import time
 from collections.abc import Callable, Collection, Container, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from functools import cache, partial
 from pathlib import Path
@@ -52,6 +53,7 @@ from ordinal.config.process_plan import (
     OPERATOR,
     RESTORER,
     access_table,
+    committer_dir,
     list_committer_dirs,
     list_sequencer_dirs,
     nats_password,
@@ -81,6 +83,7 @@ from ordinal.exchange.hosting.local_storage import (
     verify_logs,
 )
 from ordinal.exchange.hosting.safe_mode_request import SafeModeRequest, save_request
+from ordinal.exchange.hosting.second_disk import accept_disk
 from ordinal.exchange.hosting.status_client import open_status_client
 from ordinal.exchange.operating_system import count_usable_cpus
 from ordinal.exchange.record_text import time_text
@@ -484,6 +487,7 @@ def _restore_data_dir(
             sync_directories(data_dir)
             _copy_logs(source, data_dir, progress)
             mark_damaged_segments([data_dir / name for name in source.damaged])
+            _accept_second_disks(venue, data_dir)
             save_request(data_dir, SafeModeRequest(attribution.who, attribution.why))
             save_accepted_losses(sequencers, LogTimeNs(time.time_ns()), attribution.who, attribution.why)
             sync_directories(data_dir)
@@ -492,6 +496,13 @@ def _restore_data_dir(
         except OSError as error:
             reason = f"{error.filename or data_dir}: {system_reason_of(error)}"
             raise CheckFailedError(f"{reason}; correct that and repeat ordinal restore") from error
+
+
+def _accept_second_disks(venue: Venue, data_dir: Path) -> None:
+    """Let the next start copy the restored log to the venue's other disks."""
+    for committer in venue.processes_running("committer"):
+        with suppress(OSError):  # a new host may lack that disk, and the start then says how to go on without it
+            accept_disk(data_dir, committer.name, committer_dir(data_dir, committer))
 
 
 def _restore_cluster(
@@ -536,7 +547,8 @@ def _restore_cluster(
 def _check_config(venue: Venue, backup: Path, manifest: Manifest) -> None:
     """Raise ConfigError unless the config is for the backup's venue, and looks for each partition where it is."""
     errors, original = ConfigErrors(venue.file), backup / manifest.config
-    if venue.name != manifest.venue:
+    # On one host, the ID decides. A cluster's logs also have the name.
+    if venue.name != manifest.venue and (not venue.id or venue.jetstream is not None):
         errors.add("venue.name", f'"{venue.name}", but {backup} is a backup of "{manifest.venue}"')
     if has_saved_logs(backup) != (venue.jetstream is not None):
         errors.add("venue.engine", f"differs from that of the backup; restore it as in {original}")

@@ -204,7 +204,10 @@ class Continuation:
     def _open_log(self, directory: Path, venue_name: str, config: str) -> History:
         """Return the log of a backup, after checking that the venue's log continues it."""
         option, saved_id = f"--previous {directory}", read_venue_key(directory / config, "id")
-        for saved, own in ((venue_name, self._venue.name), (saved_id, self._venue.id)):
+        identities = [(saved_id, self._venue.id)]
+        if not saved_id or not self._venue.id or self._venue.jetstream is not None:  # a cluster's logs have the name
+            identities.insert(0, (venue_name, self._venue.name))
+        for saved, own in identities:
             if saved and own and saved != own:
                 raise _UnrelatedError(f'{option}: is a backup of "{saved}", not of "{own}"; {PREVIOUS_REMEDY}')
         try:

@@ -11,7 +11,8 @@ import typer
 from msgspec import structs
 
 from ordinal.admin.attribution import build_attribution
-from ordinal.admin.maintenance.loss import accept_loss
+from ordinal.admin.maintenance.disks import fill_disks, list_shared_disks
+from ordinal.admin.maintenance.loss import accept_loss, check_local_engine
 from ordinal.api.admin_messages import (
     DEFAULT_MAX_JOINED,
     MAX_JOINED,
@@ -37,7 +38,8 @@ from ordinal.api.admin_messages import (
 from ordinal.api.errors import ApiError
 from ordinal.cli import completion
 from ordinal.cli.admin_target import AdminTarget, AllowOverdraft, By, Confirm, Why, api_command
-from ordinal.cli.parameters import All, Config, Data, PortBase, read_password
+from ordinal.cli.parameters import All, Config, Data, PortBase, print_notice, read_password
+from ordinal.cli.venue_user import become_venue_user
 from ordinal.client.admin import AdminClient
 from ordinal.config.loader import load_venue
 from ordinal.config.ports import PURPOSES
@@ -57,6 +59,7 @@ from ordinal.exchange.records.trading.entities import (
 from ordinal.exchange.records.trading.operator_commands import MAX_AUCTION_S
 from ordinal.http.search import Search
 from ordinal.runtime.files import make_output_private
+from ordinal.supervisor.data_directory import prepare_data_dir
 
 Symbol = Annotated[str, typer.Argument(metavar="SYMBOL", help="Such as ALFA.", autocompletion=completion.symbols)]
 CompId = Annotated[
@@ -586,10 +589,36 @@ def accept_loss_of_log(
     """
     config: Path = context.obj
     attribution = build_attribution(by, why)
+    become_venue_user(config, data)
     print(accept_loss(load_venue(config), data or default_data_dir(config), attribution))
 
 
-@api_command(admin_app, "accept-damage", 'data/demo/log/segment-00000002.log --why "no backup"', is_direct=True)
+@admin_app.command("fill-disk")
+def fill_disk(context: typer.Context, data: Data = None) -> None:
+    """Let the venue copy its log to a new or replaced disk, from the disk that has it. Mount both first.
+
+    A venue with an ID fills no empty directory unasked, because it may be a disk that is not mounted. Unlike
+    ordinal create, this command never lets a venue start without its log.
+
+    Example: ordinal admin config/demo.toml fill-disk
+    """
+    config: Path = context.obj
+    become_venue_user(config, data)
+    venue = load_venue(config)
+    check_local_engine(venue, "fill-disk")
+    data_dir = prepare_data_dir(venue, data)
+    print(*fill_disks(venue, data_dir), sep="\n")
+    for warning in list_shared_disks(venue, data_dir):
+        print_notice(warning)
+
+
+@api_command(
+    admin_app,
+    "accept-damage",
+    'data/demo/log/segment-00000002.log --why "no backup"',
+    is_direct=True,
+    writes_files=True,
+)
 async def accept_damage(
     admin: AdminClient,
     file: Annotated[Path, typer.Argument(metavar="FILE", help="The damaged segment, as health names it.")],

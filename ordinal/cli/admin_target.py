@@ -34,6 +34,7 @@ from ordinal.api.errors import ApiError
 from ordinal.cli.deployment_target import find_deployment
 from ordinal.cli.ledger_output import hide_unused_collateral, print_rows
 from ordinal.cli.parameters import Data, Json, PortBase, print_notice
+from ordinal.cli.venue_user import become_venue_user
 from ordinal.client.admin import AdminClient, connect_admin
 from ordinal.config.deployment import admin_socket
 from ordinal.errors import CheckFailedError, CommandError, UnreachableError, UsageError
@@ -260,12 +261,19 @@ def _add_options(
 
 
 def api_command(
-    app: typer.Typer, name: str, example: str = "", is_direct: bool = False, has_key: bool = False, **settings: Any
+    app: typer.Typer,
+    name: str,
+    example: str = "",
+    is_direct: bool = False,
+    has_key: bool = False,
+    writes_files: bool = False,
+    **settings: Any,
 ) -> Callable[[_Command], None]:
     """Register a coroutine function as a command. It takes an AdminClient and then its own parameters.
 
     One that has a parameter `why` also gets `--key` and, unless it has its own, `--by`. One with `has_key` gets only
     `--key`. `example` has the arguments that its help shows. `is_direct` is that of `AdminTarget.run`.
+    `writes_files` says that a direct command writes into the data directory.
     """
 
     def register(function: _Command) -> None:
@@ -275,6 +283,8 @@ def api_command(
 
         def command(context: typer.Context, as_json: bool, key: str = "", **own: Any) -> None:
             target = AdminTarget(context.obj, own.pop("data"), own.pop("port_base"), own.pop("url"))
+            if writes_files and target.url is None:
+                become_venue_user(target.config, target.data)
             if adds_by:
                 own["why"] = build_attribution(own.pop("by"), own["why"]).why
             print_response(target.run(lambda admin: function(admin.with_key(key), **own), is_direct), as_json)

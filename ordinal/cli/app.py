@@ -51,8 +51,9 @@ from ordinal.cli.remote_tail import RemoteTail
 from ordinal.cli.reporting_commands import export, messages, surveillance
 from ordinal.cli.sandbox_commands import sandbox_app
 from ordinal.cli.venue_command import attribute_safe_mode, describe_data, run
+from ordinal.cli.venue_user import become_venue_user
 from ordinal.config.demo_credentials import check_demo_credentials, warn_of_accepted_clock, warn_of_readable_secrets
-from ordinal.config.loader import load_venue
+from ordinal.config.loader import check_tls_files, load_venue
 from ordinal.config.process_plan import OPERATOR, default_data_dir, plan_processes
 from ordinal.config.proxy import warn_of_untrusted_proxy
 from ordinal.config.venue import BOTS
@@ -119,7 +120,9 @@ def process(
 
     Example: ordinal process config/demo.toml matcher-a --data /var/lib/ordinal
     """
+    become_venue_user(config, data)
     venue = load_venue(config, port_base, host, plain_tcp)
+    check_tls_files(venue)
     if not allow_demo_credentials:
         check_demo_credentials(venue)
         venue = replace(venue, refuses_demo_credentials=True)

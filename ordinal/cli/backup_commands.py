@@ -1,27 +1,40 @@
 """`ordinal backup` and `ordinal restore`."""
 
 import shlex
+import time
 from pathlib import Path
 from typing import Annotated
 
 import typer
 
 from ordinal.admin.attribution import build_attribution
+from ordinal.admin.maintenance.disks import list_shared_disks
 from ordinal.backup.commands import create_backup, list_changed_files, restore_backup
 from ordinal.backup.manifest import CONFIG_DIR
 from ordinal.cli.admin_target import By, Why
 from ordinal.cli.parameters import Config, Data, PortBase, print_notice, progress_bars
-from ordinal.config.loader import load_venue
+from ordinal.cli.venue_user import become_venue_user, belongs_to_venue_user
+from ordinal.config.loader import check_tls_files, load_venue
 from ordinal.config.process_plan import default_data_dir
-from ordinal.errors import NotProvedError
+from ordinal.errors import ConfigError, NotProvedError, UsageError
 from ordinal.exchange.record_text import time_text
 from ordinal.history.venue_log import name_venue
 from ordinal.runtime.remedies import format_command
+from ordinal.supervisor.data_directory import is_backup
 
 
 def backup(
     config: Config,
-    directory: Annotated[Path, typer.Argument(metavar="DIR", help="A new or empty directory for the backup.")],
+    directory: Annotated[
+        Path,
+        typer.Argument(
+            metavar="DIR", help="A new or empty directory for the backup, or with --add, the folder of backups."
+        ),
+    ],
+    add: Annotated[
+        bool,
+        typer.Option("--add", help="Add a backup to the folder DIR, named after the time. Implies --previous DIR."),
+    ] = False,
     previous: Annotated[
         Path | None,
         typer.Option(
@@ -34,8 +47,8 @@ def backup(
 ) -> None:
     """Copy the log, the config and the credentials of a running or stopped venue, and audit the copy.
 
-    Prints a digest of each partition's history, as `ordinal audit` does. With --previous, unchanged files are hard
-    links to an earlier backup. Each backup can still be restored without the others.
+    Prints a digest of each partition's history, as `ordinal audit` does. With --add or --previous, unchanged files are
+    hard links to an earlier backup. Each backup can still be restored without the others.
 
     With history = "remove", old backups are the only record of old trades: keep the first one, and then one at least
     every history_s. Otherwise the newest backup has all records, except those that a restore or damage has lost.
@@ -43,8 +56,17 @@ def backup(
     Exits with 4 if the backup is complete, but prints a new NOT PROVED or INVARIANT VIOLATED.
     After an error, it removes its own files.
 
-    Example: ordinal backup config/demo.toml /backups/tuesday --previous /backups
+    Example: ordinal backup config/demo.toml --add /backups
     """
+    if add:
+        if previous is not None:
+            raise UsageError("--previous: not allowed with --add, which continues the newest backup in DIR; omit it")
+        # Without colons, which tar, rsync and docker would take for the end of a host's or a volume's name.
+        previous, directory = directory, directory / time.strftime("%Y-%m-%dT%H%M%SZ", time.gmtime())
+    earlier = [] if previous is None else filter(is_backup, (previous, *previous.glob("*")))
+    # Root may keep its backups out of the venue's reach, and only root can continue those.
+    if belongs_to_venue_user(config, data, [directory, *earlier]):
+        become_venue_user(config, data)
     venue = load_venue(config, port_base)
     with progress_bars() as progress:
         report = create_backup(venue, data or default_data_dir(config), directory, previous, progress, print_notice)
@@ -71,12 +93,17 @@ def restore(
 
     Example: ordinal restore config/demo.toml /backups/monday --why "disk failure"
     """
-    venue, data_dir = load_venue(config, port_base), data or default_data_dir(config)
     attribution = build_attribution(by, why or "restored from a backup")
+    become_venue_user(config, data, needed=[directory])
+    venue, data_dir = load_venue(config, port_base), data or default_data_dir(config)
     with progress_bars() as progress:
         manifest, notices, damaged = restore_backup(venue, directory, data_dir, attribution, progress)
-    for notice in notices:
+    for notice in (*notices, *list_shared_disks(venue, data_dir)):
         print_notice(notice)
+    try:
+        check_tls_files(venue)
+    except ConfigError as error:
+        print_notice(f"warning: {error.lines[0]}; a backup has no TLS files, so install them before the start")
     print(f"{name_venue(venue, data_dir)}: restored up to {time_text(manifest.last_time)}; later records are lost")
     print("The next start halts every instrument, cancels every order and resets every session.")
     print(f"The venue opens in safe mode. Once you have repaired it: {format_command('admin', 'leave-safe-mode')}")

@@ -7,8 +7,9 @@ import uvloop
 
 from ordinal.cli.parameters import AllowDemoCredentials, Bots, Config, Data, Host, Node, PlainTcp, PortBase, SafeMode
 from ordinal.cli.venue_command import describe_data, list_endpoints, offer_sign_in, print_banner
+from ordinal.cli.venue_user import become_venue_user
 from ordinal.config.demo_credentials import check_demo_credentials
-from ordinal.config.loader import load_venue
+from ordinal.config.loader import check_tls_files, load_venue
 from ordinal.config.process_plan import build_command_target, join_address, nats_store_dir
 from ordinal.errors import UsageError
 from ordinal.exchange.streams.venue_time import VenueClock
@@ -35,7 +36,9 @@ def run_cluster(
 
     Example: ordinal run-cluster config/cluster.toml --bots
     """
+    become_venue_user(config, data)
     venue = load_venue(config, port_base)
+    check_tls_files(venue)
     check_local_cluster(venue)
     program = find_server()
     data_dir = prepare_data_dir(venue, data)
@@ -79,6 +82,7 @@ def nats_config(
 
     Example: ordinal nats-config config/cluster.toml --node n1
     """
+    become_venue_user(config, data)
     venue = load_venue(config, port_base, host, plain_tcp)
     if not allow_demo_credentials:
         check_demo_credentials(venue)

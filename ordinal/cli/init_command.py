@@ -13,12 +13,15 @@ from typing import Annotated, Literal, NamedTuple
 
 import typer
 
-from ordinal.cli.parameters import AllowDemoCredentials, Config, Data, Host, PlainTcp, PortBase
+from ordinal.admin.maintenance.disks import list_shared_disks
+from ordinal.cli.parameters import AllowDemoCredentials, Config, Data, Host, PlainTcp, PortBase, print_notice
 from ordinal.cli.venue_command import serve_venue, show_errors_on_terminal
+from ordinal.cli.venue_user import become_venue_user
 from ordinal.config.loader import default_credentials_file, load_venue
 from ordinal.config.location import CONFIG_VARIABLE, DEFAULT_CONFIG
 from ordinal.config.process_plan import list_committer_dirs
 from ordinal.config.tables import DEFAULT_PORT_BASE
+from ordinal.config_paths import place_data_dir
 from ordinal.errors import CommandError, PortsInUseError, UsageError
 from ordinal.exchange.hosting.local_storage import has_log
 from ordinal.gateway.sessions.credentials import hashed_password
@@ -154,6 +157,18 @@ _PASSWORDS = """\
 console = "{token}"  # opens the console's private views, and can change nothing
 """
 
+_IGNORED = """\
+# The venue's secrets, and its data, with which a clone would issue the same IDs again.
+/venue.credentials.toml
+/passwords.toml
+/.venue.new-venue
+/data
+/data.lost
+/backups
+"""
+_IGNORED_DATA = "/venue\n"
+"""For the directory `data` that lies beside a directory named `config`."""
+
 _SPOT_STEPS = """\
 wrote {config}: BTC/USD, the ledger, two funded participants and their FIX sessions
 wrote {credentials}: the password hashes
@@ -207,11 +222,12 @@ def init(
 ) -> None:
     """Write the config of a new venue, with its ID and generated passwords, and prepare its data directory.
 
-    No file is ever overwritten.
+    No file is ever overwritten. The secrets and the data are added to .gitignore.
 
     Example: ordinal init my-venue
     """
     config = directory / DEFAULT_CONFIG
+    become_venue_user(config, place_data_dir(config))
     credentials, plain = default_credentials_file(config), directory / "passwords.toml"
     text, next_steps = _TEMPLATES[template]
     text = text.replace('"VENUE_ID"', f'"{secrets.token_hex(16)}" # ties this file to its log; never change it')
@@ -226,6 +242,7 @@ def init(
             plain: (_PASSWORDS.format(passwords=_format_keys(passwords), token=token), 0o600),
         },
     )
+    _add_to_gitignore(directory, _IGNORED)
     commands = [] if directory.samefile(".") else [f"cd {shlex.quote(str(directory))}"]
     try:
         create_default_venue(load_venue(config))
@@ -234,7 +251,22 @@ def init(
         commands += ["ordinal create --data DIR", "ordinal run --data DIR"]
     else:
         commands += ["ordinal run"]
+        if not (data_dir := place_data_dir(config)).is_relative_to(directory.resolve()):
+            _add_to_gitignore(data_dir.parent, _IGNORED_DATA)
     print(next_steps.format(config=config, credentials=credentials, passwords=plain, start="\n  ".join(commands)))
+
+
+def _add_to_gitignore(directory: Path, text: str) -> None:
+    """Append to a directory's .gitignore, or warn. A clone with the file `new-venue` would open empty with this ID."""
+    path = directory / ".gitignore"
+    try:
+        with path.open("a") as file:
+            file.write(f"\n{text}" if file.tell() else text)
+            file.flush()
+            sync_file(file.fileno())
+        sync_directory(directory)
+    except OSError as error:
+        print_notice(f"warning: {path}: {system_reason_of(error)}; keep the secrets and the data out of git yourself")
 
 
 def create(config: Config, data: Data = None, port_base: PortBase = None) -> None:
@@ -243,14 +275,17 @@ def create(config: Config, data: Data = None, port_base: PortBase = None) -> Non
     Without this, a venue that has an ID refuses an empty data directory, which may be a disk that is not mounted. So
     never make it a part of each start. In a cluster, run it for one node. A restore does not need it.
 
-    If a second disk still has the venue's log, the next start recovers it from there.
+    To add or replace a disk of an existing venue, use ordinal admin fill-disk instead.
 
     Example: ordinal create /etc/ordinal/venue.toml --data /var/lib/ordinal
     """
+    become_venue_user(config, data)
     venue = load_venue(config, port_base)
     if venue.jetstream is not None and venue.jetstream.generation:
         raise UsageError(f"{config}: jetstream.generation: set, so only ordinal restore creates the logs; remove it")
     data_dir = create_venue(venue, data).resolve()
+    for warning in list_shared_disks(venue, data_dir):
+        print_notice(warning)
     replicas = [str(each.resolve()) for each in list_committer_dirs(venue, data_dir) if has_log(each)]
     if replicas and not has_log(data_dir):
         print(f"{data_dir}: the next start here recovers the log of {venue.name} from {', '.join(replicas)}")
@@ -296,6 +331,7 @@ def demo(
 
     Example: ordinal demo --port-base 9100
     """
+    become_venue_user(DEFAULT_CONFIG, data)
     written: list[Path] = []
     if not DEFAULT_CONFIG.exists():
         written = _write_files(0 if port_base is None else port_base - DEFAULT_PORT_BASE)

@@ -24,8 +24,9 @@ from ordinal.cli.parameters import (
     SafeMode,
     TrustedProxies,
 )
+from ordinal.cli.venue_user import become_venue_user
 from ordinal.config.demo_credentials import check_demo_credentials, warn_of_accepted_clock, warn_of_readable_secrets
-from ordinal.config.loader import load_venue
+from ordinal.config.loader import check_tls_files, load_venue
 from ordinal.config.ports import FIX_PORTS
 from ordinal.config.process_plan import build_command_target, join_address
 from ordinal.config.proxy import read_proxy_options, warn_of_untrusted_proxy
@@ -65,6 +66,7 @@ def run(
     Example: ordinal run config/demo.toml --data /tmp/demo --port-base 9100
     """
     with show_errors_on_terminal():
+        become_venue_user(config, data)
         venue = load_venue(config, port_base, host, plain_tcp, proxy=read_proxy_options(public_url, trusted_proxies))
         serve_venue(venue, data, allow_demo_credentials, bots, node, safe_mode)
 
@@ -78,6 +80,7 @@ def serve_venue(
     safe_mode: bool = False,
 ) -> None:
     """Check a loaded config, and run its venue until a signal. The other parameters are the options of `run`."""
+    check_tls_files(venue)
     if not allow_demo_credentials:
         check_demo_credentials(venue)
         venue = replace(venue, refuses_demo_credentials=True)

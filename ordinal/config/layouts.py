@@ -20,6 +20,7 @@ _PROCESSES: dict[str, dict[str, str]] = {
     "single": dict.fromkeys(("sequencer", "gateway-1", "matcher-a", "clearing-a", "services"), "venue"),
 }
 """By layout, the process of each group of roles. A group that is not listed has a process of its own name."""
+_SECOND_DISK_PROCESS = "committer-2"
 _REFERENCES = (
     ("instrument", "partition", PartitionKind.SYMBOL),
     ("session", "home_partition", PartitionKind.SYMBOL),
@@ -64,6 +65,32 @@ def add_layout(text: dict[str, Any], errors: ConfigErrors) -> dict[str, Any]:
         table["runs"] += [role for role in roles if role not in table["runs"]]
         table |= {f"{port}_port": base + PORT_OFFSETS[port] for port in ports}
     return text | {"partition": partitions, "process": processes}
+
+
+def add_second_disk(text: dict[str, Any], errors: ConfigErrors) -> dict[str, Any]:
+    """Return a parsed config with the committer of its `durability.second_disk`, which by default settles every record.
+
+    `text` has the tables of its layout, and is not yet validated.
+    """
+    durability, processes = _as_table(text.get("durability")), _as_table(text.get("process"))
+    directory, key = durability.get("second_disk"), "durability.second_disk"
+    if not directory or not isinstance(directory, str):
+        return text
+    if _as_table(text.get("venue")).get("engine") == JETSTREAM:
+        errors.add(key, "unused, as a cluster keeps the log on several hosts; remove it")
+    elif _SECOND_DISK_PROCESS in processes:
+        errors.add(key, f"not allowed with [process.{_SECOND_DISK_PROCESS}]; remove one of them")
+    elif sum("sequencer" in _list_roles(table) for table in processes.values()) > 1:
+        errors.add(key, "not allowed with several sequencers; give each a process that runs committer")
+    else:
+        committer = {_SECOND_DISK_PROCESS: {"runs": ["committer"], "directory": directory}}
+        return text | {"process": processes | committer, "durability": {"settle_level": 2} | durability}
+    return text
+
+
+def _list_roles(process: object) -> list[object]:
+    roles = _as_table(process).get("runs")
+    return roles if isinstance(roles, list) else []
 
 
 def _as_table(value: object) -> dict[str, Any]:

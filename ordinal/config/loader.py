@@ -31,7 +31,7 @@ from ordinal.config.checks import (
 from ordinal.config.cluster import check_cluster, check_cluster_tls, check_engine_keys
 from ordinal.config.entity_checks import add_participant_defaults, check_entities
 from ordinal.config.instrument_defaults import complete_instruments
-from ordinal.config.layouts import add_layout
+from ordinal.config.layouts import add_layout, add_second_disk
 from ordinal.config.limits import check_limits, read_limits
 from ordinal.config.location import CONFIG_VARIABLE, DEFAULT_CONFIG, REQUIRE_CREATE_VARIABLE
 from ordinal.config.ports import PORTS
@@ -99,16 +99,14 @@ def load_venue(
 
     `port_base` shifts every port, and `host` overrides the listen address. `plain_tcp` allows a non-loopback address
     without TLS; callers that open ports must pass it explicitly. With `is_backup`, the credentials file is next to the
-    config, and the TLS files need not exist. The values that `proxy` has override the config's.
+    config, and `jetstream.authorities` need not exist. The values that `proxy` has override the config's.
     """
     text = parse_toml(file)
     if proxy is not None and isinstance(settings := text.setdefault("venue", {}), dict):
         settings.update({key: value for key, value in proxy._asdict().items() if value})
     errors = ConfigErrors(file)
-    text = add_layout(text, errors)
+    text = add_second_disk(add_layout(text, errors), errors)
     venue = _read_tables(text, errors, is_backup)
-    if venue is not None and venue.tls is not None and not is_backup:
-        _check_tls_files(venue.tls, errors)
     errors.raise_if_any()
     assert venue is not None  # an invalid table would have raised above
     check_engine_keys(text, errors)
@@ -125,7 +123,6 @@ def load_venue(
     check_roles(venue, errors)
     check_durability(venue, errors)
     check_limits(venue.limits, errors)
-    check_streams_tls(venue, errors)
     credentials = _find_credentials(venue, settings, errors)
     if credentials is not None and is_backup:
         credentials = file.with_name(credentials.name)
@@ -359,13 +356,22 @@ def _read_tls(text: object, errors: ConfigErrors) -> TlsEntry | None:
     return TlsEntry(**_locate_files(table, "tls", list_keys(TlsTable), errors))
 
 
-def _check_tls_files(entry: TlsEntry, errors: ConfigErrors) -> None:
-    """Test-load the files of `[tls]`, because a gateway that cannot read them would crash repeatedly."""
+def check_tls_files(venue: Venue) -> None:
+    """Raise ConfigError unless the files of `[tls]` can be loaded, because a gateway would crash repeatedly.
+
+    Only a start needs them. A backup, a restore or a repair must work on a host that lacks them.
+    """
+    if venue.tls is None:
+        return
+    errors = ConfigErrors(venue.file)
     try:
-        server_context(entry)
-        server_context(replace(entry, client_authorities=entry.operator_authorities))
+        server_context(venue.tls)
+        server_context(replace(venue.tls, client_authorities=venue.tls.operator_authorities))
     except OSError as error:
         errors.add("tls", f"{system_reason_of(error)}; allowed: PEM files, and the key of the certificate")
+    else:
+        check_streams_tls(venue, errors)
+    errors.raise_if_any()
 
 
 def _read_table(model: type[_Model], table: object, key: str, errors: ConfigErrors) -> _Model | None:

@@ -118,9 +118,14 @@ def list_sequencer_dirs(venue: Venue, data_dir: Path) -> list[Path]:
     return [sequencer_dir(venue, data_dir, process.name) for process in venue.processes_running("sequencer")]
 
 
+def committer_dir(data_dir: Path, committer: Process) -> Path:
+    """Return the directory of an extra committer."""
+    return data_dir / str(committer.directory)
+
+
 def list_committer_dirs(venue: Venue, data_dir: Path) -> list[Path]:
     """Return the directory of each extra committer."""
-    return [data_dir / str(process.directory) for process in venue.processes_running("committer")]
+    return [committer_dir(data_dir, process) for process in venue.processes_running("committer")]
 
 
 def start_rank(config: ProcessConfig) -> int:
@@ -302,7 +307,7 @@ def _process_config(venue: Venue, process: Process, data_dir: Path, access: tupl
         ledger=_ledger_entry(venue, process) if "ledger" in services else None,
         committers={
             committer.name: CommitterEntry(
-                str(data_dir / str(committer.directory)),
+                str(committer_dir(data_dir, committer)),
                 str(run_dir(data_dir) / f"{committer.name}.committer.sock"),
                 venue.replicated_sequencer(committer),
             )

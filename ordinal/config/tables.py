@@ -192,6 +192,9 @@ class DurabilityTable(Table, frozen=True, kw_only=True):
 
     settle_level: Annotated[int, Meta(ge=1, description="1 to the number of committers, the sequencer included")] = 1
     history: Literal["keep", "archive", "remove"] = "keep"
+    second_disk: (
+        Annotated[str, matching("/.+", "the absolute path of a directory on another disk, in quotes")] | None
+    ) = None
 
 
 class TokenTable(Token, frozen=True, kw_only=True):

@@ -77,11 +77,12 @@ def test_prometheus_scrapes_the_ingester_of_the_compose_file() -> None:
 
 @pytest.mark.long
 @pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="systemd is not installed")
-def test_systemd_accepts_the_unit(tmp_path: Path) -> None:
-    unit = tmp_path / UNIT.name
-    unit.write_text(UNIT.read_text().replace("/opt/ordinal/bin/ordinal", ORDINAL))
-    result = subprocess.run(["systemd-analyze", "verify", unit], capture_output=True, text=True, check=False)
-    assert (result.returncode, [line for line in result.stderr.splitlines() if UNIT.name in line]) == (0, [])
+def test_systemd_accepts_the_units(tmp_path: Path) -> None:
+    for unit in UNIT.parent.iterdir():
+        (tmp_path / unit.name).write_text(unit.read_text().replace("/opt/ordinal/bin/ordinal", ORDINAL))
+    command = ["systemd-analyze", "verify", *tmp_path.iterdir()]
+    result = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert (result.returncode, [line for line in result.stderr.splitlines() if "ordinal" in line]) == (0, [])
 
 
 def test_no_service_depends_on_the_order_in_which_docker_restarts_them() -> None:

@@ -14,7 +14,8 @@ import pytest
 import trustme
 
 from ordinal import ApiError, Client
-from ordinal.config.loader import load_venue
+from ordinal.cli.venue_command import serve_venue
+from ordinal.config.loader import check_tls_files, load_venue
 from ordinal.errors import ConfigError
 from ordinal.exchange.streams.tls import client_context
 from tests.kit.configs import SCENARIOS, write_demo
@@ -224,7 +225,7 @@ def test_certificate_unusable_between_processes_is_a_config_error(files: Path, t
     expired.private_key_and_cert_chain_pem.write_to_path(tmp_path / "venue.pem")
     config = write_venue(tmp_path)
     with pytest.raises(ConfigError) as rejected:
-        load_venue(config)
+        check_tls_files(load_venue(config))
     allowed = "a certificate valid for both clients and servers, which streams_port requires"
     assert rejected.value.lines == (f"{config}: tls.certificate: certificate has expired; allowed: {allowed}",)
 
@@ -232,7 +233,7 @@ def test_certificate_unusable_between_processes_is_a_config_error(files: Path, t
 def test_missing_certificate_is_a_config_error(files: Path, tmp_path: Path) -> None:
     config = write_demo(tmp_path, append=TLS)
     with pytest.raises(ConfigError) as rejected:
-        load_venue(config)
+        serve_venue(load_venue(config), tmp_path / "data", allow_demo_credentials=True, bots=False)
     assert rejected.value.lines == (
         f"{config}: tls: No such file or directory; allowed: PEM files, and the key of the certificate",
     )

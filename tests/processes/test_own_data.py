@@ -79,13 +79,48 @@ async def test_second_disk_that_a_copy_has_used_is_refused(scratch: Path, settle
         "the sequencer's log lacks, and was last started at TIME; find out which is right before you move either "
         "(docs/venue/storage.md, Two logs that disagree)",
     )
-    (scratch / "second").rename(scratch / "used by staging")
+    (scratch / "second/log").rename(scratch / "used by staging")
     with start_venue(folder) as venue:
         fills += await trade(venue, 1)
     assert list_fills(folder / "data") == fills
 
 
-async def test_empty_first_disk_is_filled_from_the_second_only_when_asked(scratch: Path) -> None:
+async def test_empty_second_disk_is_filled_only_when_asked(scratch: Path) -> None:
+    folder, second = scratch / "venue", scratch / "second"
+    config = create_venue(folder)
+    with start_venue(folder) as venue:
+        fills = await trade(venue, 1)
+    edit_config(
+        config, ("settle_level = 1", f'second_disk = "{second}"'), ("[limits]", "[limits]\ncrashes_per_minute = 1")
+    )
+    second.mkdir()
+    assert read_refusal(folder) == (
+        1,
+        f"committer-2: failed before the venue was open: log cannot be used: {second}: has no copy of the log; "
+        f"mount the second disk; if it is a new one, run `ordinal admin {config} fill-disk --data {folder}/data`; "
+        "to trade without it, set durability.settle_level = 1",
+    )
+    edit_config(config, ("second_disk", "settle_level = 1\nsecond_disk"))
+    with start_venue(folder) as venue:
+        fills += await trade(venue, 1)
+    assert list(second.iterdir()) == []
+    edit_config(config, ("settle_level = 1\n", ""))
+    assert run_on(folder, "admin", "fill-disk") == (
+        0,
+        f"{second}: the venue will copy its log there\n"
+        f"warning: {second}: is on the same disk as {folder}/data; check that its own is mounted\n",
+    )
+    with start_venue(folder) as venue:
+        fills += await trade(venue, 1)
+    for number in (*second.glob("disk-number"), *folder.glob("data/disk-number-*")):  # as release 1.4 leaves it
+        number.unlink()
+    with start_venue(folder) as venue:
+        fills += await trade(venue, 1)
+    assert list_fills(second) == fills
+
+
+@pytest.mark.parametrize("command", ["admin fill-disk", "create"])
+async def test_empty_first_disk_is_filled_from_the_second_only_when_asked(scratch: Path, command: str) -> None:
     folder = scratch / "venue"
     create_venue(folder, disks=2)
     with start_venue(folder) as venue:
@@ -94,10 +129,9 @@ async def test_empty_first_disk_is_filled_from_the_second_only_when_asked(scratc
     (folder / "data").mkdir()
     assert "a start alone does not create one" in read_refusal(folder)[1]
     assert list((folder / "data").iterdir()) == []
-    assert run_on(folder, "create") == (
-        0,
-        f"{folder}/data: the next start here recovers the log of venue from {folder}/second\n",
-    )
+    code, output = run_on(folder, *command.split())
+    assert code == 0
+    assert re.match(f"{folder}/data: the next start.* recovers the log.* from .*/second\n", output)
     with start_venue(folder) as venue:
         fills += await trade(venue, 1)
     assert list_fills(folder / "data") == fills
@@ -306,3 +340,18 @@ def test_kill_switch_is_not_pending_for_a_venue_that_runs_elsewhere(scratch: Pat
             "It applies only if the venue starts there. Repeat the command with the right --data",
         ],
     )
+
+
+def test_backup_and_restore_need_neither_the_tls_files_nor_the_earlier_name(scratch: Path) -> None:
+    folder, backups = scratch / "venue", scratch / "backups"
+    config = create_venue(folder)
+    start_venue(folder).stop()
+    assert run_on(folder, "backup", str(backups / "first"))[0] == 0
+    tls = '\n[tls]\ncertificate = "absent.pem"\nkey = "absent.pem"\n'
+    edit_config(config, ("[venue]", '[venue]\nname = "renamed"'), append=tls)
+    code, output = run_on(folder, "backup", "--add", str(backups))
+    assert (code, f"continues the audit of {backups}/first" in output) == (0, True)
+    assert re.match(rf"{backups}/\d{{4}}-\d\d-\d\dT\d{{6}}Z: backup of renamed", output)
+    shutil.rmtree(folder / "data")
+    code, output = run_on(folder, "restore", str(backups / "first"))
+    assert (code, "a backup has no TLS files, so install them before the start" in output) == (0, True)

@@ -17,7 +17,7 @@ from ordinal.exchange.telemetry.status_socket import fetch_status
 from tests.kit.configs import DISTANT_DAY_END, write_cluster, write_demo
 from tests.kit.disks import small_file_system
 from tests.kit.fix_client import values
-from tests.kit.guide import Guide, Terminal
+from tests.kit.guide import Terminal
 from tests.kit.operations import administer, edit_config
 from tests.kit.running_venue import RunningVenue, call, http, running_venue
 from tests.kit.waiting import wait_for, wait_until
@@ -101,8 +101,8 @@ class Nights:
             assert code == 0 or ("limits.log_free_bytes" in output and set(self.folder.glob("*")) <= before), output
 
     def _run_job(self, interfere: Callable[[subprocess.Popen[str]], None] | None = None) -> tuple[int, str]:
-        (line,) = "".join(Guide("docs/venue/backup.md").take("Back up every day")).splitlines()
-        second = time.strftime("%FT%T*", time.gmtime())
+        line = "ordinal backup --add backups"
+        second = time.strftime("%FT%H%M%SZ", time.gmtime())
         if any(self.folder.glob(second)):  # the name is taken
             time.sleep(1)
         stage = self._chance.choice(["*/config", "*/*log*/*", "*/audit.json"])

@@ -2,6 +2,7 @@
 
 import shlex
 import stat
+import subprocess
 import tomllib
 from pathlib import Path
 
@@ -35,6 +36,16 @@ def test_init_writes_a_valid_config_with_private_generated_passwords(
     assert venue.tokens[hash_token(secrets["tokens"]["console"])].role == "viewer"
     for name in ("venue.credentials.toml", "passwords.toml"):
         assert stat.S_IMODE((directory / name).stat().st_mode) == 0o600
+
+
+@pytest.mark.parametrize("name", ["", "config"])
+def test_git_ignores_the_secrets_and_the_data(tmp_path: Path, name: str) -> None:
+    (tmp_path / ".gitignore").write_text("*.bak")
+    (tmp_path / "venue.bak").touch()
+    assert run_command(["init", str(tmp_path / name)]) == 0
+    subprocess.run(["git", "init", "--quiet"], cwd=tmp_path, check=True)
+    added = subprocess.check_output(["git", "ls-files", "--others", "--exclude-standard"], cwd=tmp_path, text=True)
+    assert {Path(file).name for file in added.split()} == {".gitignore", "venue.toml"}
 
 
 def test_apply_warns_of_changes_that_only_a_start_reads(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

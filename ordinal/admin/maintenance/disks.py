@@ -1,0 +1,61 @@
+"""`ordinal admin fill-disk`, which lets a venue copy its log to a new disk, but never begin an empty log."""
+
+from pathlib import Path
+
+from ordinal.config.process_plan import committer_dir, list_committer_dirs, sequencer_dir
+from ordinal.config.venue import Venue
+from ordinal.errors import UsageError
+from ordinal.exchange.hosting.local_storage import has_data, has_log, mark_log_as_lost, read_stored_id
+from ordinal.exchange.hosting.second_disk import accept_disk, explain_unknown_disk
+from ordinal.exchange.streams.venue_id import explain_other_venue
+from ordinal.runtime.reasons import system_reason_of
+
+
+def fill_disks(venue: Venue, data_dir: Path) -> list[str]:
+    """Let each empty disk of a venue be filled from another one, and return a line about each disk.
+
+    Raises UsageError if no disk has anything to copy, or if one cannot be written.
+    """
+    if not venue.processes_running("committer"):
+        raise UsageError(f"{venue.file}: durability.second_disk: missing; allowed: a directory on another disk")
+    try:
+        return _fill_disks(venue, data_dir)
+    except OSError as error:
+        remedy = "mount the disk, and give the venue's user its directory"
+        raise UsageError(f"{error.filename or data_dir}: {system_reason_of(error)}; {remedy}") from error
+
+
+def _fill_disks(venue: Venue, data_dir: Path) -> list[str]:
+    copies = [(committer, committer_dir(data_dir, committer)) for committer in venue.processes_running("committer")]
+    for _, directory in copies:
+        if problem := explain_other_venue(str(directory), venue.id, read_stored_id(directory) or venue.id):
+            raise UsageError(f"{venue.file}: {problem}")
+    if not has_data(data_dir, data_dir) and not any(has_log(directory) for _, directory in copies):
+        names = ", ".join(str(directory) for _, directory in copies)
+        remedy = "mount the disks, or restore a backup. The first start of a new venue needs no such command"
+        raise UsageError(f"{data_dir}, {names}: no log to copy, so nothing was changed; {remedy}")
+    lines = []
+    for committer, directory in copies:
+        original = sequencer_dir(venue, data_dir, venue.replicated_sequencer(committer))
+        if has_log(directory) and not has_data(data_dir, original):
+            mark_log_as_lost(data_dir, original)
+            lines.append(f"{original}: the next start recovers the log from {directory}")
+        elif explain_unknown_disk(data_dir, committer.name, directory):
+            lines.append(f"{directory}: the venue will copy its log there")
+        else:
+            lines.append(f"{directory}: is in use already")
+        accept_disk(data_dir, committer.name, directory)
+    return lines
+
+
+def list_shared_disks(venue: Venue, data_dir: Path) -> list[str]:
+    """Return a warning for each second disk whose directory is on the file system of the data directory."""
+
+    def find_device(path: Path) -> int:
+        return next(each for each in (path, *path.absolute().parents) if each.exists()).stat().st_dev
+
+    try:
+        shared = [each for each in list_committer_dirs(venue, data_dir) if find_device(each) == find_device(data_dir)]
+    except OSError:  # the start reports a directory that cannot be used
+        return []
+    return [f"warning: {each}: is on the same disk as {data_dir}; check that its own is mounted" for each in shared]

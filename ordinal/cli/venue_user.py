@@ -1,0 +1,86 @@
+"""Makes root continue as the venue's user, before a command writes files that the venue must be able to use.
+
+Each command that writes into a venue's directories calls this module first. The exception is a kill switch or a halt,
+which must never be refused: it gives its one file to that user (exchange/hosting/pending_commands.py).
+"""
+
+import os
+import pwd
+import shlex
+import subprocess
+import sys
+from collections.abc import Iterable
+from pathlib import Path
+
+from ordinal.cli.parameters import print_notice
+from ordinal.config.deployment import deployment_path
+from ordinal.config.process_plan import default_data_dir
+from ordinal.errors import UsageError
+from ordinal.exchange.operating_system import name_unix_user
+
+_ROOT = 0
+
+
+def become_venue_user(config: Path, data: Path | None, needed: Iterable[Path] = ()) -> None:
+    """If this process is root's, give it to the venue's user for good.
+
+    Raises UsageError if that user cannot run this program, or cannot read the config or one of the `needed` paths.
+    """
+    if os.geteuid() != _ROOT:
+        return
+    data_dir = data or default_data_dir(config)
+    owner = _find_owner(data_dir)
+    if owner.st_uid == _ROOT:
+        return
+    name, groups = name_unix_user(owner.st_uid).replace(":", " "), _list_groups(owner)
+    if not _can_run_program(owner.st_uid, groups):
+        if not os.path.lexists(data_dir):  # nobody has a venue there yet, so it will be root's
+            return
+        remedy = f"use an installation that {name} can read, or give the directory to root"
+        raise UsageError(f"{data_dir}: belongs to {name}, as whom {sys.executable} cannot run; {remedy}")
+    existing = list(filter(os.path.exists, (config, *needed)))
+    os.setgroups(groups)
+    os.setgid(groups[0])
+    os.setuid(owner.st_uid)
+    print_notice(f"continuing as {name}, to whom {data_dir} belongs")
+    for path in existing:
+        if not os.access(path, os.R_OK):
+            command = f"chown -R {name.removeprefix('user ')} {shlex.quote(str(path))}"
+            raise UsageError(
+                f"{path}: {name} cannot read it; put it in a directory that this user can enter, and run: {command}"
+            )
+
+
+def belongs_to_venue_user(config: Path, data: Path | None, paths: Iterable[Path]) -> bool:
+    """Return whether the venue's user owns all these paths, or for a missing one, the directory above it."""
+    owner = _find_owner(data or default_data_dir(config))
+    return all(_stat_nearest(path).st_uid == owner.st_uid for path in paths)
+
+
+def _find_owner(data_dir: Path) -> os.stat_result:
+    """Return the status of a file of the venue's user, who has last started it or else owns its directory."""
+    started = [deployment_path(data_dir), *data_dir.glob(str(deployment_path(Path("*"))))]  # also by a cluster's node
+    return _stat_nearest(next(filter(os.path.exists, started), data_dir))
+
+
+def _stat_nearest(path: Path) -> os.stat_result:
+    return next(filter(os.path.exists, (path, *path.absolute().parents))).stat()
+
+
+def _list_groups(owner: os.stat_result) -> list[int]:
+    """Return the groups of a file's owner, with the primary one first. A container's user may have no name."""
+    try:
+        user = pwd.getpwuid(owner.st_uid)
+    except KeyError:
+        return [owner.st_gid]
+    return list(dict.fromkeys((user.pw_gid, *os.getgrouplist(user.pw_name, user.pw_gid))))
+
+
+def _can_run_program(uid: int, groups: list[int]) -> bool:
+    """Try it in a child process, because this one could not become root again, and has more modules to load."""
+    command = [sys.executable, "-P", "-c", "import ordinal.errors"]
+    try:
+        done = subprocess.run(command, user=uid, group=groups[0], extra_groups=groups, capture_output=True, check=False)
+    except OSError:
+        return False
+    return done.returncode == 0
