@@ -44,7 +44,7 @@ def explain_old_processes(statuses: Mapping[str, ProcessStatus | None]) -> str:
     return (
         f"release {latest} cannot run beside release {oldest}, which runs in {', '.join(old)}; "
         f"stop the whole venue and start it with release {latest}, or first upgrade every process to "
-        f"release {PREVIOUS_RELEASE.release} (docs/venue/upgrade.md, Upgrade from an earlier release)"
+        f"release {PREVIOUS_RELEASE.release} (docs/reference/upgrades.md, Upgrade from an earlier release)"
     )
 
 

@@ -110,10 +110,10 @@ from ordinal.supervisor.node import lock_data_dir
 
 _DAMAGE_REMEDY = (
     "ordinal restore repairs what it can, and so does the next daily job if you touch the file and the newest backup "
-    "shares it (docs/venue/backup.md, Damage)"
+    "shares it (docs/venue/troubleshooting.md, Damage)"
 )
-_GUIDE = "docs/venue/backup.md, Restore a cluster"
-_JOB_REMEDY = "if this error recurs, see docs/venue/backup.md, If the job keeps failing"
+_GUIDE = "docs/venue/cluster-backup.md, Restore a cluster"
+_JOB_REMEDY = "if this error recurs, see docs/venue/troubleshooting.md, If the job keeps failing"
 _SETTLE_TIMEOUT_S = 30
 _POLL_S = 0.02
 

@@ -185,7 +185,7 @@ class Continuation:
             self._notify(f"{problems.pop(name)}; repaired it, but check that disk")
         if needed := [name for name in problems if not is_parity(name)]:
             self._damaged += ((directory, name) for name in needed)
-            remedy = "put an intact copy back (docs/venue/backup.md, Damage)"
+            remedy = "put an intact copy back (docs/venue/troubleshooting.md, Damage)"
             raise _DamagedError(f"{problems[name]}; {remedy}" for name in needed)
         for problem in problems.values():
             self._notify(f"{problem}; the new backup does not need it, but check that disk")

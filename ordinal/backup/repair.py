@@ -23,7 +23,10 @@ from ordinal.exchange.hosting.local_storage import create_file, hash_file, salva
 from ordinal.exchange.streams.api import LogError, Progress
 from ordinal.runtime.reasons import reason_of, system_reason_of
 
-_REMEDY = "put an intact copy of the file there, or use a backup that does not share it (docs/venue/backup.md, Damage)"
+_REMEDY = (
+    "put an intact copy of the file there, or use a backup that does not share it "
+    "(docs/venue/troubleshooting.md, Damage)"
+)
 
 
 class RestoreSource(NamedTuple):

@@ -12,6 +12,7 @@ import pytest
 from ordinal.supervisor.nats_server import find_server
 from tests.containers.compose_files import CLUSTER_COMPOSE, COMPOSE, IMAGE, Service, load_services
 from tests.containers.namespaces import BASE, Containers, Image, build_image
+from tests.kit.guide import Guide
 from tests.kit.waiting import wait_until
 
 pytestmark = [
@@ -74,6 +75,9 @@ def test_compose_services_run_a_live_market(image: Image, tmp_path: Path) -> Non
     with Containers(image, services, tmp_path) as containers:
         running = start_default_services(containers, services)
         check_live_market(containers, "venue", "venue")
+        (daily_backup,) = Guide("docs/venue/backup.md").take("Back up every day", "shell")
+        done = containers.execute(*daily_backup.removeprefix("docker exec ").split())
+        assert done.returncode == 0, done.stderr
         containers.start("dropcopy")
         containers.wait_until_healthy("dropcopy")
         assert [name for name in ("dropcopy", *reversed(running)) if containers.stop(name) != 0] == []

@@ -16,11 +16,17 @@ from tests.tidy.sources import ROOT
 
 pytestmark = pytest.mark.long
 
-UNIT = dict(re.findall(r"^(\w+)=(.*)$", (ROOT / "config/systemd/ordinal.service").read_text(), re.MULTILINE))
+UNIT, BACKUP_UNIT = (
+    dict(re.findall(r"^(\w+)=(.*)$", (ROOT / f"config/systemd/{name}.service").read_text(), re.MULTILINE))
+    for name in ("ordinal", "ordinal-backup")
+)
+EXAMPLE_NAME = "2027-01-15T020000Z"
+"""The backup that the guide restores. The reader puts another name in its place."""
 NO_ACCESS = 77
 HOST = f"""
-mount -t tmpfs tmpfs "$PWD"
+mount -t tmpfs -o mode=700 tmpfs "$PWD"  # like root's home
 cd "$PWD"
+ln -s {ROOT}/config config
 for path in /etc /opt /var; do
     mkdir -p "upper$path" "work$path"
     layers="lowerdir=$path,upperdir=$PWD/upper$path,workdir=$PWD/work$path"
@@ -29,13 +35,28 @@ done
 ip link set lo up
 useradd --system {UNIT["User"]}
 runuser -u {UNIT["User"]} -- {ORDINAL} --version >/dev/null || exit {NO_ACCESS}
-mkdir -p /opt/ordinal/bin
-ln -s {ORDINAL} /opt/ordinal/bin/ordinal
+mkdir -p /opt/ordinal-1/bin /opt/ordinal-2/bin /etc/systemd/system
+ln -s {ORDINAL} /opt/ordinal-1/bin/ordinal
+ln -s {ORDINAL} /opt/ordinal-2/bin/ordinal
+ln -s /opt/ordinal-1 /opt/ordinal
 
 as_user() {{ setpriv --reuid {UNIT["User"]} --regid {UNIT["User"]} --clear-groups "$@"; }}
 ordinal() {{ as_user {ORDINAL} "$1" /etc/ordinal/venue.toml "${{@:2}}"; }}
+as_root() {{ {ORDINAL} "$1" /etc/ordinal/venue.toml "${{@:2}}"; }}
+list_foreign_files() {{ find /etc/ordinal /var/lib/ordinal* /var/backups/ordinal ! -user ordinal ! -name '*.lost'; }}
+back_up_as_unit() {{  # only the unit's ReadWritePaths can be written
+    unshare --mount bash -ec '
+        for path in {BACKUP_UNIT["ReadWritePaths"]}; do mount --bind "$path" "$path"; done
+        for path in /etc /opt /var; do mount -o remount,bind,ro "$path"; done
+        runuser -u {BACKUP_UNIT["User"]} -- env --chdir / {BACKUP_UNIT["ExecStart"]}'
+}}
 systemctl() {{
-    if [ "$1" = stop ]; then kill "$service"; wait "$service"; return; fi
+    case "$*" in
+        "enable --now ordinal-backup.timer") test -f /etc/systemd/system/ordinal-backup.timer; return;;
+        "start ordinal-backup") back_up_as_unit; return;;
+        "stop ordinal") kill "$service"; wait "$service"; return;;
+        "restart ordinal") systemctl stop ordinal;;
+    esac
     install -d -o {UNIT["User"]} -m {UNIT["StateDirectoryMode"]} /var/lib/{UNIT["StateDirectory"]}
     : > banner
     setpriv --reuid {UNIT["User"]} --regid {UNIT["User"]} --clear-groups \\
@@ -66,23 +87,49 @@ def run_as_root(directory: Path, script: str) -> list[str]:
     return done.stdout.splitlines()
 
 
-def test_venue_is_created_and_restored_under_the_unit(tmp_path: Path) -> None:
-    _, create, status = Guide("docs/venue/deployment.md").take("Run under systemd")
-    (restore,) = Guide("docs/venue/backup.md").take("Restore a backup", "bash")
+def create_venue() -> str:
+    """Return the guide's commands that create a venue, in the layout that starts fastest."""
+    _, create, _ = Guide("docs/venue/deployment.md").take("Run under systemd")
+    return f"""{{ {create} }} > /dev/null; sed -i 's/^# layout/layout/' /etc/ordinal/venue.toml"""
+
+
+def test_venue_is_backed_up_and_restored_under_the_unit(tmp_path: Path) -> None:
+    guide = Guide("docs/venue/backup.md")
+    (install_timer,), (cron,) = (guide.take("Back up every day", language) for language in ("bash", "cron"))
+    *_, cron_command = cron.strip().split(maxsplit=5)
+    assert "%" not in cron_command  # cron would end the line there
+    restore, prepare_new_host = (it.replace(EXAMPLE_NAME, "$newest") for it in guide.take("Restore a backup", "bash"))
     output = run_as_root(
         tmp_path,
         f"""
-        {{ {create} }} > /dev/null
+        {create_venue()}
         systemctl start ordinal
+        {{ {install_timer} }} 2>&1 | grep -o 'warning\\|a full backup'
+        sleep 1
+        as_user env -i --chdir / PATH=/usr/bin:/bin sh -c '{cron_command}' | grep -o 'continues the audit'
         ordinal ledger deposit ACME 7 USD --ref before-the-backup > /dev/null
-        install -d -o ordinal /var/backups/ordinal
-        ordinal backup /var/backups/ordinal/first > /dev/null
+        as_root backup --add /var/backups/ordinal 2>&1 | grep -o 'continuing as.*\\|continues the audit'
+        as_root backup only-for-root > /dev/null
+        newest=$(ls /var/backups/ordinal | tail -n 1)
+
+        echo 'restored as root:'
         {{ {restore} }} > restored
         grep history restored
-        ordinal ledger balance ACME | tr -d , | grep -o 10000007 | uniq
-        ordinal admin kill participant ACME | grep -o '^kill switch of participant ACME active'
-        {{ {status.strip()} || true; }} | grep -o -m 1 'safe mode'
         systemctl stop ordinal
+        list_foreign_files
+
+        echo 'restored on a new host:'
+        rm -r /etc/ordinal /var/lib/ordinal
+        chown -R root /var/backups/ordinal
+        {prepare_new_host}
+        as_root restore only-for-root 2>&1 | tail -n 1
+        {restore.splitlines()[-2]} > /dev/null
+        systemctl start ordinal
+        as_root ledger balance ACME | tr -d , | grep -o 10000007 | uniq
+        as_root admin kill participant ACME | grep -o '^kill switch of participant ACME active'
+        {{ as_root status || true; }} | grep -o -m 1 'safe mode'
+        systemctl stop ordinal
+        list_foreign_files
 
         echo 'without the disk, and without an ID:'
         mv /var/lib/ordinal /var/lib/unmounted
@@ -93,10 +140,54 @@ def test_venue_is_created_and_restored_under_the_unit(tmp_path: Path) -> None:
     )
     assert output == [
         "  history          NEW VENUE: no earlier log was found, so IDs start again",
+        "a full backup",
+        "continues the audit",
+        "continuing as user ordinal, to whom /var/lib/ordinal belongs",
+        "continues the audit",
+        "restored as root:",
+        "  history          continued from the log in this directory",
+        "restored on a new host:",
+        "only-for-root: user ordinal cannot read it; put it in a directory that this user can enter, "
+        "and run: chown -R ordinal only-for-root",
         "  history          continued from the log in this directory",
         "10000007",
         "kill switch of participant ACME active",
         "safe mode",
         "without the disk, and without an ID:",
         "/var/lib/ordinal: has no log of /etc/ordinal/venue.toml, and a start alone does not create one",
+    ]
+
+
+def test_root_adds_a_disk_upgrades_and_repairs_without_leaving_files_of_its_own(tmp_path: Path) -> None:
+    storage, upgrade = Guide("docs/venue/storage.md"), Guide("docs/venue/upgrade.md")
+    (key,), (add_disk,) = (storage.take("Add a second disk", language) for language in ("toml", "bash"))
+    (back_up,), (install,), (restart,) = map(upgrade.take, ("Back up", "Install the release", "Restart"))
+    assert upgrade.list_untested() == []
+    assert add_disk.endswith(restart)  # so one restart serves both
+    output = run_as_root(
+        tmp_path,
+        f"""
+        {create_venue()}
+        {ORDINAL} run /etc/ordinal/venue.toml > banner 2> journal &
+        service=$!
+        until grep -q Ctrl-C banner; do kill -0 "$service"; sleep 0.1; done
+        {{ {back_up} }} > /dev/null
+        {install.splitlines()[-1]}
+        echo '{key}' >> /etc/ordinal/venue.toml
+        {add_disk}
+        systemctl stop ordinal
+        ls /var/lib/ordinal-second/log/venue-id
+        as_root admin kill venue 2>&1 | grep -o ^PENDING
+        as_root admin accept-loss --why snapshot > /dev/null
+        as_root admin accept-damage /var/lib/ordinal/log/venue-id --why test 2>&1 | head -n 1
+        as_root audit > /dev/null
+        list_foreign_files
+        """,
+    )
+    assert output == [
+        "/var/lib/ordinal-second: the venue will copy its log there",
+        "  history          continued from the log in this directory",
+        "/var/lib/ordinal-second/log/venue-id",
+        "PENDING",
+        "continuing as user ordinal, to whom /var/lib/ordinal belongs",
     ]

@@ -77,7 +77,7 @@ async def test_second_disk_that_a_copy_has_used_is_refused(scratch: Path, settle
         1,
         f"{FAILED_START}{folder}/data/log and {scratch}/second/log disagree: the log of committer-2 has an epoch that "
         "the sequencer's log lacks, and was last started at TIME; find out which is right before you move either "
-        "(docs/venue/storage.md, Two logs that disagree)",
+        "(docs/venue/troubleshooting.md, Two logs that disagree)",
     )
     (scratch / "second/log").rename(scratch / "used by staging")
     with start_venue(folder) as venue:

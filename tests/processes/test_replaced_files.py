@@ -18,7 +18,7 @@ REMOVED, SAME_RUN, EARLIER_RUN, OTHER_VENUE = CHANGES = "removed", "same run", "
 DURABILITIES = ((1, 1), (2, 2), (2, 1))
 """Pairs of the number of disks and the settle level."""
 UNDETECTABLE = {(1, SAME_RUN, "data"), (1, EARLIER_RUN, "data")}
-"""The cases that docs/venue/storage.md lists, as (disks, change, path): the only disk goes back as a whole."""
+"""The cases that docs/venue/troubleshooting.md lists, as (disks, change, path): the only disk goes back as a whole."""
 NOT_READ = ("data/run/", "data/messages/")
 """A start reads nothing in these folders, so only `make soak` changes their files one by one."""
 

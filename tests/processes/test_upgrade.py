@@ -1,4 +1,4 @@
-"""Upgrades a venue that an earlier release itself has written, with the commands of docs/venue/upgrade.md.
+"""Upgrades a venue that an earlier release itself has written, with the commands of docs/venue/rolling-upgrade.md.
 
 The tests take the releases from the git history. They upgrade 1.4.0 during trading, and every release with a stop.
 """
@@ -41,9 +41,9 @@ from tests.tidy.sources import ROOT
 
 pytestmark = pytest.mark.long
 
-GUIDE = Guide("docs/venue/upgrade.md")
+GUIDE = Guide("docs/venue/rolling-upgrade.md")
 BACK_UP, ALL_NODES, CHECK, GO_BACK = (
-    GUIDE.take(heading)[0] for heading in ("Prepare", "Upgrade with downtime", "Check the result", "Go back")
+    GUIDE.take(heading)[0] for heading in ("Prepare", "Upgrade a stopped cluster", "Check the result", "Go back")
 )
 ACTIVATE = GUIDE.take("Activate a new decoder version")[0]
 ACTIVATE_WITHOUT_N3 = GUIDE.take("Lose a host during the upgrade")[0]
@@ -310,9 +310,6 @@ def list_acme_fills(venue: RunningVenue) -> list[dict[str, str]]:
 
 
 def test_every_command_of_the_guide_is_followed() -> None:
-    GUIDE.take(
-        "Install the release"
-    )  # it needs a wheel and /opt; tests/ordinal/runtime/test_installation.py moves the link
     assert GUIDE.list_untested() == []
 
 

@@ -80,8 +80,8 @@ def list_texts(path: Path) -> list[str]:
             command, *arguments = map(render, node.args)
             options = "--db URL" if command.startswith("dropcopy") else "--data DIR --port-base 1"
             line = " ".join(["ordinal", command, "CONFIG", *arguments, options])
-            # Only the local engine recommends accept-loss, and only a cluster's processes add a port base.
-            yield line.removesuffix(" --port-base 1") if "accept-loss" in line else line
+            # Only the local engine recommends these, and only a cluster's processes add a port base.
+            yield line.removesuffix(" --port-base 1") if re.search("accept-loss|fill-disk", line) else line
         for child in ast.iter_child_nodes(node):
             yield from walk(child)
 

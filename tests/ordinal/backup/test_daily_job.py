@@ -256,7 +256,7 @@ def test_damaged_live_segment_has_a_remedy(operator: Operator) -> None:
     rot(DATA / name, -1)
     output = operator.back_up(3, exit_code=1)
     assert output.startswith(f"data/{name}: damaged at log offset")
-    assert "docs/venue/backup.md, If the job keeps failing" in output
+    assert "docs/venue/troubleshooting.md, If the job keeps failing" in output
     shutil.copy(FOLDER / "2" / name, DATA / name)
     operator.back_up(4)
 

@@ -34,7 +34,7 @@ async def check_members(venue: RunningVenue) -> None:
 
 def book_what_was_lost(venue: RunningVenue) -> None:
     """Follow the guide. Each command fails unless the earlier ones have funded it."""
-    for command in "".join(Guide("docs/venue/backup.md").take("Book lost trades and operations")).splitlines():
+    for command in "".join(Guide("docs/venue/after-a-restore.md").take("Book lost trades and operations")).splitlines():
         venue.output(*command.split()[1:])
     for account, expected in (("ACME", {"ALFA": "0", "USD": "0.00"}), ("BOLT", {"ALFA": "10", "USD": "0.00"})):
         _, reply = call(f"{venue.ledger_url}/v1/accounts/{account}/balances", "demo")

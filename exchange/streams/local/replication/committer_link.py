@@ -31,7 +31,7 @@ from ordinal.runtime.tasks import spawn
 _FIRST_RETRY_S = 0.02
 _MAX_RETRY_S = 0.5
 _LINGER_S = 0.5
-DISAGREEING_LOGS = "docs/venue/storage.md, Two logs that disagree"
+DISAGREEING_LOGS = "docs/venue/troubleshooting.md, Two logs that disagree"
 log = logger()
 
 

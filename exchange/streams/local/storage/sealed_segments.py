@@ -16,7 +16,7 @@ from ordinal.exchange.streams.local.storage.log_reader import LogReader
 from ordinal.exchange.streams.local.storage.segment import SEGMENT_HEADER_SIZE, Segment, read_blocks, read_index_file
 from ordinal.runtime.times import LogTimeNs
 
-_REMEDY = "put the right file back (docs/venue/storage.md, A start that refuses its log)"
+_REMEDY = "put the right file back (docs/venue/troubleshooting.md, A start that refuses its log)"
 
 
 def check_sealed_segments(log: LogReader) -> None:
