@@ -227,6 +227,9 @@ class PendingCommands:
         try:
             return self._run_dir.stat().st_uid
         except (FileNotFoundError, NotADirectoryError):
+            if os.geteuid() == 0:
+                with suppress(OSError):  # as on a new disk, before its first start
+                    return self.path.parent.stat().st_uid
             return os.geteuid()
         except OSError as error:
             # Whoever gets as far as a broken disk's error may enter the data directory, as root always may.

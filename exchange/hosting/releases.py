@@ -30,7 +30,8 @@ def explain_downgrades(statuses: Mapping[str, ProcessStatus | None], rules: Rule
         return ""
     return (
         f"the venue has the rules of release {rules.release}, but an earlier release runs in {', '.join(old)}; "
-        f"install release {rules.release} and restart them, or restore a backup (docs/venue/upgrade.md, Go back)"
+        f"install release {rules.release} and restart them, or restore a backup "
+        "(docs/venue/rolling-upgrade.md, Go back)"
     )
 
 

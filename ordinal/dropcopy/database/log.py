@@ -13,7 +13,7 @@ from ordinal.runtime.times import UtcNs
 ResolutionKind = Literal["proved_empty", "recovered", "reconciled", "accepted"]
 
 DATA_LOST = "DATA_LOST"
-"""The Headline(148) of Ordinal's News(B) of a loss. Its text is a hole's detail (docs/venue/backup.md)."""
+"""The Headline(148) of Ordinal's News(B) of a loss. Its text is a hole's detail (docs/reference/fix.md)."""
 CONTRACT_SETTLED = b"CONTRACT_SETTLED"
 """The Headline(148) of Ordinal's News(B) of a settlement (docs/drop-copy/drop-copy.md)."""
 SETTLEMENT_TEXT = re.compile(r"(?P<symbol>.+) price (?P<price>\S+) exec_id (?P<exec_id>\S+) time (?P<time>\S+)")

@@ -160,6 +160,13 @@ def give_away(path: Path) -> None:
     os.chown(path, 12345, -1)
 
 
+async def test_root_gives_the_file_to_the_owner_of_a_directory_without_a_start(tmp_path: Path) -> None:
+    give_away(tmp_path)
+    store = PendingCommands(tmp_path)
+    await store.add([KILL])
+    assert store.path.stat().st_uid == 12345
+
+
 def replace_by_link(path: Path) -> None:
     path.symlink_to(path.rename(path.with_name("target")))
 
