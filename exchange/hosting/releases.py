@@ -30,7 +30,8 @@ def explain_downgrades(statuses: Mapping[str, ProcessStatus | None], rules: Rule
         return ""
     return (
         f"the venue has the rules of release {rules.release}, but an earlier release runs in {', '.join(old)}; "
-        f"install release {rules.release} and restart them, or restore a backup (docs/venue/upgrade.md, Go back)"
+        f"install release {rules.release} and restart them, or restore a backup "
+        "(docs/venue/rolling-upgrade.md, Go back)"
     )
 
 
@@ -44,7 +45,7 @@ def explain_old_processes(statuses: Mapping[str, ProcessStatus | None]) -> str:
     return (
         f"release {latest} cannot run beside release {oldest}, which runs in {', '.join(old)}; "
         f"stop the whole venue and start it with release {latest}, or first upgrade every process to "
-        f"release {PREVIOUS_RELEASE.release} (docs/venue/upgrade.md, Upgrade from an earlier release)"
+        f"release {PREVIOUS_RELEASE.release} (docs/reference/upgrades.md, Upgrade from an earlier release)"
     )
 
 

@@ -1,4 +1,4 @@
-"""Upgrades a venue that an earlier release itself has written, with the commands of docs/venue/upgrade.md.
+"""Upgrades a venue that an earlier release itself has written, with the commands of docs/venue/rolling-upgrade.md.
 
 The tests take the releases from the git history. They upgrade 1.4.0 during trading, and every release with a stop.
 """
@@ -41,9 +41,9 @@ from tests.tidy.sources import ROOT
 
 pytestmark = pytest.mark.long
 
-GUIDE = Guide("docs/venue/upgrade.md")
+GUIDE = Guide("docs/venue/rolling-upgrade.md")
 BACK_UP, ALL_NODES, CHECK, GO_BACK = (
-    GUIDE.take(heading)[0] for heading in ("Prepare", "Upgrade with downtime", "Check the result", "Go back")
+    GUIDE.take(heading)[0] for heading in ("Prepare", "Upgrade a stopped cluster", "Check the result", "Go back")
 )
 ACTIVATE = GUIDE.take("Activate a new decoder version")[0]
 ACTIVATE_WITHOUT_N3 = GUIDE.take("Lose a host during the upgrade")[0]
@@ -310,9 +310,6 @@ def list_acme_fills(venue: RunningVenue) -> list[dict[str, str]]:
 
 
 def test_every_command_of_the_guide_is_followed() -> None:
-    GUIDE.take(
-        "Install the release"
-    )  # it needs a wheel and /opt; tests/ordinal/runtime/test_installation.py moves the link
     assert GUIDE.list_untested() == []
 
 
@@ -391,14 +388,15 @@ def begin_upgrade(venue: RunningVenue) -> None:
     install(venue.config.parent, ROOT)
     restart_process(venue, "services")
     wait_until_only_rules_are_missing(venue)
-    wait_until(lambda: read_missing_steps(venue).startswith("activate matcher sym-1 "))
+    wait_until(lambda: "activate matcher sym-1 " in read_missing_steps(venue))
 
 
-def activate_matcher(venue: RunningVenue) -> list[str]:
-    """Activate the new matcher. Return the processes that health then names."""
-    follow(venue, ACTIVATE)
-    steps = wait_until(lambda: read_missing_steps(venue), lambda it: it and "matcher" not in it)
-    return re.findall(r"restart ([\w-]+)", steps)
+def activate_in_turn(venue: RunningVenue, commands: list[str], flow: OrderFlow) -> None:
+    """Activate decoders while the old rules apply, and check that each mixture of releases trades."""
+    for command in commands:
+        wait_until_only_rules_are_missing(venue)
+        flow.wait_for_trades()
+        follow(venue, command)
 
 
 def restart_in_turn(venue: RunningVenue, names: list[str], flow: OrderFlow) -> None:
@@ -415,7 +413,9 @@ async def test_upgrade_during_trading(release_1_0: Path, release_1_4: Path, tmp_
         history = await write_history(venue, release_1_4)
         with trading(venue, release_1_0, nodes=1) as flow:
             begin_upgrade(venue)
-            restart_in_turn(venue, activate_matcher(venue), flow)
+            assert read_missing_steps(venue).startswith("restart gateway-1, activate matcher sym-1 ")
+            restart_in_turn(venue, ["gateway-1"], flow)
+            activate_in_turn(venue, ACTIVATE.splitlines(), flow)
             venue.wait_until_healthy()
             flow.wait_for_trades()
         venue.wait_for_events("rules adopted")
@@ -430,7 +430,7 @@ async def test_going_back_before_the_activation_loses_nothing(release_1_4: Path,
         history = await write_history(venue, release_1_4)
         with trading(venue, release_1_4, nodes=1) as flow:
             begin_upgrade(venue)
-            names = ["sequencer", "gateway-1", "clearing-a", "clearing-b"]
+            names = ["sequencer", "gateway-1"]
             restart_in_turn(venue, names, flow)
 
             install(tmp_path, release_1_4)
@@ -445,9 +445,9 @@ async def test_going_back_before_the_activation_loses_nothing(release_1_4: Path,
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("layout", ["standard", "low-latency"])
+@pytest.mark.parametrize(("layout", "activations"), [("standard", 2), ("low-latency", 1)])
 async def test_going_back_after_the_activation_needs_only_a_stop(
-    release_1_4: Path, tmp_path: Path, layout: str
+    release_1_4: Path, tmp_path: Path, layout: str, activations: int
 ) -> None:
     config, data = write_config(release_1_4, tmp_path, append=FLOW_INSTRUMENTS), tmp_path / "data"
     edit_config(config, ("[venue]\n", f'[venue]\nlayout = "{layout}"\n'))
@@ -455,7 +455,7 @@ async def test_going_back_after_the_activation_needs_only_a_stop(
         history = await write_history(venue, release_1_4)
         with trading(venue, release_1_4, nodes=1) as flow:
             begin_upgrade(venue)
-            restart_in_turn(venue, activate_matcher(venue)[:-1], flow)
+            activate_in_turn(venue, ACTIVATE.splitlines()[:activations], flow)  # one step remains
             flow.wait_for_trades()
     with running_venue(data, config, release_1_4) as venue:
         venue.wait_until_healthy()
@@ -469,22 +469,21 @@ def test_crash_does_not_complete_the_upgrade_and_a_late_downgrade_is_named(relea
     config = write_config(release_1_4, tmp_path)
     with running_venue(tmp_path / "data", config, install(tmp_path, release_1_4)) as venue:
         begin_upgrade(venue)
-        assert activate_matcher(venue) == ["gateway-1", "clearing-a", "clearing-b"]
-        restart_process(venue, "gateway-1")
-        restart_process(venue, "clearing-a")
+        follow(venue, ACTIVATE)
+        wait_for(lambda: read_missing_steps(venue), "restart gateway-1")
 
         install(tmp_path, release_1_4)
-        last = venue.pids()["clearing-b"]
+        last = venue.pids()["gateway-1"]
         venue.process.send_signal(signal.SIGSTOP)  # so that the process stays down until the monitor has seen that
         try:
             os.kill(last, signal.SIGKILL)
-            wait_for(lambda: read_missing_steps(venue), "start clearing-b")
+            wait_for(lambda: read_missing_steps(venue), "start gateway-1")
         finally:
             venue.process.send_signal(signal.SIGCONT)
-        wait_for(lambda: read_missing_steps(venue), "restart clearing-b")
+        wait_for(lambda: read_missing_steps(venue), "restart gateway-1")
 
         install(tmp_path, ROOT)
-        restart_process(venue, "clearing-b")
+        restart_process(venue, "gateway-1")
         venue.wait_until_healthy()
         install(tmp_path, release_1_4)
         restart_process(venue, "gateway-1")
