@@ -53,6 +53,14 @@ class OrderSnapshot(msgspec.Struct, array_like=True, gc=False, forbid_unknown_fi
 _decode_order = msgspec.msgpack.Decoder(OrderSnapshot).decode
 
 
+class BandSnapshot(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid_unknown_fields=True):
+    """What the rules of release 1.5 add to an instrument's band; see TradedInstrument and Auction."""
+
+    confirmed_at: int | None = 0
+    held: tuple[int, int] | None = None
+    next_phase: TradingPhase | None = None
+
+
 class InstrumentSnapshot(msgspec.Struct, forbid_unknown_fields=True):
     """An instrument with its orders; see TradedInstrument and Auction for the fields."""
 
@@ -94,9 +102,8 @@ class InstrumentSnapshot(msgspec.Struct, forbid_unknown_fields=True):
     has_ended: bool = False
     protection_bps: int | None = None
     has_symmetric_fees: bool = False
-    confirmed_at: int | None = 0
-    held_band: tuple[int, int] | None = None
-    next_phase: TradingPhase | None = None
+    band: BandSnapshot | msgspec.UnsetType = msgspec.UNSET
+    """Omitted if it has the defaults. Under its own rules, release 1.4 can then restore and audit the snapshot."""
 
 
 class MarketSnapshot(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
@@ -253,6 +260,8 @@ def _snapshot_instrument(instrument: TradedInstrument) -> InstrumentSnapshot:
     ]
     auction = instrument.auction or Auction()
     indicated = None if (it := auction.indicated) is None else (it.price, str(it.volume), str(it.surplus))
+    held_band = (instrument.lowest_price, instrument.highest_price) if instrument.is_band_held else None
+    band = BandSnapshot(instrument.confirmed_at, held_band, auction.next_phase)
     return InstrumentSnapshot(
         symbol=instrument.symbol,
         units=instrument.units,
@@ -285,21 +294,20 @@ def _snapshot_instrument(instrument: TradedInstrument) -> InstrumentSnapshot:
         has_ended=instrument.has_ended,
         protection_bps=instrument.protection_bps,
         has_symmetric_fees=instrument.has_symmetric_fees,
-        confirmed_at=instrument.confirmed_at,
-        held_band=(instrument.lowest_price, instrument.highest_price) if instrument.is_band_held else None,
-        next_phase=auction.next_phase,
+        band=msgspec.UNSET if band == BandSnapshot() else band,
     )
 
 
 def _restore_instrument(market: Market, state: InstrumentSnapshot, share_name: _ShareName) -> None:
     instrument = TradedInstrument(state.symbol, state.units, state.max_order_qty, state.price_band, market.rules)
     market.instruments[state.symbol] = instrument
+    band = BandSnapshot() if state.band is msgspec.UNSET else state.band
     instrument.enter_phase(state.phase, state.auction_end)
     if instrument.auction is not None and state.indicated is not None:
         price, volume, surplus = state.indicated
         instrument.auction.indicated = AuctionPrice(price, int(volume), int(surplus))
     if instrument.auction is not None:
-        instrument.auction.starter, instrument.auction.next_phase = state.starter, state.next_phase
+        instrument.auction.starter, instrument.auction.next_phase = state.starter, band.next_phase
     instrument.barred = state.barred
     instrument.has_auction_orders = state.phase is not TradingPhase.CONTINUOUS
     instrument.base_asset, instrument.quote_asset = state.base_asset, state.quote_asset
@@ -313,10 +321,10 @@ def _restore_instrument(market: Market, state: InstrumentSnapshot, share_name: _
     market.track_closing_time(instrument)
     instrument.protection, instrument.operator_price = state.protection, state.reference_price
     instrument.protection_bps, instrument.has_symmetric_fees = state.protection_bps, state.has_symmetric_fees
-    instrument.volatility_auction_s, instrument.confirmed_at = state.volatility_auction_s, state.confirmed_at
+    instrument.volatility_auction_s, instrument.confirmed_at = state.volatility_auction_s, band.confirmed_at
     instrument.update_band()
-    if state.held_band is not None:
-        instrument.lowest_price, instrument.highest_price = state.held_band
+    if band.held is not None:
+        instrument.lowest_price, instrument.highest_price = band.held
         instrument.is_band_held = True
     for encoded in msgspec.msgpack.decode(state.orders, type=list[msgspec.Raw]):
         order = _restore_order(market, _decode_order(encoded), share_name)

@@ -445,9 +445,9 @@ async def test_going_back_before_the_activation_loses_nothing(release_1_4: Path,
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize(("layout", "activations"), [("standard", 2), ("low-latency", 1)])
+@pytest.mark.parametrize(("layout", "gateways"), [("standard", ["gateway-1"]), ("low-latency", [])])
 async def test_going_back_after_the_activation_needs_only_a_stop(
-    release_1_4: Path, tmp_path: Path, layout: str, activations: int
+    release_1_4: Path, tmp_path: Path, layout: str, gateways: list[str]
 ) -> None:
     config, data = write_config(release_1_4, tmp_path, append=FLOW_INSTRUMENTS), tmp_path / "data"
     edit_config(config, ("[venue]\n", f'[venue]\nlayout = "{layout}"\n'))
@@ -455,7 +455,8 @@ async def test_going_back_after_the_activation_needs_only_a_stop(
         history = await write_history(venue, release_1_4)
         with trading(venue, release_1_4, nodes=1) as flow:
             begin_upgrade(venue)
-            activate_in_turn(venue, ACTIVATE.splitlines()[:activations], flow)  # one step remains
+            restart_in_turn(venue, gateways, flow)
+            activate_in_turn(venue, ACTIVATE.splitlines()[:1], flow)  # the last activation would end the upgrade
             flow.wait_for_trades()
     with running_venue(data, config, release_1_4) as venue:
         venue.wait_until_healthy()
