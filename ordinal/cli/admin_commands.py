@@ -331,12 +331,8 @@ async def add_session(
     why: Why = "",
 ) -> Result:
     """Add a FIX session. Prompts for the password or reads it from a pipe, and stores only its argon2 hash."""
-    table = _parse_assignments(Session, options or ()) | {
-        "comp_id": comp_id,
-        "participant": participant,
-        "purpose": purpose,
-        "home_partition": home_partition,
-    }
+    table = {"comp_id": comp_id, "participant": participant, "purpose": purpose, "home_partition": home_partition}
+    table |= _parse_assignments(Session, options or ())
     session = _read_table(Session, f"session[{comp_id}]", table)
     password = read_password("session add", f"Password for {comp_id}")
     return await admin.set_session(session, password, why, only_new=True, confirm=confirm)

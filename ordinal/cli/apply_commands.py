@@ -5,7 +5,7 @@ import json
 import os
 import re
 import sys
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Annotated, Any
@@ -109,19 +109,21 @@ def apply(
     except msgspec.ValidationError as error:
         raise ConfigError(f"{source}: {reason_of(error)}") from error
     request = msgspec.structs.replace(request, why=build_attribution(by, why).why)
-    changed: list[str] | None
-    if files:
-        changed = []
-    elif url:
-        changed = None
-    else:
-        changed = _compare_with_start(config, data)
+    changed: list[str] | None = [] if files else None
+    start_errors: Sequence[str] = ()
+    if not files and not url:
+        try:
+            changed = _compare_with_start(config, data)
+        except ConfigError as error:  # a file without `[venue]` has only entities, and is not meant for a start
+            start_errors = error.lines if "venue" in parse_toml(config) else ()
     if changed:
         remedy = "; `ordinal admin token` adds or revokes a token at once" if "tokens" in changed else ""
         print(f"{config}: {', '.join(changed)}: changed, but applied only by a restart{remedy}", file=sys.stderr)
     target = AdminTarget(config, data, port_base, url)
     print_response(target.run(lambda admin: admin.apply(request), source=source), as_json)
-    if changed is None and (skipped := _list_start_tables(config)):
+    if start_errors:  # only now, because the service has reported any invalid entity
+        print("warning: a start would refuse this config:", *start_errors, sep="\n", file=sys.stderr)
+    elif changed is None and (skipped := _list_start_tables(config)):
         print(f"{config}: {', '.join(skipped)}: not applied, because only a start reads these", file=sys.stderr)
 
 
@@ -138,18 +140,18 @@ def _check_venue_id(config: Path, data: Path | None) -> None:
 
 
 def _compare_with_start(config: Path, data: Path | None) -> list[str] | None:
-    """Return the changed settings that only a restart applies, or None if they cannot be compared."""
+    """Return the changed settings that only a restart applies, or None if there has been no start.
+
+    Raises ConfigError if the config is invalid.
+    """
     if (running := load_deployment(data or default_data_dir(config))) is None:
         return None
-    try:
-        venue = load_venue(config, running.venue.port_base)
-        # What the file does not set may have come from an option of the start.
-        proxy = ProxySettings(
-            venue.public_url or running.venue.public_url, venue.trusted_proxies or running.venue.trusted_proxies
-        )
-        venue = resolve_deployment(load_venue(config, running.venue.port_base, proxy=proxy), running.data_dir).venue
-    except ConfigError:  # the service reports invalid entities, and the next start everything else
-        return None
+    venue = load_venue(config, running.venue.port_base)
+    # What the file does not set may have come from an option of the start.
+    proxy = ProxySettings(
+        venue.public_url or running.venue.public_url, venue.trusted_proxies or running.venue.trusted_proxies
+    )
+    venue = resolve_deployment(load_venue(config, running.venue.port_base, proxy=proxy), running.data_dir).venue
     settings = _START_TABLES | _START_KEYS
     venue, started = _resolve_files(venue), _resolve_files(running.venue)
     changed = [key for key, name in settings.items() if getattr(venue, name) != getattr(started, name)]

@@ -221,6 +221,14 @@ async def test_new_password_overrides_the_initial_one(
 
 
 @pytest.mark.long
+async def test_session_that_is_set_to_drop_copy_cannot_log_on_to_order_entry(venue: RunningVenue) -> None:
+    add = ("session", "add", "ACME-6", "--participant", "ACME", "--set", "purpose=drop_copy")
+    assert admin(venue, *add, stdin="secret\n")[0] == 0
+    assert not await can_log_on(venue, "ACME-6", "secret")
+    assert admin(venue, "session", "remove", "ACME-6")[0] == 0
+
+
+@pytest.mark.long
 async def test_a_removed_session_is_logged_out_and_may_be_added_with_another_password(venue: RunningVenue) -> None:
     add = ("session", "add", "ACME-7", "--participant", "ACME")
     remove = ("session", "remove", "ACME-7", "--why", "password lost")
