@@ -13,14 +13,13 @@ from ordinal.backup.commands import create_backup, list_changed_files, restore_b
 from ordinal.backup.manifest import CONFIG_DIR
 from ordinal.cli.admin_target import By, Why
 from ordinal.cli.parameters import Config, Data, PortBase, print_notice, progress_bars
-from ordinal.cli.venue_user import become_venue_user, belongs_to_venue_user
+from ordinal.cli.venue_user import become_owner_of_backups, become_venue_user
 from ordinal.config.loader import check_tls_files, load_venue
 from ordinal.config.process_plan import default_data_dir
 from ordinal.errors import ConfigError, NotProvedError, UsageError
 from ordinal.exchange.record_text import time_text
 from ordinal.history.venue_log import name_venue
 from ordinal.runtime.remedies import format_command
-from ordinal.supervisor.data_directory import is_backup
 
 
 def backup(
@@ -63,10 +62,7 @@ def backup(
             raise UsageError("--previous: not allowed with --add, which continues the newest backup in DIR; omit it")
         # Without colons, which tar, rsync and docker would take for the end of a host's or a volume's name.
         previous, directory = directory, directory / time.strftime("%Y-%m-%dT%H%M%SZ", time.gmtime())
-    earlier = [] if previous is None else filter(is_backup, (previous, *previous.glob("*")))
-    # Root may keep its backups out of the venue's reach, and only root can continue those.
-    if belongs_to_venue_user(config, data, [directory, *earlier]):
-        become_venue_user(config, data)
+    become_owner_of_backups(config, data, directory, previous)
     venue = load_venue(config, port_base)
     with progress_bars() as progress:
         report = create_backup(venue, data or default_data_dir(config), directory, previous, progress, print_notice)

@@ -17,6 +17,7 @@ from ordinal.config.deployment import deployment_path
 from ordinal.config.process_plan import default_data_dir
 from ordinal.errors import UsageError
 from ordinal.exchange.operating_system import name_unix_user
+from ordinal.supervisor.data_directory import is_backup
 
 _ROOT = 0
 
@@ -51,10 +52,17 @@ def become_venue_user(config: Path, data: Path | None, needed: Iterable[Path] = 
             )
 
 
-def belongs_to_venue_user(config: Path, data: Path | None, paths: Iterable[Path]) -> bool:
-    """Return whether the venue's user owns all these paths, or for a missing one, the directory above it."""
+def become_owner_of_backups(config: Path, data: Path | None, backup: Path, previous: Path | None) -> None:
+    """Do what `become_venue_user` does, if that user owns the place of a new backup and those that it may continue.
+
+    Root may keep its backups out of the venue's reach, and only root can continue those.
+    """
+    if os.geteuid() != _ROOT:
+        return
+    earlier = [] if previous is None else filter(is_backup, (previous, *previous.glob("*")))
     owner = _find_owner(data or default_data_dir(config))
-    return all(_stat_nearest(path).st_uid == owner.st_uid for path in paths)
+    if all(_stat_nearest(path).st_uid == owner.st_uid for path in (backup, *earlier)):
+        become_venue_user(config, data)
 
 
 def _find_owner(data_dir: Path) -> os.stat_result:
