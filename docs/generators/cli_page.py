@@ -44,7 +44,7 @@ everything, such as `--all`.
 | 1 | The check failed, or the request was rejected |
 | 2 | Usage error or invalid config |
 | 3 | The venue cannot be reached |
-| 4 | Not proved: see [`audit`](../internals/decoder-versions.md#audit) and [`backup`](../venue/troubleshooting.md#exit-code-4) |"""
+| 4 | Not proved: see [`audit`](../internals/decoder-versions.md#audit) and [`backup`](../venue/troubleshooting.md) |"""
 
 
 def walk_commands(words: tuple[str, ...] = (), command: Any = None) -> Iterator[tuple[tuple[str, ...], Any]]:
