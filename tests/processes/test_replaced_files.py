@@ -91,8 +91,9 @@ async def test_start_refuses_or_has_every_reported_fill(
     assert lossy == {case for case in UNDETECTABLE if case[0] == disks}
     # A start that always refused would pass so far.
     harmless = ["data/run", "data/messages", "data/log/segment-00000001.index"]
-    repairable = ["second", "data/log", "data/has-run"] if settle_level > 1 else []
+    repairable = ["second/log", "data/log", "data/has-run"] if settle_level > 1 else []
     assert {outcomes[REMOVED, name] for name in harmless + repairable} == {"complete"}
+    assert settle_level == 1 or outcomes[REMOVED, "second"] == "refused"  # it may be a disk that is not mounted
 
 
 def describe_start(folder: Path, reported: list[str]) -> str:
