@@ -63,9 +63,11 @@ def test_every_module_that_reads_a_clock_is_given_the_simulated_one() -> None:
         if within(name, "ordinal.exchange", "ordinal.gateway") and "time" in imports(path)
     }
     # No venue process runs the initiator, and the simulator runs the local engine, and no HTTP server or thread.
+    # Its machines have no mount points either.
     not_simulated = (
         "ordinal.gateway.initiator",
         "ordinal.exchange.hosting.record_socket",
+        "ordinal.exchange.hosting.second_disk",
         "ordinal.exchange.streams.jetstream",
         "ordinal.gateway.transport.turns",
     )
