@@ -33,8 +33,8 @@ from ordinal.exchange.records.trading.reference_data import (
 )
 from ordinal.exchange.reference.drop_copy_scope import ScopeHistory
 from ordinal.exchange.streams.api import LogError, StreamClient, StreamClientError, retry_until_connected
+from ordinal.exchange.streams.certificate import Certificate
 from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.exchange.streams.tls import Validity, read_validity, server_context
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.status import ClientEvent, GatewayCounters, GatewayStatus, SessionStatus, UnreadReports
 from ordinal.gateway.clock import instant
@@ -102,7 +102,7 @@ class Gateway:
         self._opening: dict[str, asyncio.Task[None]] = {}
         """The tasks that add a session, by CompID, and those that wait for a user partition, by `/` and its name."""
         self._opening_step = "it is reading the reference data"
-        self._validity = Validity()
+        self.certificate = Certificate(entry.tls)
         self._dates = TradeDates()
         self._references = {name: self._create_reader(name) for name in entry.symbol_partitions}
         self._feed_names: list[str] = []
@@ -405,10 +405,9 @@ class Gateway:
             self._opening_step = "it is loading the market data"
             await self.market_data.follow(self._config.market_data_partitions)
         self._opening_step = ""
-        self._validity = read_validity(entry.tls)
+        tls = self.certificate.create_context()
         for purpose, number in entry.ports.items():
             port = self.ports[purpose]
-            tls = None if entry.tls is None else server_context(entry.tls)
             await port.acceptor.listen(entry.host, number, tls)
             port.hop.is_open = True
             log.info(
@@ -499,7 +498,7 @@ class Gateway:
             full_ports=[port.acceptor.port for port in ports if port.acceptor.is_full()],
             input_wait_ms=self.order_entry.measure_wait_ns(instant().monotonic) // MILLISECOND_NS,
             unmeasured_drop_copies=self.unread.count_unmeasured(),
-            certificate_problem=self._validity.explain(datetime.now(UTC)),
+            certificate_problems=self.certificate.list_problems(datetime.now(UTC)),
             rejections=dict(rejections),
             counters=GatewayCounters(
                 logons_rejected=sum(port.rejected_logons.counts.total() for port in ports),
@@ -542,7 +541,8 @@ async def run_gateway(config: ProcessConfig, service: Service, adapt: Adapt | No
             if opening.done():
                 opening.result()
                 numbers = spawn(gateway.read_stored_numbers(), log_failure)
-            await service.wait(failures)
+            with gateway.certificate.following():
+                await service.wait(failures)
             await gateway.stop()
     finally:
         if numbers is not None:

@@ -90,15 +90,15 @@ tests:
               summary: "The health of ordinal is failed."
               runbook: docs/venue/monitoring.md#ordinalfailed
 
-  - name: a short degradation is ignored
+  - name: a short degradation is ignored, and one without a lasting cause alerts
     interval: 1m
     input_series:
       - series: 'ordinal_health{job="ordinal",instance="m",status="degraded"}'
         values: '1 0 1x4'
     alert_rule_test:
-      - {alertname: OrdinalDegraded, eval_time: 3m, exp_alerts: []}
+      - {alertname: OrdinalDegraded, eval_time: 4m, exp_alerts: []}
       - alertname: OrdinalDegraded
-        eval_time: 4m
+        eval_time: 5m
         exp_alerts:
           - exp_labels: {job: ordinal, severity: warning}
             exp_annotations:
@@ -111,32 +111,79 @@ tests:
       - series: 'ordinal_health{job="ordinal",instance="m1",status="failed"}'
         values: '1x6'
       - series: 'ordinal_health{job="ordinal",instance="m2",status="failed"}'
-        values: '0 0 0 1x3'
+        values: '0 0 0 0 1x2'
     alert_rule_test:
       - alertname: OrdinalDegraded
-        eval_time: 2m
+        eval_time: 3m
         exp_alerts:
           - exp_labels: {job: ordinal, severity: warning}
             exp_annotations:
               summary: "The health of ordinal is degraded."
               runbook: docs/venue/monitoring.md#ordinaldegraded
-      - {alertname: OrdinalDegraded, eval_time: 5m, exp_alerts: []}
+      - {alertname: OrdinalDegraded, eval_time: 6m, exp_alerts: []}
 
   - name: health that alternates between failed and degraded alerts
     interval: 30s
     input_series:
       - series: 'ordinal_health{job="ordinal",instance="m",status="failed"}'
-        values: '0 1 0 1 0'
+        values: '0 1 0 1 0 1 0'
       - series: 'ordinal_health{job="ordinal",instance="m",status="degraded"}'
-        values: '1 0 1 0 1'
+        values: '1 0 1 0 1 0 1'
     alert_rule_test:
       - alertname: OrdinalDegraded
-        eval_time: 2m
+        eval_time: 3m
         exp_alerts:
           - exp_labels: {job: ordinal, severity: warning}
             exp_annotations:
               summary: "The health of ordinal is degraded."
               runbook: docs/venue/monitoring.md#ordinaldegraded
+
+  - name: a cause that comes and goes alerts, and ends half a minute after it has gone
+    interval: 15s
+    input_series:
+      - series: 'ordinal_problem{job="ordinal",instance="m",check="gateway-1",code="OVERLOADED"}'
+        values: '1 stale 1 stale 1 stale 1 stale 1 stale'
+    alert_rule_test:
+      - {alertname: OrdinalProblem, eval_time: 1m45s, exp_alerts: []}
+      - alertname: OrdinalProblem
+        eval_time: 2m15s
+        exp_alerts:
+          - exp_labels: {job: ordinal, check: gateway-1, code: OVERLOADED, severity: warning}
+            exp_annotations:
+              summary: "In ordinal, gateway-1 reports OVERLOADED."
+              runbook: docs/venue/monitoring.md#ordinalproblem
+      - {alertname: OrdinalProblem, eval_time: 2m45s, exp_alerts: []}
+
+  - name: a monitor that is cut off does not blame the other nodes, unless all are cut off
+    interval: 1m
+    input_series:
+      - series: 'ordinal_health{job="ordinal",instance="m1",status="ok"}'
+        values: '0x6'
+      - series: 'ordinal_problem{job="ordinal",instance="m1",check="node n3",code="NODE_DOWN"}'
+        values: '1 1 1 stale'
+      - series: 'ordinal_problem{job="ordinal",instance="m1",check="jetstream",code="NO_LEADER"}'
+        values: '_ _ _ 1x3'
+      - series: 'ordinal_health{job="ordinal",instance="m3",status="ok"}'
+        values: '0x6'
+      - series: 'ordinal_problem{job="ordinal",instance="m3",check="node n1",code="NODE_DOWN"}'
+        values: '1 1 1 stale'
+      - series: 'ordinal_problem{job="ordinal",instance="m3",check="jetstream",code="NO_LEADER"}'
+        values: '1x6'
+    alert_rule_test:
+      - alertname: OrdinalProblem
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {job: ordinal, check: node n3, code: NODE_DOWN, severity: warning}
+            exp_annotations:
+              summary: "In ordinal, node n3 reports NODE_DOWN."
+              runbook: docs/venue/monitoring.md#ordinalproblem
+      - alertname: OrdinalProblem
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {job: ordinal, check: jetstream, code: NO_LEADER, severity: warning}
+            exp_annotations:
+              summary: "In ordinal, jetstream reports NO_LEADER."
+              runbook: docs/venue/monitoring.md#ordinalproblem
 
   - name: each kind of difference alerts at once
     interval: 1m
@@ -165,13 +212,13 @@ tests:
               summary: "Replicas or the audit of ordinal-3 disagree."
               runbook: docs/venue/monitoring.md#ordinaloutputdiffers
 
-  - name: the third restart alerts
+  - name: the third crash alerts, but neither old crashes nor a new data directory
     interval: 1m
     input_series:
-      - series: 'ordinal_service_start_time_seconds{job="ordinal",instance="m",process="services",service="ledger"}'
-        values: '1 2 3 3 4'
-      - series: 'ordinal_service_start_time_seconds{job="ordinal",instance="m",process="services",service="monitor"}'
-        values: '1 2 2 2 2'
+      - series: 'ordinal_process_crashes_total{job="ordinal",instance="m",process="services"}'
+        values: '7 8 9 stale 10'
+      - series: 'ordinal_process_crashes_total{job="ordinal",instance="m",process="sequencer"}'
+        values: '5 5 0 0 0'
     alert_rule_test:
       - {alertname: OrdinalProcessRestarting, eval_time: 3m, exp_alerts: []}
       - alertname: OrdinalProcessRestarting
@@ -179,7 +226,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: ordinal, process: services, severity: warning}
             exp_annotations:
-              summary: "The process services, or a service in it, has restarted three times in 15 minutes."
+              summary: "The process services, or a service in it, has crashed three times in 15 minutes."
               runbook: docs/venue/monitoring.md#ordinalprocessrestarting
 
   - name: a small disk and a filling disk alert

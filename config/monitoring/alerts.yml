@@ -24,20 +24,47 @@ groups:
           summary: "The monitor at {{ $labels.instance }} cannot be scraped."
           runbook: docs/venue/monitoring.md#ordinalmonitormissing
 
+      # The causes are in the summary, not in labels, so that a cause that keeps changing does not restart the wait.
       - alert: OrdinalFailed
         expr: min by (job) (ordinal_health{status="failed"}) == 1
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "The health of {{ $labels.job }} is failed."
+          summary: >-
+            {{ $causes := printf "max by (check, code) (ordinal_problem{job=%q})" $labels.job | query -}}
+            The health of {{ $labels.job }} is failed
+            {{- range $index, $cause := $causes | sortByLabel "code" | sortByLabel "check" }}
+            {{- if $index }},{{ else }}:{{ end }} {{ $cause.Labels.check }} reports {{ $cause.Labels.code }}
+            {{- end }}.
           runbook: docs/venue/monitoring.md#ordinalfailed
 
-      # This also covers `failed` on only some monitors, and health that alternates between `failed` and `degraded`.
+      # One alert for each cause, except the two that have alerts of their own.
+      # With last_over_time, neither a fault that comes and goes nor a restart of the monitor restarts the wait.
+      # A monitor that is cut off from its cluster blames the other nodes, so it counts only if all are cut off.
+      - alert: OrdinalProblem
+        expr: |
+          max by (job, check, code) (
+            (
+              ordinal_problem{code!~"SAFE_MODE|STORE_FAULT"}
+              or last_over_time(ordinal_problem{code!~"SAFE_MODE|STORE_FAULT"}[30s])
+            )
+            unless on (job, instance) (
+              ordinal_problem{code="NO_LEADER"}
+              and on (job) (ordinal_health unless on (job, instance) ordinal_problem{code="NO_LEADER"})
+            )
+          )
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "In {{ $labels.job }}, {{ $labels.check }} reports {{ $labels.code }}."
+          runbook: docs/venue/monitoring.md#ordinalproblem
+
+      # The net under the alerts that name a cause.
       - alert: OrdinalDegraded
         expr: |
           max by (job) (ordinal_health{status!="ok"}) == 1
-          unless on (job) ALERTS{alertname="OrdinalFailed", alertstate="firing"}
-        for: 2m
+          unless on (job) ALERTS{alertname=~"Ordinal(Failed|Problem|SafeMode|ServerStoreFault)", alertstate="firing"}
+        for: 3m
         labels: {severity: warning}
         annotations:
           summary: "The health of {{ $labels.job }} is degraded."
@@ -54,10 +81,13 @@ groups:
           runbook: docs/venue/monitoring.md#ordinaloutputdiffers
 
       - alert: OrdinalProcessRestarting
-        expr: max by (job, process) (changes(ordinal_service_start_time_seconds[15m])) >= 3
+        expr: |
+          max by (job, process) (
+            last_over_time(ordinal_process_crashes_total[15m]) - min_over_time(ordinal_process_crashes_total[15m])
+          ) >= 3
         labels: {severity: warning}
         annotations:
-          summary: "The process {{ $labels.process }}, or a service in it, has restarted three times in 15 minutes."
+          summary: "The process {{ $labels.process }}, or a service in it, has crashed three times in 15 minutes."
           runbook: docs/venue/monitoring.md#ordinalprocessrestarting
 
       - alert: OrdinalDiskFilling

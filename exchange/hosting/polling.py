@@ -18,8 +18,8 @@ from ordinal.exchange.hosting.engine import MessageTooLargeError, select_engine
 from ordinal.exchange.hosting.process_config import ProcessConfig, name_indexer
 from ordinal.exchange.hosting.status_client import TIMEOUT_S, NodeUnreachableError, StatusClient, name_supervisor
 from ordinal.exchange.streams.address import JETSTREAM
+from ordinal.exchange.telemetry.problems import Code, Finding, Problem
 from ordinal.exchange.telemetry.status import (
-    Check,
     DiskStall,
     IndexerStatus,
     LogDamage,
@@ -249,23 +249,29 @@ def explain_no_leader(polled: Mapping[str, PollResult], suspect: str | None) -> 
     return NO_LEADER
 
 
-def check_stores(polled: Mapping[str, PollResult]) -> Iterator[Check]:
-    """Yield a failing check for each NATS server that is slow, or whose store is short of space, stalled or damaged."""
-    reasons = {store.server: [reason] for store in list_stores(polled) if (reason := _describe_space(store))}
+def check_stores(polled: Mapping[str, PollResult]) -> Iterator[Finding]:
+    """Yield a finding for each NATS server that is slow, or whose store is short of space, stalled or damaged."""
+    problems: dict[str, list[Problem]] = {}
+
+    def add(server: str, code: Code, text: str) -> None:
+        problems.setdefault(server, []).append(Problem(code, text, subject=name_supervisor(server)))
+
+    for store in list_stores(polled):
+        if text := _describe_space(store):
+            add(store.server, Code.STORE_FAULT if store.is_stopped else Code.DISK_LOW, text)
     for stall in list_stalls(polled):
         problem = f"the disk of {stall.directory} on node {stall.server} has stalled"
         response = _STALL_RESPONSES[stall.response].format(part="disk")
-        reasons.setdefault(stall.server, []).append(f"{problem}; {response} {_STALL_RUNBOOK}")
+        add(stall.server, Code.STORE_FAULT, f"{problem}; {response} {_STALL_RUNBOOK}")
     for slow in list_slow_servers(polled):
-        reasons.setdefault(slow.server, []).append(f"{_describe_slowness(slow)} ({_RUNBOOK}, A slow node)")
+        add(slow.server, Code.NODE_SLOW, f"{_describe_slowness(slow)} ({_RUNBOOK}, A slow node)")
     for damage in list_damage(polled):
         if damage.server is not None:
-            reasons.setdefault(damage.server, []).append(
-                f"its copy of {damage.partition} is damaged at message {damage.sequence}, which another server has: "
-                f"replace this server's store ({_RUNBOOK}, A damaged store)"
-            )
-    for server in sorted(reasons):
-        yield Check.from_fault(f"server {server}", "; ".join(reasons[server]))
+            problem = f"its copy of {damage.partition} is damaged at message {damage.sequence}"
+            remedy = f"replace this server's store ({_RUNBOOK}, A damaged store)"
+            add(damage.server, Code.STORE_FAULT, f"{problem}, which another server has: {remedy}")
+    for server in sorted(problems):
+        yield Finding(f"server {server}", tuple(problems[server]))
 
 
 def _describe_slowness(slow: SlowServer) -> str:
@@ -290,11 +296,11 @@ def _describe_space(store: StoreStatus) -> str:
     return f"{space} is {'nearly full' if store.free_bytes else 'full'}: {store.free_bytes} bytes free"
 
 
-def check_lost_messages(polled: Mapping[str, PollResult]) -> list[Check]:
-    """Return a failing check for each partition with a message that no server has."""
+def check_lost_messages(polled: Mapping[str, PollResult]) -> list[Finding]:
+    """Return a finding for each partition with a message that no server has."""
     remedy = f"restore the logs from a backup ({_RUNBOOK}, A damaged store)"
     return [
-        Check.from_fault(f"{it.partition} log", f"no server has message {it.sequence}: {remedy}")
+        Finding.from_fault(f"{it.partition} log", Code.LOG_DAMAGED, f"no server has message {it.sequence}: {remedy}")
         for it in list_damage(polled)
         if it.server is None
     ]

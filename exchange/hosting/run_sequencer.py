@@ -1,9 +1,11 @@
 """The sequencer service: repairs the log, and serves its partitions."""
 
 import asyncio
+import ssl
 import time
 from collections.abc import Callable
 from contextlib import suppress
+from datetime import UTC, datetime
 from errno import ENOSPC
 from pathlib import Path
 
@@ -21,6 +23,7 @@ from ordinal.exchange.records.partitions import COMMAND, PartitionKind, Ticks, s
 from ordinal.exchange.streams.access import AccessTable
 from ordinal.exchange.streams.address import SequencerAddress
 from ordinal.exchange.streams.api import LogError
+from ordinal.exchange.streams.certificate import Certificate
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.local.memory import MemoryServer
 from ordinal.exchange.streams.local.replication.committer_link import DISAGREEING_LOGS, CommitterLink, report_copy
@@ -42,7 +45,7 @@ from ordinal.exchange.streams.local.storage.log import Log
 from ordinal.exchange.streams.local.storage.log_reader import log_directory
 from ordinal.exchange.streams.local.storage.retainer import Retainer
 from ordinal.exchange.streams.local.storage.scrubber import Scrubber
-from ordinal.exchange.streams.tls import streams_context, watch_handshakes
+from ordinal.exchange.streams.tls import TlsEntry, check_streams_certificate, streams_context, watch_handshakes
 from ordinal.exchange.streams.venue_id import derive_venue_id
 from ordinal.exchange.telemetry.log import logger
 from ordinal.runtime.reasons import reason_of
@@ -85,7 +88,7 @@ async def run_sequencer(
         log.error("pending commands cannot be read", reason=reason_of(error))
         sequencer.close()
         return 1
-    servers = await _listen(sequencer, config.sequencers[config.name])
+    servers, certificate = await _listen(sequencer, config.sequencers[config.name])
     if memory is not None:
         memory.listen(lambda: Peer(sequencer))
     retainer = Retainer(sequencer.log, build_retention(config), lambda: sequencer.committed, sequencer.now)
@@ -100,9 +103,11 @@ async def run_sequencer(
             retention=retainer.status(),
             scrub_failure=scrubber.failure,
             index_failure=keeper.failures.lasting_reason,
+            certificate_problems=certificate.list_problems(datetime.now(UTC)),
         )
     )
-    await asyncio.wait((service.stop_requested, sequencer.stopped), return_when=asyncio.FIRST_COMPLETED)
+    with certificate.following():
+        await asyncio.wait((service.stop_requested, sequencer.stopped), return_when=asyncio.FIRST_COMPLETED)
     if memory is not None:
         memory.close()
     for server in servers:
@@ -235,19 +240,23 @@ def _local_partitions(config: ProcessConfig) -> tuple[str, ...]:
     return tuple(home.name for home in config.partitions if home.sequencer == config.name)
 
 
-async def _listen(sequencer: Sequencer, address: SequencerAddress) -> list[asyncio.Server]:
+async def _listen(sequencer: Sequencer, address: SequencerAddress) -> tuple[list[asyncio.Server], Certificate]:
+    def build_context(entry: TlsEntry) -> ssl.SSLContext:
+        context = streams_context(entry, server_side=True)
+        watch_handshakes(context, lambda why: sequencer.peer_rejected(f"TLS handshake failed: {why}", None))
+        return context
+
     loop = asyncio.get_running_loop()
     servers = []
+    certificate = Certificate(None if address.tcp_host is None else address.tls, check_streams_certificate)
     if address.unix_path is not None:
         servers.append(await listen_unix(lambda: Peer(sequencer), Path(address.unix_path)))
     if address.tcp_host is not None:
-        tls = handshake_s = None
-        if address.tls is not None:
-            tls, handshake_s = streams_context(address.tls, server_side=True), HELLO_S
-            watch_handshakes(tls, lambda why: sequencer.peer_rejected(f"TLS handshake failed: {why}", None))
+        tls = certificate.create_context(build_context)
+        handshake_s = None if tls is None else HELLO_S
         servers.append(
             await loop.create_server(
                 lambda: Peer(sequencer), address.tcp_host, address.tcp_port, ssl=tls, ssl_handshake_timeout=handshake_s
             )
         )
-    return servers
+    return servers, certificate

@@ -37,6 +37,10 @@ class Validity:
     start: datetime = _EARLIEST
     end: datetime = _LATEST
 
+    def includes(self, now: datetime) -> bool:
+        """Return whether clients accept the certificate at this time."""
+        return self.start <= now <= self.end
+
     def explain(self, now: datetime) -> str:
         """Return why clients reject the certificate or soon will, or "" if neither."""
         if now < self.start:
@@ -44,7 +48,7 @@ class Validity:
         if self.end - now > min(timedelta(days=CERTIFICATE_WARNING_DAYS), (self.end - self.start) / 10):
             return ""
         verb = "expired" if now > self.end else "expires"
-        return f"its TLS certificate {verb} at {self.end:%Y-%m-%d %H:%M} UTC; renew it, and restart the process"
+        return f"its TLS certificate {verb} at {self.end:%Y-%m-%d %H:%M} UTC; renew it"
 
 
 def server_context(entry: TlsEntry) -> ssl.SSLContext:
@@ -54,10 +58,15 @@ def server_context(entry: TlsEntry) -> ssl.SSLContext:
     """
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=entry.client_authorities)
     context.minimum_version = ssl.TLSVersion.TLSv1_2  # overrides the system default
-    context.load_cert_chain(entry.certificate, entry.key)
+    _load_pair(context, entry)
     if entry.client_authorities is not None:
         context.verify_mode = ssl.CERT_REQUIRED
     return context
+
+
+def _load_pair(context: ssl.SSLContext, entry: TlsEntry) -> None:
+    # Without a password, OpenSSL would wait for the terminal if the key is encrypted.
+    context.load_cert_chain(entry.certificate, entry.key, password="")
 
 
 def watch_handshakes(context: ssl.SSLContext, failed: Callable[[str], object]) -> None:
@@ -97,7 +106,7 @@ def streams_context(entry: TlsEntry, server_side: bool) -> ssl.SSLContext:
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     context.check_hostname = False
     context.verify_mode = ssl.CERT_REQUIRED
-    context.load_cert_chain(entry.certificate, entry.key)
+    _load_pair(context, entry)
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     context.load_verify_locations(cadata=_read_own_certificate(entry))
     return context

@@ -45,6 +45,8 @@ class ProcessStatus(Struct, kw_only=True):
     """The lines of its log that could not be written."""
     changed_files: str = ""
     """How its installed files have changed since it started, if they have."""
+    certificate_problems: dict[str, str] = {}
+    """What is wrong with the TLS certificate of a service's ports, by code."""
 
 
 # --- sequencers and committers
@@ -502,8 +504,6 @@ class GatewayStatus(ProcessStatus, tag="gateway"):
     """The number of drop copies whose unread reports it has failed to measure for some time."""
     order_latency: Histogram | None = None
     """None without an order-entry port."""
-    certificate_problem: str = ""
-    """Why clients reject the TLS certificate that it has loaded, or soon will."""
     reason: str = ""
     """What the gateway waits for before it opens its ports."""
     client_events: dict[str, dict[str, int]] = {}
@@ -541,8 +541,6 @@ class HttpServerStatus(ProcessStatus, kw_only=True):
     """Connections that its ports have closed to protect themselves, by reason."""
     wrong_tokens: int = 0
     """The wrong tokens and sign-in codes that its clients have presented."""
-    certificate_problem: str = ""
-    """Why clients reject the TLS certificate that it has loaded, or soon will."""
 
 
 class LedgerStatus(HttpServerStatus, tag="ledger"):
@@ -630,11 +628,6 @@ class Check(Struct, frozen=True):
     age_s: float
     reason: str
 
-    @classmethod
-    def from_fault(cls, name: str, reason: str) -> "Check":
-        """Return the failing check of something that responds and has no position, such as a disk."""
-        return cls(name, connected=True, caught_up=True, current=False, age_s=0.0, reason=reason)
-
     @property
     def alive(self) -> bool:
         """Whether the component is working, even if it lags. Each replica pair needs one that is."""
@@ -658,12 +651,20 @@ class StateDifference(Struct, frozen=True):
         return f"replica states differ at position {self.position}{before}"
 
 
+class Cause(Struct, frozen=True):
+    """A problem that is no mere symptom of another. `check` names a check, or what several checks have in common."""
+
+    check: str
+    code: str
+
+
 class Health(Struct, frozen=True):
     """Venue health: `ok`, `degraded` (trading, but with lag or reduced redundancy) or `failed` (not trading)."""
 
     status: str
     checks: tuple[Check, ...]
     state_differences: tuple[StateDifference, ...] = ()
+    causes: tuple[Cause, ...] = ()
 
 
 class ValidToken(Struct, frozen=True):
@@ -730,6 +731,8 @@ class HostStatus(ProcessStatus, tag="host"):
     failures: dict[str, ServiceFailure] = {}
     known_rules: int = 1
     """The latest rules whose records the process can read (decision 157). Release 1.0 does not report this."""
+    crashes: int | None = None
+    """How often the process or one of its services has crashed in this data directory. None if that is not counted."""
 
 
 StatusDocument = HostStatus | NodeStatus

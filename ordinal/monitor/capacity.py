@@ -6,7 +6,8 @@ from ordinal.config.stream_capacity import describe_remedy
 from ordinal.exchange.ledger.limits import LedgerLimits
 from ordinal.exchange.records.ledger.names import SYSTEM_ACCOUNTS
 from ordinal.exchange.streams.limits import MEMBER_STREAMS
-from ordinal.exchange.telemetry.status import Check, LedgerStatus
+from ordinal.exchange.telemetry.problems import Code, Finding
+from ordinal.exchange.telemetry.status import LedgerStatus
 
 WARNING_PERCENT = 90
 MEMORY_WARNING_PERCENT = 75
@@ -15,7 +16,7 @@ MEMORY_WARNING_PERCENT = 75
 
 def check_capacity(
     ledgers: Sequence[LedgerStatus], limits: LedgerLimits, streams: Mapping[str, int]
-) -> Iterator[Check]:
+) -> Iterator[Finding]:
     """Yield the check `capacity` if a limit is nearly reached. `streams` has what members can need, by partition."""
     usage = [
         (f"member_streams of partition {partition}", used, MEMBER_STREAMS, describe_remedy(partition))
@@ -34,10 +35,10 @@ def check_capacity(
         if 100 * used >= WARNING_PERCENT * allowed
     ]
     if reasons:
-        yield Check.from_fault("capacity", "; ".join(reasons))
+        yield Finding.from_fault("capacity", Code.CAPACITY_LOW, "; ".join(reasons))
 
 
-def check_memory(resident_bytes: Mapping[str, int], host_bytes: int) -> Iterator[Check]:
+def check_memory(resident_bytes: Mapping[str, int], host_bytes: int) -> Iterator[Finding]:
     """Yield the check `memory` if the processes of one host, given by name, use most of its memory."""
     used_bytes = sum(resident_bytes.values())
     if 100 * used_bytes >= MEMORY_WARNING_PERCENT * host_bytes:
@@ -46,4 +47,4 @@ def check_memory(resident_bytes: Mapping[str, int], host_bytes: int) -> Iterator
             f"the venue uses {used_bytes >> 20} of this host's {host_bytes >> 20} MiB, and process {largest} the most; "
             "add memory, or lower limits.remembered_order_days (docs/venue/capacity.md)"
         )
-        yield Check.from_fault("memory", reason)
+        yield Finding.from_fault("memory", Code.MEMORY_LOW, reason)

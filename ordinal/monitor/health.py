@@ -36,18 +36,13 @@ from ordinal.exchange.records.ledger.names import TRANSACTOR
 from ordinal.exchange.records.partitions import CLEARING, COMMAND, PartitionKind, Ticks, select_by_ticks
 from ordinal.exchange.records.trading.rules import Rules
 from ordinal.exchange.streams.venue_time import TOLERANCE_NS, VenueClock
+from ordinal.exchange.telemetry.problems import Code, Condition, Finding, Problem
 from ordinal.exchange.telemetry.status import (
-    DEGRADED,
-    FAILED,
-    OK,
-    Check,
     CommitterStatus,
     DecoderHostStatus,
     DecoderStatus,
     GatewayStatus,
-    Health,
     HostStatus,
-    HttpServerStatus,
     IndexerStatus,
     LedgerStatus,
     NodeStatus,
@@ -59,6 +54,7 @@ from ordinal.exchange.telemetry.status import (
     find_part,
     select_parts,
 )
+from ordinal.monitor.assessment import Assessment, Stage
 from ordinal.monitor.capacity import check_capacity, check_memory
 from ordinal.runtime.remedies import format_command
 from ordinal.runtime.times import SECOND_NS, LogTimeNs, MonotonicSeconds
@@ -168,10 +164,13 @@ class HealthEvaluator:
         self._settled = f"committed:{config.settle_level}"
         self._ledgers = config.monitor.list_running("ledger")
         self._gateways = config.monitor.list_running("gateway")
+        self._supervisors = {
+            process: name_supervisor(name) for name, node in config.nodes.items() for process in node.processes
+        }
 
-    def evaluate(
+    def assess(
         self, polled: Mapping[str, PollResult], now: MonotonicSeconds, without_participants: Iterable[str] = ()
-    ) -> Health:
+    ) -> Assessment:
         """Evaluate one round. `now` must not decrease between calls.
 
         A user partition `without_participants` receives no clock ticks, and so does not advance.
@@ -187,15 +186,15 @@ class HealthEvaluator:
         replicas = [(role, self._check_replica(process, role, polled, node, now)) for process, role in self._replicas]
         gateways = {name: self._check_gateway(name, polled, node, now) for name in self._gateways}
         can_execute = any(check.alive for role, check in replicas if role.kind == TRANSACTOR)
-        ledgers = [self._check_ledger(name, polled, node, can_execute, now) for name in self._ledgers]
-        committers = [self._check_committer(name, polled, node, now) for name in self._committers]
+        ledgers = {name: self._check_ledger(name, polled, node, can_execute, now) for name in self._ledgers}
+        committers = {name: self._check_committer(name, polled, node, now) for name in self._committers}
         damaged = {name: _log_damage(name, polled) for name in (*self._config.sequencers, *self._committers)}
         lost = check_lost_messages(polled)
-        disks = self._check_disks(polled, partitions, dict(zip(self._committers, committers, strict=True)))
+        disks = self._check_disks(polled, partitions, committers)
         checks = (*check_stores(polled), *disks, *lost, *self._check_nodes(polled, node), *partitions.values())
-        checks += (*(check for _, check in replicas), *gateways.values(), *ledgers, *committers)
-        clock = _check_clock(polled)
-        checks += tuple(filter(None, (*damaged.values(), clock, _check_budgets(polled), *_check_certificates(polled))))
+        checks += (*(check for _, check in replicas), *gateways.values(), *ledgers.values(), *committers.values())
+        clock, certificates = _check_clock(polled), _check_certificates(polled)
+        checks += tuple(filter(None, (*damaged.values(), clock, _check_budgets(polled), *certificates.values())))
         checks += (*_check_scrubs(polled), *_check_installations(polled, self.rules))
         checks += (*_check_retention(polled), *_check_indexes(polled), *_check_checkpoints(polled))
         checks += tuple(check_capacity(list_statuses(polled, LedgerStatus), self._ledger_limits, self.member_streams))
@@ -203,62 +202,66 @@ class HealthEvaluator:
         states = tuple(self._states.differences.values())
         differing = bool(states) or _has_mismatch(polled)
         statuses = select_statuses(polled, GatewayStatus)
-        order_entry = [name for name, status in statuses.items() if "order_entry" in status.purposes]
-        servers = [check for name, check in gateways.items() if name in order_entry] if self._has_market else ledgers
-        is_reachable = any(check.alive for check in servers)
-        trading = self._is_trading(partitions, replicas) and is_reachable
+        order_entry = {name: gateways[name] for name in gateways if _takes_orders(statuses.get(name))}
+        rejected = {name for name, check in certificates.items() if check.has(Code.CERTIFICATE_INVALID)}
+        servers = order_entry if self._has_market else ledgers
+        is_reachable = any(check.alive and name not in rejected for name, check in servers.items())
+        stopped = self._find_stopped_stage(partitions, replicas)
+        if stopped is None and not is_reachable:
+            stopped = Stage.GATEWAYS
         # Damage in a committer's log only costs redundancy. In a sequencer's log it can lock members out.
-        if differing or lost or not trading or clock or any(damaged[name] for name in self._config.sequencers):
-            return Health(FAILED, checks, states)
-        return Health(DEGRADED if any(check.reason for check in checks) else OK, checks, states)
+        is_damaged = bool(lost) or any(damaged[name] for name in self._config.sequencers)
+        is_failed = stopped is not None or differing or is_damaged or clock is not None
+        return Assessment(checks, is_failed, stopped, states)
 
-    def _is_trading(self, partitions: Mapping[str, Check], replicas: list[tuple[Role, Check]]) -> bool:
-        """Whether every partition is sequencing and has a live replica of each pair."""
-        pairs: dict[tuple[str | None, str], list[Check]] = {}
+    def _find_stopped_stage(
+        self, partitions: Mapping[str, Finding], replicas: list[tuple[Role, Finding]]
+    ) -> Stage | None:
+        """Return the first stage that has stopped, or None if each partition and a replica of each pair work."""
+        # Without clearing, trading continues, and the ledger catches up from the tape.
+        needed = [name for name in partitions if name != CLEARING or not self._has_market]
+        pairs: dict[tuple[str | None, str], list[Finding]] = {}
         for role, check in replicas:
-            if role.kind not in self._optional:
+            if role.kind not in self._optional and role.partition in needed:
                 pairs.setdefault((role.partition, role.kind), []).append(check)
-        idle = {name for name, check in partitions.items() if not check.alive}
-        idle |= {str(partition) for (partition, _), pair in pairs.items() if not any(check.alive for check in pair)}
-        if self._has_market:
-            idle.discard(CLEARING)  # trading continues, and the ledger catches up from the tape
-        return not idle
+        idle = [partitions[name] for name in needed if not partitions[name].alive]
+        if any(not check.has(Code.NO_CLOCK_TICKS) or check.has(Code.NOT_SETTLING) for check in idle):
+            return Stage.LOG
+        if any(not any(check.alive for check in pair) for pair in pairs.values()):
+            return Stage.DECODERS
+        return Stage.CLOCK_TICKS if idle else None
 
     def _check_partition(
         self, name: str, polled: Mapping[str, PollResult], node: Mapping[str, str], now: MonotonicSeconds
-    ) -> Check:
+    ) -> Finding:
         sequencer = self._homes[name]
         status = find_part(polled[sequencer].status, SequencerStatus)
         tracker = self._tracker(name)
         if status is None:
-            reason = self._disconnect_reason(sequencer, "sequencer", polled, node) or f"{sequencer} is not a sequencer"
-            return _disconnected_check(name, tracker, reason, now)
+            outage = self._find_outage(sequencer, "sequencer", polled, node)
+            return Finding(name, (outage or _lack(sequencer, f"{sequencer} is not a sequencer"),), tracker.age_s(now))
         levels = next((partition.levels for partition in status.partitions if partition.name == name), {})
         tracker.observe(levels.get("sequenced", -1), now)
         settled = self._tracker(f"{name} {self._settled}")
         settled.observe(levels.get(self._settled, 0), now)
         caught_up = settled.end >= tracker.earlier_end
-        is_settling = caught_up or not settled.stale(now)
         log = status.log
-        failed = log.failed
-        is_sequencing = self._is_advancing(name, now)
-        current = failed is None and is_sequencing and is_settling
-        reasons = [
-            f"the log failed: {failed}" if failed else "",
-            "" if is_sequencing or failed else _describe_silence(tracker, now),
-            "" if is_settling or failed else f"nothing was settled for {settled.age_s(now):.1f} s",
-            "" if caught_up else f"{self._settled} {settled.end} of {tracker.end}",
-            f"the disk is nearly full: {log.free_bytes} bytes free" if log.free_bytes_low else "",
-            *_differences(status, name),
-        ]
-        return Check(
-            name,
-            connected=True,
-            caught_up=caught_up,
-            current=current,
-            age_s=tracker.age_s(now),
-            reason=_join_reasons(reasons),
-        )
+        problems = []
+        if log.failed is not None:
+            code = Code.DISK_FULL if log.free_bytes_low else Code.DISK_FAILED
+            problems.append(Problem(code, f"the log failed: {log.failed}", subject=sequencer))
+        else:
+            problems += self._check_ticks(name, now)
+            if not caught_up and settled.stale(now):
+                text = f"nothing was settled for {settled.age_s(now):.1f} s"
+                problems.append(Problem(Code.NOT_SETTLING, text, subject=sequencer))
+        if not caught_up:
+            text = f"{self._settled} {settled.end} of {tracker.end}"
+            problems.append(Problem(Code.LAGGING, text, Condition.CAUGHT_UP, sequencer))
+        if log.free_bytes_low:
+            text = f"the disk is nearly full: {log.free_bytes} bytes free"
+            problems.append(Problem(Code.DISK_LOW, text, Condition.NONE, sequencer))
+        return Finding(name, (*problems, *_differences(status, name)), tracker.age_s(now))
 
     def _list_resident_bytes(self, polled: Mapping[str, PollResult]) -> dict[str, int]:
         """Return the memory of each process on the monitor's own host."""
@@ -270,31 +273,38 @@ class HealthEvaluator:
         }
 
     def _check_disks(
-        self, polled: Mapping[str, PollResult], partitions: Mapping[str, Check], committers: Mapping[str, Check]
-    ) -> Iterator[Check]:
+        self, polled: Mapping[str, PollResult], partitions: Mapping[str, Finding], committers: Mapping[str, Finding]
+    ) -> Iterator[Finding]:
         """Name the disk of each sequencer or committer that makes no progress, and is blocked on that disk."""
         directories = {name: self._config.committers[name].directory for name, it in committers.items() if not it.alive}
         # A silent partition that has settled all its records lacks input, which is no fault of the disk.
-        for sequencer in (self._homes[name] for name, it in partitions.items() if not (it.alive or it.caught_up)):
+        blocked = (name for name, it in partitions.items() if not (it.alive or it.meets(Condition.CAUGHT_UP)))
+        for sequencer in (self._homes[name] for name in blocked):
             directories[sequencer] = str(locate_sequencer(Path(self._config.data_dir), sequencer, self._homes[COMMAND]))
         for supervisor in select_statuses(polled, NodeStatus).values():
             for name in sorted(directories.keys() & supervisor.disk_waits):
                 runbook = "docs/venue/storage.md, Recover from a stalled disk"
-                reason = f"the disk of {directories[name]} has stalled ({runbook})"
-                yield Check.from_fault(f"{name} disk", reason)
+                text = f"the disk of {directories[name]} has stalled ({runbook})"
+                yield Finding(f"{name} disk", (Problem(Code.DISK_STALLED, text, subject=name),))
 
-    def _is_advancing(self, partition: str, now: MonotonicSeconds) -> bool:
-        return now <= self._without_ticks.get(partition, -math.inf) or not self._tracker(partition).stale(now)
+    def _check_ticks(self, partition: str, now: MonotonicSeconds) -> list[Problem]:
+        """Return the problem of a partition that should advance and does not."""
+        tracker = self._tracker(partition)
+        if now <= self._without_ticks.get(partition, -math.inf) or not tracker.stale(now):
+            return []
+        text = f"nothing was sequenced for {tracker.age_s(now):.1f} s: no clock ticks reach it"
+        return [Problem(Code.NO_CLOCK_TICKS, text, subject=self._homes[partition])]
 
-    def _check_replicated_partition(self, name: str, polled: Mapping[str, PollResult], now: MonotonicSeconds) -> Check:
+    def _check_replicated_partition(
+        self, name: str, polled: Mapping[str, PollResult], now: MonotonicSeconds
+    ) -> Finding:
         """Check a partition on JetStream, where every sequenced record is settled."""
         tracker, indexer = self._tracker(name), select_indexer(self._config, polled)
-        if indexer is None:
-            return _disconnected_check(name, tracker, NO_INDEXER, now)
-        replication = indexer.replication.get(name)
-        if replication is None or replication.leader is None:
+        replication = None if indexer is None else indexer.replication.get(name)
+        if indexer is None or replication is None or replication.leader is None:
             suspect = self._leaders.get(name) if tracker.age_s(now) > _ELECTION_S else None
-            return _disconnected_check(name, tracker, explain_no_leader(polled, suspect), now)
+            text = NO_INDEXER if indexer is None else explain_no_leader(polled, suspect)
+            return Finding(name, (Problem(Code.NO_LEADER, text, Condition.ALL, self._homes[name]),), tracker.age_s(now))
         self._leaders[name] = replication.leader
         tracker.observe(next((row.levels["sequenced"] for row in indexer.partitions if row.name == name), -1), now)
         # Under load, a healthy follower is often a few messages behind.
@@ -303,118 +313,90 @@ class HealthEvaluator:
             for server, has_caught_up in replication.followers.items()
             if not has_caught_up
         }
-        lagging = [server for server, since in behind.items() if now - since > self._stale_after_s]
-        current = self._is_advancing(name, now)
-        reasons = [
-            "" if current else _describe_silence(tracker, now),
-            *(f"follower {server} has not caught up" for server in lagging),
-            *_differences(indexer, name),
-        ]
-        return Check(
-            name,
-            connected=True,
-            caught_up=not lagging,
-            current=current,
-            age_s=tracker.age_s(now),
-            reason=_join_reasons(reasons),
+        lagging = (
+            Problem(Code.FOLLOWER_LAGGING, f"follower {it} has not caught up", Condition.CAUGHT_UP, name_supervisor(it))
+            for it, since in behind.items()
+            if now - since > self._stale_after_s
         )
+        problems = (*self._check_ticks(name, now), *lagging, *_differences(indexer, name))
+        return Finding(name, problems, tracker.age_s(now))
 
-    def _check_nodes(self, polled: Mapping[str, PollResult], node: Mapping[str, str]) -> Iterator[Check]:
+    def _check_nodes(self, polled: Mapping[str, PollResult], node: Mapping[str, str]) -> Iterator[Finding]:
         """Check the supervisor and the indexer of each node of a cluster."""
         for name, entry in self._config.nodes.items():
             supervisor = name_supervisor(name)
-            yield _connection_check(supervisor, polled[supervisor].reason)
-            yield _connection_check(entry.indexer, self._disconnect_reason(entry.indexer, INDEXER, polled, node))
+            reason = polled[supervisor].reason
+            yield Finding(supervisor, (Problem(Code.NODE_DOWN, reason, Condition.ALL),) if reason else ())
+            outage = self._find_outage(entry.indexer, INDEXER, polled, node)
+            yield Finding(entry.indexer, () if outage is None else (outage,))
 
     def _check_replica(
         self, process: str, role: Role, polled: Mapping[str, PollResult], node: Mapping[str, str], now: MonotonicSeconds
-    ) -> Check:
+    ) -> Finding:
         name = str(role)
         tracker = self._tracker(name)
-        down_reason = self._disconnect_reason(process, role.service, polled, node)
+        outage = self._find_outage(process, role.service, polled, node)
         decoder = find_decoder_status(polled[process].status, role)
-        if down_reason or decoder is None:
-            return _disconnected_check(name, tracker, down_reason or f"{process} does not host this role", now)
+        if outage or decoder is None:
+            return Finding(name, (outage or _lack(process, f"{process} does not host this role"),), tracker.age_s(now))
         assert role.partition is not None
         tracker.observe(decoder.position, now)
-        partition = self._tracker(role.partition)
-        if decoder.stopped:
-            return Check(
-                name, connected=True, caught_up=False, current=False, age_s=tracker.age_s(now), reason=decoder.stopped
-            )
+        partition, pair = self._tracker(role.partition), f"{role.kind}:{role.partition}"
+        if decoder.stopped:  # a poison record stops both replicas
+            problem = Problem(Code.DECODER_STOPPED, decoder.stopped, Condition.PROGRESS, pair)
+            return Finding(name, (problem,), tracker.age_s(now))
+        problems = []
+        if decoder.difference:
+            problems.append(Problem(Code.AUDIT_MISMATCH, decoder.difference, Condition.NONE))
+        if states := self._states.differences.get((role.kind, role.partition)):
+            problems.append(Problem(Code.REPLICAS_DIFFER, str(states), Condition.NONE, role.partition))
         required_end = partition.earlier_end if role.kind != "clock" else 0
-        progress = self._check_progress(name, tracker, required_end, partition, now)
-        states = self._states.differences.get((role.kind, role.partition))
-        reasons = (decoder.difference or "", "" if states is None else str(states), progress.reason)
-        return replace(progress, reason=_join_reasons(reasons))
+        problems += _check_progress(name if decoder.difference else process, tracker, required_end, partition, now)
+        return Finding(name, tuple(problems), tracker.age_s(now))
 
     def _check_committer(
         self, process: str, polled: Mapping[str, PollResult], node: Mapping[str, str], now: MonotonicSeconds
-    ) -> Check:
+    ) -> Finding:
         """Check an extra committer against the log it replicates, using the byte offsets its sequencer reports."""
         name, sequencer = self._monitor.name_check(process, "committer"), self._committers[process]
         tracker, source = self._tracker(name), self._tracker(f"{sequencer} log")
         status = find_part(polled[sequencer].status, SequencerStatus)
         link = None if status is None else status.committers.get(process)
-        down_reason = self._disconnect_reason(process, "committer", polled, node)
-        if down_reason or link is None:
-            return _disconnected_check(name, tracker, down_reason or f"{sequencer} does not report this committer", now)
-        if not link.connected:
-            return _disconnected_check(name, tracker, f"not connected to {sequencer}: {link.reason}", now)
-        source.observe(link.end, now)
-        tracker.observe(link.position, now)
-        return self._check_progress(name, tracker, source.earlier_end, source, now)
+        if outage := self._find_outage(process, "committer", polled, node):
+            problems = [outage]
+        elif link is None or not link.connected:
+            unknown = f"{sequencer} does not report this committer"
+            text = unknown if link is None else f"not connected to {sequencer}: {link.reason}"
+            # Without an answer from its sequencer, nothing is known against the committer.
+            code = Code.DISCONNECTED if status is None else Code.COMMITTER_FAILING
+            problems = [Problem(code, text, Condition.ALL, process)]
+        else:
+            source.observe(link.end, now)
+            tracker.observe(link.position, now)
+            progress = _check_progress(process, tracker, source.earlier_end, source, now)
+            # Unlike a reader of the log, a committer that is stuck can be the reason why the log has stopped.
+            problems = [replace(problem, code=Code.COMMITTER_FAILING) for problem in progress]
+        return Finding(name, tuple(problems), tracker.age_s(now))
 
     def _check_gateway(
         self, process: str, polled: Mapping[str, PollResult], node: Mapping[str, str], now: MonotonicSeconds
-    ) -> Check:
+    ) -> Finding:
         name = self._monitor.name_check(process, "gateway")
-        down_reason = self._disconnect_reason(process, "gateway", polled, node)
+        outage = self._find_outage(process, "gateway", polled, node)
         status = find_part(polled[process].status, GatewayStatus)
-        if down_reason or status is None:
+        if outage or status is None:
             readings = [tracker for key, tracker in self._trackers.items() if key.startswith(f"{name} ")]
             age_s = max((tracker.age_s(now) for tracker in readings), default=0.0)
-            return Check(
-                name,
-                connected=False,
-                caught_up=False,
-                current=False,
-                age_s=age_s,
-                reason=down_reason or f"{name} is not a gateway",
-            )
-        checks = []
+            return Finding(name, (outage or _lack(process, f"{name} is not a gateway"),), age_s)
+        problems: list[Problem] = []
+        age_s = 0.0
         for partition, reading in status.user_partitions.items():
-            tracker = self._tracker(f"{name} {partition}")
+            tracker, source = self._tracker(f"{name} {partition}"), self._tracker(partition)
             tracker.observe(reading.position, now)
-            source = self._tracker(partition)
-            checks.append(self._check_progress(partition, tracker, source.earlier_end, source, now))
-        stalled = "is stalled: orders are rejected"
-        checks += [Check.from_fault(partition, stalled) for partition in status.stalled_partitions]
-        checks += [
-            Check(each, connected=True, caught_up=True, current=True, age_s=0.0, reason="has stale market data")
-            for each in status.stale_market_data
-        ]
-        full = "accepts no connections: raise RLIMIT_NOFILE or limits.connections"
-        checks += [
-            Check(f"port {port}", connected=True, caught_up=True, current=True, age_s=0.0, reason=full)
-            for port in status.full_ports
-        ]
-        if status.input_wait_ms >= _OVERLOADED_MS:
-            busy = f"is overloaded: orders wait {status.input_wait_ms // 1000} s for their turn"
-            checks.append(Check("order entry", connected=True, caught_up=True, current=True, age_s=0.0, reason=busy))
-        if status.unmeasured_drop_copies:
-            unmeasured = 'cannot be measured, so it raises no alert: see the log line "drop copy cannot be measured"'
-            checks.append(
-                Check("a drop copy", connected=True, caught_up=True, current=True, age_s=0.0, reason=unmeasured)
-            )
-        return Check(
-            name,
-            connected=True,
-            caught_up=all(check.caught_up for check in checks),
-            current=all(check.current for check in checks),
-            age_s=max((check.age_s for check in checks), default=0.0),
-            reason=_join_reasons(f"{check.name} {check.reason}" for check in checks if check.reason),
-        )
+            age_s = max(age_s, tracker.age_s(now))
+            progress = _check_progress(process, tracker, source.earlier_end, source, now)
+            problems += (replace(problem, text=f"{partition} {problem.text}") for problem in progress)
+        return Finding(name, (*problems, *_list_port_problems(status)), age_s)
 
     def _check_ledger(
         self,
@@ -423,64 +405,47 @@ class HealthEvaluator:
         node: Mapping[str, str],
         can_execute: bool,
         now: MonotonicSeconds,
-    ) -> Check:
+    ) -> Finding:
         """Check that a ledger service follows the clearing partition, and that its operations are executed."""
         name, status = self._monitor.name_check(process, "ledger"), find_part(polled[process].status, LedgerStatus)
         tracker, source = self._tracker(f"{name} {CLEARING}"), self._tracker(CLEARING)
         if status is None or not all(link.connected for link in status.sequencers.values()):
-            reason = self._disconnect_reason(process, "ledger", polled, node) or f"{name} is not a ledger service"
-            return _disconnected_check(name, tracker, reason, now)
+            outage = self._find_outage(process, "ledger", polled, node)
+            return Finding(name, (outage or _lack(process, f"{name} is not a ledger service"),), tracker.age_s(now))
         tracker.observe(status.position, now)
         if not status.ready:
-            return Check(
-                name, connected=True, caught_up=False, current=False, age_s=tracker.age_s(now), reason=status.reason
-            )
-        progress = self._check_progress(name, tracker, source.earlier_end, source, now)
-        waited_s = status.in_flight_age_ns / SECOND_NS
-        stalls = [
-            "" if can_execute else "no transactor is working",
-            f"an operation has been in flight for {waited_s:.1f} s" if waited_s > self._stale_after_s else "",
-        ]
-        current = progress.current and not any(stalls)
-        return replace(progress, current=current, reason=_join_reasons([progress.reason, *stalls]))
+            problem = Problem(Code.STARTING, status.reason, Condition.PROGRESS, process)
+            return Finding(name, (problem,), tracker.age_s(now))
+        problems = _check_progress(process, tracker, source.earlier_end, source, now)
+        if not can_execute:
+            problems.append(Problem(Code.LEDGER_STALLED, "no transactor is working"))
+        if (waited_s := status.in_flight_age_ns / SECOND_NS) > self._stale_after_s:
+            problems.append(Problem(Code.LEDGER_STALLED, f"an operation has been in flight for {waited_s:.1f} s"))
+        return Finding(name, tuple(problems), tracker.age_s(now))
 
-    def _check_progress(
-        self, name: str, tracker: _PositionTracker, required_end: int, source: _PositionTracker, now: MonotonicSeconds
-    ) -> Check:
-        """Check that a reader of `source` has reached `required_end` and advances while the source does."""
-        caught_up = tracker.end >= required_end
-        # A reader that has caught up with a stalled source is healthy. The source has its own check.
-        current = not tracker.stale(now) or (source.stale(now) and caught_up)
-        reasons = [
-            "" if current else f"position {tracker.end} has not moved for {tracker.age_s(now):.1f} s",
-            "" if caught_up else f"position {tracker.end} of {source.end}",
-        ]
-        return Check(
-            name,
-            connected=True,
-            caught_up=caught_up,
-            current=current,
-            age_s=tracker.age_s(now),
-            reason=_join_reasons(reasons),
-        )
-
-    def _disconnect_reason(
+    def _find_outage(
         self, process: str, service: str, polled: Mapping[str, PollResult], node: Mapping[str, str]
-    ) -> str:
-        """Return why a service of a process counts as disconnected, or "" if it is connected."""
+    ) -> Problem | None:
+        """Return why a service of a process counts as disconnected, or None if it is connected."""
         status = polled[process].status
         if status is None:
-            return node.get(process) or f"{process} {polled[process].reason}"
+            text = node.get(process) or f"{process} {polled[process].reason}"
+            if (supervisor := self._supervisors.get(process)) and polled[supervisor].status is None:
+                return Problem(Code.NODE_DOWN, text, Condition.ALL, supervisor)
+            return Problem(Code.PROCESS_DOWN, text, Condition.ALL, process)
         if isinstance(status, HostStatus):
             if service in status.failures:
                 failure = status.failures[service]
                 state = "has failed" if failure.is_final else "is restarting"
-                return f"the {service} service of {process} {state}: {failure.reason}"
+                text = f"the {service} service of {process} {state}: {failure.reason}"
+                return Problem(Code.SERVICE_FAILED, text, Condition.ALL, f"{process} {service}")
             status = status.services.get(service) or ProcessStatus(ready=False)
         for sequencer, link in status.sequencers.items():
             if not link.connected:
-                return f"not connected to {sequencer}: {link.reason}"
-        return "" if status.ready else f"{process} is starting"
+                text = f"not connected to {sequencer}: {link.reason}"
+                # The processes of a node share its NATS server.
+                return Problem(Code.DISCONNECTED, text, Condition.ALL, self._supervisors.get(process, process))
+        return None if status.ready else Problem(Code.STARTING, f"{process} is starting", Condition.ALL, process)
 
     def _tracker(self, name: str) -> _PositionTracker:
         if name not in self._trackers:
@@ -488,20 +453,48 @@ class HealthEvaluator:
         return self._trackers[name]
 
 
-def _disconnected_check(name: str, tracker: _PositionTracker, reason: str, now: MonotonicSeconds) -> Check:
-    return Check(name, connected=False, caught_up=False, current=False, age_s=tracker.age_s(now), reason=reason)
+def _lack(process: str, text: str) -> Problem:
+    """Return the problem of a process that responds, but does not run a role that the monitor's config gives it."""
+    return Problem(Code.SERVICE_FAILED, text, Condition.ALL, process)
 
 
-def _connection_check(name: str, reason: str) -> Check:
-    """Return the check of a component that has no position."""
-    return Check(name=name, connected=not reason, caught_up=not reason, current=not reason, age_s=0.0, reason=reason)
+def _takes_orders(status: GatewayStatus | None) -> bool:
+    return status is not None and "order_entry" in status.purposes
 
 
-def _describe_silence(tracker: _PositionTracker, now: MonotonicSeconds) -> str:
-    return f"nothing was sequenced for {tracker.age_s(now):.1f} s: no clock ticks reach it"
+def _check_progress(
+    subject: str, tracker: _PositionTracker, required_end: int, source: _PositionTracker, now: MonotonicSeconds
+) -> list[Problem]:
+    """Check that a reader of `source` has reached `required_end` and advances while the source does."""
+    problems = []
+    caught_up = tracker.end >= required_end
+    # A reader that has caught up with a stalled source is healthy. The source has its own check.
+    if tracker.stale(now) and not (source.stale(now) and caught_up):
+        text = f"position {tracker.end} has not moved for {tracker.age_s(now):.1f} s"
+        problems.append(Problem(Code.STUCK, text, Condition.CURRENT, subject))
+    if not caught_up:
+        problems.append(Problem(Code.LAGGING, f"position {tracker.end} of {source.end}", Condition.CAUGHT_UP, subject))
+    return problems
 
 
-def _log_damage(process: str, polled: Mapping[str, PollResult]) -> Check | None:
+def _list_port_problems(status: GatewayStatus) -> Iterator[Problem]:
+    """Yield what keeps a running gateway from serving its clients well."""
+    for partition in status.stalled_partitions:
+        yield Problem(Code.ORDERS_STALLED, f"{partition} is stalled: orders are rejected")
+    for partition in status.stale_market_data:
+        yield Problem(Code.MARKET_DATA_STALE, f"{partition} has stale market data", Condition.NONE)
+    for port in status.full_ports:
+        text = f"port {port} accepts no connections: raise RLIMIT_NOFILE or limits.connections"
+        yield Problem(Code.PORT_FULL, text, Condition.NONE)
+    if status.input_wait_ms >= _OVERLOADED_MS:
+        text = f"order entry is overloaded: orders wait {status.input_wait_ms // 1000} s for their turn"
+        yield Problem(Code.OVERLOADED, text, Condition.NONE)
+    if status.unmeasured_drop_copies:
+        text = 'a drop copy cannot be measured, so it raises no alert: see the log line "drop copy cannot be measured"'
+        yield Problem(Code.DROP_COPY_UNMEASURED, text, Condition.NONE)
+
+
+def _log_damage(process: str, polled: Mapping[str, PollResult]) -> Finding | None:
     """Return a failing check that names the damaged files in a process's log, if there are any."""
     status = polled[process].status
     logs = (find_part(status, SequencerStatus), find_part(status, CommitterStatus))
@@ -509,52 +502,52 @@ def _log_damage(process: str, polled: Mapping[str, PollResult]) -> Check | None:
     if not damage:
         return None
     remedy = "restore the file or accept the loss (docs/venue/storage.md, Damaged segments)"
-    return Check.from_fault(f"{process} log", _join_reasons([*damage, remedy]))
+    return Finding.from_fault(f"{process} log", Code.LOG_DAMAGED, _join_reasons([*damage, remedy]))
 
 
-def _check_scrubs(polled: Mapping[str, PollResult]) -> Iterator[Check]:
+def _check_scrubs(polled: Mapping[str, PollResult]) -> Iterator[Finding]:
     """Yield a failing check for each process that no longer looks for damage in its log."""
     for process, result in polled.items():
         logs = (find_part(result.status, SequencerStatus), find_part(result.status, CommitterStatus))
         if failure := _join_reasons(log.scrub_failure for log in logs if log is not None):
             reason = f"the log is no longer checked for damage: {failure}; restart {process}"
-            yield Check.from_fault(f"{process} scrub", reason)
+            yield Finding.from_fault(f"{process} scrub", Code.SCRUB_STOPPED, reason)
 
 
-def _check_installations(polled: Mapping[str, PollResult], rules: Rules) -> Iterator[Check]:
+def _check_installations(polled: Mapping[str, PollResult], rules: Rules) -> Iterator[Finding]:
     """Yield a check that names the processes that are too old, or whose files have been replaced or removed."""
     statuses = select_statuses(polled, ProcessStatus)
     hosts = {name: result.status for name, result in polled.items()}
     if problem := explain_old_processes(hosts) or explain_downgrades(hosts, rules):
-        yield Check.from_fault("installation", problem)
+        yield Finding.from_fault("installation", Code.WRONG_RELEASE, problem)
     elif changes := {name: status.changed_files for name, status in statuses.items() if status.changed_files}:
         problem = f"the files of {', '.join(changes)} have changed since their start ({next(iter(changes.values()))})"
         remedy = "restart them, or install their release again (docs/venue/upgrade.md, Install the release)"
-        yield Check.from_fault("installation", f"{problem}; {remedy}")
+        yield Finding.from_fault("installation", Code.FILES_CHANGED, f"{problem}; {remedy}")
 
 
-def _check_retention(polled: Mapping[str, PollResult]) -> Iterator[Check]:
+def _check_retention(polled: Mapping[str, PollResult]) -> Iterator[Finding]:
     """Yield a failing check for each sequencer or indexer that cannot archive or remove old history."""
     for process, status in select_statuses(polled, SequencerStatus).items():
         if status.retention is not None and status.retention.failure:
             reason = f"retention has stopped at {status.retention.failure}"
-            yield Check.from_fault(f"{process} retention", reason)
+            yield Finding.from_fault(f"{process} retention", Code.RETENTION_FAILING, reason)
     for process, indexer in select_statuses(polled, IndexerStatus).items():
         if indexer.retention_failure:
             reason = f"retention keeps failing: {indexer.retention_failure}"
-            yield Check.from_fault(f"{process} retention", reason)
+            yield Finding.from_fault(f"{process} retention", Code.RETENTION_FAILING, reason)
 
 
-def _check_indexes(polled: Mapping[str, PollResult]) -> Iterator[Check]:
+def _check_indexes(polled: Mapping[str, PollResult]) -> Iterator[Finding]:
     """Yield a failing check for each process that keeps failing to store a log's catalog, index or excerpts."""
     for process, result in polled.items():
         status = find_part(result.status, SequencerStatus) or find_part(result.status, IndexerStatus)
         if status is not None and status.index_failure:
             reason = f"the log's index cannot be updated, so starts get slower: {status.index_failure}"
-            yield Check.from_fault(f"{process} index", reason)
+            yield Finding.from_fault(f"{process} index", Code.INDEX_FAILING, reason)
 
 
-def _check_checkpoints(polled: Mapping[str, PollResult]) -> Iterator[Check]:
+def _check_checkpoints(polled: Mapping[str, PollResult]) -> Iterator[Finding]:
     """Yield a failing check for each process with a replica whose checkpoints keep failing."""
     for process, host in select_statuses(polled, DecoderHostStatus).items():
         reason = _join_reasons(
@@ -563,10 +556,10 @@ def _check_checkpoints(polled: Mapping[str, PollResult]) -> Iterator[Check]:
             if replica.checkpoint is not None and replica.checkpoint.failure
         )
         if reason:
-            yield Check.from_fault(f"{process} checkpoints", reason)
+            yield Finding.from_fault(f"{process} checkpoints", Code.CHECKPOINTS_FAILING, reason)
 
 
-def _check_budgets(polled: Mapping[str, PollResult]) -> Check | None:
+def _check_budgets(polled: Mapping[str, PollResult]) -> Finding | None:
     """Return a check that names the participants whose budgets are suspended, if there are any."""
     replicas = (decoder for host in list_statuses(polled, DecoderHostStatus) for decoder in host.decoders)
     suspended = sorted({name for replica in replicas if replica.trading for name in replica.trading.suspended})
@@ -575,26 +568,31 @@ def _check_budgets(polled: Mapping[str, PollResult]) -> Check | None:
     names = ", ".join(suspended)
     problem = f"the orders of {names} are rejected, because a record about their credit was quarantined"
     remedy = format_command("admin", f"reset-budgets {suspended[0]}")
-    return Check.from_fault("budgets", f"{problem}: {remedy}")
+    return Finding.from_fault("budgets", Code.BUDGETS_SUSPENDED, f"{problem}: {remedy}")
 
 
-def _check_certificates(polled: Mapping[str, PollResult]) -> Iterator[Check]:
-    """Yield a check for each process whose certificate needs renewal. The file may already have a newer one."""
+def _check_certificates(polled: Mapping[str, PollResult]) -> dict[str, Finding]:
+    """Return a finding for each process whose certificate needs attention. They share its files, and so an alert."""
+    findings = {}
     for process, result in polled.items():
-        problems = [part.certificate_problem for part in select_parts(result.status, GatewayStatus)]
-        problems += (part.certificate_problem for part in select_parts(result.status, HttpServerStatus))
-        if reason := _join_reasons(dict.fromkeys(problems)):
-            yield Check.from_fault(f"{process} certificate", reason)
+        services = result.status.services.values() if isinstance(result.status, HostStatus) else [result.status]
+        texts = {code: text for it in services if it is not None for code, text in it.certificate_problems.items()}
+        if texts:
+            # A later release may have a code that this one does not know.
+            codes = {code: Code.__members__.get(code, Code.CERTIFICATE_NOT_LOADED) for code in texts}
+            problems = tuple(Problem(codes[code], text, subject="certificate") for code, text in texts.items())
+            findings[process] = Finding(f"{process} certificate", problems)
+    return findings
 
 
-def _check_clock(polled: Mapping[str, PollResult]) -> Check | None:
+def _check_clock(polled: Mapping[str, PollResult]) -> Finding | None:
     """Return a failing check if venue time disagrees with a system clock in any partition."""
     sequencers = select_statuses(polled, SequencerStatus).values()
     reasons = [read_clock(partition).explain() for status in sequencers for partition in status.partitions]
     for name, status in select_statuses(polled, IndexerStatus).items():
         reasons += (_explain_cluster_clock(name, status, partition) for partition in status.partitions)
     reason = next(filter(None, reasons), None)
-    return None if reason is None else Check.from_fault(CLOCK_CHECK, reason)
+    return None if reason is None else Finding.from_fault(CLOCK_CHECK, Code.CLOCK_WRONG, reason)
 
 
 def _explain_cluster_clock(indexer: str, status: IndexerStatus, partition: PartitionStatus) -> str:
@@ -638,10 +636,10 @@ def _node_reasons(supervisors: Iterable[NodeStatus]) -> dict[str, str]:
     }
 
 
-def _differences(status: SequencerStatus | IndexerStatus, partition: str) -> list[str]:
+def _differences(status: SequencerStatus | IndexerStatus, partition: str) -> list[Problem]:
     """Describe where replicas wrote different bytes at one position. The engine cannot tell which is wrong."""
     return [
-        f"replicas differ at {entry.stream} {entry.stream_position}"
+        Problem(Code.REPLICAS_DIFFER, f"replicas differ at {entry.stream} {entry.stream_position}", Condition.NONE)
         for entry in status.replica_differences
         if entry.partition == partition
     ]

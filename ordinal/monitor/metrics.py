@@ -232,6 +232,8 @@ def _health_metrics(health: Health) -> Iterator[Metric]:
             for condition in ("connected", "caught_up", "current")
         ),
     )
+    causes = (((cause.check, cause.code), 1) for cause in health.causes)
+    yield _gauge("problem", "1 for each cause of a health that is not ok.", ("check", "code"), causes)
 
 
 def _process_metrics(polled: Mapping[str, PollResult], supervisors: Container[str]) -> Iterator[Metric]:
@@ -271,6 +273,12 @@ def _process_metrics(polled: Mapping[str, PollResult], supervisors: Container[st
             for name, host in select_statuses(results, HostStatus).items()
             for service, status in host.services.items()
         ),
+    )
+    yield _counter(
+        "process_crashes",
+        "Crashes of a process or of a service in it. Orderly stops do not count.",
+        label,
+        (((name,), host.crashes) for name, host in select_statuses(results, HostStatus).items()),
     )
     supervised = [child for node in select_statuses(polled, NodeStatus).values() for child in node.processes]
     yield _counter(

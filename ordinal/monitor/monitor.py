@@ -5,7 +5,7 @@ Polling runs in the background and requests are served from the latest results, 
 
 import asyncio
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -29,13 +29,11 @@ from ordinal.exchange.records.partitions import COMMAND, PartitionKind
 from ordinal.exchange.records.trading.rules import LATEST_RULES
 from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.exchange.streams.api import StreamClient, is_unexpected
-from ordinal.exchange.streams.tls import read_validity
+from ordinal.exchange.streams.certificate import Certificate
 from ordinal.exchange.telemetry.log import logger
+from ordinal.exchange.telemetry.problems import Code, Condition, Finding, Problem
 from ordinal.exchange.telemetry.status import (
-    DEGRADED,
-    FAILED,
     OK,
-    Check,
     DecoderHostStatus,
     Health,
     IndexerStatus,
@@ -65,14 +63,7 @@ _TRANSITION_S = 30.0
 """How long a start or an orderly stop may affect health before that is logged."""
 _OVERDUE_S = 10
 """How long after its time an announced result may be unpaid before that affects health."""
-_TOKENS_UNREAD = Check(
-    "tokens",
-    connected=False,
-    caught_up=False,
-    current=False,
-    age_s=0.0,
-    reason="the monitor has not read the plan log yet",
-)
+_TOKENS_UNREAD = Problem(Code.TOKENS_UNREAD, "the monitor has not read the plan log yet", Condition.ALL)
 
 
 class HealthLog:
@@ -113,7 +104,7 @@ class Monitor:
         self.relay = client.relay
         """The monitor's connection to the other nodes of a cluster. None on the local engine."""
         self._connect = connect
-        self._validity = read_validity(config.monitor.tls)
+        self.certificate = Certificate(config.monitor.tls)
         self.tokens: Tokens | None = None
         """None until the plan log has been read. They stay valid while it is unreachable."""
         self.entities = VenueState()
@@ -144,7 +135,7 @@ class Monitor:
         self._collector = VenueCollector(config)
         self._registry = CollectorRegistry(auto_describe=False)
         self._registry.register(self._collector)
-        self._evaluated = self._evaluator.evaluate(self._poller.latest, time.monotonic())
+        self._assessment = self._evaluator.assess(self._poller.latest, time.monotonic())
         self._health_log = HealthLog(time.monotonic())
         self._metrics: dict[bool, bytes] = {}
         self.disconnects = Disconnects()
@@ -220,7 +211,7 @@ class Monitor:
         if self.venue_time < self._observed_time:
             self.steps_back += 1
         self._observed_time = self.venue_time
-        self._evaluated = self._evaluator.evaluate(self._poller.latest, now, self._without_participants)
+        self._assessment = self._evaluator.assess(self._poller.latest, now, self._without_participants)
         self._overdue = _describe_overdue(self.entities, self.venue_time, self.are_payments_held())
         self._collector.results = safe_mode.list_announced_results(self.entities)
         self._collector.is_in_safe_mode = None if self.tokens is None else self.is_in_safe_mode()
@@ -257,32 +248,36 @@ class Monitor:
 
     def is_plan_log_alive(self) -> bool:
         """Return whether the partition of the plan log took records at the last poll."""
-        return any(check.name == COMMAND and check.alive for check in self._evaluated.checks)
+        return any(check.name == COMMAND and check.alive for check in self._assessment.findings)
 
     @property
     def health(self) -> Health:
         """The latest health result. It is `failed` until the plan log has been read, as every token is rejected."""
-        health = self._evaluated
+        assessment = self._assessment
         if self.tokens is None:
-            return Health(FAILED, (*health.checks, _TOKENS_UNREAD), health.state_differences)
+            return assessment.add(Finding("tokens", (_TOKENS_UNREAD,)), is_fatal=True).summarize()
         if self._has_member_tokens and (outage := self.describe_member_outage()):
-            checks = (
-                *health.checks,
-                Check("member API", connected=False, caught_up=False, current=False, age_s=0.0, reason=outage),
-            )
-            health = Health(FAILED, checks, health.state_differences)
+            problem = Problem(Code.MEMBER_API_DOWN, outage, Condition.ALL)
+            assessment = assessment.add(Finding("member API", (problem,)), is_fatal=True)
+        for finding in self._check_own_work():
+            assessment = assessment.add(finding)
+        return assessment.summarize()
+
+    def _check_own_work(self) -> Iterator[Finding]:
+        """Yield the problems that only the monitor knows, and that do not fail the venue."""
         if self._plan_log_failure:
-            health = _degrade(health, "tokens", f"changes of tokens do not reach the monitor: {self._plan_log_failure}")
+            reason = f"changes of tokens do not reach the monitor: {self._plan_log_failure}"
+            yield Finding.from_fault("tokens", Code.TOKENS_UNREAD, reason)
         if failure := self.describe_feed_failure():
-            health = _degrade(health, "public API", f"its market data feed has failed: {failure}")
+            reason = f"its market data feed has failed: {failure}"
+            yield Finding.from_fault("public API", Code.PUBLIC_FEED_FAILED, reason)
         if self.has_earlier_rules:
             reason = self.rules_reason or f"the rules of release {self.entities.rules.release} still apply"
-            health = _degrade(health, "rules", reason)
+            yield Finding.from_fault("rules", Code.UPGRADE_INCOMPLETE, reason)
         if self.is_in_safe_mode():
-            health = _degrade(health, safe_mode.CHECK, safe_mode.explain_check())
+            yield Finding.from_fault(safe_mode.CHECK, Code.SAFE_MODE, safe_mode.explain_check())
         elif self._overdue:
-            health = _degrade(health, "settlements", self._overdue)
-        return health
+            yield Finding.from_fault("settlements", Code.PAYMENT_OVERDUE, self._overdue)
 
     @property
     def polled(self) -> Mapping[str, PollResult]:
@@ -300,7 +295,7 @@ class Monitor:
             plan_log=end,
             http_disconnects=self.disconnects.counts,
             wrong_tokens=self.wrong_tokens.count + self.wrong_codes.count,
-            certificate_problem=self._validity.explain(datetime.now(UTC)),
+            certificate_problems=self.certificate.list_problems(datetime.now(UTC)),
         )
 
     def render_metrics(self, has_sessions: bool) -> bytes:
@@ -324,8 +319,3 @@ def _describe_overdue(entities: VenueState, now: UtcNs, is_held: bool) -> str:
     problem = f"the payment of {first.symbol}{others} has been due since {time_text(first.settles_at)}"
     cause = "the venue's kill switch holds it" if is_held else "the monitor's log has the cause"
     return f"{problem}; {cause}"
-
-
-def _degrade(health: Health, name: str, reason: str) -> Health:
-    checks = (*health.checks, Check.from_fault(name, reason))
-    return Health(DEGRADED if health.status == OK else health.status, checks, health.state_differences)

@@ -29,6 +29,7 @@ from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.hosting.status_client import name_supervisor
 from ordinal.exchange.record_text import printable, time_text
 from ordinal.exchange.records.trading.phases import TradingPhase
+from ordinal.exchange.records.trading.rules import LATEST_RULES, Rules
 from ordinal.exchange.streams.api import History
 from ordinal.exchange.telemetry.status import (
     DEGRADED,
@@ -36,12 +37,14 @@ from ordinal.exchange.telemetry.status import (
     OK,
     OVERDUE_MS,
     AnnouncedResult,
+    Cause,
     Check,
     ChildStatus,
     DecoderHostStatus,
     GatewayStatus,
     HaltedInstrument,
     Health,
+    HostStatus,
     IndexerStatus,
     KillSwitchStatus,
     LedgerIndexes,
@@ -142,6 +145,7 @@ class UnknownHealth(Struct, kw_only=True):
 
     status: str = FAILED
     checks: tuple[Check, ...] = ()
+    causes: tuple[Cause, ...] = ()
     reason: str
 
 
@@ -172,6 +176,10 @@ class VenueStatus(Struct):
     pending_commands: list[PendingRow] = []
     safe_mode: SafeModeStatus | None = None
     announced_results: list[AnnouncedResult] = []
+    venue_id: str | None = None
+    """None if the config has none."""
+    releases: dict[str, str] = {}
+    """The release of each process that responds, such as `1.5`."""
 
 
 class NodeSummary(Struct):
@@ -232,6 +240,8 @@ def _combine(
     monitors = list_statuses(polled, MonitorStatus)
     newest_monitor = max(monitors, key=lambda monitor: monitor.plan_log, default=None)
     return VenueStatus(
+        venue_id=deployment.venue.id or None,
+        releases={name: _name_release(it) for name, it in select_statuses(polled, HostStatus).items()},
         processes=_processes(deployment, polled),
         partitions=partitions or _partitions_of_log(_log(config, any_running)),
         decoders=[
@@ -273,6 +283,11 @@ def _combine(
             for name, ledger in select_statuses(polled, LedgerStatus).items()
         ],
     )
+
+
+def _name_release(host: HostStatus) -> str:
+    """Return a process's minor release. Each has its own rules (decision 273)."""
+    return Rules(host.known_rules).release if host.known_rules <= LATEST_RULES else f"after {LATEST_RULES.release}"
 
 
 def _list_sessions(config: ProcessConfig, gateways: Sequence[GatewayStatus]) -> list[SessionStatus]:
@@ -382,6 +397,8 @@ def print_status(status: VenueStatus, console: Console) -> None:
         console.print(line, highlight=False, markup=False, soft_wrap=True)
     for line in _describe_missed_reports(status.sessions):
         console.print(line, highlight=False, markup=False, soft_wrap=True)
+    venue_id = status.venue_id or "none (docs/venue/running.md, The venue's ID)"
+    console.print(f"venue ID: {venue_id}", highlight=False, markup=False, soft_wrap=True)
     for title, columns, rows in _list_tables(status):
         if rows:
             table = Table(*columns, box=None, pad_edge=False)
@@ -422,6 +439,7 @@ def _list_tables(status: VenueStatus) -> list[_Table]:
             row.name,
             row.pid,
             row.state,
+            status.releases.get(row.name),
             *((row.deaths, row.last_death) if isinstance(row, ChildStatus) else (None, None)),
             " ".join(dict.fromkeys(role.partition(":")[0] for role in row.roles)),
         )
@@ -458,7 +476,7 @@ def _list_tables(status: VenueStatus) -> list[_Table]:
         ("pending commands", ("command", "scope", "name", "partitions", "age", "by", "why"), pending),
         ("announced results", ("symbol", "price", "payment", "by"), results),
         *(_list_cluster_tables(status) if isinstance(status, ClusterStatus) else ()),
-        ("processes", ("name", "pid", "state", "deaths", "last death", "roles"), processes),
+        ("processes", ("name", "pid", "state", "release", "deaths", "last death", "roles"), processes),
         ("partitions", ("name", "epoch", *levels), partitions),
         ("decoders", ("name", "partition", "tag", "position", "lag", "version"), decoders),
         ("installed versions", ("decoder", "version"), list(status.installed_versions.items())),

@@ -31,6 +31,7 @@ from ordinal.exchange.telemetry.status_socket import locate_record_socket, serve
 from ordinal.runtime.reasons import kind_and_reason, reason_of
 from ordinal.runtime.remedies import set_command_target
 from ordinal.runtime.tasks import spawn, watch_process
+from ordinal.supervisor.crash_count import CrashCount
 from ordinal.supervisor.process_memory import BurstDetector, disable_collection, keep_freed_memory, release_freed_memory
 from ordinal.supervisor.restarts import RestartPolicy
 from ordinal.supervisor.start_lock import wait_for_start_lock
@@ -70,7 +71,9 @@ class Host:
         bodies: Mapping[str, Body],
         held: Collection[str] = (),
         restarts_services: bool = True,
+        crashes: CrashCount | None = None,
     ) -> None:
+        self._crashes = crashes
         self._restarts_services = restarts_services and len(config.services) > 1
         self._config = config
         self._bodies = bodies
@@ -166,6 +169,8 @@ class Host:
             if is_essential or exit_code in (0, EXIT_RESTART) or self._exit_code.done():
                 self._exit(exit_code)
                 return exit_code
+            if self._crashes is not None:
+                self._crashes.add_service_crash()
             delay_s = policy.delay_after_crash(started, loop.time())
             self._failures[name] = ServiceFailure(last_error(), is_final=policy.has_failed)
             self._services[name] = Service(self._process)
@@ -231,6 +236,7 @@ class Host:
             services=running,
             failures=failures,
             known_rules=LATEST_RULES,
+            crashes=None if self._crashes is None else self._crashes.value,
         )
 
     def _explain_status_error(self, name: str, error: Exception) -> ServiceFailure:
@@ -284,7 +290,8 @@ async def _run_host(config: ProcessConfig, bodies: Mapping[str, Body]) -> int:
         return 1
     # The start-up checks need only the log. Until they pass, the other services would act on outdated reference data.
     held = [name for name in config.services if name not in _LOG_KEEPERS]
-    host = Host(config, bodies, held)
+    crashes = CrashCount(run_dir / f"{config.name}.crashes")
+    host = Host(config, bodies, held, crashes=crashes)
     watch_process().add_done_callback(lambda _: host.fail())
     handle_stop_signals(host.stop)
     asyncio.get_running_loop().add_signal_handler(STOP_GATEWAY, host.stop_gateway)
@@ -297,7 +304,9 @@ async def _run_host(config: ProcessConfig, bodies: Mapping[str, Body]) -> int:
     releasing = spawn(release_after_checks())
     exit_code = await host.run()
     releasing.cancel()
-    if exit_code not in (0, EXIT_RESTART):
+    if exit_code in (0, EXIT_RESTART):
+        crashes.end_in_order()
+    else:
         _write_reason(config, host.reason or last_error())
     return exit_code
 

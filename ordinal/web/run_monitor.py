@@ -1,6 +1,7 @@
 """The monitor service, which also serves the operator API."""
 
 import asyncio
+import ssl
 from collections.abc import Callable, Iterable
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, suppress
 from dataclasses import replace
@@ -17,6 +18,7 @@ from ordinal.config.venue import Venue
 from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.hosting.service import Service
 from ordinal.exchange.hosting.status_client import open_status_client
+from ordinal.exchange.streams.certificate import BuildContext
 from ordinal.exchange.streams.tls import TlsEntry, server_context
 from ordinal.exchange.telemetry.log import logger
 from ordinal.http.application import add_open_routes, create_application, serve_with_context
@@ -117,25 +119,27 @@ async def _serve_http(
     members, valuer = create(monitor, source, deployment.venue, service)
     entry, api = config.monitor, PublicApi(source, http, monitor.disconnects, lambda: monitor.tokens)
     main, public, local = build_applications(monitor, api, operator, members, valuer, extension)
-    ports = [(entry.host, entry.port, main, _for_operators(entry.tls))] if extension is None else []
+    ports: list[tuple[str, int, web.Application, BuildContext]]
+    ports = [(entry.host, entry.port, main, _build_operator_context)] if extension is None else []
     if entry.public_port is not None:
-        ports.append((entry.public_host or entry.host, entry.public_port, public, entry.tls))
+        ports.append((entry.public_host or entry.host, entry.public_port, public, server_context))
 
     async with AsyncExitStack() as stack:
         stack.push_async_callback(valuer.ledger.close)
         stack.push_async_callback(operator.close)
         stack.push_async_callback(source.tapes.close)
-        for host, port, application, tls in ports:
+        for host, port, application, build_context in ports:
             try:
                 listening = bind_tcp(host, port, limits)
             except OSError as error:
                 log.error("cannot listen on port", port=port, reason=error.strerror)
                 return 1
-            context = None if tls is None else server_context(tls)
+            context = monitor.certificate.create_context(build_context)
             listener = HttpListener(
                 listening, application, limits, context, monitor.disconnects, lambda: monitor.tokens
             )
             stack.push_async_callback(listener.close)
+        stack.enter_context(monitor.certificate.following())
         path = admin_socket(Path(config.data_dir), config.name)
         stack.push_async_callback(HttpListener(bind_unix(path), local, limits, None, monitor.disconnects).close)
         stack.callback(path.unlink, missing_ok=True)
@@ -164,6 +168,6 @@ async def _serve_http(
     return 0
 
 
-def _for_operators(tls: TlsEntry | None) -> TlsEntry | None:
-    """Return the settings that verify clients against the operator CAs if configured, else the client CAs."""
-    return tls and replace(tls, client_authorities=tls.operator_authorities or tls.client_authorities)
+def _build_operator_context(tls: TlsEntry) -> ssl.SSLContext:
+    """Build a context that verifies clients against the operator CAs if configured, else the client CAs."""
+    return server_context(replace(tls, client_authorities=tls.operator_authorities or tls.client_authorities))

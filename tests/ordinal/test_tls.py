@@ -1,7 +1,10 @@
 """TLS on every port: sessions work unchanged, and clients without a trusted certificate are rejected."""
 
+import asyncio
 import json
+import os
 import shutil
+import signal
 import socket
 import ssl
 import urllib.error
@@ -16,8 +19,11 @@ import trustme
 from ordinal import ApiError, Client
 from ordinal.config.loader import load_venue
 from ordinal.errors import ConfigError
+from ordinal.exchange.records.trading.rules import LATEST_RULES
 from ordinal.exchange.streams.tls import client_context
+from ordinal.exchange.telemetry.status_socket import fetch_status
 from tests.kit.configs import SCENARIOS, write_demo
+from tests.kit.fix_client import FixClient
 from tests.kit.operations import add_credentials, admin
 from tests.kit.program import ordinal
 from tests.kit.running_venue import RunningVenue, running_venue
@@ -133,8 +139,8 @@ def test_health_names_each_process_whose_certificate_expires_soon(venue: Running
         reasons = {check["name"]: check["reason"] for check in health["checks"] if "certificate" in check["name"]}
         return reasons if health["status"] == "degraded" else {}
 
-    problem = f"its TLS certificate expires at {EXPIRY:%Y-%m-%d %H:%M} UTC; renew it, and restart the process"
-    processes = venue.find_all("gateway", "ledger", "monitor")
+    problem = f"its TLS certificate expires at {EXPIRY:%Y-%m-%d %H:%M} UTC; renew it"
+    processes = venue.find_all("sequencer", "gateway", "ledger", "monitor")
     wait_for(read_reasons, {f"{process} certificate": problem for process in processes})
 
 
@@ -212,6 +218,89 @@ def test_stock_quickfix_trades_over_tls(venue: RunningVenue, files: Path, tmp_pa
 def test_certificate_without_its_key_is_a_usage_error(venue: RunningVenue, files: Path) -> None:
     code, _, error = certify(venue, "--tls", str(files / "authority.pem"), "--certificate", str(files / "member.crt"))
     assert (code, error.partition("; ")[2]) == (2, "allowed: PEM files; the --certificate file must include its key\n")
+
+
+def request_over_tls(port: int, path: str) -> tuple[int, str]:
+    """Request a path whatever the venue's certificate is, and return the status and the body."""
+    context = ssl.create_default_context()
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    try:
+        with urllib.request.urlopen(f"https://127.0.0.1:{port}{path}", timeout=DEADLINE_S, context=context) as answer:
+            return answer.status, answer.read().decode()
+    except urllib.error.HTTPError as error:
+        with error:
+            return error.status, error.read().decode()
+
+
+def read_causes(venue: RunningVenue) -> tuple[int, list[str]]:
+    status, body = request_over_tls(venue.http_port, "/health/ready")
+    return status, [cause["code"] for cause in json.loads(body)["causes"]]
+
+
+def write_pair(directory: Path, authority: trustme.CA, **validity: datetime) -> str:
+    """Replace the venue's files, and return the new certificate."""
+    issued = authority.issue_cert("127.0.0.1", **validity)
+    issued.private_key_and_cert_chain_pem.write_to_path(directory / "venue.pem")
+    return issued.cert_chain_pems[0].bytes().decode()
+
+
+def read_until(connection: socket.socket, expected: bytes) -> None:
+    received = b""
+    while expected not in received:
+        data = connection.recv(4_096)
+        assert data, received
+        received += data
+
+
+ONLY_SERVER = '\n[tls]\ncertificate = "venue.pem"\nkey = "venue.pem"\n'
+
+
+@pytest.mark.long
+def test_every_port_follows_a_renewal_without_a_logout(tmp_path: Path) -> None:
+    authority, trusting = trustme.CA(), ssl.create_default_context()
+    authority.configure_trust(trusting)
+    write_pair(tmp_path, authority, not_after=datetime.now(UTC) - timedelta(days=1))
+    config = write_demo(tmp_path, append=ONLY_SERVER, clearing=True, market_data=True, layout="single")
+    with running_venue(tmp_path / "data", config) as venue, socket.socket() as plain:
+        ports = [venue.order_entry_port, venue.drop_copy_port, venue.market_data_port, venue.http_port]
+        ports.append(int(venue.ledger_url.rpartition(":")[2]))
+
+        def list_served() -> set[str]:
+            return {ssl.get_server_certificate(("127.0.0.1", port)) for port in ports}
+
+        wait_for(lambda: read_causes(venue), (503, ["CERTIFICATE_INVALID"]))
+        first = write_pair(tmp_path, authority)
+        wait_for(lambda: read_causes(venue), (200, []))
+        plain.settimeout(DEADLINE_S)
+        plain.connect(("127.0.0.1", venue.order_entry_port))
+        with trusting.wrap_socket(plain, server_hostname="127.0.0.1") as connection:
+            member = FixClient(connection, "ACME-1", 1)
+            connection.sendall(member.frame("A", "98=0|108=300|141=Y|554=demo|"))
+            read_until(connection, b"\x0135=A\x01")
+            (tmp_path / "venue.pem").write_text(first[:200])
+            wait_for(lambda: read_causes(venue), (200, ["CERTIFICATE_NOT_LOADED"]))
+            assert list_served() == {first}
+            second = write_pair(tmp_path, authority)
+            wait_for(list_served, {second})
+            connection.sendall(member.order_frame("A1", "buy 1 ALFA 9.90"))
+            read_until(connection, b"\x01150=0\x01")
+
+
+@pytest.mark.long
+def test_after_a_renewal_a_gateway_reaches_the_sequencer_again_and_only_a_crash_counts(tmp_path: Path) -> None:
+    write_pair(tmp_path, trustme.CA())
+    config = write_demo(tmp_path, *STREAMS, append=ONLY_SERVER)
+    add_credentials(tmp_path, f'\n[secrets]\nsequencer = "{"s" * 32}"\n')
+    with running_venue(tmp_path / "data", config) as venue:
+        write_pair(tmp_path, trustme.CA())
+        venue.wait_for_events("certificate renewed", count=3)  # in the sequencer, the gateway and the monitor
+        for starts, (number, crashes) in enumerate([(signal.SIGTERM, 0), (signal.SIGKILL, 1)], 2):
+            os.kill(venue.pids()["gateway-1"], number)
+            venue.wait_for_events("process ready", count=starts, child="gateway-1")
+            assert asyncio.run(fetch_status(venue.data / "run" / "gateway-1.sock")).crashes == crashes
+        wait_for(lambda: read_causes(venue), (200, []))
+        status = venue.report("status")
+        assert (status["venue_id"], status["releases"]["gateway-1"]) == (None, LATEST_RULES.release)
 
 
 def test_tls_allows_any_listen_address(files: Path) -> None:

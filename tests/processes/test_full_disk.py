@@ -12,7 +12,7 @@ from tests.kit.load.config import COMP_IDS, config_with
 from tests.kit.load.order_program import seeded_program
 from tests.kit.program import assert_audit_passes
 from tests.kit.running_venue import RunningVenue
-from tests.kit.waiting import DEADLINE_S
+from tests.kit.waiting import DEADLINE_S, wait_for
 from tests.processes.kills import check_reports
 
 MIB = 1024 * 1024
@@ -46,6 +46,9 @@ async def test_venue_recovers_from_full_disk_without_loss(small_disk: Path, scra
         client.load(program, window=0)
         sending = asyncio.create_task(client.run_rate(program.turns, RATE, DEADLINE_S))
         await until_the_log_has_failed(venue)
+        await asyncio.to_thread(
+            wait_for, lambda: venue.health()["causes"], [{"check": "sequencer", "code": "DISK_FULL"}]
+        )
         ballast.unlink()
         await sending
         check_reports(client, program)

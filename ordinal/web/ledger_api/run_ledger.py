@@ -26,7 +26,7 @@ from ordinal.exchange.ledger.service.limits import LedgerApiLimits, LedgerServic
 from ordinal.exchange.ledger.service.service import LedgerService
 from ordinal.exchange.records.partitions import CLEARING, COMMAND, STATE
 from ordinal.exchange.records.trading.entities import Token
-from ordinal.exchange.streams.tls import read_validity, server_context
+from ordinal.exchange.streams.certificate import Certificate
 from ordinal.exchange.telemetry.log import logger
 from ordinal.exchange.telemetry.status import LedgerStatus
 from ordinal.gateway.limits import GatewayLimits
@@ -74,6 +74,8 @@ class ApiServer:
         self._listeners: list[HttpListener] = []
         self.disconnects = Disconnects()
         self.wrong_tokens = wrong_tokens
+        self.certificate = Certificate(None)
+        """That of the TCP port, once it is open."""
 
     def set_tokens(self, tokens: Tokens) -> None:
         """Replace the valid tokens. The change applies to the next request, also on open connections."""
@@ -86,7 +88,8 @@ class ApiServer:
         defences = Defences(site, self.wrong_tokens, is_in_safe_mode, Proxies(entry.trusted_proxies))
         application = self._create_application(self._authenticate, defences)
         application.on_response_prepare.append(_close_if_anonymous)
-        context = None if entry.tls is None else server_context(entry.tls)
+        self.certificate = Certificate(entry.tls)
+        context = self.certificate.create_context()
         listener = HttpListener(listening, application, self._limits, context, self.disconnects, lambda: self._tokens)
         self._listeners.append(listener)
         return int(listening.getsockname()[1])
@@ -160,7 +163,6 @@ async def run_ledger(config: ProcessConfig, service: Service) -> int:
     api = ApiServer(ledger, config.path, config.limits.select(LedgerApiLimits), wrong_tokens)
     plan_log = PlanLogReader(clients[COMMAND], lambda state: api.set_tokens(state.index_tokens()))
     home = next(partition.sequencer for partition in config.partitions if partition.name == CLEARING)
-    validity = read_validity(config.ledger.tls)
 
     def status() -> LedgerStatus:
         sequencers = {home: sequencer_status(config, clients)[home]}
@@ -168,8 +170,8 @@ async def run_ledger(config: ProcessConfig, service: Service) -> int:
         if own.ready and not plan_log.caught_up.is_set():
             own = replace(own, ready=False, reason="reading the tokens")
         own = replace(own, http_disconnects=api.disconnects.counts, wrong_tokens=wrong_tokens.count)
-        problem = validity.explain(datetime.now(UTC))
-        return replace(own, sequencers=sequencers, plan_log=plan_log.end, certificate_problem=problem)
+        problems = api.certificate.list_problems(datetime.now(UTC))
+        return replace(own, sequencers=sequencers, plan_log=plan_log.end, certificate_problems=problems)
 
     async with AsyncExitStack() as stack:
         for client in connections:
@@ -181,6 +183,7 @@ async def run_ledger(config: ProcessConfig, service: Service) -> int:
         except OSError as error:
             log.error("cannot listen on port", port=config.ledger.port, reason=error.strerror)
             return 1
+        stack.enter_context(api.certificate.following())
         api.listen_unix(Path(config.run_dir) / f"{config.name}.ledger")
         relay = await stack.enter_async_context(select_engine(config).open_relay(wait_s=0))
         if relay is not None:

@@ -33,10 +33,10 @@ async def reach(ours: TlsEntry, theirs: TlsEntry) -> None:
     [
         ("2031-01-01", "2029-12-31", "is not valid before 2030-01-01 00:00 UTC; check the system clock"),
         ("2031-01-01", "2030-12-17", ""),
-        ("2031-01-01", "2030-12-19", "expires at 2031-01-01 00:00 UTC; renew it, and restart the process"),
-        ("2060-01-01", "2060-01-02", "expired at 2060-01-01 00:00 UTC; renew it, and restart the process"),
+        ("2031-01-01", "2030-12-19", "expires at 2031-01-01 00:00 UTC; renew it"),
+        ("2060-01-01", "2060-01-02", "expired at 2060-01-01 00:00 UTC; renew it"),
         ("2030-01-02", "2030-01-01 21:00", ""),
-        ("2030-01-02", "2030-01-01 22:00", "expires at 2030-01-02 00:00 UTC; renew it, and restart the process"),
+        ("2030-01-02", "2030-01-01 22:00", "expires at 2030-01-02 00:00 UTC; renew it"),
     ],
 )
 def test_certificate_is_reported_near_and_outside_its_validity(

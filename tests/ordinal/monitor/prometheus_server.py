@@ -1,6 +1,7 @@
 """Debian's Prometheus, running on the files in config/monitoring."""
 
 import json
+import os
 import re
 import shutil
 import subprocess
@@ -11,6 +12,8 @@ from typing import Any
 from urllib.parse import urlencode
 from urllib.request import urlopen
 
+import pytest
+
 from tests.kit.configs import MONITORING, replace_once
 from tests.kit.running_venue import http
 from tests.kit.waiting import DEADLINE_S, wait_for, wait_until
@@ -19,6 +22,13 @@ RULES = (MONITORING / "alerts.yml").read_text()
 _FIRING = 'ALERTS{alertstate="firing", alertname!~"Ordinal(DiskFilling|SlowSync|HighOrderLatency)"}'
 """The alerts that are left out describe the machine that runs the test."""
 _POLL_S = 0.25
+
+
+def require_prometheus() -> None:
+    """Skip the test, or fail it in CI, if Prometheus is not installed."""
+    if shutil.which("prometheus") is None or shutil.which("promtool") is None:
+        report = pytest.fail if os.environ.get("CI") == "true" else pytest.skip
+        report("Prometheus is not installed (Debian: apt-get install prometheus)")
 
 
 class Prometheus:

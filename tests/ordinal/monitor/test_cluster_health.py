@@ -87,7 +87,7 @@ class Watch:
             }
             for fault in faults:
                 fault(self._polled)
-            self.health = self._evaluator.evaluate(self._polled, self._second)
+            self.health = self._evaluator.assess(self._polled, self._second).summarize()
             self.pipeline = self._observer.observe(self._polled, self.health, datetime.now(UTC))
         return self
 

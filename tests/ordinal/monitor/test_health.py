@@ -39,12 +39,12 @@ def evaluate_with(fault: Fault, seconds: float = 10.0) -> Health:
     evaluator = HealthEvaluator(monitor_config())
     now = 0.0
     while now <= 3.0:
-        evaluator.evaluate(round_at(now), now)
+        evaluator.assess(round_at(now), now).summarize()
         now += 0.5
     while True:
         results = round_at(now)
         fault(results, now)
-        health = evaluator.evaluate(results, now)
+        health = evaluator.assess(results, now).summarize()
         if now >= 3.0 + seconds:
             return health
         now += 0.5
@@ -99,7 +99,7 @@ def test_lag_is_ignored_on_the_first_poll() -> None:
     for second, status in ((5.0, "ok"), (5.5, "degraded")):
         results = round_at(second)
         results["matcher-a"] = PollResult(process_status("matcher-a", 48), "", second)
-        assert evaluator.evaluate(results, second).status == status
+        assert evaluator.assess(results, second).summarize().status == status
 
 
 def test_losing_one_of_a_pair_is_degraded() -> None:
@@ -232,7 +232,7 @@ def with_committer(settle_level: int, stalled_from: float, damaged: str = "") ->
         )
         if damaged:
             results[damaged].status.damage = ["segment-00000002.log: damaged"]
-        health = evaluator.evaluate(results, now)
+        health = evaluator.assess(results, now).summarize()
     return health
 
 
@@ -256,7 +256,7 @@ def test_damage_is_failed_in_a_sequencer_log_and_degraded_in_a_committer_log() -
 def test_a_stopped_scrub_is_degraded() -> None:
     results = round_at(1.0)
     results["sequencer"].status.scrub_failure = "ValueError: bad index"
-    health = HealthEvaluator(monitor_config()).evaluate(results, 1.0)
+    health = HealthEvaluator(monitor_config()).assess(results, 1.0).summarize()
     reason = "the log is no longer checked for damage: ValueError: bad index; restart sequencer"
     assert (health.status, unhealthy(health)) == (
         "degraded",
@@ -267,7 +267,7 @@ def test_a_stopped_scrub_is_degraded() -> None:
 def test_an_index_that_cannot_be_stored_is_degraded() -> None:
     results = round_at(1.0)
     results["sequencer"].status.index_failure = "catalog: Is a directory"
-    health = HealthEvaluator(monitor_config()).evaluate(results, 1.0)
+    health = HealthEvaluator(monitor_config()).assess(results, 1.0).summarize()
     reason = "the log's index cannot be updated, so starts get slower: catalog: Is a directory"
     assert health.status == "degraded"
     assert unhealthy(health) == [Check("sequencer index", True, True, False, 0.0, reason)]
@@ -277,7 +277,7 @@ def test_failing_retention_and_checkpoints_are_degraded() -> None:
     results = round_at(1.0)
     results["sequencer"].status.retention.failure = "segment-00000002.log: Permission denied"
     decoders_of(results, "matcher-a")[1].checkpoint = CheckpointStatus(10, {}, 0, 3, "out of memory")
-    health = HealthEvaluator(monitor_config()).evaluate(results, 1.0)
+    health = HealthEvaluator(monitor_config()).assess(results, 1.0).summarize()
     assert health.status == "degraded"
     assert [(check.name, check.reason) for check in unhealthy(health)] == [
         ("sequencer retention", "retention has stopped at segment-00000002.log: Permission denied"),
@@ -398,7 +398,9 @@ def with_auditor(fault: Callable[[DecoderStatus], DecoderStatus | None]) -> Heal
         if now > 3:
             auditor = fault(auditor)
         status = DecoderHostStatus(ready=True, decoders=[auditor]) if auditor else None
-        health = evaluator.evaluate(round_at(now) | {"auditor-1": PollResult(status, "is not running", now)}, now)
+        health = evaluator.assess(
+            round_at(now) | {"auditor-1": PollResult(status, "is not running", now)}, now
+        ).summarize()
     return health
 
 
@@ -447,7 +449,7 @@ def test_restarted_decoder_is_healthy_once_caught_up() -> None:
         elif 10 <= now < 12:
             for decoder in decoders_of(results, "matcher-b"):
                 decoder.position = int((now - 10) * 60)  # replays from position 0
-        statuses.append(evaluator.evaluate(results, now).status)
+        statuses.append(evaluator.assess(results, now).summarize().status)
     assert statuses[:10] == ["ok"] * 10
     assert statuses[10:20] == ["degraded"] * 10
     assert statuses[-10:] == ["ok"] * 10
@@ -467,7 +469,7 @@ def test_user_partition_without_participants_needs_no_ticks() -> None:
             gateway = results["gateway-1"].status
             assert gateway is not None
             gateway.user_partitions["user-2"] = ReaderStatus(1)
-            health = evaluator.evaluate(results, now, without)
+            health = evaluator.assess(results, now, without).summarize()
         assert health.status == status
 
 
@@ -480,7 +482,7 @@ def test_health_uses_only_the_monotonic_clock() -> None:
             for name, polled in results.items():
                 if polled.status is not None:
                     results[name] = replace(polled, status=structs.replace(polled.status, now=-3_600_000_000_000))
-        assert evaluator.evaluate(results, step / 2).status == "ok"
+        assert evaluator.assess(results, step / 2).summarize().status == "ok"
 
 
 def test_disk_is_named_only_if_a_sequencer_that_waits_for_it_makes_no_progress() -> None:
@@ -512,9 +514,9 @@ def test_disk_of_a_silent_partition_is_named_only_if_records_wait_for_it(settled
 def test_health_warns_before_members_have_used_up_the_streams() -> None:
     evaluator = HealthEvaluator(monitor_config())
     evaluator.member_streams = {"user-1": 85_500, "user-2": 85_499}
-    assert [check.reason for check in evaluator.evaluate(round_at(1.0), 1.0).checks if check.name == "capacity"] == [
-        "member_streams of partition user-1: 85500 of 95000 are in use; give new participants another user_partition"
-    ]
+    assert [
+        check.reason for check in evaluator.assess(round_at(1.0), 1.0).summarize().checks if check.name == "capacity"
+    ] == ["member_streams of partition user-1: 85500 of 95000 are in use; give new participants another user_partition"]
 
 
 def test_health_warns_before_the_processes_have_used_up_the_memory(monkeypatch: pytest.MonkeyPatch) -> None:

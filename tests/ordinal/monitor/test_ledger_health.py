@@ -44,7 +44,7 @@ def evaluate(config: Path, changes: dict, down: tuple[str, ...]) -> Health:
             "ledger": None if "ledger" in down else replace(STATUS, **{"position": end} | changes),
         }
         polled = {name: PollResult(status, "" if status else "is down", second) for name, status in statuses.items()}
-        health = evaluator.evaluate(polled, second)
+        health = evaluator.assess(polled, second).summarize()
     return health
 
 

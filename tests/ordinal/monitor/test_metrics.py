@@ -29,7 +29,7 @@ def scrape(*rounds: dict[str, PollResult] | set[str]) -> dict[str, float]:
         if isinstance(results, set):
             collector.settled = results
             continue
-        collector.observe(results, evaluator.evaluate(results, 1.0))
+        collector.observe(results, evaluator.assess(results, 1.0).summarize())
     registry = CollectorRegistry(auto_describe=False)
     registry.register(collector)
     lines = generate_latest(registry).decode().splitlines()

@@ -29,7 +29,7 @@ class Rounds:
         self.second = 0
 
     def observe(self, polled: dict[str, PollResult]) -> Pipeline:
-        health = self.evaluator.evaluate(polled, self.second)
+        health = self.evaluator.assess(polled, self.second).summarize()
         now = datetime.fromtimestamp(self.second, UTC)
         return self.observer.observe(polled, health, now)
 
@@ -158,6 +158,7 @@ def test_partitions_that_reject_every_order_are_listed_with_the_reason() -> None
     assert rounds.advance(kill("venue") | step_clock(8)).stopped["sym-1"] == "clock_not_accepted"
     assert rounds.advance(kill("venue") | stall).stopped == {"sym-1": "stalled"}
     in_safe_mode = Health(
-        "degraded", (*rounds.evaluator.evaluate(round_at(5), 5).checks, Check.from_fault("safe mode", "on"))
+        "degraded",
+        (*rounds.evaluator.assess(round_at(5), 5).summarize().checks, Check("safe mode", True, True, False, 0, "on")),
     )
     assert rounds.observer.observe(round_at(5), in_safe_mode, datetime.now(UTC)).stopped["sym-1"] == "safe_mode"

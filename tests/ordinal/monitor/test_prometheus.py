@@ -4,7 +4,6 @@ import asyncio
 import json
 import os
 import re
-import shutil
 import signal
 import subprocess
 import time
@@ -27,7 +26,7 @@ from tests.kit.waiting import wait_for
 from tests.kit.wire import split_tags
 from tests.ordinal.dropcopy.rig import CONFIG
 from tests.ordinal.dropcopy.system.deployment import Deployment
-from tests.ordinal.monitor.prometheus_server import RULES, Prometheus, running_prometheus
+from tests.ordinal.monitor.prometheus_server import RULES, Prometheus, require_prometheus, running_prometheus
 from tests.tidy.sources import ROOT
 
 ALERTS = re.findall(r"- alert: (\w+)", RULES)
@@ -42,6 +41,7 @@ SHORT_WINDOWS = (
     ("ordinal_dropcopy_ready[1m]", "ordinal_dropcopy_ready[2s]"),
     ('"report_rejected"}[5m]', '"report_rejected"}[5s]'),
     ("offset 5m", "offset 5s"),
+    ("[30s]", "[2s]"),
     ("unread_seconds[5m]", "unread_seconds[2s]"),
 )
 GATE_CLOSED = "OrdinalIngesterGateClosed"
@@ -52,9 +52,10 @@ ONLY_ALFA = '[[instrument]]\nsymbol = "ALFA"\neffective = 2020-01-01T00:00:00Z\n
 
 @pytest.fixture
 def installed() -> None:
-    if shutil.which("prometheus") is None or shutil.which("promtool") is None or not BINARIES.exists():
+    require_prometheus()
+    if not BINARIES.exists():
         report = pytest.fail if os.environ.get("CI") == "true" else pytest.skip
-        report("Prometheus or PostgreSQL is not installed (Debian: apt-get install prometheus postgresql)")
+        report("PostgreSQL is not installed (Debian: apt-get install postgresql)")
 
 
 @pytest.mark.long
@@ -82,19 +83,26 @@ def test_a_panel_with_a_colour_is_red_without_data() -> None:
     assert [it["title"] for it in stats if unknown not in it["fieldConfig"]["defaults"].get("mappings", ())] == []
 
 
-def find_first_row_query(title: str) -> str:
-    (panel,) = (it for it in DASHBOARDS["ordinal"]["panels"] if (it["title"], it["gridPos"]["y"]) == (title, 0))
+def find_top_query(title: str) -> str:
+    (panel,) = (it for it in DASHBOARDS["ordinal"]["panels"] if it["title"] == title and it["gridPos"]["y"] <= 8)
     return panel["targets"][0]["expr"].replace("$instance", "m")
 
 
 @pytest.mark.long
 @pytest.mark.usefixtures("installed")
-def test_first_row_shows_firing_alerts_and_unread_drop_copies(tmp_path: Path) -> None:
-    alerts, unread = map(find_first_row_query, ("Firing alerts", "Unread drop copies"))
+def test_top_of_the_dashboard_shows_causes_alerts_and_unread_drop_copies(tmp_path: Path) -> None:
+    titles = "What is wrong", "Firing alerts", "Unread drop copies", "Age of the last backup"
+    causes, alerts, unread, backup = map(find_top_query, titles)
+    health = 'ordinal_health{{instance="m", status="{}"}}'.format
+    disk = '{instance="m", check="sequencer", code="DISK_FULL"}'
     alert = 'ALERTS{{alertname="Ordinal{}", alertstate="{}", severity="{}"}}'.format
     session = 'ordinal_session_drop_copy_unread_seconds{{instance="m", session="{}"}}'.format
     oldest = 'ordinal_drop_copy_unread_seconds{instance="m"}'
     cases = [
+        (causes, {health("ok"): 1, health("failed"): 0}, {'{check="nothing", code="is wrong"}': 0}),
+        (causes, {health("ok"): 0, health("failed"): 0, f"ordinal_problem{disk}": 1}, {disk: 1}),
+        (causes, {health("ok"): 0, health("failed"): 1, f"ordinal_problem{disk}": 1}, {disk: 2}),
+        (backup, {'ordinal_last_backup_time_seconds{instance="m"}': 0}, {'{instance="m"}': -1}),
         (alerts, {alert("DropCopyUnread", "pending", "critical"): 1}, {'{alertname="none"}': 0}),
         (
             alerts,
@@ -260,12 +268,19 @@ def close_gate(*causes: str) -> tuple[str, ...]:
     return GATE_CLOSED, *(f"OrdinalIngesterFault {cause}" for cause in causes)
 
 
-VENUE_FAILED = ("OrdinalFailed", *close_gate("source STALE"))
+def fail_venue(*processes: str) -> tuple[str, ...]:
+    """Return the alerts of a venue that has stopped because these processes do not answer."""
+    return "OrdinalFailed", *(f"OrdinalProblem {it} PROCESS_DOWN" for it in processes), *close_gate("source STALE")
+
+
 FAULTS: dict[str, tuple[Callable[[FillPath], AbstractContextManager[None]], tuple[str, ...]]] = {
-    "sequencer frozen": (freeze("sequencer"), VENUE_FAILED),
-    "one matcher frozen": (freeze("matcher:sym-1:b"), ("OrdinalDegraded",)),
-    "matchers and partitioners frozen": (freeze("matcher:sym-1:a", "matcher:sym-1:b"), VENUE_FAILED),
-    "gateway frozen": (freeze("gateway"), VENUE_FAILED),
+    "sequencer frozen": (freeze("sequencer"), fail_venue("sequencer")),
+    "one matcher frozen": (freeze("matcher:sym-1:b"), ("OrdinalProblem matcher-b PROCESS_DOWN",)),
+    "matchers and partitioners frozen": (
+        freeze("matcher:sym-1:a", "matcher:sym-1:b"),
+        fail_venue("matcher-a", "matcher-b"),
+    ),
+    "gateway frozen": (freeze("gateway"), fail_venue("gateway-1")),
     "monitor frozen": (freeze("monitor"), ("OrdinalMonitorDown",)),
     "session disabled": (disable_session, close_gate("source DISCONNECTED")),
     "recorder killed": (lambda path: kill_process(path, "record"), close_gate("source NOT_RUNNING")),
@@ -339,6 +354,7 @@ def check_rules(prometheus: Prometheus) -> None:
     # Nor does it have a contract (tests/ordinal/admin/test_authority.py).
     absent = {"ordinal_audit_difference", "ordinal_server_store_fault", "ordinal_unpaid_result"}
     selectors = {it for rule in rules for it in re.findall(r"\b(?:up|ordinal_\w+)\b(?:{[^}]*})?", rule["query"])}
+    absent.add('ordinal_problem{code="NO_LEADER"}')
     for selector in selectors - absent:
         prometheus.wait_for_data(f"last_over_time({selector}[1h])")
 
@@ -354,6 +370,7 @@ def check_replay_is_not_counted(prometheus: Prometheus, venue: RunningVenue) -> 
     venue.kill("matcher-a", "matcher-b")
     restarted = f'count(ordinal_service_start_time_seconds{{process=~"matcher-."}} > {start}) == 2'
     prometheus.wait_for_data(f"{restarted} and count(ordinal_resting_orders) == 2")
+    prometheus.wait_for_data('sum(ordinal_process_crashes_total{process=~"matcher-."}) == 2')
     asyncio.run(trade(venue, "B"))
     wait_for(lambda: prometheus.query("ordinal_resting_orders", "partition"), {"sym-1": 1, "sym-2": 2})
     wait_for(

@@ -28,6 +28,7 @@ def test_status_does_not_wrap_titles_and_escapes_client_text() -> None:
     print_status(status, Console(file=out, width=100))
     assert [line.rstrip() for line in out.getvalue().splitlines()] == [
         "health: ok",
+        "venue ID: none (docs/venue/running.md, The venue's ID)",
         "decoders",
         "name     partition  tag  position  lag  version",
         "matcher  sym-1      a    7         2    1",
@@ -58,7 +59,7 @@ def test_status_names_a_drop_copy_with_an_overdue_report_once() -> None:
     assert out.getvalue().splitlines()[:3] == [
         "health: ok",
         "drop copy ACME-DC: a report has been unread for 95 s",
-        "sessions",
+        "venue ID: none (docs/venue/running.md, The venue's ID)",
     ]
 
 
@@ -70,7 +71,7 @@ def test_status_lists_a_session_once_at_the_gateway_that_it_is_connected_to() ->
     ]
     out = StringIO()
     print_status(VenueStatus([], [], [], {}, [], sessions, [], [], [], Health("ok", ())), Console(file=out, width=100))
-    assert [line.split() for line in out.getvalue().splitlines()[3:]] == [
+    assert [line.split() for line in out.getvalue().splitlines()[4:]] == [
         ["ACME-1", "gateway-2", "True", "2", "3", "0"],
         ["ACME-2", "gateway-1", "False", "2", "3", "0"],
     ]
@@ -83,4 +84,4 @@ def test_status_names_a_session_whose_client_has_rejected_reports() -> None:
     ]
     out = StringIO()
     print_status(VenueStatus([], [], [], {}, [], sessions, [], [], [], Health("ok", ())), Console(file=out, width=100))
-    assert out.getvalue().splitlines()[1:3] == ["session ACME-DC: its client has rejected 2 of its reports", "sessions"]
+    assert out.getvalue().splitlines()[1:-5] == ["session ACME-DC: its client has rejected 2 of its reports"]

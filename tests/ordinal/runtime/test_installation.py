@@ -75,7 +75,7 @@ async def test_another_release_degrades_health_at_once(
     server = await status_socket.serve_status(tmp_path / "s", "node", lambda: NodeStatus(ready=True, processes=[]))
     status = await status_socket.fetch_status(tmp_path / "s")
     server.close()
-    health = HealthEvaluator(monitor_config()).evaluate(round_at(0) | {"node": PollResult(status, "", 0)}, 0)
+    health = HealthEvaluator(monitor_config()).assess(round_at(0) | {"node": PollResult(status, "", 0)}, 0).summarize()
     assert (health.status, health.checks[-1].name, health.checks[-1].reason) == (
         "degraded",
         "installation",

@@ -16,6 +16,7 @@ from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.hosting.service import Service
 from ordinal.exchange.telemetry.status import DecoderHostStatus
 from ordinal.supervisor import restarts
+from ordinal.supervisor.crash_count import CrashCount
 from ordinal.supervisor.host import Host
 from tests.kit.configs import CLUSTER, DEMO, demo_venue, write_demo
 from tests.kit.fix_client import trade_once
@@ -126,10 +127,11 @@ async def test_a_failed_service_is_retried_and_stays_failed_until_it_is_ready(
 
     config = plan_processes(demo_venue(layout="single"), tmp_path)["venue"]
     config.status_path.parent.mkdir()
-    host = Host(config, dict.fromkeys(config.services, run_other) | {"gateway": run_gateway})
+    bodies = dict.fromkeys(config.services, run_other) | {"gateway": run_gateway}
+    host = Host(config, bodies, crashes=CrashCount(tmp_path / "crashes"))
     running = asyncio.create_task(host.run())
     await until(lambda: attempts == 8)
-    assert list_failures() == {"gateway": True}
+    assert (list_failures(), host.status().crashes) == ({"gateway": True}, 7)
     gateway.ready = True
     assert list_failures() == {}
     gateway.ready = False  # as when it loses its sequencer

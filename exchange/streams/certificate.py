@@ -1,0 +1,118 @@
+"""The certificate of a service's TLS ports, which is loaded again when its files are renewed (decision 122).
+
+Connections that are open keep the certificate of their handshake, so a renewal logs nobody out.
+"""
+
+import asyncio
+import hashlib
+import ssl
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any
+
+from ordinal.exchange.streams.tls import TlsEntry, read_validity, server_context
+from ordinal.exchange.telemetry.log import logger
+from ordinal.exchange.telemetry.problems import Code
+from ordinal.runtime.reasons import reason_of
+from ordinal.runtime.tasks import log_failure, spawn
+
+log = logger()
+
+_POLL_S = 1.0
+BuildContext = Callable[[TlsEntry], ssl.SSLContext]
+
+
+class _RenewableContext(ssl.SSLContext):
+    """Hands each new connection to the latest context.
+
+    Loading another certificate into a context that is in use would break it if the key did not match, and would keep
+    an earlier certificate whose key has another type.
+    """
+
+    latest: ssl.SSLContext
+
+    def wrap_bio(self, *arguments: Any, **options: Any) -> ssl.SSLObject:
+        return self.latest.wrap_bio(*arguments, **options)
+
+
+class Certificate:
+    """The certificate that a service presents. Without an `entry` it has no contexts and no problems.
+
+    Raises OSError if the files cannot be read. `check_renewal` may refuse new files by raising OSError.
+    """
+
+    def __init__(self, entry: TlsEntry | None, check_renewal: Callable[[TlsEntry], None] = lambda _: None) -> None:
+        self._entry = entry
+        self._check_renewal = check_renewal
+        self._loaded = self._seen = b"" if entry is None else _hash_files(entry)
+        """Digests of the files that are in use, and of those at the last look."""
+        self._validity = read_validity(entry)
+        self._contexts: list[tuple[_RenewableContext, BuildContext]] = []
+        self._failure = ""
+
+    def create_context(self, build: BuildContext = server_context) -> ssl.SSLContext | None:
+        """Return the context for a port, which follows renewals, or None without TLS. Raises OSError."""
+        if self._entry is None:
+            return None
+        context = _RenewableContext(ssl.PROTOCOL_TLS_SERVER)
+        context.latest = build(self._entry)
+        self._contexts.append((context, build))
+        return context
+
+    @contextmanager
+    def following(self) -> Iterator[None]:
+        """Look for a renewal every second, while the block runs."""
+        task = None if self._entry is None else spawn(self._follow(), log_failure)
+        try:
+            yield
+        finally:
+            if task is not None:
+                task.cancel()
+
+    async def _follow(self) -> None:
+        while True:
+            await asyncio.sleep(_POLL_S)
+            await asyncio.to_thread(self.renew, datetime.now(UTC))  # a slow disk must not delay orders
+
+    def renew(self, now: datetime) -> None:
+        """Load the files if they are new, valid, and unchanged since the last call. Otherwise keep the certificate."""
+        assert self._entry is not None
+        try:
+            earlier, self._seen = self._seen, _hash_files(self._entry)
+            if self._seen == self._loaded:
+                self._failure = ""
+            elif self._seen == earlier:  # a chain that is still being written can look complete
+                self._load(self._entry, now)
+        except (OSError, ValueError) as error:
+            if reason_of(error) != self._failure:
+                log.warning("certificate not loaded", path=self._entry.certificate, reason=reason_of(error))
+            self._failure = reason_of(error)
+
+    def _load(self, entry: TlsEntry, now: datetime) -> None:
+        validity = read_validity(entry)
+        if not validity.includes(now):
+            raise ValueError(f"it is valid only from {validity.start:%F %R} to {validity.end:%F %R} UTC")
+        self._check_renewal(entry)
+        renewed = [(context, build(entry)) for context, build in self._contexts]
+        if _hash_files(entry) != self._seen:
+            return
+        for context, latest in renewed:
+            context.latest = latest
+        self._loaded, self._validity, self._failure = self._seen, validity, ""
+        log.info("certificate renewed", path=entry.certificate, expires=f"{validity.end:%F %R} UTC")
+
+    def list_problems(self, now: datetime) -> dict[str, str]:
+        """Return what needs the operator's attention, by code."""
+        problems: dict[str, str] = {}
+        if text := self._validity.explain(now):
+            problems[Code.CERTIFICATE_EXPIRING if self._validity.includes(now) else Code.CERTIFICATE_INVALID] = text
+        if self._failure:
+            problem = f"it keeps its TLS certificate, because the new one cannot be used: {self._failure}"
+            problems[Code.CERTIFICATE_NOT_LOADED] = f"{problem}; correct tls.certificate and tls.key before any restart"
+        return problems
+
+
+def _hash_files(entry: TlsEntry) -> bytes:
+    return hashlib.sha256(Path(entry.certificate).read_bytes() + Path(entry.key).read_bytes()).digest()
