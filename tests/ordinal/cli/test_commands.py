@@ -183,7 +183,7 @@ def test_status_has_processes_partitions_decoders_sessions_and_health(venue: Run
     assert sorted(status) == [
         "announced_results", "clocks", "decoders", "halted", "health", "history", "installed_versions",
         "kill_switches", "ledgers", "partitions", "pending_commands", "phases", "processes", "rejected_logons",
-        "safe_mode", "sessions",
+        "releases", "safe_mode", "sessions", "venue_id",
     ]  # fmt: skip
     assert status["history"] == [{"sequencer": "sequencer", "history": "keep", "free_point": 0, "segments": 0}]
     assert {decoder["name"]: decoder["version"] for decoder in status["decoders"]} == status["installed_versions"]

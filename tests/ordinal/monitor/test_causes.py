@@ -27,8 +27,6 @@ from tests.ordinal.monitor.prometheus_server import RULES, require_prometheus
 from tests.tidy.sources import ROOT
 
 MORE_PROCESSES = """
-[durability]
-settle_level = 2
 [process.committer-2]
 runs = ["committer"]
 directory = "second-disk"
@@ -91,7 +89,8 @@ class Watch:
 
 @pytest.fixture(scope="module")
 def one_host(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    return write_demo(tmp_path_factory.mktemp("causes"), append=MORE_PROCESSES, clearing=True)
+    two_disks = ("settle_level = 1", "settle_level = 2")
+    return write_demo(tmp_path_factory.mktemp("causes"), two_disks, append=MORE_PROCESSES, clearing=True)
 
 
 def list_series(job: str, scrapes: list[Scrape]) -> list[dict[str, str]]:
