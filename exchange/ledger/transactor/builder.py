@@ -219,8 +219,8 @@ class TransactionBuilder:
         text = f"the available balance of {account} is {self.format_amount(shortfall, asset)} too low"
         if silent := self._list_withholding(account, asset, shortfall):
             text = (
-                f"{account} has the funds, but {self.format_amount(shortfall, asset)} are still in a credit budget, "
-                f"because {' or '.join(silent)} is busy or stopped; a retry with a new reference can succeed"
+                f"{' or '.join(silent)} is busy or stopped, and has not said whether {account} has spent the missing "
+                f"{self.format_amount(shortfall, asset)} there; if not, a retry with a new reference can succeed"
             )
         elif any(int(budget.amount) > 0 for budget in self.state.list_budgets(account, asset)):
             text += "; cancel open orders to free the funds that they reserve"

@@ -225,7 +225,7 @@ async def test_session_that_is_set_to_drop_copy_cannot_log_on_to_order_entry(ven
     add = ("session", "add", "ACME-6", "--participant", "ACME", "--set", "purpose=drop_copy")
     assert admin(venue, *add, stdin="secret\n")[0] == 0
     assert not await can_log_on(venue, "ACME-6", "secret")
-    assert admin(venue, "session", "remove", "ACME-6")[0] == 0
+    assert admin(venue, "session", "remove", "ACME-6", "--confirm")[0] == 0
 
 
 @pytest.mark.long

@@ -85,10 +85,10 @@ def test_standard_layout_runs_and_keeps_its_symbol_partitions(tmp_path: Path) ->
     config.write_text(written.replace('symbol = "BTC/USD"', 'symbol = "BTC/USD"\npartition = "sym-2"'))
     with running_venue(data, config) as venue:
         venue.wait_until_healthy()
-        config.write_text(config.read_text().replace("[venue]\n", "[venue]\nhttp = 1\n"))
+        config.write_text(config.read_text() + "[limits]\ncolor = 1\n")
         warning, problem = venue.run("apply", "--dry-run").stderr.splitlines()
         assert warning == "warning: a start would refuse this config:"
-        assert problem.startswith(f"{config}: venue.http: unknown key")
+        assert problem.startswith(f"{config}: limits.color: no such key")
         config.write_text(written)
         done = venue.run("apply")
     remedy = "add [partition.sym-2] to the config\n"

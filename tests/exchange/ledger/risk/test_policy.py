@@ -214,8 +214,8 @@ def test_batch_waits_only_once_for_a_stopped_matcher(venue: CreditVenue) -> None
 
 
 BUSY = (
-    "DUNE has the funds, but 3.50 USD are still in a credit budget, because sym-2 is busy or stopped; "
-    "a retry with a new reference can succeed"
+    "sym-2 is busy or stopped, and has not said whether DUNE has spent the missing 3.50 USD there; "
+    "if not, a retry with a new reference can succeed"
 )
 TOO_LOW = "the available balance of DUNE is {} USD too low; cancel open orders to free the funds that they reserve"
 

@@ -86,7 +86,7 @@ def test_operation_is_rejected_only_if_it_lowers_the_funds_below_the_budgets() -
     assert partition.submit(PostHold("h")).status is Status.OK
     assert partition.put(OPERATIONS, Submission(Withdrawal("ACME", "USD", 1)))[0].details.effects  # a recall
     (reject,) = partition.tick(2)
-    assert reject.details.text.startswith("ACME has the funds, but 4.01 USD are still in a credit budget")
+    assert "is busy or stopped, and has not said whether ACME has spent the missing 4.01 USD" in reject.details.text
 
 
 @pytest.mark.parametrize(("buyer_is_maker", "reserved"), [(True, 5), (False, 2)])
