@@ -37,6 +37,12 @@ def accept_disk(data_dir: Path, committer: str, directory: Path) -> None:
         _save_number(record, own)
 
 
+def is_same_disk(*directories: Path) -> bool:
+    """Return whether directories are on one file system, or would be if they were created. Raises OSError."""
+    existing = (next(filter(Path.exists, (path, *path.absolute().parents))) for path in directories)
+    return len({path.stat().st_dev for path in existing}) == 1
+
+
 def _locate_record(data_dir: Path, committer: str) -> Path:
     return data_dir / f"{_NUMBER_FILE}-{committer}"
 

@@ -10,6 +10,7 @@ from pathlib import Path
 import uvloop
 
 from ordinal.admin.attribution import Attribution, build_attribution
+from ordinal.admin.maintenance.disks import list_shared_disks
 from ordinal.cli.invocation import invoke_alone
 from ordinal.cli.parameters import (
     AllowDemoCredentials,
@@ -23,6 +24,7 @@ from ordinal.cli.parameters import (
     PublicUrl,
     SafeMode,
     TrustedProxies,
+    print_notice,
 )
 from ordinal.cli.venue_user import become_venue_user
 from ordinal.config.demo_credentials import check_demo_credentials, warn_of_accepted_clock, warn_of_readable_secrets
@@ -89,6 +91,9 @@ def serve_venue(
     warn_of_accepted_clock(venue)
     warn_of_untrusted_proxy(venue.public_url, venue.trusted_proxies)
     data_dir = prepare_start(venue, data, node)
+    if venue.id:
+        for warning in list_shared_disks(venue, data_dir):
+            print_notice(warning)
     bot_plan = plan_bots(venue, data_dir, node) if bots else None
     name = venue.name if node is None else f"node {node} of {venue.name}"
     pending = list_pending_commands(data_dir)  # now, because the start removes them

@@ -35,6 +35,7 @@ from ordinal.exchange.operating_system import read_host_memory_bytes
 from ordinal.exchange.records.ledger.names import TRANSACTOR
 from ordinal.exchange.records.partitions import CLEARING, COMMAND, PartitionKind, Ticks, select_by_ticks
 from ordinal.exchange.records.trading.rules import Rules
+from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.streams.venue_time import TOLERANCE_NS, VenueClock
 from ordinal.exchange.telemetry.problems import Code, Condition, Finding, Problem
 from ordinal.exchange.telemetry.status import (
@@ -138,6 +139,7 @@ class HealthEvaluator:
     def __init__(self, config: ProcessConfig) -> None:
         self._stale_after_s = config.limits.select(SupervisionLimits).stale_after_ms / 1000
         self._ledger_limits = config.limits.select(LedgerLimits)
+        self._log_free_bytes = config.limits.select(StreamLimits).log_free_bytes
         self._host_memory_bytes = read_host_memory_bytes()
         self.member_streams: Mapping[str, int] = {}
         """The streams that participants and sessions can need, by partition. The monitor sets it."""
@@ -193,7 +195,7 @@ class HealthEvaluator:
         disks = self._check_disks(polled, partitions, committers)
         checks = (*check_stores(polled), *disks, *lost, *self._check_nodes(polled, node), *partitions.values())
         checks += (*(check for _, check in replicas), *gateways.values(), *ledgers.values(), *committers.values())
-        clock, certificates = _check_clock(polled), _check_certificates(polled)
+        clock, certificates = _check_clock(polled), _check_certificates(polled, self._supervisors)
         checks += tuple(filter(None, (*damaged.values(), clock, _check_budgets(polled), *certificates.values())))
         checks += (*_check_scrubs(polled), *_check_installations(polled, self.rules))
         checks += (*_check_retention(polled), *_check_indexes(polled), *_check_checkpoints(polled))
@@ -376,6 +378,11 @@ class HealthEvaluator:
             progress = _check_progress(process, tracker, source.earlier_end, source, now)
             # Unlike a reader of the log, a committer that is stuck can be the reason why the log has stopped.
             problems = [replace(problem, code=Code.COMMITTER_FAILING) for problem in progress]
+        own = find_part(polled[process].status, CommitterStatus)
+        if own is not None and own.follower.free_bytes < self._log_free_bytes:
+            code, state = (Code.DISK_FULL, "full") if problems else (Code.DISK_LOW, "nearly full")
+            text = f"the disk is {state}: {own.follower.free_bytes} bytes free"
+            problems.append(Problem(code, text, Condition.NONE, process))
         return Finding(name, tuple(problems), tracker.age_s(now))
 
     def _check_gateway(
@@ -571,8 +578,11 @@ def _check_budgets(polled: Mapping[str, PollResult]) -> Finding | None:
     return Finding.from_fault("budgets", Code.BUDGETS_SUSPENDED, f"{problem}: {remedy}")
 
 
-def _check_certificates(polled: Mapping[str, PollResult]) -> dict[str, Finding]:
-    """Return a finding for each process whose certificate needs attention. They share its files, and so an alert."""
+def _check_certificates(polled: Mapping[str, PollResult], nodes: Mapping[str, str]) -> dict[str, Finding]:
+    """Return a finding for each process whose certificate needs attention. `nodes` has each one's node, in a cluster.
+
+    The processes of a host share the certificate's files, and so an alert.
+    """
     findings = {}
     for process, result in polled.items():
         services = result.status.services.values() if isinstance(result.status, HostStatus) else [result.status]
@@ -580,7 +590,8 @@ def _check_certificates(polled: Mapping[str, PollResult]) -> dict[str, Finding]:
         if texts:
             # A later release may have a code that this one does not know.
             codes = {code: Code.__members__.get(code, Code.CERTIFICATE_NOT_LOADED) for code in texts}
-            problems = tuple(Problem(codes[code], text, subject="certificate") for code, text in texts.items())
+            subject = f"{nodes[process]} certificate" if process in nodes else "certificate"
+            problems = tuple(Problem(codes[code], text, subject=subject) for code, text in texts.items())
             findings[process] = Finding(f"{process} certificate", problems)
     return findings
 

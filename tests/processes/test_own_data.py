@@ -116,7 +116,14 @@ async def test_empty_second_disk_is_filled_only_when_asked(scratch: Path) -> Non
         number.unlink()
     with start_venue(folder) as venue:
         fills += await trade(venue, 1)
+    assert f"warning: {second}: is on the same disk as " in venue.log.read_text()
     assert list_fills(second) == fills
+
+    assert run_on(folder, "backup", str(scratch / "backup"))[0] == 0
+    (folder / "data").rename(scratch / "lost")
+    second.rename(scratch / "not mounted")
+    assert run_on(folder, "restore", str(scratch / "backup"))[0] == 0
+    assert f"{second}: has no copy of the log" in read_refusal(folder)[1]
 
 
 @pytest.mark.parametrize("command", ["admin fill-disk", "create"])

@@ -6,7 +6,7 @@ from ordinal.config.process_plan import committer_dir, list_committer_dirs, sequ
 from ordinal.config.venue import Venue
 from ordinal.errors import UsageError
 from ordinal.exchange.hosting.local_storage import has_data, has_log, mark_log_as_lost, read_stored_id
-from ordinal.exchange.hosting.second_disk import accept_disk, explain_unknown_disk
+from ordinal.exchange.hosting.second_disk import accept_disk, explain_unknown_disk, is_same_disk
 from ordinal.exchange.streams.venue_id import explain_other_venue
 from ordinal.runtime.reasons import system_reason_of
 
@@ -50,12 +50,8 @@ def _fill_disks(venue: Venue, data_dir: Path) -> list[str]:
 
 def list_shared_disks(venue: Venue, data_dir: Path) -> list[str]:
     """Return a warning for each second disk whose directory is on the file system of the data directory."""
-
-    def find_device(path: Path) -> int:
-        return next(each for each in (path, *path.absolute().parents) if each.exists()).stat().st_dev
-
     try:
-        shared = [each for each in list_committer_dirs(venue, data_dir) if find_device(each) == find_device(data_dir)]
+        shared = [each for each in list_committer_dirs(venue, data_dir) if is_same_disk(each, data_dir)]
     except OSError:  # the start reports a directory that cannot be used
         return []
     return [f"warning: {each}: is on the same disk as {data_dir}; check that its own is mounted" for each in shared]

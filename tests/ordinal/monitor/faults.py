@@ -221,6 +221,12 @@ ON_ONE_HOST = (
     failed("sequencer NO_CLOCK_TICKS", STOP_APPENDING),
     failed("venue time CLOCK_WRONG", change(lambda it: it["sequencer"].partitions[0], system_time=_TIME // 2)),
     failed("sequencer log LOG_DAMAGED", change("sequencer", damage=["segment 2"])),
+    degraded("committer-2 DISK_LOW", change(lambda it: it["committer-2"].follower, free_bytes=1024)),
+    degraded(
+        "committer-2 DISK_FULL",
+        change(lambda it: it["committer-2"].follower, free_bytes=0),
+        change(lambda it: it["sequencer"].committers["committer-2"], connected=False, reason="lost"),
+    ),
     degraded("committer-2 log LOG_DAMAGED", change("committer-2", damage=["segment 2"])),
     degraded("sequencer scrub SCRUB_STOPPED", change("sequencer", scrub_failure="bug")),
     degraded("sequencer retention RETENTION_FAILING", change(lambda it: it["sequencer"].retention, failure="denied")),
