@@ -37,6 +37,11 @@ def accept_disk(data_dir: Path, committer: str, directory: Path) -> None:
         _save_number(record, own)
 
 
+def retire_disks(data_dir: Path, committer: str) -> None:
+    """Durably keep a committer from using any directory that has been accepted so far. Raises OSError."""
+    _save_number(_locate_record(data_dir, committer), time.time_ns())
+
+
 def is_same_disk(*directories: Path) -> bool:
     """Return whether directories are on one file system, or would be if they were created. Raises OSError."""
     existing = (next(filter(Path.exists, (path, *path.absolute().parents))) for path in directories)

@@ -115,4 +115,6 @@ class Certificate:
 
 
 def _hash_files(entry: TlsEntry) -> bytes:
-    return hashlib.sha256(Path(entry.certificate).read_bytes() + Path(entry.key).read_bytes()).digest()
+    """Return a digest of every file that a context reads. Otherwise a half-written list of CAs could stay in use."""
+    paths = filter(None, (entry.certificate, entry.key, entry.client_authorities, entry.operator_authorities))
+    return hashlib.sha256(b"".join(Path(path).read_bytes() for path in paths)).digest()

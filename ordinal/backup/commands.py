@@ -83,7 +83,7 @@ from ordinal.exchange.hosting.local_storage import (
     verify_logs,
 )
 from ordinal.exchange.hosting.safe_mode_request import SafeModeRequest, save_request
-from ordinal.exchange.hosting.second_disk import accept_disk, is_same_disk
+from ordinal.exchange.hosting.second_disk import accept_disk, is_same_disk, retire_disks
 from ordinal.exchange.hosting.status_client import open_status_client
 from ordinal.exchange.operating_system import count_usable_cpus
 from ordinal.exchange.record_text import time_text
@@ -501,6 +501,7 @@ def _restore_data_dir(
 def _accept_second_disks(venue: Venue, data_dir: Path) -> None:
     """Let the next start copy the restored log to the venue's other disks, if they are mounted."""
     for committer in venue.processes_running("committer"):
+        retire_disks(data_dir, committer.name)  # one that is mounted later would undo the restore
         with suppress(OSError):  # a new host may lack that disk, and the start then says how to go on without it
             if not is_same_disk(directory := committer_dir(data_dir, committer), data_dir):
                 accept_disk(data_dir, committer.name, directory)

@@ -39,7 +39,7 @@ from ordinal.api.errors import ApiError
 from ordinal.cli import completion
 from ordinal.cli.admin_target import AdminTarget, AllowOverdraft, By, Confirm, Why, api_command
 from ordinal.cli.parameters import All, Config, Data, PortBase, print_notice, read_password
-from ordinal.cli.venue_user import become_venue_user
+from ordinal.cli.venue_user import become_venue_user, check_new_disk
 from ordinal.client.admin import AdminClient
 from ordinal.config.loader import load_venue
 from ordinal.config.ports import PURPOSES
@@ -599,11 +599,13 @@ def fill_disk(context: typer.Context, data: Data = None) -> None:
     Example: ordinal admin config/demo.toml fill-disk
     """
     config: Path = context.obj
+    attribution = build_attribution(None, "recovered from the second disk")
+    check_new_disk(config, data)
     become_venue_user(config, data)
     venue = load_venue(config)
     check_local_engine(venue, "fill-disk")
     data_dir = prepare_data_dir(venue, data)
-    print(*fill_disks(venue, data_dir), sep="\n")
+    print(*fill_disks(venue, data_dir, attribution), sep="\n")
     for warning in list_shared_disks(venue, data_dir):
         print_notice(warning)
 

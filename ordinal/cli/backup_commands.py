@@ -13,7 +13,7 @@ from ordinal.backup.commands import create_backup, list_changed_files, restore_b
 from ordinal.backup.manifest import CONFIG_DIR
 from ordinal.cli.admin_target import By, Why
 from ordinal.cli.parameters import Config, Data, PortBase, print_notice, progress_bars
-from ordinal.cli.venue_user import become_owner_of_backups, become_venue_user
+from ordinal.cli.venue_user import become_owner_of_backups, become_venue_user, check_new_disk
 from ordinal.config.loader import check_tls_files, load_venue
 from ordinal.config.process_plan import default_data_dir
 from ordinal.errors import ConfigError, NotProvedError, UsageError
@@ -90,6 +90,7 @@ def restore(
     Example: ordinal restore config/demo.toml /backups/monday --why "disk failure"
     """
     attribution = build_attribution(by, why or "restored from a backup")
+    check_new_disk(config, data)
     become_venue_user(config, data, needed=[directory])
     venue, data_dir = load_venue(config, port_base), data or default_data_dir(config)
     with progress_bars() as progress:

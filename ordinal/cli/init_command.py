@@ -166,8 +166,6 @@ _IGNORED = """\
 /data.lost
 /backups
 """
-_IGNORED_DATA = "/venue\n"
-"""For the directory `data` that lies beside a directory named `config`."""
 
 _SPOT_STEPS = """\
 wrote {config}: BTC/USD, the ledger, two funded participants and their FIX sessions
@@ -251,8 +249,7 @@ def init(
         commands += ["ordinal create --data DIR", "ordinal run --data DIR"]
     else:
         commands += ["ordinal run"]
-        if not (data_dir := place_data_dir(config)).is_relative_to(directory.resolve()):
-            _add_to_gitignore(data_dir.parent, _IGNORED_DATA)
+        _add_to_gitignore(place_data_dir(config), "*\n")
     print(next_steps.format(config=config, credentials=credentials, passwords=plain, start="\n  ".join(commands)))
 
 
@@ -284,6 +281,7 @@ def create(config: Config, data: Data = None, port_base: PortBase = None) -> Non
     if venue.jetstream is not None and venue.jetstream.generation:
         raise UsageError(f"{config}: jetstream.generation: set, so only ordinal restore creates the logs; remove it")
     data_dir = create_venue(venue, data).resolve()
+    _add_to_gitignore(data_dir, "*\n")
     for warning in list_shared_disks(venue, data_dir):
         print_notice(warning)
     replicas = [str(each.resolve()) for each in list_committer_dirs(venue, data_dir) if has_log(each)]

@@ -52,6 +52,21 @@ def become_venue_user(config: Path, data: Path | None, needed: Iterable[Path] = 
             )
 
 
+def check_new_disk(config: Path, data: Path | None) -> None:
+    """Raise UsageError if root is about to fill a directory of its own for another user's config.
+
+    A disk that has just been mounted is root's, and the venue could not use what root writes there.
+    """
+    if os.geteuid() != _ROOT or not config.exists() or (uid := config.stat().st_uid) == _ROOT:
+        return
+    data_dir = data or default_data_dir(config)
+    if _find_owner(data_dir).st_uid == _ROOT:
+        name = name_unix_user(uid).replace(":", " ")
+        command = f"install -d -o {name.removeprefix('user ')} -m 700 {shlex.quote(str(data_dir))}"
+        remedy = f"run `{command}` or, if the venue runs as root, give root the config"
+        raise UsageError(f"{data_dir}: belongs to root, but {config} to {name}; {remedy}")
+
+
 def become_owner_of_backups(config: Path, data: Path | None, backup: Path, previous: Path | None) -> None:
     """Do what `become_venue_user` does, if that user owns the place of a new backup and those that it may continue.
 
@@ -66,9 +81,15 @@ def become_owner_of_backups(config: Path, data: Path | None, backup: Path, previ
 
 
 def _find_owner(data_dir: Path) -> os.stat_result:
-    """Return the status of a file of the venue's user, who has last started it or else owns its directory."""
+    """Return the status of a file of the venue's user, who has last started it or else owns its directory.
+
+    Links inside the directory are not followed, because its owner could point one at a file of root's.
+    """
     started = [deployment_path(data_dir), *data_dir.glob(str(deployment_path(Path("*"))))]  # also by a cluster's node
-    return _stat_nearest(next(filter(os.path.exists, started), data_dir))
+    for file in filter(os.path.exists, started):
+        if file.resolve() == data_dir.resolve() / file.relative_to(data_dir):
+            return file.stat()
+    return _stat_nearest(data_dir)
 
 
 def _stat_nearest(path: Path) -> os.stat_result:

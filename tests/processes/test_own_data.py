@@ -124,6 +124,8 @@ async def test_empty_second_disk_is_filled_only_when_asked(scratch: Path) -> Non
     second.rename(scratch / "not mounted")
     assert run_on(folder, "restore", str(scratch / "backup"))[0] == 0
     assert f"{second}: has no copy of the log" in read_refusal(folder)[1]
+    (scratch / "not mounted").rename(second)
+    assert f"{second}: is not the disk that the venue has last used" in read_refusal(folder)[1]
 
 
 @pytest.mark.parametrize("command", ["admin fill-disk", "create"])
@@ -140,6 +142,9 @@ async def test_empty_first_disk_is_filled_from_the_second_only_when_asked(scratc
     assert code == 0
     assert re.match(f"{folder}/data: the next start.* recovers the log.* from .*/second\n", output)
     with start_venue(folder) as venue:
+        if command != "create":
+            assert "SAFE_MODE" in str(venue.health())
+            venue.output("admin", "leave-safe-mode")
         fills += await trade(venue, 1)
     assert list_fills(folder / "data") == fills
 

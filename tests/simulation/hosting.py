@@ -66,6 +66,7 @@ from tests.exchange.matching import oracle
 from tests.kit.configs import SEPARATE, demo_venue
 from tests.simulation.machines import Machine
 from tests.simulation.network import Listener
+from ordinal.exchange.streams.certificate import Certificate
 from tests.simulation.world import MILLISECOND, SECOND, Loop, SimulatedProcess, World
 
 DATA = Path("/simulated")
@@ -132,6 +133,7 @@ class _LedgerPort:
     def __init__(self, service: LedgerService, *_: object) -> None:
         self._process = _current_process()
         self._process.ledger = service
+        self.certificate = Certificate(None)
 
     def _ignore(self, *_: object) -> None:
         """There are no sockets and no tokens."""

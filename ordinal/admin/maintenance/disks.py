@@ -2,6 +2,8 @@
 
 from pathlib import Path
 
+from ordinal.admin.attribution import Attribution
+from ordinal.exchange.hosting.safe_mode_request import SafeModeRequest, save_request
 from ordinal.config.process_plan import committer_dir, list_committer_dirs, sequencer_dir
 from ordinal.config.venue import Venue
 from ordinal.errors import UsageError
@@ -11,7 +13,7 @@ from ordinal.exchange.streams.venue_id import explain_other_venue
 from ordinal.runtime.reasons import system_reason_of
 
 
-def fill_disks(venue: Venue, data_dir: Path) -> list[str]:
+def fill_disks(venue: Venue, data_dir: Path, attribution: Attribution) -> list[str]:
     """Let each empty disk of a venue be filled from another one, and return a line about each disk.
 
     Raises UsageError if no disk has anything to copy, or if one cannot be written.
@@ -19,13 +21,13 @@ def fill_disks(venue: Venue, data_dir: Path) -> list[str]:
     if not venue.processes_running("committer"):
         raise UsageError(f"{venue.file}: durability.second_disk: missing; allowed: a directory on another disk")
     try:
-        return _fill_disks(venue, data_dir)
+        return _fill_disks(venue, data_dir, attribution)
     except OSError as error:
         remedy = "mount the disk, and give the venue's user its directory"
         raise UsageError(f"{error.filename or data_dir}: {system_reason_of(error)}; {remedy}") from error
 
 
-def _fill_disks(venue: Venue, data_dir: Path) -> list[str]:
+def _fill_disks(venue: Venue, data_dir: Path, attribution: Attribution) -> list[str]:
     copies = [(committer, committer_dir(data_dir, committer)) for committer in venue.processes_running("committer")]
     for _, directory in copies:
         if problem := explain_other_venue(str(directory), venue.id, read_stored_id(directory) or venue.id):
@@ -38,8 +40,11 @@ def _fill_disks(venue: Venue, data_dir: Path) -> list[str]:
     for committer, directory in copies:
         original = sequencer_dir(venue, data_dir, venue.replicated_sequencer(committer))
         if has_log(directory) and not has_data(data_dir, original):
+            # Pending kill switches are lost with that disk, and so is the proof that this copy is the latest.
+            save_request(data_dir, SafeModeRequest(attribution.who, attribution.why))
             mark_log_as_lost(data_dir, original)
             lines.append(f"{original}: the next start recovers the log from {directory}")
+            lines.append("The venue opens in safe mode. Before you leave it, check that it has the latest trades.")
         elif explain_unknown_disk(data_dir, committer.name, directory):
             lines.append(f"{directory}: the venue will copy its log there")
         else:

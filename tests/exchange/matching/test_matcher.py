@@ -626,7 +626,6 @@ def test_snapshot_layout_is_stable() -> None:
         "orders": [order], "peaks": {}, "waiting": [], "auction_end": None, "indicated": None, "starter": None,
         "max_price": None, "max_position": 50, "terms": {"closes_at": 2 * 10**18}, "open_interest": "4",
         "has_ended": False, "protection_bps": 500, "has_symmetric_fees": True,
-        "confirmed_at": 0, "held_band": None, "next_phase": None,
     }  # fmt: skip
     connection = {
         "fencing_token": 1, "gateway": "gateway-1", "instance_id": 1, "cancels": True, "grace_ticks": 0,

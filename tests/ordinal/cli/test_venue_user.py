@@ -54,6 +54,22 @@ def test_config_of_a_nats_server_belongs_to_the_venues_user(folder: Path) -> Non
     assert (len(list(folder.rglob("nats.conf"))), list_owners(folder)) == (1, {USER})
 
 
+def test_link_to_a_file_of_roots_does_not_keep_root(folder: Path) -> None:
+    assert run(folder, "init venue")[0] == 0
+    (run_dir := folder / "venue/data/venue/run").mkdir(exist_ok=True)
+    (run_dir / "deployment").symlink_to("/etc/passwd")
+    assert run(folder, "create venue/venue.toml")[1].startswith(f"continuing as user {USER}")
+
+
+@pytest.mark.parametrize("command", ["restore venue/venue.toml backup", "admin venue/venue.toml fill-disk"])
+def test_new_disk_of_roots_is_not_filled_for_another_users_venue(folder: Path, command: str) -> None:
+    assert run(folder, "init venue")[0] == 0
+    (folder / "disk").mkdir()
+    code, error = run(folder, f"{command} --data disk")
+    assert (code, f"run `install -d -o {USER} -m 700 disk`" in error) == (2, True)
+    assert list((folder / "disk").iterdir()) == []
+
+
 def test_venue_that_root_has_started_stays_roots(folder: Path) -> None:
     config = write_cluster(folder)
     node = folder / "data" / config.stem / "n1"
