@@ -6,7 +6,7 @@ import re
 import subprocess
 import sys
 import tomllib
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 
 from bench.machine import ROOT
@@ -14,13 +14,14 @@ from tests.kit.load.config import read_clearing_section
 from tests.kit.load.layout import VenueLayout
 from tests.kit.load.order_program import SYMBOLS
 
+
+def _list_funds(symbols: Iterable[str]) -> dict[str, str]:
+    return {"USD": "1000000000000", **dict.fromkeys(symbols, "10000000000")}
+
+
 REAL_PRICE_DECIMALS = 5
 REAL_INSTRUMENT = {"tick": "0.00001", "price_band": "10", "maker_fee": "0.013", "taker_fee": "0.037"}
-REAL_PARTICIPANT = {
-    "credit_check": True,
-    "max_notional": "1000000",
-    "opening_balances": {"USD": "1000000000000", **dict.fromkeys(SYMBOLS, "10000000000")},
-}
+REAL_PARTICIPANT = {"credit_check": True, "max_notional": "1000000", "opening_balances": _list_funds(SYMBOLS)}
 """The keys that make a bare venue a real one, which handles money. Values and fees have fractions of a cent."""
 
 
@@ -73,10 +74,11 @@ def write_config(
     return config
 
 
-def add_real_terms(config: Path) -> None:
+def add_real_terms(config: Path, symbols: Iterable[str] = SYMBOLS) -> None:
     """Give each instrument and each participant of a config from `write_config` the keys of the real venue."""
     text = re.sub(r"^tick = .*\n", "", config.read_text(), flags=re.MULTILINE)
-    for header, keys in (("[[instrument]]\n", REAL_INSTRUMENT), ("[[participant]]\n", REAL_PARTICIPANT)):
+    participant = REAL_PARTICIPANT | {"opening_balances": _list_funds(symbols)}
+    for header, keys in (("[[instrument]]\n", REAL_INSTRUMENT), ("[[participant]]\n", participant)):
         text = text.replace(header, header + "".join(f"{key} = {_format_toml(it)}\n" for key, it in keys.items()))
     config.write_text(text)
 
