@@ -254,8 +254,11 @@ class OperatorPeer:
         self._writers[partition, opened.name] = opened
         return opened.name
 
-    async def claim(self, partition: str, stream: str) -> None:
-        """Own a stream, which fences its earlier writers. Raise UnreachableError if another holds it for too long."""
+    async def claim(self, partition: str, stream: str, is_patient: bool = False) -> None:
+        """Own a stream, which fences its earlier writers. Raise UnreachableError if another holds it for too long.
+
+        An owner that misses one probe is fenced at once. With `is_patient`, it has `owner_grace_ms` to answer.
+        """
         token = NEXT_TOKEN
         try:
             async with limit_time(TIMEOUT_S):
@@ -265,7 +268,7 @@ class OperatorPeer:
                         self._writers[partition, stream] = await retry_until_connected(claim)
                     except ClaimRejectedError as error:
                         # An owner that has not been heard from need not be waited for, because it is fenced.
-                        is_silent = error.reject_reason is ClaimRejectReason.RETURNING
+                        is_silent = error.reject_reason is ClaimRejectReason.RETURNING and not is_patient
                         token = time.time_ns() // MILLISECOND_NS if is_silent else NEXT_TOKEN
                         await asyncio.sleep(_POLL_S)
         except TimeoutError:

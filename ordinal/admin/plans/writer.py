@@ -129,9 +129,9 @@ class VenueWriter:
         self._agreed: dict[str, tuple[int, int]] = {}
         """The lengths of `changed` in the log and in a partition's fold, when that last lacked nothing."""
 
-    async def claim(self, peer: OperatorPeer) -> VenueState:
+    async def claim(self, peer: OperatorPeer, is_patient: bool = False) -> VenueState:
         """Fence every other writer, and return the venue's state. Raises UnreachableError."""
-        await peer.claim(COMMAND, plans.STREAM)
+        await peer.claim(COMMAND, plans.STREAM, is_patient)
         return await self.log.update(peer)
 
     async def plan(self, wanted: Wanted, who: str = CONFIG, why: str = "") -> Plan:

@@ -11,20 +11,26 @@ import shlex
 import signal
 from collections.abc import Callable, Iterator
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from ordinal.admin.operator_peer import operator_peer
 from ordinal.cli.app import run_command
 from ordinal.client import connect_admin
 from ordinal.client.ledger import connect
+from ordinal.config.loader import load_venue
+from ordinal.exchange.records.partitions import COMMAND
+from ordinal.exchange.records.trading import plans
+from ordinal.exchange.streams.jetstream.client import Ownership
 from ordinal.exchange.telemetry.log import structlog
 from tests.kit.configs import CLUSTER, write_cluster
 from tests.kit.ports import free_port_base
 from tests.kit.program import ordinal
 from tests.kit.running_venue import RunningVenue, http, running_venue
-from tests.kit.waiting import wait_for
+from tests.kit.waiting import until, wait_for
 from tests.ordinal.history.audit.outsider import digest_export
 from tests.ordinal.web.console.traded_venue import trade
 
@@ -230,6 +236,26 @@ def test_admin(run: Run, venue: RunningVenue, order_ids: list[str], monkeypatch:
         "sym-1 position N: matcher:sym-1:a is running at position N; "
         "allowed: the position at which every matcher is paused\n"
     )
+
+
+async def test_patient_claim_leaves_the_plan_log_to_a_command_that_misses_a_probe(
+    venue: RunningVenue, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    probes: list[bytes] = []
+
+    async def miss_first_probe(_: Ownership, request: bytes) -> bytes:
+        probes.append(request)
+        await asyncio.sleep(3600 if len(probes) == 1 else 0)
+        return b"held"
+
+    monkeypatch.setattr(Ownership, "_answer_probe", miss_first_probe)
+    config = load_venue(venue.config, port_base=venue.port_base)
+    connect_peer = partial(operator_peer, config, tmp_path)
+    async with connect_peer() as monitor, asyncio.TaskGroup() as tasks, connect_peer() as command:
+        await command.claim(COMMAND, plans.STREAM)
+        claim = tasks.create_task(monitor.claim(COMMAND, plans.STREAM, is_patient=True))
+        await until(lambda: len(probes) > 2 or claim.done())
+        assert not claim.done()
 
 
 def test_apply_changes_reference_data(run: Run, venue: RunningVenue) -> None:
