@@ -401,6 +401,8 @@ class Connection:
             except (OSError, NatsError):
                 if client.is_connected:
                     raise
+            except RuntimeError:  # uvloop has closed the socket, and nats-py has not noticed yet
+                return
             if (self._closing and not self._outgoing) or _is_cancelled():
                 return
             await self._has_work.wait()

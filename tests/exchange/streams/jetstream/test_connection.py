@@ -174,3 +174,16 @@ async def test_batches_shrink_while_reads_go_unanswered_and_then_grow_again(admi
     admin.spawn(log.fetch(1))
     await until(lambda: sizes.count(1024) > 1)
     assert sizes[:8] == [1024, 512, 256, 128, 64, 32, 16, 16]
+
+
+async def test_write_to_a_socket_that_has_just_closed_causes_a_reconnect(
+    admin: Connection, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def fail(*_: object) -> None:
+        raise RuntimeError("the handler is closed")
+
+    await until(lambda: admin.connected)
+    monkeypatch.setattr(admin._link.client, "publish", fail)
+    admin.publish("subject", b"")
+    await until(lambda: admin.generation == 2 or admin.failed.done())
+    assert not admin.failed.done()
