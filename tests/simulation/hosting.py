@@ -56,6 +56,7 @@ from ordinal.exchange.matching import connection_tracker
 from ordinal.exchange.records.trading.entities import Account
 from ordinal.exchange.streams.address import SequencerAddress
 from ordinal.exchange.streams.api import StreamClient
+from ordinal.exchange.streams.certificate import Certificate
 from ordinal.exchange.streams.local.client import LocalClient
 from ordinal.exchange.telemetry.status import SequencerStatus
 from ordinal.exchange.telemetry.status_socket import StatusProtocol
@@ -66,7 +67,6 @@ from tests.exchange.matching import oracle
 from tests.kit.configs import SEPARATE, demo_venue
 from tests.simulation.machines import Machine
 from tests.simulation.network import Listener
-from ordinal.exchange.streams.certificate import Certificate
 from tests.simulation.world import MILLISECOND, SECOND, Loop, SimulatedProcess, World
 
 DATA = Path("/simulated")
