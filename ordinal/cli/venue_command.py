@@ -24,7 +24,6 @@ from ordinal.cli.parameters import (
     PublicUrl,
     SafeMode,
     TrustedProxies,
-    print_notice,
 )
 from ordinal.cli.venue_user import become_venue_user
 from ordinal.config.demo_credentials import check_demo_credentials, warn_of_accepted_clock, warn_of_readable_secrets
@@ -91,9 +90,6 @@ def serve_venue(
     warn_of_accepted_clock(venue)
     warn_of_untrusted_proxy(venue.public_url, venue.trusted_proxies)
     data_dir = prepare_start(venue, data, node)
-    if venue.id:
-        for warning in list_shared_disks(venue, data_dir):
-            print_notice(warning)
     bot_plan = plan_bots(venue, data_dir, node) if bots else None
     name = venue.name if node is None else f"node {node} of {venue.name}"
     pending = list_pending_commands(data_dir)  # now, because the start removes them
@@ -101,6 +97,8 @@ def serve_venue(
     def announce(is_new: bool, in_force: SafeModeStatus | None, clock: VenueClock | None) -> None:
         lines = [*list_endpoints(venue, node, bots), *offer_sign_in(venue, node, data_dir)]
         lines += [*describe_data(venue, data_dir, is_new), *describe_pending(pending, data_dir)]
+        if venue.id:
+            lines += [f"  {warning}" for warning in list_shared_disks(venue, data_dir)]
         print_banner(name, lines, in_force, clock)
 
     set_command_target(build_command_target(venue, data_dir))

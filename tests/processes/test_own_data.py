@@ -116,7 +116,7 @@ async def test_empty_second_disk_is_filled_only_when_asked(scratch: Path) -> Non
         number.unlink()
     with start_venue(folder) as venue:
         fills += await trade(venue, 1)
-    assert f"warning: {second}: is on the same disk as " in venue.log.read_text()
+        assert f"warning: {second}: is on the same disk as " in venue.printed
     assert list_fills(second) == fills
 
     assert run_on(folder, "backup", str(scratch / "backup"))[0] == 0
@@ -143,7 +143,7 @@ async def test_empty_first_disk_is_filled_from_the_second_only_when_asked(scratc
     assert re.match(f"{folder}/data: the next start.* recovers the log.* from .*/second\n", output)
     with start_venue(folder) as venue:
         if command != "create":
-            assert "SAFE_MODE" in str(venue.health())
+            assert "SAFE MODE" in venue.printed
             venue.output("admin", "leave-safe-mode")
         fills += await trade(venue, 1)
     assert list_fills(folder / "data") == fills
@@ -274,6 +274,7 @@ async def test_venue_without_an_id_is_told_the_only_one_that_it_accepts(scratch:
         shutil.rmtree(folder / disk)
     assert "a start alone does not create one" in read_refusal(folder)[1]
     assert run_on(folder, "restore", str(scratch / "before"))[0] == 0
+    assert run_on(folder, "admin", "fill-disk")[0] == 0  # both directories are on one disk here
     with start_venue(folder) as venue:
         assert "continued from the log" in venue.printed
     assert list_fills(folder / "data") == fills[:1]
