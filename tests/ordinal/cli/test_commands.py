@@ -349,7 +349,7 @@ def test_a_stopped_venue_is_read_from_its_log(tmp_path: Path) -> None:
     assert (as_text.returncode, as_json.returncode) == (1, 1)
     status = json.loads(as_json.stdout)
     assert {process["state"] for process in status["processes"]} == {"stopped"}
-    assert status["health"] == {"status": "failed", "checks": [], "reason": "the venue is not running"}
+    assert status["health"] == {"status": "failed", "checks": [], "causes": [], "reason": "the venue is not running"}
     end = next(p["levels"]["committed:1"] for p in status["partitions"] if p["name"] == "sym-1")
     assert len(venue.run("tail", "sym-1").stdout.splitlines()) == end
     assert venue.run("audit").returncode == 0
