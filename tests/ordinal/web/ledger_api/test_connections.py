@@ -101,10 +101,12 @@ async def test_flood_evicts_only_its_own_connections(api: Api, data: bytes) -> N
     known, known_writer = await api.send(STATUS)
     await known.readuntil(b"200 OK")
     other, other_writer = await api.send(b"", source="127.0.0.2")
-    flood = [(await api.send(data))[0] for _ in range(40)]
+    flood = [asyncio.create_task(wait_closed((await api.send(data))[0])) for _ in range(40)]
     assert (await api.request("/v1/status"))[0] == 200
-    for reader in flood[:36]:
-        await wait_closed(reader)
+    # Not always the first 36: a connection counts as new again when its request is read, which may be late.
+    await until(lambda: sum(closing.done() for closing in flood) >= 36)
+    for closing in flood:
+        closing.cancel()
     for reader, writer in ((known, known_writer), (other, other_writer)):
         writer.write(STATUS)
         await reader.readuntil(b"200 OK")
