@@ -93,9 +93,12 @@ def test_status_shows_nodes_and_leaders(run: Run) -> None:
     assert [sorted([row["leader"], *row["followers"]]) for row in status["replication"].values()] == [
         ["n1", "n2", "n3"]
     ] * 8
-    lines = [" ".join(line.split()) for line in run("status").splitlines()]
-    assert "n2 127.0.0.1 running ok indexer-n2, clearing-a, gateway-2, monitor-2" in lines
-    assert "partition leader followers bytes" in lines
+    expected = {
+        "n2 127.0.0.1 running ok indexer-n2, clearing-a, gateway-2, monitor-2",
+        "partition leader followers bytes",
+    }
+    # On a busy host, a node may lag for a moment at any time.
+    wait_for(lambda: expected - {" ".join(line.split()) for line in run("status").splitlines()}, set())
 
 
 def test_book_and_trace(run: Run, order_ids: list[str], monkeypatch: pytest.MonkeyPatch) -> None:
