@@ -54,6 +54,8 @@ BASELINE_PARTS = (
     "overload",
     "quiet_market",
     "member_api",
+    "cluster",
+    "failover",
     "scale",
     "ledger",
     "ingestion",

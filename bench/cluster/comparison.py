@@ -1,4 +1,7 @@
-"""Part `cluster`: loads the local engine and a cluster in alternating rounds. Both run only the order path."""
+"""Part `cluster`: loads the local engine and a cluster in alternating rounds. Both run only the order path.
+
+With a baseline, that commit's cluster takes the place of the local engine.
+"""
 
 import re
 from collections import defaultdict
@@ -15,7 +18,7 @@ from bench.machine import ROOT
 from bench.options import Options
 from bench.rounds import LONE, SATURATED, WORST_ROUND, IdleCost, Load, Rounds, Statistic, alternate, measure_idle
 from bench.targets import Target, log_on, start_target
-from bench.venues import read_limits
+from bench.venues import check_out, read_limits
 from docs.generators.figures import Cell, Table
 from tests.kit.load.layout import VenueLayout
 
@@ -49,7 +52,12 @@ def measure(options: Options, scratch: Path) -> list[Table]:
 
 async def _measure(options: Options, scratch: Path) -> list[Table]:
     async with AsyncExitStack() as stack:
-        targets = [await _start_local(stack, scratch / LOCAL), await _start_cluster(stack, scratch / CLUSTER)]
+        if options.baseline:
+            tree = check_out(options.baseline, scratch / "baseline")
+            other = await _start_cluster(stack, f"{CLUSTER} at {options.baseline}", scratch / "other", tree)
+        else:
+            other = await _start_local(stack, scratch / LOCAL)
+        targets = [other, await _start_cluster(stack, CLUSTER, scratch / CLUSTER, ROOT)]
         results = await alternate(options, targets, (LONE, RATE, SATURATED), ROUND_S)
         idle = await measure_idle(options, targets)
     columns = {name: _list_measures(loads, idle[name]) for name, loads in results.items()}
@@ -75,12 +83,12 @@ async def _start_local(stack: AsyncExitStack, directory: Path) -> Target:
     return await start_target(stack, LOCAL, layout.write(directory), layout)
 
 
-async def _start_cluster(stack: AsyncExitStack, directory: Path) -> Target:
+async def _start_cluster(stack: AsyncExitStack, name: str, directory: Path, tree: Path) -> Target:
     members = SESSIONS // 2
-    layout = ClusterLayout(2, participants=members, drop_copy_count=members, limits=read_limits(ROOT))
-    cluster = await stack.enter_async_context(running_cluster(layout, directory))
+    layout = ClusterLayout(2, participants=members, drop_copy_count=members, limits=read_limits(tree))
+    cluster = await stack.enter_async_context(running_cluster(layout, directory, tree))
     connected = await log_on(stack, layout, cluster.order_entry_port, cluster.drop_copy_port)
-    return Target(CLUSTER, await cluster.processes(), *connected, cluster, cluster.count_log_bytes, lag_s=INDEXING_S)
+    return Target(name, await cluster.processes(), *connected, cluster, cluster.count_log_bytes, tree, INDEXING_S)
 
 
 def _list_latencies(loads: dict[Load, Rounds], statistic: Statistic) -> dict[str, Cell]:

@@ -10,7 +10,9 @@ from pathlib import Path
 import uvloop
 
 from bench.cluster.process import GATEWAY_OFFSETS, ClusterLayout, ClusterProcess, running_cluster
+from bench.machine import ROOT
 from bench.options import Options
+from bench.venues import check_out
 from docs.generators.figures import Cell, Table
 from ordinal.exchange.matching.limits import MatcherLimits
 from tests.kit.load.client import LoadClient, LoadError
@@ -25,14 +27,19 @@ _SYMBOL, _SESSION = SYMBOLS[0], _LAYOUT.order_entry[0]
 
 def measure(options: Options, scratch: Path) -> list[Table]:
     """Kill a server and a node in turn, one in each round, after the cluster has recovered from the previous kill."""
-    rows = uvloop.run(_measure(options.rounds, scratch / "cluster"))
-    columns = ["Killed", "Partitions that it led", "Seconds"]
-    return [Table("From `kill -9` until a later order is accepted", columns, sorted(rows))]
+    trees = {"": ROOT}
+    if options.baseline:
+        trees[f", at {options.baseline}"] = check_out(options.baseline, scratch / "baseline")
+    columns, tables = ["Killed", "Partitions that it led", "Seconds"], []
+    for number, (suffix, tree) in enumerate(trees.items()):
+        rows = uvloop.run(_measure(options.rounds, scratch / f"cluster-{number}", tree))
+        tables.append(Table(f"From `kill -9` until a later order is accepted{suffix}", columns, sorted(rows)))
+    return tables
 
 
-async def _measure(rounds: int, directory: Path) -> list[list[Cell]]:
+async def _measure(rounds: int, directory: Path, tree: Path) -> list[list[Cell]]:
     rows, gateways = [], list(GATEWAY_OFFSETS)
-    async with running_cluster(_LAYOUT, directory) as cluster:
+    async with running_cluster(_LAYOUT, directory, tree) as cluster:
         for number in range(rounds):
             kind = NODE if number % 2 else SERVER
             await cluster.wait_until_open()
