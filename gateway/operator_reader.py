@@ -17,7 +17,7 @@ from ordinal.exchange.records.trading.reference_data import (
 from ordinal.exchange.reference.amendments import COMMAND_STREAMS, AmendmentIndex
 from ordinal.exchange.reference.drop_copy_scope import Scope
 from ordinal.exchange.reference.venue_state import VenueState
-from ordinal.exchange.streams.api import SETTLED, ReadGapError, ReadRun, StreamClient
+from ordinal.exchange.streams.api import SETTLED, Detail, ReadGapError, ReadRun, StreamClient
 from ordinal.exchange.telemetry.log import logger
 from ordinal.gateway.messages.value_texts import TradeDates
 from ordinal.gateway.sessions.journal import SCHEDULE, Resets
@@ -69,9 +69,8 @@ class OperatorReader:
         self._commands_read = 0
         self._time_records_end = self._time_records_read = 0
         streams = operator_commands.STREAM, reference_data.STREAM, venue_time.STREAM
-        self._subscription = client.subscribe(
-            partition, self, SETTLED, Position(0), (*streams, scripts.STREAM) if has_script else streams
-        )
+        names = (*streams, scripts.STREAM) if has_script else streams
+        self._subscription = client.subscribe(partition, self, SETTLED, Position(0), names, detail=Detail.POSITIONS)
 
     @property
     def caught_up(self) -> bool:

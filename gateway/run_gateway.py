@@ -77,8 +77,9 @@ log = logger()
 class Gateway:
     """The components of a gateway, which serves the sessions of its ports.
 
-    It reads user partitions only for order entry and drop copy, and market data only for that port. A sandbox passes
-    `adapt`, which returns the application of the order-entry port.
+    It reads user partitions only for order entry and drop copy, and market data only for that port. In a large cluster,
+    it reads some user partitions only from the first Logon that needs them (decision 270). A sandbox passes `adapt`,
+    which returns the application of the order-entry port.
     """
 
     def __init__(
@@ -107,6 +108,8 @@ class Gateway:
         self._references = {name: self._create_reader(name) for name in entry.symbol_partitions}
         self._feed_names: list[str] = []
         self._stalled_partitions: list[str] = []
+        self._user_partitions: set[str] = set()
+        """Those that have participants. `_dispatchers` has the ones that this gateway reads."""
         self._dispatchers: dict[str, ReportDispatcher] = {}
         clients, limits = self._clients, self._limits
         self._stall_timeout_ms = config.limits.select(MatcherLimits).stall_timeout_ms
@@ -126,7 +129,7 @@ class Gateway:
         )
         amendments = {name: reader.amendments for name, reader in self._references.items()}
         self._drop_copy = DropCopyApplication(
-            clients, self._dispatchers, converter, levels, self._scopes_of, self._dispatcher_of, amendments
+            clients, self._dispatchers, converter, levels, self._scopes_of, self._open_dispatcher_for, amendments
         )
         self._feed = feed = MarketDataFeed(clients, config.limits.select(MarketDataLimits))
         self.market_data = MarketDataApplication(feed, self._references, limits)
@@ -143,9 +146,8 @@ class Gateway:
         self.unread = self._create_unread_meter()
 
     def _create_unread_meter(self) -> UnreadMeter:
-        port = self.ports.get("drop_copy")
         return UnreadMeter(
-            sessions={} if port is None else port.registry.sessions,
+            list_sessions=self._list_measured_drop_copies,
             client=self._clients[SESSION],
             create_reader=self._drop_copy.create_reader,
             scopes_of=self._scopes_of,
@@ -153,10 +155,20 @@ class Gateway:
             read_venue_time=self._read_venue_time,
         )
 
+    def _list_measured_drop_copies(self) -> list[SessionContext]:
+        sessions = self.ports["drop_copy"].registry.sessions.values() if "drop_copy" in self.ports else ()
+        return [it for it in sessions if it.owned is not None or it.user_partition not in self._entry.read_on_demand]
+
     def _create_port(self, purpose: str, application: Application) -> FixPort:
         intake = None if purpose == "market_data" else self.intake
         registry = SessionRegistry(
-            application, self._acquirer, self._resets_of, self._list_losses, self._limits.messages_per_s, intake
+            application=application,
+            acquirer=self._acquirer,
+            resets_of=self._resets_of,
+            list_losses=self._list_losses,
+            prepare=self._wait_for_user_partitions,
+            messages_per_s=self._limits.messages_per_s,
+            intake=intake,
         )
         passwords = Passwords(self._clients[SESSION])
         message_log = self._message_log if self._entry.message_log else None
@@ -196,24 +208,75 @@ class Gateway:
     def _listening(self) -> bool:
         return all(port.acceptor.listening for port in self.ports.values())
 
-    def _list_uninitialized_detectors(self) -> list[StallDetector]:
-        """Check every stall detector, not just up to the first that is waiting: a check starts its timeout."""
-        detectors = [dispatcher.stalls for dispatcher in self._dispatchers.values()]
-        return [detector for detector in detectors if not detector.is_initialized(instant().monotonic)]
-
     def _scopes_of(self, session: Session) -> ScopeHistory:
         scopes = self._references[session.home_partition].drop_copy_scopes
         return ScopeHistory(scopes.get((session.comp_id, session.participant), ()))
 
-    def _dispatcher_of(self, participant: str) -> ReportDispatcher | None:
-        """Return the dispatcher of a participant's user partition, or None if it is unknown or not ready."""
-        records = filter(None, (reader.state.participants.get(participant) for reader in self._references.values()))
-        dispatchers = filter(None, (self._dispatchers.get(record.participant.user_partition) for record in records))
-        return next((dispatcher for dispatcher in dispatchers if dispatcher.ready.is_set()), None)
-
     def _level_of(self, entry: Session) -> int | None:
         committed = entry.committed
         return committed if committed is not None and committed > self._config.settle_level else None
+
+    # --- user partitions
+
+    def _add_user_partition(self, name: str) -> None:
+        self._user_partitions.add(name)
+        if name not in self._entry.read_on_demand:
+            self._follow_user_partition(name)
+        self._weigh_fills()
+
+    def _follow_user_partition(self, name: str) -> ReportDispatcher:
+        """Return the dispatcher of a user partition, and start it if there is none yet."""
+        if name in self._dispatchers:
+            return self._dispatchers[name]
+        dispatcher = self._dispatchers[name] = ReportDispatcher(
+            partition=name,
+            client=self._clients[name],
+            feed_names=self._feed_names,
+            stalls=StallDetector(self._references),
+            intake=self.intake,
+            limits=self._limits,
+            dates=self._dates,
+        )
+        self._weigh_fills()
+
+        async def announce() -> None:
+            await dispatcher.ready.wait()
+            self._drop_copy.scopes_changed()
+
+        self._start_opening(f"/{name}", announce())
+        return dispatcher
+
+    def _weigh_fills(self) -> None:
+        """Have the brake assume that the user partitions which this gateway does not read are as busy as the others."""
+        self.intake.brake.fill_weight = max(1, round(len(self._user_partitions) / max(1, len(self._dispatchers))))
+
+    def _follow_participant(self, participant: str) -> ReportDispatcher | None:
+        """Return the dispatcher of a participant's user partition, or None if the participant is unknown."""
+        records = filter(None, (reader.state.participants.get(participant) for reader in self._references.values()))
+        return next((self._follow_user_partition(record.participant.user_partition) for record in records), None)
+
+    def _open_dispatcher_for(self, participant: str) -> ReportDispatcher | None:
+        """Start to read a participant's user partition for a drop copy. Return its dispatcher once that is ready."""
+        dispatcher = self._follow_participant(participant)
+        return dispatcher if dispatcher is not None and dispatcher.ready.is_set() else None
+
+    async def _wait_for_user_partitions(self, session: SessionContext) -> None:
+        """Wait until the user partitions that a session needs are being read."""
+        purpose = session.entry.purpose
+        if purpose == "market_data" or not self._entry.read_on_demand:
+            return
+        home = self._follow_user_partition(session.user_partition)
+        owners = self._scopes_of(session.entry).owners() if purpose == "drop_copy" else ()
+        for dispatcher in {home, *filter(None, map(self._follow_participant, owners))}:
+            await dispatcher.ready.wait()
+        await self._wait_for_heartbeats(home)
+
+    async def _wait_for_heartbeats(self, dispatcher: ReportDispatcher) -> None:
+        """Wait until a dispatcher knows which symbol partitions are stalled, because those must not get orders."""
+        if not dispatcher.stalls.is_initialized(instant().monotonic):
+            await dispatcher.read_stored_heartbeats(list(self._references))
+        while not dispatcher.stalls.is_initialized(instant().monotonic):  # noqa: ASYNC110
+            await asyncio.sleep(_FIRST_HEARTBEAT_POLL_S)
 
     # --- reference data
 
@@ -224,34 +287,13 @@ class Gateway:
             case InstrumentSet() | InstrumentDelisted():
                 self.order_entry.converter.forget_listings()
             case ParticipantSet() if self._entry.serves_reports:
-                self._follow_user_partition(record.participant.user_partition)
+                self._add_user_partition(record.participant.user_partition)
                 if self._ledger is not None:
                     self._ledger.on_participant(record.participant)
             case SessionSet():
                 self._session_changed(record.session.comp_id)
             case SessionRemoved() | SessionDisabled():
                 self._session_changed(record.session)
-
-    def _follow_user_partition(self, name: str) -> None:
-        if name in self._dispatchers:
-            return
-        stalls = StallDetector(self._references)
-        dispatcher = ReportDispatcher(
-            partition=name,
-            client=self._clients[name],
-            feed_names=self._feed_names,
-            stalls=stalls,
-            intake=self.intake,
-            limits=self._limits,
-            dates=self._dates,
-        )
-        self._dispatchers[name] = dispatcher
-
-        async def announce() -> None:
-            await dispatcher.ready.wait()
-            self._drop_copy.scopes_changed()
-
-        self._start_opening(f"/{name}", announce())
 
     def _session_changed(self, name: str) -> None:
         """Add, update or remove a session to match the reference data."""
@@ -283,7 +325,7 @@ class Gateway:
         entry = record.session
         await wait_for_reference_data(self._references, entry.participant)
         participant = self._references[entry.home_partition].state.participants[entry.participant].participant
-        if self._entry.serves_reports:
+        if self._entry.serves_reports and participant.user_partition not in self._entry.read_on_demand:
             await self._dispatchers[participant.user_partition].ready.wait()
         session = SessionContext(entry, record.password_hash, participant.user_partition, self.intake)
         self._update_session(session, record)
@@ -350,7 +392,7 @@ class Gateway:
             if not self._listening:
                 continue
             now = instant()
-            detectors = [dispatcher.stalls for dispatcher in self._dispatchers.values()]
+            detectors = [dispatcher.stalls for dispatcher in self._dispatchers.values() if dispatcher.ready.is_set()]
             for detector in detectors:
                 detector.reopen_recovered(now.wall, now.monotonic)
             stalled = sorted({name for each in detectors for name in each.stalled_partitions(now.monotonic)})
@@ -396,11 +438,7 @@ class Gateway:
             self._opening_step = f"it is opening {', '.join(name.lstrip('/') for name in list(self._opening)[:3])}"
             await asyncio.wait(self._opening.values())
         self._opening_step = "it waits for the first heartbeat of each symbol partition"
-        for dispatcher in list(self._dispatchers.values()):
-            await dispatcher.read_stored_heartbeats(list(self._references))
-        # A gateway that starts during a stall must not accept orders.
-        while self._list_uninitialized_detectors():  # noqa: ASYNC110
-            await asyncio.sleep(_FIRST_HEARTBEAT_POLL_S)
+        await asyncio.gather(*map(self._wait_for_heartbeats, self._dispatchers.values()))
         if "market_data" in self.ports:
             self._opening_step = "it is loading the market data"
             await self.market_data.follow(self._config.market_data_partitions)

@@ -143,6 +143,8 @@ class GatewayEntry:
     """The port numbers of all gateways by session purpose, to name the right one for a Logon on another."""
     served_elsewhere: tuple[str, ...] = ()
     """The session purposes for which a gateway on another node has a port."""
+    read_on_demand: tuple[str, ...] = ()
+    """The user partitions that are assigned to other nodes. This gateway reads one only once a session needs it."""
 
     @property
     def serves_reports(self) -> bool:

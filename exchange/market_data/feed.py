@@ -26,7 +26,7 @@ from ordinal.exchange.records.trading.market_data import (
     decode_market_data,
 )
 from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.streams.api import SETTLED, ReadGapError, ReadRun, StreamClient, retry_until_connected
+from ordinal.exchange.streams.api import SETTLED, Detail, ReadGapError, ReadRun, StreamClient, retry_until_connected
 from ordinal.exchange.telemetry.log import logger
 from ordinal.runtime.times import MILLISECOND_NS, Instant, MonotonicNs, MonotonicSeconds, UtcNs
 
@@ -82,7 +82,9 @@ class MarketDataFeed:
             self._readers[partition] = reader
             # The decoder already writes in batches, so a delivery interval here would only add delay.
             client = self._clients[partition]
-            client.subscribe(partition, reader, SETTLED, Position(cut.end), (STREAM,), STREAM.__eq__)
+            client.subscribe(
+                partition, reader, SETTLED, Position(cut.end), (STREAM,), STREAM.__eq__, detail=Detail.PAYLOADS
+            )
             await reader.caught_up.wait()
             reader.on_pending = self._schedule
             self.markets[partition] = reader.state

@@ -10,7 +10,7 @@ must ignore streams that they do not know.
 
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
-from enum import StrEnum
+from enum import Enum, StrEnum, auto
 from typing import NamedTuple, Protocol, TypeVar
 
 import msgspec
@@ -48,6 +48,20 @@ def parse_level(text: str, committers: int) -> int:
 
 
 # --- values
+
+UNPLACED = Position(-1)
+"""The position of a run that an engine has not computed, because its reader needs only `Detail.PAYLOADS`."""
+
+
+class Detail(Enum):
+    """What a subscriber to named streams relies on. With less detail, an engine can leave the other streams unread."""
+
+    LEVEL = auto()
+    """Everything, including an `on_level` as soon as any stream of the partition has grown."""
+    POSITIONS = auto()
+    """Each record with its partition position. The end that `on_level` gives may lag behind the partition's."""
+    PAYLOADS = auto()
+    """Each stream's records in their order. A run may be UNPLACED, and its sequencing time may be off by seconds."""
 
 
 class ReadRun(msgspec.Struct, frozen=True, gc=False):
@@ -400,11 +414,12 @@ class StreamClient(Protocol):
         wants: Callable[[str], bool] | None = None,
         interval_ms: int = 0,
         replica_group: str = "",
+        detail: Detail = Detail.LEVEL,
     ) -> Subscription:
         """Deliver a partition's records as they reach `level`, from `first` or, if it is None, the current end.
 
         `streams` selects streams by name, and None requires read access to the whole partition. `wants` narrows the
-        selection, for a reader that cannot list the names in advance.
+        selection, for a reader that cannot list the names in advance. `detail` applies only together with `streams`.
 
         With a delivery interval `interval_ms`, new records arrive in one batch per interval, so that a reader off the
         order path is not woken for each order. A backlog is still delivered at full speed. The engine may end an
@@ -438,6 +453,12 @@ class StreamClient(Protocol):
 
         The process must be allowed to read or write each stream, and None selects all such streams. Raises
         ConnectionError if the engine is unreachable, and StreamClientError if access is denied.
+        """
+
+    async def poll_ends(self, partition: str, streams: tuple[str, ...]) -> Mapping[str, StreamEnd]:
+        """Return the settled ends of those `streams` that have records, for a caller that asks every few seconds.
+
+        Unlike `state`, it need not read the partition's other streams, and the ends may lag. Raises like `state`.
         """
 
     def epoch(self, partition: str) -> Epoch | None:

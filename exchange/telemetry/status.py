@@ -424,7 +424,7 @@ def count_rejected_reports(rows: Iterable[SessionStatus]) -> Counter[str]:
 def select_unread(rows: Iterable[SessionStatus]) -> dict[str, UnreadReports]:
     """Return the unread reports of each drop copy, by name.
 
-    Every gateway measures every drop copy. The gateway to which the client is connected decides. If there is none,
+    Several gateways measure each drop copy. The gateway to which the client is connected decides. If there is none,
     the greatest age does. A session is left out while its own gateway has no measurement.
     """
     ranked = sorted(rows, key=lambda row: (row.connected, -1 if row.unread is None else row.unread.age_ms))

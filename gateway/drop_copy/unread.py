@@ -8,15 +8,15 @@ therefore uses neither. It compares two things in the log, so it survives a rest
    without any acknowledgement prove nothing.
 2. The first record in scope from that position on is the stream's oldest unread report.
 
-Every gateway with a drop-copy port measures every drop copy, except while another gateway keeps writing its journal.
-That gateway measures it, and each further one would read the journal and the reports a second time.
+A drop copy is measured by the gateway that serves it, and by those to which its user partition is assigned. The latter
+leave it out while another gateway keeps writing its journal, or each would read the journal and the reports again.
 
 A gateway remembers how far it has searched each stream, and stops at the first unread report. A backlog of any size
 thus costs one read, and no record is searched twice.
 """
 
 import asyncio
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
 
@@ -96,21 +96,21 @@ class _SessionSearch:
 
 
 class UnreadMeter:
-    """Measures the drop copies in `sessions`. `client` reads the journals.
+    """Measures the drop copies that `list_sessions` returns. `client` reads the journals.
 
     `schedule_of` returns the trading hours that apply to a session, if there are any.
     """
 
     def __init__(
         self,
-        sessions: Mapping[str, SessionContext],
+        list_sessions: Callable[[], list[SessionContext]],
         client: StreamClient,
         create_reader: Callable[[SessionContext], FeedReader],
         scopes_of: Callable[[Session], ScopeHistory],
         schedule_of: Callable[[Session], Schedule | None],
         read_venue_time: Callable[[], UtcNs],
     ) -> None:
-        self._sessions = sessions
+        self._list_sessions = list_sessions
         self._client = client
         self._create_reader = create_reader
         self._scopes_of = scopes_of
@@ -153,14 +153,15 @@ class UnreadMeter:
     async def measure(self) -> None:
         """Give every session one turn."""
         self._has_unfinished_search = False
-        self._searches = {it: search for it, search in self._searches.items() if self._sessions.get(it.name) is it}
-        if self._sessions:
+        sessions = self._list_sessions()
+        self._searches = {session: self._searches[session] for session in sessions if session in self._searches}
+        if sessions:
             with suppress(ConnectionError):
-                await self._pacer.meter(self._measure_sessions())
+                await self._pacer.meter(self._measure_sessions(sessions))
 
-    async def _measure_sessions(self) -> None:
-        ends = (await self._client.state(SESSION, tuple(self._sessions))).settled_stream_ends
-        for session in list(self._sessions.values()):
+    async def _measure_sessions(self, sessions: list[SessionContext]) -> None:
+        ends = await self._client.poll_ends(SESSION, tuple(session.name for session in sessions))
+        for session in sessions:
             search = self._searches.get(session) or _SessionSearch()
             try:
                 async with asyncio.timeout(_TURN_TIMEOUT_S):

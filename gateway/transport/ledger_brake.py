@@ -3,7 +3,7 @@
 A request is answered before its trades are booked, and the ledger can be slower than the matchers. A budget request
 and a withdrawal wait behind all unbooked trades, and fail if that takes seconds. So that queue must stay short too.
 
-Every gateway receives every fill. From the ledger's latest transaction, it learns which of them are booked. The
+A gateway counts the fills that it receives. From the ledger's latest transaction, it learns which are booked. The
 *allowance* is the work that the ledger has done within the last *horizon*, counted in fills. The brake holds input
 while more fills than that are unbooked. By Little's law, the ledger then lags by about one horizon.
 
@@ -96,6 +96,8 @@ class LedgerBrake:
         """Whether the ledger works, but has just been seen to lag. Only then can the brake hold."""
         self.requests = 0
         """The number of requests that the gateway has published. The caller adds to it."""
+        self.fill_weight = 1
+        """The venue's fills for each one received. A gateway of a large cluster reads only some user partitions."""
         # Trades reach the ledger in batches, and the wait for one is no backlog (decision 53).
         self._horizon_ns = (_HORIZON_MS + 2 * delivery_interval_ms) * MILLISECOND_NS
         self._fills = self._booked_fills = 0
@@ -128,7 +130,7 @@ class LedgerBrake:
         """Count the fills among the records of a user stream."""
         for payload in payloads:
             if payload.startswith(_FILL):
-                self._fills += 1
+                self._fills += self.fill_weight
                 self._unmarked_fill = payload
 
     def needs_sample(self, now: MonotonicNs) -> bool:

@@ -58,6 +58,8 @@ _Permission = tuple[str, tuple[str, ...], tuple[str, ...]]
 """A partition, and the patterns of the streams in it that may be read and written."""
 _LEDGER_PROGRESS: _Permission = (CLEARING, (TRANSACTIONS,), ())
 """Lets a gateway sample the ledger's transactions, to slow down for it (architecture, rule 18)."""
+_ASSIGNED_NODES = 3
+"""The nodes whose gateways always read a user partition: as many as have a replica of its log."""
 
 
 def default_data_dir(config: Path) -> Path:
@@ -408,7 +410,25 @@ def _gateway_entry(venue: Venue, process: Process) -> GatewayEntry:
         demo_password=find_demo_password(venue),
         venue_ports={purpose: _list_ports(venue, purpose) for purpose in PURPOSES},
         served_elsewhere=tuple(purpose for purpose in PURPOSES if purpose in ports_elsewhere),
+        read_on_demand=tuple(name for name in venue.user_partitions if not _is_assigned(venue, process, name)),
     )
+
+
+def _is_assigned(venue: Venue, gateway: Process, user_partition: str) -> bool:
+    """Return whether a gateway reads a user partition even without a session there (decision 270).
+
+    The first user partition is assigned to the first three nodes that have a port, the second to the second to fourth,
+    and so on in a ring. Each kind of port has its own ring, so that three nodes measure every absent drop copy.
+    """
+    for purpose in gateway.ports.keys() & {"order_entry", "drop_copy"}:
+        serving = {process.node for process in venue.processes.values() if purpose in process.ports}
+        nodes = [name for name in venue.nodes if name in serving]
+        if len(nodes) <= _ASSIGNED_NODES:
+            return True
+        offset = nodes.index(str(gateway.node)) - venue.user_partitions.index(user_partition)
+        if offset % len(nodes) < _ASSIGNED_NODES:
+            return True
+    return False
 
 
 def _list_ports(venue: Venue, name: str) -> tuple[int, ...]:

@@ -261,7 +261,10 @@ def _find_stopped(
     config: ProcessConfig, polled: Mapping[str, PollResult], *, is_in_safe_mode: bool
 ) -> dict[str, StopReason]:
     """Return why symbol partitions reject every new order. The reasons have the precedence of their rejects."""
-    gateways = [it for it in list_statuses(polled, GatewayStatus) if "order_entry" in it.purposes]
+    # A gateway notices a stall only through the user partitions that it reads. In a large cluster, it may read none.
+    gateways = [
+        it for it in list_statuses(polled, GatewayStatus) if "order_entry" in it.purposes and it.user_partitions
+    ]
     clocks = [it for status in list_statuses(polled, SequencerStatus) for it in status.partitions]
     clocks += (it for status in list_statuses(polled, IndexerStatus) for it in status.partitions)
     switches = list_active_switches(list_statuses(polled, DecoderHostStatus))

@@ -23,10 +23,13 @@ def parse_fields(message: bytes) -> dict[bytes, bytes]:
 
 
 class FailoverClient(StockClient):
-    """An initiator that keeps its sequence numbers and tries `addresses` in turn. It records every report."""
+    """An initiator that keeps its sequence numbers and tries the first and the last of `addresses` in turn.
+
+    It records every report.
+    """
 
     def __init__(self, scratch: Path, comp_id: str, addresses: Sequence[tuple[str, int]], heart_bt_int: int) -> None:
-        (host, port), (other_host, other_port) = addresses
+        (host, port), *_, (other_host, other_port) = addresses
         extra = {
             "SocketConnectHost": host,
             "SocketConnectHost1": other_host,

@@ -63,11 +63,17 @@ LIMITS = ("[partition.sym-1]", "[limits]\ncheckpoint_records = 2_000\nmax_open_o
 
 
 @pytest.fixture
-def cluster(tmp_path: Path) -> Iterator[Cluster]:
+def added_nodes() -> tuple[str, ...]:
+    """The nodes beyond those of config/cluster.toml. A test may parametrize it."""
+    return ()
+
+
+@pytest.fixture
+def cluster(tmp_path: Path, added_nodes: tuple[str, ...]) -> Iterator[Cluster]:
     if missing := find_missing_feature():
         report = pytest.fail if os.environ.get("CI") == "true" else pytest.skip
         report(missing)
-    with running_cluster(tmp_path, CANCEL_ON_DISCONNECT, LIMITS) as running:
+    with running_cluster(tmp_path, CANCEL_ON_DISCONNECT, LIMITS, added_nodes=added_nodes) as running:
         yield running
 
 
@@ -83,6 +89,16 @@ def disks(tmp_path: Path) -> Iterator[dict[str, StallableDisk]]:
 async def test_no_order_or_report_is_lost_in_node_faults(cluster: Cluster, tmp_path: Path, count: int) -> None:
     async with trading_through_faults(cluster, tmp_path) as faults:
         await faults.run(int(os.environ.get("FAULTS", count)))
+
+
+@pytest.mark.long
+@pytest.mark.soak
+@pytest.mark.parametrize("added_nodes", [("n4", "n5", "n6")])
+async def test_sessions_move_to_a_gateway_that_has_not_read_their_reports(cluster: Cluster, tmp_path: Path) -> None:
+    """The clients alternate between n1 and n6. ACME's user partition is not assigned to n6, nor BOLT's to either."""
+    async with trading_through_faults(cluster, tmp_path) as faults:
+        await faults.kill(cluster.nodes["n1"])
+        await faults.kill(cluster.nodes["n6"])
 
 
 @pytest.mark.long
@@ -286,6 +302,11 @@ class FaultInjector:
                     await self._return_with_empty_store(node)
                 else:
                     await self._cut_off(node, fault, number)
+
+    async def kill(self, node: Node) -> None:
+        """Kill a node, and start it again once the others trade."""
+        async with self._check_isolation(f"kill {node.name}", node, is_restarted=True):
+            await self._kill(node, only_http=True)
 
     async def stall_disk(self, node: Node, disk: StallableDisk) -> None:
         """Stall the disk of a node's server and processes. The node must rejoin by itself afterwards."""

@@ -4,7 +4,7 @@ import asyncio
 import json
 import signal
 import subprocess
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, asynccontextmanager, contextmanager, suppress
 from pathlib import Path
 from typing import Any
@@ -23,7 +23,7 @@ from ordinal.exchange.streams.jetstream.log_reader import NatsLogReader
 from ordinal.exchange.telemetry.status_socket import read_status
 from ordinal.supervisor.data_directory import prepare_data_dir
 from ordinal.supervisor.nats_server import find_server, write_server_config
-from tests.kit.configs import CLUSTER, CONFIGS, remove_accept_clock, remove_opening_balances, replace_once
+from tests.kit.configs import CLUSTER, CONFIGS, format_node, remove_accept_clock, remove_opening_balances, replace_once
 from tests.kit.hosts import Host, bridged_hosts
 from tests.kit.program import ORDINAL
 from tests.kit.slow_network import Link, slow_links
@@ -191,13 +191,19 @@ async def _fetch_info(connection: Connection, partition: str) -> LogInfo:
 
 
 @contextmanager
-def running_cluster(directory: Path, *replacements: tuple[str, str]) -> Iterator[Cluster]:
-    """Start the nodes, after applying each (old, new) replacement to the config. Kill them on exit."""
-    with bridged_hosts(NODES) as hosts:
+def running_cluster(
+    directory: Path, *replacements: tuple[str, str], added_nodes: Sequence[str] = ()
+) -> Iterator[Cluster]:
+    """Start the nodes, after applying each (old, new) replacement to the config. Kill them on exit.
+
+    Each of `added_nodes` gets a server, a gateway and a monitor.
+    """
+    with bridged_hosts((*NODES, *added_nodes)) as hosts:
         addresses = [('host = "127.0.0.1"', f'host = "{host.address}"') for host in hosts.values()]
         credentials = ('"cluster.credentials.toml"', f'"{CONFIGS / "cluster.credentials.toml"}"\nplain_tcp = true')
         config = directory / "venue.toml"
         text = remove_opening_balances(remove_accept_clock(CLUSTER.read_text()))
+        text += "".join(format_node(name, number) for number, name in enumerate(added_nodes, len(NODES)))
         config.write_text(replace_once(text, *addresses, credentials, *replacements))
         cluster = Cluster(config, hosts)
         try:

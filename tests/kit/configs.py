@@ -193,3 +193,25 @@ def demo_venue(clearing: bool = False, market_data: bool = False, layout: str = 
     """Load the demo config with the given optional sections."""
     directory = DEMO.parent.with_name(f"demo-{layout}" + "-clearing" * clearing + "-market-data" * market_data)
     return load_venue(write_demo(directory, clearing=clearing, market_data=market_data, layout=layout))
+
+
+def format_node(name: str, index: int) -> str:
+    """Return the tables that add a node with a server, a gateway and a monitor to CLUSTER. `index` is from 3 on."""
+    gateway_port = 9020 + 2 * index
+    return f"""
+[node.{name}]
+host = "127.0.0.1"
+nats_port = {9041 + index}
+route_port = {9051 + index}
+
+[process.gateway-{name}]
+node = "{name}"
+runs = ["gateway"]
+order_entry_port = {gateway_port}
+drop_copy_port = {gateway_port + 1}
+
+[process.monitor-{name}]
+node = "{name}"
+runs = ["monitor"]
+http_port = {9080 + index}
+"""

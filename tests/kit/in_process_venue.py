@@ -131,6 +131,8 @@ class Venue:
         """TLS settings of the FIX ports, applied at the next gateway start."""
         self.demo_password: str | None = None
         """See GatewayEntry. It is applied at the next gateway start."""
+        self.read_on_demand: tuple[str, ...] = ()
+        """See GatewayEntry. It is applied at the next gateway start."""
         self.accepts_clock = False
         """See ProcessConfig. It is applied at the next gateway start."""
         self.sessions: dict[str, dict[str, Any]] = {}
@@ -272,6 +274,7 @@ class Venue:
                 self.tls,
                 demo_password=self.demo_password,
                 venue_ports={"order_entry": (9001, 9011), "drop_copy": (9002,), "market_data": (9003,)},
+                read_on_demand=self.read_on_demand,
             ),
         )
 

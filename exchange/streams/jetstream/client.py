@@ -6,7 +6,7 @@ whether a claim is attempted. They are core NATS requests, so a leader election 
 
 import asyncio
 import time
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import NamedTuple
@@ -20,6 +20,7 @@ from ordinal.exchange.streams.api import (
     NEXT_TOKEN,
     ClaimRejectedError,
     ClaimRejectReason,
+    Detail,
     PartitionState,
     ReadRun,
     StreamBatch,
@@ -34,7 +35,8 @@ from ordinal.exchange.streams.jetstream.messages import Append, Claim, NatsLogEn
 from ordinal.exchange.streams.jetstream.outbox import RESEND_S, ROUND_STREAMS, Outbox
 from ordinal.exchange.streams.jetstream.publication import JetStreamPublication
 from ordinal.exchange.streams.jetstream.stream_reader import StreamReader
-from ordinal.exchange.streams.jetstream.tailer import RETRY_S, JetStreamSubscription, LogTailer
+from ordinal.exchange.streams.jetstream.subscription import JetStreamSubscription
+from ordinal.exchange.streams.jetstream.tailer import RETRY_S, LogTailer
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.exchange.telemetry.log import logger
 from ordinal.runtime.reasons import reason_of
@@ -58,7 +60,7 @@ class _Partition:
 
     def __init__(self, connection: Connection, name: str, limits: StreamLimits) -> None:
         self.name = name
-        self.tailer = LogTailer(connection, name, self)
+        self.tailer = LogTailer(connection, name, self, needs=self)
         self.outbox = Outbox(connection, self.tailer, limits.record_bytes)
         self.stream_reader = StreamReader(self.tailer.log)
         self.subscriptions: list[JetStreamSubscription] = []
@@ -71,6 +73,17 @@ class _Partition:
     def reason(self) -> str:
         is_confirmed = all(subscription.is_confirmed for subscription in self.subscriptions)
         return self.tailer.reason or self.outbox.reason or ("" if is_confirmed else f"subscribing to {self.name}")
+
+    def list_read_streams(self) -> list[str]:
+        return [stream for subscription in self.subscriptions for stream in subscription.followed]
+
+    def list_written_streams(self) -> list[str]:
+        """Leave out the streams that are released and settled, or a gateway would follow every session it ever had."""
+        publications = self.outbox.publications.values()
+        return [it.name for it in publications if not it.lost and (it.retained_bytes or not it.is_released)]
+
+    def needs_positions(self, stream: str) -> bool:
+        return any(subscription.needs_positions(stream) for subscription in self.subscriptions)
 
     def add_subscription(self, subscription: JetStreamSubscription) -> None:
         self.subscriptions.append(subscription)
@@ -89,9 +102,8 @@ class _Partition:
 
     async def _share_all(self) -> None:
         """Open the publications in rounds, because one news item opens a stream for every member."""
-        if not self.tailer.is_open:
-            await retry_until_connected(self.tailer.sync)
         while publications := self._unshared[:ROUND_STREAMS]:
+            await retry_until_connected(partial(self.tailer.start_following, [each.name for each in publications]))
             await self._share_round(publications)
             self._unshared[: len(publications)] = [each for each in publications if not each.is_open]
 
@@ -104,12 +116,12 @@ class _Partition:
             await self.tailer.wait_until(partial(self._is_shared, publication.name), RESEND_S)
             if not self._is_shared(publication.name):
                 return
-            publication.open(self.tailer.fold.streams[publication.name])
+            publication.open(self.tailer.state_of(publication.name))
             self.tailer.wake_waiters()
 
     def _is_shared(self, stream: str) -> bool:
         """Return whether replicas may write a stream. Raises StreamClientError if they never can."""
-        state = self.tailer.fold.streams.get(stream) or StreamFold()
+        state = self.tailer.state_of(stream)
         if state.fencing_token:
             raise StreamClientError(f"{self.name} {stream} has a single writer and cannot have replicas")
         return state.is_shared
@@ -171,12 +183,14 @@ class JetStreamClient:
             publication.on_appended = publication.on_lost = publication.on_wanted = None
         while any(publication.retained_bytes for publication in partition.outbox.publications.values()):
             await partition.tailer.wait_for_change()
-        streams = partition.tailer.fold.streams
-        owned = {name: state for name, state in streams.items() if state.owner == self._ownership.identity}
-        for name, state in owned.items():
-            partition.outbox.send(Release(partition.name, name, state.fencing_token))
-        while any(state.owner == self._ownership.identity for state in owned.values()):
-            await partition.tailer.wait_for_change()
+        tailer, identity = partition.tailer, self._ownership.identity
+        # The fold also has the streams whose claims were cancelled too late.
+        names = dict.fromkeys((*partition.outbox.publications, *tailer.fold.streams))
+        owned = [name for name in names if tailer.state_of(name).owner == identity]
+        for name in owned:
+            partition.outbox.send(Release(partition.name, name, tailer.state_of(name).fencing_token))
+        while any(tailer.state_of(name).owner == identity for name in owned):
+            await tailer.wait_for_change()
 
     def fail(self, error: Exception) -> None:
         """Report a fatal error and disconnect."""
@@ -285,10 +299,11 @@ class JetStreamClient:
         wants: Callable[[str], bool] | None = None,
         interval_ms: int = 0,
         replica_group: str = "",
+        detail: Detail = Detail.LEVEL,
     ) -> JetStreamSubscription:
         """Subscribe to a partition. `level` and `replica_group` make no difference on this engine."""
         opened = self._partition(partition)
-        subscription = JetStreamSubscription(opened.tailer, handler, first, streams, wants, interval_ms)
+        subscription = JetStreamSubscription(opened.tailer, handler, first, streams, wants, interval_ms, detail)
         try:
             self._check_may_read(partition, streams)
         except StreamClientError as error:
@@ -307,7 +322,7 @@ class JetStreamClient:
         self._check_may_read(partition, (stream,))
         opened = self._partition(partition)
         tailer = opened.tailer
-        if tailer.reason or first >= tailer.fold.end_of(stream):
+        if tailer.is_narrow or tailer.reason or first >= tailer.fold.end_of(stream):
             await tailer.sync()
         if first >= tailer.fold.end_of(stream):
             return StreamBatch([], is_last=True)
@@ -329,8 +344,7 @@ class JetStreamClient:
 
     async def state(self, partition: str, streams: tuple[str, ...] | None = None) -> PartitionState:
         """Return the ends of a partition and its streams, including every record committed before this call."""
-        if not self._access.may_see_ends(self._process, partition, streams or ()):
-            raise StreamClientError(f"{self._process} may not read {streams or 'the state'} of {partition}")
+        self._check_may_see_ends(partition, streams or ())
         tailer = self._partition(partition).tailer
         await tailer.sync()
         fold = tailer.fold
@@ -340,6 +354,19 @@ class JetStreamClient:
             )
         ends = {name: fold.end_of(name) for name in streams if name in fold.streams}
         return PartitionState(EPOCH, fold.end, fold.end, ends, ends)
+
+    async def poll_ends(self, partition: str, streams: tuple[str, ...]) -> Mapping[str, StreamEnd]:
+        """Return the ends of some streams, which this client follows for as long as it keeps asking."""
+        self._check_may_see_ends(partition, streams)
+        tailer = self._partition(partition).tailer
+        await tailer.start_following(streams)
+        if tailer.reason:
+            await tailer.sync()
+        return {name: end for name in streams if (end := tailer.state_of(name).end)}
+
+    def _check_may_see_ends(self, partition: str, streams: tuple[str, ...]) -> None:
+        if not self._access.may_see_ends(self._process, partition, streams):
+            raise StreamClientError(f"{self._process} may not read {streams or 'the state'} of {partition}")
 
     def _check_may_read(self, partition: str, streams: tuple[str, ...] | None) -> None:
         if not self._access.may_read(self._process, partition, streams):
@@ -396,8 +423,7 @@ class Ownership:
             await asyncio.sleep(RETRY_S)
         self._claiming.add(key)
         try:
-            if not tailer.is_open:
-                await retry_until_connected(tailer.sync)
+            await retry_until_connected(partial(tailer.start_following, (stream,)))
             return await self._claim(tailer, outbox, stream, fencing_token, is_wanted, preempts)
         finally:
             self._claiming.discard(key)
@@ -406,10 +432,7 @@ class Ownership:
         self, tailer: LogTailer, outbox: Outbox, stream: str, requested: int, is_wanted: bool, preempts: bool
     ) -> StreamFold:
         partition, token = tailer.log.partition, requested
-
-        def current() -> StreamFold:
-            return tailer.fold.streams.get(stream) or StreamFold()
-
+        current = partial(tailer.state_of, stream)
         while (state := current()).owner != self.identity or state.fencing_token != token:
             if state.is_shared:
                 raise ClaimRejectedError(ClaimRejectReason.TAGGED, f"{partition} {stream} is written by replicas")

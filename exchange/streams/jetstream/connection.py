@@ -16,6 +16,7 @@ from typing import Any
 import msgspec
 from nats.aio.client import Client
 from nats.aio.msg import Msg
+from nats.aio.subscription import Subscription
 from nats.errors import Error as NatsError
 
 from ordinal.exchange.streams.address import JetStreamAddress
@@ -118,6 +119,8 @@ class Connection:
         self.on_beat: list[Callable[[], None]] = []
         """Called twice a second."""
         self._handlers: dict[str, MessageHandler] = {f"{self.inbox}.*": self._on_reply}
+        self._changed_subjects: set[str] = set()
+        """The subjects whose subscription at the current server may not match `_handlers` yet."""
         self._requests: dict[str, _Request] = {}
         self._request_ids = itertools.count()
         self._outgoing: list[tuple[str, bytes, str, Headers]] = []
@@ -194,6 +197,13 @@ class Connection:
     def subscribe(self, subject: str, handler: MessageHandler) -> None:
         """Pass the messages on a subject to `handler`, on this and every later connection."""
         self._handlers[subject] = handler
+        self._changed_subjects.add(subject)
+        self._has_work.set()
+
+    def unsubscribe(self, subject: str) -> None:
+        """End a subscription. Its handler may still get the messages that have already arrived."""
+        del self._handlers[subject]
+        self._changed_subjects.add(subject)
         self._has_work.set()
 
     def serve(self, subject: str, answer: Callable[[bytes], Awaitable[bytes]]) -> None:
@@ -386,15 +396,12 @@ class Connection:
                 await asyncio.sleep(_REVIEW_PAUSE_S)
 
     async def _send(self, client: Client) -> None:
-        subscribed: set[str] = set()
+        subscriptions: dict[str, Subscription] = {}
+        self._changed_subjects = set(self._handlers)
         while client.is_connected:
             self._has_work.clear()
             try:
-                while len(subscribed) < len(self._handlers):
-                    subject = min(self._handlers.keys() - subscribed)
-                    handler = self._handlers[subject]
-                    await client.subscribe(subject, cb=handler, pending_bytes_limit=_PENDING_BYTES)
-                    subscribed.add(subject)
+                await self._update_subscriptions(client, subscriptions)
                 outgoing, self._outgoing = self._outgoing, []
                 for subject, payload, reply, headers in outgoing:
                     await client.publish(subject, payload, reply, headers)
@@ -406,6 +413,15 @@ class Connection:
             if (self._closing and not self._outgoing) or _is_cancelled():
                 return
             await self._has_work.wait()
+
+    async def _update_subscriptions(self, client: Client, subscriptions: dict[str, Subscription]) -> None:
+        while self._changed_subjects:
+            subject = self._changed_subjects.pop()
+            handler = self._handlers.get(subject)
+            if handler is None and subject in subscriptions:
+                await subscriptions.pop(subject).unsubscribe()
+            elif handler is not None and subject not in subscriptions:
+                subscriptions[subject] = await client.subscribe(subject, cb=handler, pending_bytes_limit=_PENDING_BYTES)
 
 
 def _is_cancelled() -> bool:

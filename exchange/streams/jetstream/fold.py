@@ -11,7 +11,7 @@ import zstandard
 
 from ordinal.exchange.records.platform import epochs, venue_time
 from ordinal.exchange.records.positions import Count, End, Epoch, Position, StreamEnd, StreamPosition
-from ordinal.exchange.streams.api import ReadRun
+from ordinal.exchange.streams.api import UNPLACED, ReadRun
 from ordinal.exchange.streams.jetstream.messages import Append, Attempt, Claim, NatsLogEntry, Release, Share, Skip
 from ordinal.exchange.streams.jetstream.subjects import is_permanent_stream
 from ordinal.exchange.streams.positional_rule import absorbed_count
@@ -167,7 +167,7 @@ class PartitionFold(msgspec.Struct, array_like=True):
 
 
 def place_records(attempt: Append, count: int, position: Position, sequencing_time: LogTimeNs) -> list[ReadRun]:
-    """Return the last `count` records of an attempt as runs that start at `position`."""
+    """Return the last `count` records of an attempt as runs that start at `position`, which may be UNPLACED."""
     runs = []
     skip = attempt.count - count
     first = attempt.first + skip
@@ -175,7 +175,9 @@ def place_records(attempt: Append, count: int, position: Position, sequencing_ti
         if skip < len(payloads):
             kept = payloads[skip:] if skip else payloads
             runs.append(ReadRun(attempt.stream, position, StreamPosition(first), event_time, sequencing_time, kept))
-            position, first = Position(position + len(kept)), first + len(kept)
+            first += len(kept)
+            if position != UNPLACED:
+                position = Position(position + len(kept))
         skip = max(0, skip - len(payloads))
     return runs
 

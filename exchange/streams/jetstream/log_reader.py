@@ -336,9 +336,9 @@ class NatsLogReader:
             )
         raise self.missing_error(first, end)
 
-    async def find_first(self, subject: str) -> int | None:
-        """Return the sequence number of the oldest message on a subject, if there is one."""
-        found = await self._get(seq=1, next_by_subj=subject)
+    async def find_first(self, subject: str, first: int = 1) -> int | None:
+        """Return the sequence number of the oldest message on a subject from `first` on, if there is one."""
+        found = await self._get(seq=first, next_by_subj=subject)
         return _sequence_of(found[0]) if found else None
 
     async def find_last(self, subject: str) -> int | None:
@@ -408,14 +408,14 @@ class NatsLogReader:
                 f"{state.last_seq} messages are missing; restore it from a backup"
             )
 
-    async def verify(self, fold: PartitionFold) -> None:
-        """Raise LogError unless the log still has the last message that `fold` has applied."""
-        if not fold.sequence:
+    async def verify(self, sequence: int, time: LogTimeNs) -> None:
+        """Raise LogError unless the log still has the message at `sequence`, if any, with the same timestamp."""
+        if not sequence:
             return
-        (entry,) = await self.fetch_next(fold.sequence - 1, fold.sequence)
-        if entry.time != fold.clock.reading:
+        (entry,) = await self.fetch_next(sequence - 1, sequence)
+        if entry.time != time:
             raise LogError(
-                f"JetStream stream {self.name} has been replaced: message {fold.sequence} has changed; "
+                f"JetStream stream {self.name} has been replaced: message {sequence} has changed; "
                 "restore it from a backup"
             )
 

@@ -100,6 +100,7 @@ class Outbox:
 
     def send(self, attempt: Attempt) -> None:
         """Publish an attempt once. It may be lost."""
+        self._tailer.follow(attempt.stream)
         self._connection.publish(self._tailer.log.subject_of(attempt.stream), encode_attempt(attempt))
 
     # --- for publications
@@ -127,11 +128,11 @@ class Outbox:
     # --- for the tailer
 
     def on_attempt(self, stream: str, runs: Sequence[ReadRun]) -> None:
-        """Update a stream's publication after the fold has applied an attempt to it."""
+        """Update a stream's publication after the tailer has applied an attempt to it."""
         publication = self.publications.get(stream)
         if publication is None or not publication.is_open:
             return
-        state = self._tailer.fold.streams[stream]
+        state = self._tailer.state_of(stream)
         if state.fencing_token == publication.fencing_token:
             if runs:
                 was_standby = publication.is_standby
@@ -219,6 +220,7 @@ class Outbox:
         ends, size = {}, 0
         for publication in islice(waiting, ROUND_STREAMS):
             subject = self._tailer.log.subject_of(publication.name)
+            self._tailer.follow(publication.name)  # the tailer drops a released stream while it is idle
             while size < _ROUND_BYTES and publication.unsent_since is not None:
                 message = publication.take_message()
                 data = encode_attempt(message)

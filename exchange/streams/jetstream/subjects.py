@@ -1,6 +1,6 @@
 """The NATS subjects and JetStream stream names of a venue, and the permissions that a process has on them.
 
-The server enforces writes per stream, but reads only per partition, because every reader folds the whole partition.
+The server enforces writes per stream, but reads only per partition, because any reader may have to fold it all.
 """
 
 import re
@@ -35,6 +35,10 @@ def escape_token(text: str) -> str:
     return _UNSAFE.sub(lambda match: "".join(f"%{byte:02X}" for byte in match[0].encode()), text) or "%"
 
 
+def _build_suffix(stream: str) -> str:
+    return ".".join((_name_group(stream), *map(escape_token, stream.split("/"))))
+
+
 @dataclass(frozen=True, slots=True)
 class Subjects:
     """The subjects of one venue, which all start with `ordinal.<venue>`."""
@@ -60,7 +64,11 @@ class Subjects:
 
     def stream(self, partition: str, stream: str) -> str:
         """Return the subject of a stream: `orders/ACME/ACME-1` has the suffix `data.orders.ACME.ACME-1`."""
-        return self.log(partition, ".".join((_name_group(stream), *map(escape_token, stream.split("/")))))
+        return self.log(partition, _build_suffix(stream))
+
+    def live_stream(self, partition: str, stream: str) -> str:
+        """Return the subject on which the server republishes the committed messages of one stream."""
+        return f"{self.root}.live.{partition}.{_build_suffix(stream)}"
 
     def sample(self, partition: str, stream: str) -> str:
         """Return the subject on which a server answers with the latest message of a stream."""

@@ -10,7 +10,7 @@ import asyncio
 import contextlib
 import time
 from collections import OrderedDict, defaultdict
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import TypeVar, cast
@@ -24,6 +24,7 @@ from ordinal.exchange.streams.api import (
     NEXT_TOKEN,
     ClaimRejectedError,
     ClaimRejectReason,
+    Detail,
     HistoryRemovedError,
     LogError,
     PartitionState,
@@ -278,8 +279,9 @@ class LocalClient(asyncio.Protocol):
         wants: Callable[[str], bool] | None = None,
         interval_ms: int = 0,
         replica_group: str = "",
+        detail: Detail = Detail.LEVEL,
     ) -> BlockReader:
-        """Subscribe to a partition now if connected, and again after every reconnect."""
+        """Subscribe to a partition now if connected, and again after every reconnect. It always gets every detail."""
         number = self._next_request_id()
         reader = self._readers[number] = _Reader(
             handler, level, streams, BlockReader(partition, first, wants), interval_ms, replica_group
@@ -315,6 +317,10 @@ class LocalClient(asyncio.Protocol):
     async def state(self, partition: str, streams: tuple[str, ...] | None = None) -> PartitionState:
         """Request the current ends of a partition and its streams."""
         return _expect(await self._call(FrameType.STATE, partition, streams), replies.StateReply).state
+
+    async def poll_ends(self, partition: str, streams: tuple[str, ...]) -> Mapping[str, StreamEnd]:
+        """Request the settled ends of some streams."""
+        return (await self.state(partition, streams)).settled_stream_ends
 
     async def _call(self, kind: FrameType, *fields: object) -> replies.Reply:
         if self._transport is None or not self._partitions:

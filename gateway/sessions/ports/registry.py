@@ -2,7 +2,7 @@
 
 import asyncio
 from collections import Counter, defaultdict
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Protocol
 
@@ -50,7 +50,8 @@ class SessionRegistry:
     """The sessions that may log on to `application`, by SenderCompID.
 
     `resets_of` returns a session's latest resets, and `list_losses` every accepted loss with its symbol partition.
-    `intake` is None for a port whose input causes no requests to a symbol partition.
+    `prepare` is awaited before a session is acquired. `intake` is None for a port whose input causes no requests to a
+    symbol partition.
     """
 
     def __init__(
@@ -59,6 +60,7 @@ class SessionRegistry:
         acquirer: SessionAcquirer,
         resets_of: Callable[[Session], Resets],
         list_losses: Callable[[], list[tuple[str, RecordsLost]]],
+        prepare: Callable[[SessionContext], Awaitable[None]],
         messages_per_s: int,
         intake: Intake | None,
     ) -> None:
@@ -67,6 +69,7 @@ class SessionRegistry:
         self.events: Counter[ClientEvent] = Counter()
         """The events of all sessions, including removed ones."""
         self._acquirer = acquirer
+        self._prepare = prepare
         self._intake = intake
         self._resets_of = resets_of
         self._list_losses = list_losses
@@ -90,6 +93,7 @@ class SessionRegistry:
         Pass `is_wanted=False` when only rejecting a Logon, so that the current owner does not probe its client.
         With `preempts`, the session is taken from any other gateway.
         """
+        await self._prepare(session)
         removed = self._removed.get(session.name)
         if removed is not None and removed.connection is not None:
             removed.connection.abort()  # already logged out; both would write to the same journal

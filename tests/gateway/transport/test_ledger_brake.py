@@ -62,13 +62,15 @@ class Model:
     clock_offset: int = 10**18
     delivery_interval_ms: int = 50
     is_readable: bool = True
+    fill_weight: int = 1
+    """Each gateway receives one in this many fills."""
     step: int = 0
     queue: deque[Work] = field(default_factory=deque)
 
     def __post_init__(self) -> None:
         self.brakes = [LedgerBrake(self.delivery_interval_ms) for _ in self.orders]
         for brake in self.brakes:
-            brake.is_enabled = True
+            brake.is_enabled, brake.fill_weight = True, self.fill_weight
         self.samples = 0
         self._in_flight = deque([0] * MATCHER_STEPS)
         self._transactions = self._delivered_step = 0
@@ -108,7 +110,8 @@ class Model:
         if count:
             self.queue.append(Work(self.step, self._time, count))
             for brake in self.brakes:
-                brake.on_reports([encode_fill(self._time)] * 2 * count + [encode(FeedHeartbeat(1, self._time))])
+                fills = [encode_fill(self._time)] * (2 * count // self.fill_weight)
+                brake.on_reports([*fills, encode(FeedHeartbeat(1, self._time))])
 
     def submit(self, count: int) -> None:
         if count:
@@ -130,9 +133,17 @@ def list_rates(seconds: list[Second]) -> list[int]:
     return [sum(second.orders) for second in seconds]
 
 
-@pytest.mark.parametrize("orders", [[10_000], [20_000], [5_000] * 4], ids=["twice", "four times", "four gateways"])
-def test_rush_keeps_the_ledger_busy_and_its_lag_short(orders: list[int]) -> None:
-    seconds = Model(orders).run(15)
+@pytest.mark.parametrize(
+    ("orders", "fill_weight"),
+    [
+        pytest.param([10_000], 1, id="twice"),
+        pytest.param([20_000], 1, id="four times"),
+        pytest.param([5_000] * 4, 1, id="four gateways"),
+        pytest.param([5_000] * 4, 4, id="each gateway reads a quarter"),
+    ],
+)
+def test_rush_keeps_the_ledger_busy_and_its_lag_short(orders: list[int], fill_weight: int) -> None:
+    seconds = Model(orders, fill_weight=fill_weight).run(15)
     later = seconds[5:]
     assert max(second.lag_ms for second in seconds) < 2_500
     assert max(second.lag_ms for second in later) < 1_500

@@ -9,7 +9,7 @@ from ordinal.config.nats_config import format_server_config, user_permissions
 from ordinal.config.process_plan import peer_config, plan_processes
 from ordinal.errors import ConfigError
 from ordinal.supervisor.node import write_process_config
-from tests.kit.configs import CLEARING_DEMO, CLUSTER, EXTERNAL_SERVERS, NO_SERVERS, write_cluster
+from tests.kit.configs import CLEARING_DEMO, CLUSTER, EXTERNAL_SERVERS, NO_SERVERS, format_node, write_cluster
 from tests.ordinal.config.errors import config_errors
 
 
@@ -46,6 +46,22 @@ def test_a_node_runs_its_own_processes_and_prefers_its_own_server(tmp_path: Path
     assert config.jetstream is not None
     assert (config.gateway.host, config.gateway.ports["order_entry"], config.sequencers) == ("127.0.0.2", 7011, {})
     assert config.jetstream.servers == ("nats://127.0.0.2:7042", "nats://127.0.0.1:7041", "nats://127.0.0.1:7043")
+
+
+def test_each_user_partition_is_assigned_to_the_gateways_of_three_nodes(tmp_path: Path) -> None:
+    def list_read_on_demand(*added_nodes: str) -> dict[str, tuple[str, ...]]:
+        tables = "".join(format_node(name, index) for index, name in enumerate(added_nodes, 3))
+        plan = plan_processes(load_venue(write_cluster(tmp_path, append=tables)), tmp_path)
+        return {name: config.gateway.read_on_demand for name, config in plan.items() if config.gateway is not None}
+
+    assert list_read_on_demand("n4") == {"gateway-1": (), "gateway-2": (), "gateway-n4": ()}
+    assert list_read_on_demand("n4", "n5", "n6") == {
+        "gateway-1": ("user-2",),
+        "gateway-2": (),
+        "gateway-n4": (),
+        "gateway-n5": ("user-1",),
+        "gateway-n6": ("user-1", "user-2"),
+    }
 
 
 def test_a_command_prefers_the_server_of_its_data_directory_or_else_of_its_host(tmp_path: Path) -> None:

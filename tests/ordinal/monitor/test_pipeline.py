@@ -157,6 +157,7 @@ def test_partitions_that_reject_every_order_are_listed_with_the_reason() -> None
     assert rounds.advance(kill("venue")).stopped == {"sym-1": "kill_switch"}
     assert rounds.advance(kill("venue") | step_clock(8)).stopped["sym-1"] == "clock_not_accepted"
     assert rounds.advance(kill("venue") | stall).stopped == {"sym-1": "stalled"}
+    assert rounds.advance(stall | {"gateway-2": {"user_partitions": {}}}).stopped == {"sym-1": "stalled"}
     in_safe_mode = Health(
         "degraded",
         (*rounds.evaluator.assess(round_at(5), 5).summarize().checks, Check("safe mode", True, True, False, 0, "on")),

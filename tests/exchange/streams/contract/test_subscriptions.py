@@ -11,6 +11,15 @@ from tests.kit.local_streams import Recorder
 from tests.kit.waiting import until
 
 
+async def test_polled_ends_follow_the_streams_that_have_records(engine: Engine) -> None:
+    async with engine.running(), engine.client("writer") as writer:
+        tape = writer.publication("sym-1", "tape", None)
+        for end in (1, 2):
+            tape.stage([b"record"])
+            await tape.wait_settled()
+            assert await writer.poll_ends("sym-1", ("tape", "unused")) == {"tape": end}
+
+
 async def test_a_reader_may_begin_at_any_position_and_at_the_end(engine: Engine) -> None:
     async with engine.running(), engine.client("writer") as writer:
         tape = writer.publication("sym-1", "tape", None)

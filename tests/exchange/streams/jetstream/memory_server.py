@@ -217,6 +217,7 @@ class MemoryConnection(Connection):
     async def request_traced(
         self, subject: str, payload: bytes, timeout_s: float, is_last: Callable[[Msg], bool]
     ) -> tuple[str, list[Msg]]:
+        await asyncio.sleep(_FOLLOWER_LAG_S)  # the caller asks every server, and a leader never lags
         return "n0", await self.request_many(subject, payload, timeout_s, is_last)
 
     def deliver(self, subject: str, data: bytes, headers: Headers = None, reply: str = "") -> bool:

@@ -16,6 +16,7 @@ from ordinal.exchange.streams.api import (
     NEXT_TOKEN,
     SETTLED,
     ClaimRejectedError,
+    Detail,
     ExclusivePublication,
     HistoryRemovedError,
     LogError,
@@ -24,13 +25,20 @@ from ordinal.exchange.streams.api import (
     retry_until_connected,
 )
 from ordinal.exchange.streams.jetstream import client as client_module
+from ordinal.exchange.streams.jetstream import tailer
 from ordinal.exchange.streams.jetstream.client import JetStreamClient
 from ordinal.exchange.streams.jetstream.fold import PartitionFold, StreamFold
 from ordinal.exchange.streams.jetstream.messages import Append, Claim, Skip
 from ordinal.exchange.streams.jetstream.subjects import Subjects
 from ordinal.exchange.streams.limits import StreamLimits
 from ordinal.runtime.times import SECOND_NS, LogTimeNs
-from tests.exchange.streams.jetstream.memory_server import ADDRESS, PARTITION, MemoryServer, SimulatedLoop
+from tests.exchange.streams.jetstream.memory_server import (
+    ADDRESS,
+    PARTITION,
+    MemoryConnection,
+    MemoryServer,
+    SimulatedLoop,
+)
 
 PROCESSES = ("one", "two", "three")
 ACCESS = [Access(process, PARTITION, ("*",), ("orders/*", "reports/*", "clock")) for process in PROCESSES]
@@ -49,7 +57,7 @@ class Reader:
         self._streams = streams
         self._committed_end = server.fold.end
         self._first = None if streams is None else Position(0)
-        self._subscription = client.subscribe(PARTITION, self, SETTLED, self._first, streams)
+        self._subscription = client.subscribe(PARTITION, self, SETTLED, self._first, streams, detail=Detail.POSITIONS)
 
     def list_expected(self, end: int) -> list[Record]:
         assert self._first is not None
@@ -69,6 +77,34 @@ class Reader:
 
     def on_level(self, end: End) -> None:
         assert self.records == self.list_expected(end)
+
+
+class PayloadReader:
+    """Reads one stream without needing its positions, as a reader of market data does."""
+
+    def __init__(self, server: MemoryServer, client: JetStreamClient, stream: str) -> None:
+        self.payloads: list[bytes] = []
+        self._server = server
+        self._stream = stream
+        self._first: int | None = None
+        client.subscribe(PARTITION, self, SETTLED, None, (stream,), detail=Detail.PAYLOADS)
+
+    def list_expected(self) -> list[bytes]:
+        assert self._first is not None
+        return [it.payload for it in self._server.records if it.stream == self._stream][self._first :]
+
+    def on_subscribed(self, ends: dict[str, StreamEnd]) -> None:
+        self._first = ends.get(self._stream, 0)
+
+    def on_truncated(self, cut: Position) -> None:
+        raise AssertionError(cut)
+
+    def on_records(self, run: ReadRun) -> None:
+        assert run.first - len(self.payloads) == self._first
+        self.payloads += run.payloads
+
+    def on_level(self, end: End) -> None:
+        assert self.payloads == self.list_expected()[: len(self.payloads)]
 
 
 class Writer:
@@ -109,6 +145,7 @@ class Trial:
         monkeypatch.setattr(client_module, "Connection", self.server.connect)
         self.clients = [JetStreamClient(ADDRESS, process, ACCESS, StreamLimits()) for process in PROCESSES]
         self.readers: list[Reader] = []
+        self.payload_readers: list[PayloadReader] = []
         self.writers: list[Writer] = []
         self.replicas: dict[Publication, None] = {}
         self._entries: list[tuple[float, PartitionFold]] = []
@@ -135,6 +172,7 @@ class Trial:
             self._trade_elsewhere: 10,
             self._command: 5,
             self._subscribe: 1,
+            self._subscribe_to_payloads: 1,
             self._read: 4,
             self._index: 6,
             self._purge: 3,
@@ -180,6 +218,10 @@ class Trial:
     def _subscribe(self) -> None:
         streams = self.chance.choice((PERMANENT, PERMANENT, ("refdata",), None))
         self.readers.append(Reader(self.server, self.chance.choice(self.clients), streams))
+
+    def _subscribe_to_payloads(self) -> None:
+        client, stream = self.chance.choice(self.clients), self.chance.choice((*OWNED, *SHARED, "operator"))
+        self.payload_readers.append(PayloadReader(self.server, client, stream))
 
     def _read(self) -> None:
         client, stream = self.chance.choice(self.clients), self.chance.choice((*OWNED, *SHARED, "tape"))
@@ -237,6 +279,8 @@ class Trial:
         self.check_running()
         for reader in self.readers:
             assert reader.records == reader.list_expected(self.server.fold.end)
+        for payload_reader in self.payload_readers:
+            assert payload_reader.payloads == payload_reader.list_expected()
         await asyncio.wait_for(asyncio.gather(*self._tasks), 5)
         self.server.index()
         await asyncio.sleep(HISTORY_S)
@@ -290,6 +334,121 @@ def test_clients_agree_with_many_more_seeds() -> None:
     for seed in range(10, 500):
         print("seed", seed)
         simulate(run_random_steps, seed)
+
+
+def count_received(connection: MemoryConnection) -> dict[str, int]:
+    """Return the messages of the streams that a connection has received since the last call."""
+    received = {subject: count for subject, count in connection.received.items() if subject not in ("index", "floor")}
+    connection.received.clear()
+    return received
+
+
+def test_client_receives_only_the_streams_that_it_writes_or_names() -> None:
+    async def scenario(trial: Trial) -> None:
+        client, connection = trial.clients[0], trial.server.connections[0]
+        trial.append("prices")
+        commands, prices = Reader(trial.server, client, PERMANENT), PayloadReader(trial.server, client, "prices")
+        writer, replica = await trial.claim(client, "orders/A"), client.publication(PARTITION, "reports/A", "a")
+        await asyncio.sleep(3)
+        count_received(connection)
+        for _ in range(60):
+            trial.append("tape", 10)
+            trial.append("prices")
+            writer.stage(1)
+            replica.stage([b"report"])
+            trial.server.index()
+            await asyncio.sleep(0.5)
+        assert count_received(connection) == {"data.orders.A": 60, "data.reports.A": 60, "data.prices": 60}
+        assert (writer.publication.settled, replica.settled, len(prices.payloads)) == (60, 60, 60)
+
+        trial.server.index()
+        await asyncio.sleep(5)
+        trial.append("tape", 2)
+        trial.append("operator")  # its position is found from the last index entry
+        await asyncio.sleep(1)
+        assert count_received(connection) == {"data.tape": 2, "permanent.operator": 2}
+        assert [record.position for record in commands.records] == [783]
+
+    simulate(scenario)
+
+
+@pytest.mark.parametrize("is_released", [False, True])
+def test_former_owner_stops_receiving_a_stream(is_released: bool) -> None:
+    async def scenario(trial: Trial) -> None:
+        former = await trial.claim(trial.clients[0], "orders/A")
+        if is_released:
+            former.publication.release()
+        else:
+            await trial.claim(trial.clients[1], "orders/A")
+        await asyncio.sleep(35)
+        count_received(trial.server.connections[0])
+        trial.append("orders/A")
+        await asyncio.sleep(5)
+        assert count_received(trial.server.connections[0]) == {}
+
+    simulate(scenario)
+
+
+def test_released_stream_that_has_been_dropped_can_still_be_written() -> None:
+    async def scenario(trial: Trial) -> None:
+        writer = await trial.claim(trial.clients[0], "orders/A")
+        writer.publication.release()
+        await asyncio.sleep(35)
+        writer.stage(2)
+        await asyncio.sleep(0.1)
+        assert writer.publication.settled == 2
+
+    simulate(scenario)
+
+
+def test_writer_of_too_many_streams_reads_the_whole_log(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def scenario(trial: Trial) -> None:
+        writers = []
+        for stream in OWNED:
+            writers.append(await trial.claim(trial.clients[0], stream))
+            for writer in writers:
+                writer.stage(1)
+        await asyncio.sleep(3)
+        assert [writer.publication.settled for writer in writers] == [3, 2, 1]
+        count_received(trial.server.connections[0])
+        trial.append("tape")
+        await asyncio.sleep(1)
+        assert count_received(trial.server.connections[0]) == {"data.tape": 1}
+
+    monkeypatch.setattr(tailer, "MAX_FOLLOWED_STREAMS", 2)
+    simulate(scenario)
+
+
+def test_polled_end_follows_a_stream_without_the_others() -> None:
+    async def scenario(trial: Trial) -> None:
+        poll = partial(retry_until_connected, partial(trial.clients[0].poll_ends, PARTITION, OWNED))
+        trial.append("orders/A", 2)
+        assert await poll() == {"orders/A": 2}
+        count_received(trial.server.connections[0])
+        for _ in range(20):
+            trial.append("tape")
+            trial.append("orders/A")
+            await asyncio.sleep(2)
+            await poll()
+        assert await poll() == {"orders/A": 22}
+        assert count_received(trial.server.connections[0]) == {"data.orders.A": 20}
+
+    simulate(scenario)
+
+
+def test_lost_last_message_of_any_followed_stream_is_found_without_an_index_entry() -> None:
+    async def scenario(trial: Trial) -> None:
+        poll = partial(retry_until_connected, partial(trial.clients[0].poll_ends, PARTITION, OWNED))
+        connection = trial.server.connections[0]
+        await poll()
+        await asyncio.sleep(3)
+        connection.is_deaf = True
+        trial.append("orders/C")
+        connection.is_deaf = False
+        await asyncio.sleep(6)
+        assert await poll() == {"orders/C": 1}
+
+    simulate(scenario)
 
 
 def test_lost_last_command_arrives_while_the_readers_own_records_keep_settling() -> None:

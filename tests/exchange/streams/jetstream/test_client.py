@@ -19,7 +19,7 @@ from ordinal.exchange.streams.access import Access
 from ordinal.exchange.streams.api import SETTLED, ClaimRejectedError, ClaimRejectReason, LogError, StreamClientError
 from ordinal.exchange.streams.jetstream import client as client_module
 from ordinal.exchange.streams.jetstream import client as jetstream_client
-from ordinal.exchange.streams.jetstream import connection, outbox, servers, tailer
+from ordinal.exchange.streams.jetstream import connection, outbox, servers, subscription
 from ordinal.exchange.streams.jetstream.client import JetStreamClient
 from ordinal.exchange.streams.jetstream.connection import Connection, Headers
 from ordinal.exchange.streams.jetstream.log_reader import NatsLogReader
@@ -117,7 +117,7 @@ async def test_every_reader_gets_each_record_once_although_messages_are_lost(
 async def test_backlog_is_read_from_the_log_when_too_many_live_records_wait(
     venue: Venue, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(tailer, "_PENDING_BYTES", 0)
+    monkeypatch.setattr(subscription, "_PENDING_BYTES", 0)
     async with venue.client("one") as one, venue.client("two") as two:
         writers = [await one.claim("sym-1", stream) for stream in ("tape", "refdata")]
         whole, permanent = [], []

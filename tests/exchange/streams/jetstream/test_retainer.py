@@ -180,7 +180,7 @@ async def test_reader_that_is_overtaken_by_the_purge_reports_the_removal(venue: 
     fold = await log.find_fold()
     await venue.write_blocks("sym-1", "tape", 3)
     await venue.retain()
-    for read in (log.verify(fold), log.fetch_next(fold.sequence, 8)):
+    for read in (log.verify(fold.sequence, fold.clock.reading), log.fetch_next(fold.sequence, 8)):
         with pytest.raises(HistoryRemovedError, match=r"before 40$"):
             await read
 

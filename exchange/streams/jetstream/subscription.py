@@ -1,0 +1,146 @@
+"""Delivers a partition's records to one subscriber: first its backlog from the log, then what the tailer applies."""
+
+import asyncio
+from collections.abc import Callable, Sequence
+from functools import partial
+
+from ordinal.exchange.records.positions import End, Position
+from ordinal.exchange.streams.api import (
+    UNPLACED,
+    Detail,
+    ReadRun,
+    StreamClientError,
+    SubscriptionHandler,
+    retry_until_connected,
+)
+from ordinal.exchange.streams.jetstream.excerpts import StartupReader, is_startup_stream
+from ordinal.exchange.streams.jetstream.tailer import ENTRY_BYTES, LogTailer
+
+_PENDING_BYTES = 4 * 1024 * 1024
+"""The limit on the messages that wait for delivery, each counted with ENTRY_BYTES.
+
+At the limit, a delivery interval ends early, and a subscription with a backlog reads these messages from the log too.
+"""
+
+
+class JetStreamSubscription:
+    """The JetStream engine's `Subscription`. The arguments are those of `StreamClient.subscribe`."""
+
+    def __init__(
+        self,
+        tailer: LogTailer,
+        handler: SubscriptionHandler,
+        first: Position | None,
+        streams: tuple[str, ...] | None,
+        wants: Callable[[str], bool] | None,
+        interval_ms: int,
+        detail: Detail,
+    ) -> None:
+        self.end = End(first or 0)
+        self.is_confirmed = False
+        self.followed = () if streams is None or detail is Detail.LEVEL else streams
+        """The streams that it needs. If there are none, it needs the whole log."""
+        self._detail = detail
+        self._tailer = tailer
+        self._handler = handler
+        self._first = first
+        self._streams = streams
+        self._wants = wants
+        self._interval_s = interval_ms / 1000
+        self._has_backlog = True
+        self._pending: list[ReadRun] = []
+        self._pending_bytes = 0
+        self._pending_from = 0, End(0)
+        """The sequence number and the partition's end that the pending runs follow."""
+        self._is_due = asyncio.Event()
+
+    def needs_positions(self, stream: str) -> bool:
+        """Return whether only the partition's fold may apply a stream's messages.
+
+        That is also so while the backlog is read, because its end is known only as a partition position.
+        """
+        return (self._has_backlog or self._detail is not Detail.PAYLOADS) and stream in self.followed
+
+    async def run(self) -> None:
+        """Deliver the backlog and, if there is a delivery interval, each later batch."""
+        if self.followed:
+            await retry_until_connected(partial(self._tailer.start_following, self.followed))
+        else:
+            await retry_until_connected(self._tailer.start_following_all)
+        await retry_until_connected(self._tailer.sync)
+        fold = self._tailer.fold
+        if self._first is None:
+            self.end = fold.end
+        elif self._first > fold.end:
+            raise StreamClientError(f"{fold.partition} ends at {fold.end}, before the requested position {self._first}")
+        self._discard_pending()
+        self.is_confirmed = True
+        names = fold.streams.keys() if self._streams is None else fold.streams.keys() & set(self._streams)
+        self._handler.on_subscribed({name: fold.end_of(name) for name in names})
+        if self._streams is not None and all(is_startup_stream(fold.partition, it) for it in self._streams):
+            await self._read_startup_backlog(self._streams)
+        else:
+            await self._read_backlog()
+        self._has_backlog = False
+        self._deliver_pending()
+        while self._interval_s:
+            await self._is_due.wait()
+            await asyncio.sleep(self._interval_s)
+            self._deliver_pending()
+
+    async def _read_backlog(self) -> None:
+        if self.end == self._pending_from[1]:
+            return
+        log = self._tailer.log
+        fold = await retry_until_connected(partial(log.find_fold, lambda fold: fold.end <= self.end))
+        while fold.sequence < self._pending_from[0]:
+            entries = await retry_until_connected(partial(log.fetch_next, fold.sequence, self._pending_from[0]))
+            runs = [run for entry in entries for run in fold.apply(entry)]
+            if fold.end > self.end:
+                self._deliver(runs, fold.end)
+
+    async def _read_startup_backlog(self, streams: tuple[str, ...]) -> None:
+        while streams and self.end < self._pending_from[1]:
+            self._discard_pending()  # the reader goes up to the current end
+            reader = StartupReader(self._tailer.fold, streams, Position(self.end))
+            while not reader.is_done:
+                runs = await retry_until_connected(partial(reader.read_runs, self._tailer.log))
+                self._deliver(runs, End(reader.position))
+
+    def on_appended(self, runs: Sequence[ReadRun], size: int) -> None:
+        """Queue the records of a message of `size` bytes that the tailer has applied."""
+        if self.is_confirmed and (self._streams is None or runs[0].stream in self._streams):
+            self._pending += runs
+            self._pending_bytes += size + ENTRY_BYTES
+
+    def on_batch_end(self) -> None:
+        """Deliver the queued records, unless they must wait for the backlog or the delivery interval."""
+        is_full = self._pending_bytes > _PENDING_BYTES
+        if self._has_backlog:
+            if is_full:
+                self._discard_pending()
+        elif self._pending or self._tailer.fold.end > self.end:
+            if is_full or not self._interval_s:
+                self._deliver_pending()
+            else:
+                self._is_due.set()
+
+    def _discard_pending(self) -> None:
+        fold = self._tailer.fold
+        self._pending, self._pending_bytes, self._pending_from = [], 0, (fold.sequence, fold.end)
+
+    def _deliver_pending(self) -> None:
+        runs, self._pending, self._pending_bytes = self._pending, [], 0
+        self._is_due.clear()
+        self._deliver(runs, self._tailer.fold.end)
+
+    def _deliver(self, runs: list[ReadRun], end: End) -> None:
+        streams, wants, first = self._streams, self._wants, Position(self.end)
+        for run in runs:
+            if (streams is None or run.stream in streams) and (wants is None or wants(run.stream)):
+                if run.position >= first or run.position == UNPLACED:
+                    self._handler.on_records(run)
+                elif run.position + len(run.payloads) > first:
+                    self._handler.on_records(run.slice(first - run.position))
+        self.end = end
+        self._handler.on_level(end)
