@@ -157,7 +157,7 @@ class Gateway:
 
     def _list_measured_drop_copies(self) -> list[SessionContext]:
         sessions = self.ports["drop_copy"].registry.sessions.values() if "drop_copy" in self.ports else ()
-        return [it for it in sessions if it.owned is not None or it.user_partition not in self._entry.read_on_demand]
+        return [it for it in sessions if it.user_partition in self._dispatchers]
 
     def _create_port(self, purpose: str, application: Application) -> FixPort:
         intake = None if purpose == "market_data" else self.intake
@@ -269,7 +269,8 @@ class Gateway:
         owners = self._scopes_of(session.entry).owners() if purpose == "drop_copy" else ()
         for dispatcher in {home, *filter(None, map(self._follow_participant, owners))}:
             await dispatcher.ready.wait()
-        await self._wait_for_heartbeats(home)
+        if purpose == "order_entry":
+            await self._wait_for_heartbeats(home)
 
     async def _wait_for_heartbeats(self, dispatcher: ReportDispatcher) -> None:
         """Wait until a dispatcher knows which symbol partitions are stalled, because those must not get orders."""

@@ -8,8 +8,8 @@ therefore uses neither. It compares two things in the log, so it survives a rest
    without any acknowledgement prove nothing.
 2. The first record in scope from that position on is the stream's oldest unread report.
 
-A drop copy is measured by the gateway that serves it, and by those to which its user partition is assigned. The latter
-leave it out while another gateway keeps writing its journal, or each would read the journal and the reports again.
+Every gateway that reads a drop copy's user partition measures it, except while another gateway keeps writing its
+journal. That gateway measures it, and each further one would read the journal and the reports a second time.
 
 A gateway remembers how far it has searched each stream, and stops at the first unread report. A backlog of any size
 thus costs one read, and no record is searched twice.

@@ -48,28 +48,33 @@ async def test_drop_copy_opens_the_partitions_of_its_scope(running: Venue) -> No
 async def test_wider_scope_of_a_logged_on_drop_copy_opens_a_further_partition(running: Venue) -> None:
     await running.configure("ALL-DC", scope_participants=["ACME"])
     await assign_elsewhere(running, "user-1", "user-2")
-    other = await running.open_other_gateway("gateway-2")
     copy = await running.logged_on("ACME-DC")
     assert list_read_partitions(running) == ["user-1"]
     await running.configure("ACME-DC", scope_participants=["ACME", "BOLT"])
     await until(lambda: list_read_partitions(running) == ["user-1", "user-2"])
-    assert other.status().user_partitions == {}
 
     await (await running.logged_on("BOLT-1")).order("B1", "buy 10 ALFA 9.90")
     assert values(await copy.frames(1), 11) == ["B1"]
 
 
-@pytest.mark.parametrize(("elsewhere", "is_measured"), [("user-1", False), ("user-2", True)])
-async def test_absent_drop_copy_is_measured_where_its_partition_is_assigned(
-    running: Venue, elsewhere: str, is_measured: bool
-) -> None:
-    await (await running.logged_on("ACME-DC")).log_off()
-    await running.released("ACME-DC")
-    await assign_elsewhere(running, elsewhere)
-    await running.gateway.unread.measure()
-    status = running.gateway.status()
-    (row,) = (row for row in status.sessions if row.name == "ACME-DC")
-    assert (row.unread is not None, status.unmeasured_drop_copies) == (is_measured, 0)
+async def test_absent_drop_copy_is_measured_where_its_partition_is_read(running: Venue) -> None:
+    async def visit() -> None:
+        await (await running.logged_on("ACME-DC")).log_off()
+        await running.released("ACME-DC")
+
+    async def is_measured() -> bool:
+        await running.gateway.unread.measure()
+        status = running.gateway.status()
+        assert status.unmeasured_drop_copies == 0
+        return any(row.name == "ACME-DC" and row.unread is not None for row in status.sessions)
+
+    await visit()
+    await assign_elsewhere(running, "user-2")
+    assert await is_measured()
+    await assign_elsewhere(running, "user-1")
+    assert not await is_measured()
+    await visit()  # the assigned gateways leave out a client that keeps reconnecting here
+    assert await is_measured()
 
 
 async def test_brake_counts_a_fill_for_each_partition_that_is_not_read(running: Venue) -> None:

@@ -56,8 +56,8 @@ class FollowedStreams:
     def _subject_of(self, stream: str) -> str:
         return self._connection.subjects.live_stream(self._log.partition, stream)
 
-    async def find_lost_message(self, subscribed: Collection[str], sequence_of: Callable[[str], int]) -> int:
-        """Search the silent streams for a lost last message. Return its sequence number, or 0.
+    async def has_lost_message(self, subscribed: Collection[str], sequence_of: Callable[[str], int]) -> bool:
+        """Return whether the log has a message of a silent stream that has not arrived.
 
         A subscriber may be waiting for that message, so each call covers all `subscribed` streams. The others may be
         many, and take turns. `sequence_of` returns the sequence number up to which a stream is known.
@@ -71,8 +71,10 @@ class FollowedStreams:
         for stream in streams:
             subject = permanent if is_permanent_stream(stream) else self._log.subject_of(stream)
             known[subject] = min(sequence_of(stream), known.get(subject, sequence_of(stream)))
-        found = [await self._log.find_first(subject, sequence + 1) for subject, sequence in sorted(known.items())]
-        return max(filter(None, found), default=0)
+        for subject, sequence in sorted(known.items()):
+            if await self._log.find_first(subject, sequence + 1):
+                return True
+        return False
 
     def _take_turn(self, streams: set[str]) -> set[str]:
         """Return the one of `streams` whose turn it is, unless there are none."""

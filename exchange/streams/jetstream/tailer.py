@@ -38,6 +38,8 @@ MAX_FOLLOWED_STREAMS = 1_000
 """A tailer that needs more streams becomes whole, because nats-py runs a task for each subscription."""
 _REVIEW_S = 10.0
 """The interval at which a narrow tailer drops unused streams, and compares the others with the last index entry."""
+_MAX_LAG_MESSAGES = 10_000
+"""If the last index entry is older than this, a narrow tailer reads on, or the next command would wait for that."""
 _RECENT_SKIP_S = 1.0
 """For this long after a search of the index, another one would cost more than the messages that it could skip."""
 log = logger()
@@ -247,7 +249,8 @@ class LogTailer:
             return self._ahead.cursor_of(self.fold, stream).sequence
 
         with suppress(ConnectionError):  # the probe of the leader reports an outage
-            self._catch_up_to(await self._followed.find_lost_message(subscribed, sequence_of))
+            if await self._followed.has_lost_message(subscribed, sequence_of):
+                await self.sync()  # later ones may be lost too
 
     async def _probe_forever(self) -> None:
         while True:
@@ -421,6 +424,8 @@ class LogTailer:
             self.fold = later
             self._open_batch()
         self._ahead.drop_passed(self.fold)
+        last = max(self._ahead.find_latest(self.fold)[0], 0 if self.info is None else self.info.state.last_seq)
+        self._target = max(self._target, last - _MAX_LAG_MESSAGES)
         self._skipped_at = self._loop.time()
 
     def _apply_early(self) -> int:

@@ -457,13 +457,30 @@ def test_lost_last_command_arrives_while_the_readers_own_records_keep_settling()
         writer = await trial.claim(trial.clients[0], "orders/A")
         await asyncio.sleep(3)
         connection.is_deaf = True
+        trial.append("refdata", 30)
         trial.append("operator")
         connection.is_deaf = False
         for _ in range(20):
             writer.stage(1)
             await asyncio.sleep(0.1)
-        assert [(record.stream, record.position) for record in reader.records] == [("operator", 0)]
+        assert [record.stream for record in reader.records] == ["refdata"] * 30 + ["operator"]
 
+    simulate(scenario)
+
+
+def test_command_does_not_wait_for_a_long_log_that_has_no_index_entries(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def scenario(trial: Trial) -> None:
+        reader = Reader(trial.server, trial.clients[0], PERMANENT)
+        await asyncio.sleep(3)
+        trial.append("tape", 1_000)
+        await asyncio.sleep(15)
+        count_received(trial.server.connections[0])
+        trial.append("operator")
+        await asyncio.sleep(1)
+        assert len(reader.records) == 1
+        assert count_received(trial.server.connections[0]) == {"data.tape": 100, "permanent.operator": 2}
+
+    monkeypatch.setattr(tailer, "_MAX_LAG_MESSAGES", 100)
     simulate(scenario)
 
 
