@@ -71,7 +71,7 @@ check: $(INSTALLED_CHECK) $(INSTALLED_TEST)
 mypy-linux mypy-darwin: mypy-%:
 	$(BIN)/mypy --platform $* --cache-dir .mypy_cache/$*
 
-# The tests in memory, and each path of the README. It installs nothing outside this directory.
+# The tests in memory, and each path of the README and the tour. It installs nothing outside this directory.
 # Four workers keep two cores busy, because many tests wait for a timer or a disk.
 SHORT := $(BIN)/pytest -m "not long and not soak" --ignore tests/tidy --time-limit 300
 test: install-test $(VENV)/.collected

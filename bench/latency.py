@@ -31,7 +31,7 @@ _Column = dict[str, Cell]
 
 
 def measure(options: Options, scratch: Path) -> list[Table]:
-    """Return the summary that the README shows, the other rates with the plot, the worst round, and the costs."""
+    """Return the main figures, the other rates with the plot, the worst round, and the costs."""
     return uvloop.run(_measure(options, scratch))
 
 

@@ -1,34 +1,28 @@
 """Write the figures of docs/figures.json into README.md and docs/performance.md, and draw the latency plot.
 
 The text between `<!-- figures: NAME -->` and `<!-- end -->` is replaced. NAME is a part of `make bench`, `conditions`,
-or the summary of a part for the README, such as `booking_summary`.
+or `summary`, which is the README's table.
 """
 
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from pathlib import Path
 
 import msgspec
 
-from docs.generators.figures import PUBLISHED, Part, Run, Table, format_cell
+from docs.generators.figures import PUBLISHED, Cell, Part, Run, Table, format_cell
 from docs.generators.latency_plot import draw_latency
 
 _DOCS = PUBLISHED.parent
 _PLOT = "images/latency.svg"
 _BLOCK = re.compile(r"<!-- figures: (\w+) -->\n.*?<!-- end -->", re.DOTALL)
-_SUMMARY_MEASURES = {
-    "booking": ("Booked orders/s", "CPU per order, µs"),
-    "overload": (
-        "Orders sent",
-        "Accepted per second",
-        "Rejected",
-        "Unanswered",
-        "Dropped members",
-        "Bystander's cancel, longest, s",
-        "Kill switch, longest, s",
-    ),
+_SUMMARY_COLUMNS = ["Measure", "Real venue", "Bare venue", "QuickFIX", "QuickFIX, synced"]
+_COMPARED_MEASURES = {
+    "Answered orders/s, with drop copies": "Saturated, orders/s",
+    "Median latency of a lone order, ms": "One order at a time, p50, ms",
+    "Median latency at 2,000 orders/s, ms": "2,000 orders/s, p50, ms",
 }
-"""By part, the rows of its first table that its summary has."""
+"""The summary's rows that compare the bare venue with QuickFIX, and the name of each in the part `latency`."""
 
 
 def performance_pages() -> dict[Path, str]:
@@ -56,9 +50,7 @@ def describe_run(run: Run) -> str:
 
 def _format_block(name: str, parts: Mapping[str, Part]) -> str:
     if name == "summary":
-        return f"{_format_table(parts['latency'].tables[0])}\n\n{describe_run(parts['latency'].run)}"
-    if (part := name.removesuffix("_summary")) != name:
-        return _summarize(parts[part], _SUMMARY_MEASURES[part])
+        return _format_summary(parts["booking"], parts["latency"])
     if name == "conditions":
         return _format_conditions(parts)
     if name not in parts:
@@ -70,11 +62,24 @@ def _format_block(name: str, parts: Mapping[str, Part]) -> str:
     )
 
 
-def _summarize(part: Part, measures: Iterable[str]) -> str:
+def _format_summary(booking: Part, latency: Part) -> str:
+    """Lead with the real venue. Only the bare one, in the layout `standard`, was measured beside QuickFIX."""
+    booked = _find_row(booking, "Booked orders/s")
+    rows = [["Orders/s, booked in the ledger", booked["Real venue"], booked["Bare venue"], None, None]]
+    for label, measure in _COMPARED_MEASURES.items():
+        row = _find_row(latency, measure)
+        rows.append([label, None, row["standard"], row["QuickFIX"], row["QuickFIX, synced"]])
+    conditions = describe_run(booking.run)
+    if latency.run != booking.run:
+        conditions = f"First row: {conditions}\nOther rows: {describe_run(latency.run)}"
+    return f"{_format_table(Table('Summary', _SUMMARY_COLUMNS, rows))}\n\n{conditions}"
+
+
+def _find_row(part: Part, measure: str) -> dict[str, Cell]:
+    """Return a row of the part's first table, by column."""
     table = part.tables[0]
-    rows = {row[0]: row for row in table.rows}
-    summary = Table(table.title, table.columns, [rows[measure] for measure in measures])
-    return f"{summary.title}:\n\n{_format_table(summary)}\n\n{describe_run(part.run)}"
+    [row] = (row for row in table.rows if row[0] == measure)
+    return dict(zip(table.columns, row, strict=True))
 
 
 def _format_conditions(parts: Mapping[str, Part]) -> str:

@@ -28,20 +28,50 @@ def test_the_page_has_a_place_for_every_part() -> None:
 
 
 def test_only_the_text_between_markers_is_replaced() -> None:
-    page = "Before\n<!-- figures: summary -->\nold\n<!-- end -->\nAfter"
-    assert insert_figures(page, {"latency": PART}).splitlines() == [
+    page = "Before\n<!-- figures: book -->\nold\n<!-- end -->\nAfter"
+    assert insert_figures(page, {"book": PART}).splitlines() == [
         "Before",
-        "<!-- figures: summary -->",
+        "<!-- figures: book -->",
+        "Title:",
+        "",
         "| Measure | a | b |",
         "| --- | ---: | ---: |",
         "| Rate | 12,800 |  |",
         "| Time | 1.23 | 4.00 (overloaded) |",
-        "",
-        "Commit 0123abcd, measured on 2026-01-02: 2 cores of Z80, 8 GiB, Python 3.11.2,"
-        " disk sync p50 250 µs and p99 1,900 µs.",
         "<!-- end -->",
         "After",
     ]
+
+
+def test_the_summary_leads_with_the_real_venue_and_names_the_run_of_each_row() -> None:
+    booking = Table("Booking", ["Measure", "Real venue", "Bare venue"], [["Booked orders/s", 400, 600]])
+    latency = Table(
+        "Latency",
+        ["Measure", "standard", "single", "QuickFIX", "QuickFIX, synced"],
+        [
+            ["One order at a time, p50, ms", 1.11, 0, 2.22, 3.33],
+            ["2,000 orders/s, p50, ms", 4.44, 0, 5.55, 6.66],
+            ["Saturated, orders/s", 700, 0, 800, 900],
+        ],
+    )
+
+    def summarize(latency_run: Run) -> list[str]:
+        parts = {"booking": Part(RUN, 60, 0.0, [booking]), "latency": Part(latency_run, 60, 0.0, [latency])}
+        return insert_figures("<!-- figures: summary -->\n<!-- end -->", parts).splitlines()[1:-1]
+
+    assert summarize(RUN) == [
+        "| Measure | Real venue | Bare venue | QuickFIX | QuickFIX, synced |",
+        "| --- | ---: | ---: | ---: | ---: |",
+        "| Orders/s, booked in the ledger | 400 | 600 |  |  |",
+        "| Answered orders/s, with drop copies |  | 700 | 800 | 900 |",
+        "| Median latency of a lone order, ms |  | 1.11 | 2.22 | 3.33 |",
+        "| Median latency at 2,000 orders/s, ms |  | 4.44 | 5.55 | 6.66 |",
+        "",
+        "Commit 0123abcd, measured on 2026-01-02: 2 cores of Z80, 8 GiB, Python 3.11.2,"
+        " disk sync p50 250 µs and p99 1,900 µs.",
+    ]
+    runs = [line.partition(",")[0] for line in summarize(replace(RUN, commit="4567cdef"))[-2:]]
+    assert runs == ["First row: Commit 0123abcd", "Other rows: Commit 4567cdef"]
 
 
 def test_parts_that_are_not_replaced_keep_their_conditions(tmp_path: Path) -> None:

@@ -1,4 +1,4 @@
-"""Each path of README.md, followed with the page's own commands until it has done its job. None needs a browser."""
+"""Each path of README.md and docs/tour.md, followed with the page's own commands. None needs a browser."""
 
 import asyncio
 import csv
@@ -44,7 +44,7 @@ def wait_for_offer(terminal: Terminal) -> None:
 
 def trade_and_read_drop_copy(guide: Guide, terminal: Terminal) -> None:
     """Each command runs twice: it must work again, without a stored sequence number."""
-    [buy], [read, *_] = guide.take("Trade over FIX"), guide.take("Read a drop copy")
+    [buy], [read] = guide.take("Trade over FIX"), guide.take("Read a drop copy")
     for _ in range(2):
         wait_for_offer(terminal)
         fills = terminal.run(buy)
@@ -77,7 +77,7 @@ def log_on_with_own_client(guide: Guide, terminal: Terminal) -> None:
 
 def book_drop_copy(guide: Guide, terminal: Terminal) -> None:
     """ACME first trades through the member API, as the console does. ALFA has no bots, so it has no other trade."""
-    [_, run, list_fills], [shown] = guide.take("Read a drop copy"), guide.take("Read a drop copy", "text")
+    [run, list_fills], [shown] = guide.take("Book a drop copy"), guide.take("Book a drop copy", "text")
     _enter_order(terminal, terminal.port_base, "sell ALFA 40 @ 10.50", "BOLT-1", "demo")
     with Client(terminal.move_ports("http://127.0.0.1:9080"), "acme") as acme:
         acme.list_orders()
@@ -154,18 +154,10 @@ def run_venue(guide: Guide, terminal: Terminal) -> None:
 
 
 def audit_demo(guide: Guide, terminal: Terminal) -> None:
-    assert "no difference" in terminal.run(*guide.take("Understand the design"))
+    assert "no difference" in terminal.run(*guide.take("Why trust it"))
 
 
-PATHS = (
-    trade_and_read_drop_copy,
-    log_on_with_own_client,
-    book_drop_copy,
-    scrape_demo,
-    try_fix_client,
-    run_class,
-    write_bot,
-    run_venue,
-    audit_demo,
-)
-"""In the README's order. Each needs a terminal in whose directory the demo runs."""
+README_PATHS = (trade_and_read_drop_copy, log_on_with_own_client, scrape_demo, audit_demo)
+"""In the page's order. Each needs a terminal in whose directory the demo runs."""
+TOUR_PATHS = (book_drop_copy, try_fix_client, run_class, write_bot, run_venue)
+"""The same for docs/tour.md."""

@@ -1,4 +1,4 @@
-"""README.md and docs/getting-started.md work as written, in a fresh copy of the repository."""
+"""README.md, docs/tour.md and docs/getting-started.md work as written, in a fresh copy of the repository."""
 
 import asyncio
 import os
@@ -16,7 +16,7 @@ from tests.kit.browser import FLAGS, find_chromium, watch_page
 from tests.kit.guide import Guide, Terminal, take_picture
 from tests.kit.waiting import wait_until
 from tests.tidy.sources import PACKAGES, ROOT
-from tests.tutorials.readme_paths import PATHS
+from tests.tutorials.readme_paths import README_PATHS, TOUR_PATHS
 
 pytestmark = pytest.mark.long
 
@@ -115,16 +115,18 @@ async def test_getting_started(clone: Path, page: Page, tmp_path: Path) -> None:
     assert guide.list_untested() == []
 
 
-async def test_readme(clone: Path, page: Page) -> None:
-    guide, terminal = Guide("README.md"), open_terminal(clone, clone)
+async def test_readme_and_tour(clone: Path, page: Page) -> None:
+    guide, tour, terminal = Guide("README.md"), Guide("docs/tour.md"), open_terminal(clone, clone)
     assert guide.take("Get it and run it") == [f"{CLONE}cd ordinal\nmake run\n", ACTIVATE]
     # The installation is done. What remains of `make run` is its last command, which needs other ports here.
     with terminal.serve(terminal.run("make --dry-run run").splitlines()[-1].removeprefix("exec ")):
         await buy_from_the_bots(page, terminal)
         await page.close()
-        for follow_path in PATHS:
+        for follow_path in README_PATHS:
             follow_path(guide, terminal)
-    assert guide.list_untested() == []
+        for follow_path in TOUR_PATHS:
+            follow_path(tour, terminal)
+    assert guide.list_untested() + tour.list_untested() == []
 
 
 def test_a_type_checker_finds_the_client_and_a_pulled_module_from_another_folder(clone: Path, tmp_path: Path) -> None:

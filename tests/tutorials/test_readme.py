@@ -1,4 +1,4 @@
-"""The README's paths work from end to end. These are the only tests of `make test` that start servers.
+"""The paths of the README and the tour work from end to end. No other test of `make test` starts a server.
 
 `test_front_pages.py` follows the same paths in a fresh installation, and adds the browser.
 """
@@ -12,7 +12,7 @@ from tests.kit.guide import Guide, Terminal
 from tests.kit.quickfix_binding import needs_quickfix
 from tests.kit.running_venue import http, wait_until_healthy
 from tests.tidy.sources import ROOT
-from tests.tutorials.readme_paths import PATHS, wait_for_offer
+from tests.tutorials.readme_paths import README_PATHS, TOUR_PATHS, wait_for_offer
 
 
 @pytest.fixture(scope="module")
@@ -34,9 +34,14 @@ def test_demo_is_healthy_and_serves_its_console(terminal: Terminal) -> None:
     assert (status, "<title>Ordinal" in page) == (200, True)
 
 
-@pytest.mark.parametrize("follow_path", PATHS)
-def test_path_works(follow_path: Callable[[Guide, Terminal], None], terminal: Terminal) -> None:
+@pytest.mark.parametrize("follow_path", README_PATHS)
+def test_readme_path_works(follow_path: Callable[[Guide, Terminal], None], terminal: Terminal) -> None:
     follow_path(Guide("README.md"), terminal)
+
+
+@pytest.mark.parametrize("follow_path", TOUR_PATHS)
+def test_tour_path_works(follow_path: Callable[[Guide, Terminal], None], terminal: Terminal) -> None:
+    follow_path(Guide("docs/tour.md"), terminal)
 
 
 @needs_quickfix
