@@ -1,4 +1,4 @@
-# One image for a whole venue, one of its processes or the sandbox (docs/venue/deployment.md).
+# One image for a whole venue, one of its processes or the sandbox (docs/venue/containers.md).
 FROM python:3.11-slim-bookworm
 
 COPY . /src

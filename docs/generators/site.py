@@ -104,7 +104,7 @@ class _Pages:
             elif line.startswith("### "):
                 entries = []
                 section.append((line.removeprefix("### "), entries))
-            elif item := re.match(r"- \W*\[([^\]]+)\]\(([^)#]+)\)", line):
+            elif item := re.match(r"(?:-|\d+\.) \W*\[([^\]]+)\]\(([^)#]+)\)", line):
                 page = self._include(self._docs / item[2], self._index)
                 entries.append((item[1], self._write_generated(page) if page in _GENERATORS else page))
         return navigation

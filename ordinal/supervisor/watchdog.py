@@ -1,4 +1,4 @@
-"""Detection of hung child processes. The rules are explained in docs/venue/running.md, "Hung processes".
+"""Detection of hung child processes. The rules are explained in docs/reference/processes.md, "Hung processes".
 
 Log positions are not checked. When the sequencer hangs, none advances, and restarting the processes that wait for it
 would only delay recovery.

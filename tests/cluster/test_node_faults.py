@@ -363,7 +363,7 @@ class FaultInjector:
         node.server.send_signal(signal.SIGCONT)
 
     async def _return_with_empty_store(self, node: Node) -> None:
-        """Follow docs/venue/cluster.md, "A node that returns or flaps", and check that no leader steps down."""
+        """Follow "A node that returns or flaps" in cluster-troubleshooting.md, and check that no leader steps down."""
         others = self._list_others(node)
         node.host.partition()
         await node.wait_for_health("failed")

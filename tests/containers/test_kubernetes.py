@@ -1,4 +1,4 @@
-"""The manifest of the deployment guide agrees with the image, and with the config that `ordinal init` writes."""
+"""The manifest of the container guide agrees with the image, and with the config that `ordinal init` writes."""
 
 import re
 from pathlib import Path
@@ -11,7 +11,7 @@ from ordinal.config.process_plan import default_data_dir
 from ordinal.exchange.hosting.status_client import NODE
 from tests.tidy.sources import ROOT
 
-MANIFEST, CREATION = re.findall(r"```yaml\n(.*?)```", (ROOT / "docs/venue/deployment.md").read_text(), re.DOTALL)
+MANIFEST, CREATION = re.findall(r"```yaml\n(.*?)```", (ROOT / "docs/venue/containers.md").read_text(), re.DOTALL)
 STATEFUL_SET, SERVICE = yaml.safe_load_all(MANIFEST)
 POD = STATEFUL_SET["spec"]["template"]["spec"]
 (CONTAINER,) = POD["containers"]

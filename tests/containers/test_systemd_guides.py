@@ -89,7 +89,7 @@ def run_as_root(directory: Path, script: str) -> list[str]:
 
 def create_venue() -> str:
     """Return the guide's commands that create a venue, in the layout that starts fastest."""
-    _, create, _ = Guide("docs/venue/deployment.md").take("Run under systemd")
+    _, create, *_ = Guide("docs/venue/deployment.md").take("Run under systemd")
     return f"""{{ {create} }} > /dev/null; sed -i 's/^# layout/layout/' /etc/ordinal/venue.toml"""
 
 

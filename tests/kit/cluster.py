@@ -29,7 +29,7 @@ from tests.kit.program import ORDINAL
 from tests.kit.slow_network import Link, slow_links
 
 RECOVERY_S = 300
-"""NATS can take minutes to catch up a former leader that was cut off (docs/venue/cluster.md, "Failures")."""
+"""NATS can take minutes to catch up a former leader that was cut off (docs/venue/cluster-troubleshooting.md)."""
 NODES = ("n1", "n2", "n3")
 
 

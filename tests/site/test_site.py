@@ -65,7 +65,7 @@ SEARCHES = {
     "api key": "venue/operator-api.html#tokens",
     "https": "venue/https-address.html",
     "leaderbord": "teaching/contest.html#publish-a-leaderboard",
-    "kuber": "venue/deployment.html#kubernetes",
+    "kuber": "venue/containers.html#kubernetes",
     "what is Ordinal": "index.html",
 }
 """What a newcomer may type, and a page or a section that must be among the first three results."""
