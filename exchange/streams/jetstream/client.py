@@ -322,7 +322,7 @@ class JetStreamClient:
         self._check_may_read(partition, (stream,))
         opened = self._partition(partition)
         tailer = opened.tailer
-        if tailer.is_narrow or tailer.reason or first >= tailer.fold.end_of(stream):
+        if not tailer.can_read(stream) or tailer.reason or first >= tailer.fold.end_of(stream):
             await tailer.sync()
         if first >= tailer.fold.end_of(stream):
             return StreamBatch([], is_last=True)

@@ -143,6 +143,11 @@ class LogTailer:
         """Return the latest known state of a stream. It stays current while the stream is followed."""
         return self._ahead.cursor_of(self.fold, stream).state
 
+    def can_read(self, stream: str) -> bool:
+        """Return whether the fold has placed all records of a stream, as far as a whole tailer would know them."""
+        is_known = not self.is_narrow or stream in self._followed.names
+        return is_known and self.state_of(stream).end == self.fold.end_of(stream)
+
     async def sync(self) -> None:
         """Wait until the fold has every message committed before this call. Raises ConnectionError or LogError."""
         info = await self._probe()
