@@ -41,8 +41,6 @@ class Viewpoint:
 
     def __init__(self, address: JetStreamAddress, process: str, url: str) -> None:
         self.url = url
-        self.answering: list[str] = []
-        """The servers that have answered in time in the latest measurement, the nearest first."""
         self.heard_at: dict[str, MonotonicSeconds] = {}
         """When each server has last answered, however late."""
         self._address = replace(address, servers=(url,))
@@ -79,8 +77,7 @@ class Viewpoint:
         asked = [self.connection.spawn(ask(server)) for server in servers]
         await asyncio.wait(asked, timeout=_TIMEOUT_S, return_when=asyncio.FIRST_COMPLETED)
         await asyncio.wait(asked, timeout=_OVERDUE_S)
-        self.answering = sorted((server for server in servers if math.isfinite(times[server])), key=times.__getitem__)
-        first = times[self.answering[0]] if self.answering else 0.0
+        first = min(filter(math.isfinite, times.values()), default=0.0)
         return {server: answered_at - first for server, answered_at in times.items()}
 
     @property

@@ -1,0 +1,287 @@
+"""Decides what a node does about its own NATS server, so that the server does not hold up the others. Sans-I/O.
+
+`GuardPolicy.step` takes one observation and returns the actions to perform, in order. An action that finds something
+out leads to the next observation. There are three such chains, and each starts from a timer of its own, so that a slow
+answer in one does not delay the others:
+
+- **A round** (`RoundEnded`) judges the measurements so far and starts the next ones. If the disk has stalled or the
+  link is congested, it finds out whether the other servers are a quorum, and suspends or resumes the server by the
+  rules of `stall_policy.py`. It ends with a bulletin to the other nodes.
+- **A link test** (`LinkTestDue`) tries a transfer while a link is in doubt.
+- **A handover** (`HandOverDue`) moves the leaderships of a server that is slow by the rules of `slow_policy.py`.
+
+A node decides only about its own server. It knows the others from their round trips and from their bulletins.
+"""
+
+import math
+from collections.abc import Collection, Iterable, Mapping
+from typing import assert_never
+
+from ordinal.exchange.streams.jetstream import guard_events as events
+from ordinal.exchange.streams.jetstream.guard_events import Action, Bulletin, Observation
+from ordinal.exchange.streams.jetstream.log_info import LogInfo
+from ordinal.exchange.streams.jetstream.slow_policy import Comparison, LinkPolicy, NetworkPolicy
+from ordinal.exchange.streams.jetstream.stall_policy import ROUND_S, StallPolicy, is_dispensable
+from ordinal.exchange.telemetry.status import DiskStall, SlowCause, SlowServer, StallResponse
+from ordinal.runtime.times import MonotonicSeconds
+
+_BULLETIN_S = 10.0
+"""How long a bulletin counts."""
+_LAGGING_ROUNDS = 5
+"""The rounds in a row after which a follower counts as catching up. Under load, each is behind now and then."""
+_HEARD_S = 4.0
+"""A server that no neighbour has heard for this long is cut off or stopped, and so disturbs no other."""
+_PAUSE_S = 5.0
+"""The pause before a lasting finding is acted on again."""
+
+
+class _Peers:
+    """What a node knows of the servers other than its own, `server`."""
+
+    def __init__(self, server: str, partitions: Iterable[str], links: Iterable[str]) -> None:
+        self.groups: dict[str, set[str]] = {partition: set() for partition in partitions}
+        """The servers of each log, as last reported. A stalled leader does not report them."""
+        self._server = server
+        self._answering: dict[str, list[str]] = {link: [] for link in links}
+        """By link: the servers that have answered in time in the latest measurement, the nearest first."""
+        self._bulletins: dict[str, tuple[MonotonicSeconds, Bulletin]] = {}
+
+    def observe_round_trips(self, link: str, others_s: Mapping[str, float]) -> None:
+        in_time = (server for server, seconds in others_s.items() if math.isfinite(seconds))
+        self._answering[link] = sorted(in_time, key=others_s.__getitem__)
+
+    def observe_bulletin(self, bulletin: Bulletin, now: MonotonicSeconds) -> None:
+        known = (it.sent_at for it in self.list_bulletins(now) if it.server == bulletin.server)
+        if bulletin.sent_at > max(known, default=-math.inf) and bulletin.server in self.list_servers():
+            self._bulletins[bulletin.server] = now, bulletin
+
+    def list_bulletins(self, now: MonotonicSeconds) -> list[Bulletin]:
+        return [bulletin for received_at, bulletin in self._bulletins.values() if received_at > now - _BULLETIN_S]
+
+    def list_servers(self) -> list[str]:
+        return sorted(set[str]().union(*self.groups.values()) - {self._server})
+
+    def name_neighbour(self, link: str) -> str | None:
+        return next(iter(self._answering[link]), None)
+
+    def list_answering(self) -> set[str]:
+        """Return the servers that a neighbour reaches in time, choosing the neighbour that reaches more."""
+        return max((set(servers) for servers in self._answering.values()), key=len, default=set())
+
+    def list_fit(self, now: MonotonicSeconds) -> set[str]:
+        """Return the servers that could take over, without asking a question that a slow link would delay.
+
+        A server that lags only behind the node's own is fit, because the fault is not its own.
+        """
+        unfit = {it.server for it in self.list_bulletins(now) if it.is_stalled or it.lags_behind - {self._server}}
+        return self.list_answering() - unfit
+
+    def are_quorum(self, sound: Iterable[str]) -> bool:
+        """Return whether `sound` are a quorum of every log without the node's own server."""
+        return is_dispensable(self._server, self.groups.values(), sound)
+
+
+class GuardPolicy:
+    """The decisions about `server`, whose store is `directory`, and whose node has `links` to its neighbours."""
+
+    def __init__(self, server: str, directory: str, partitions: Iterable[str], links: Collection[str]) -> None:
+        self.stall: DiskStall | None = None
+        """None unless the disk is stalled, or the server is still suspended for that."""
+        self.slowness: SlowServer | None = None
+        self._server = server
+        self._directory = directory
+        self._peers = _Peers(server, partitions, links)
+        self._suspension = StallPolicy()
+        self._response: StallResponse | None = None
+        """How a fault is being handled, or None if there is none."""
+        self._syncs = Comparison()
+        self._sync_s = 0.0
+        self._links = {link: LinkPolicy() for link in links}
+        self._network = NetworkPolicy(self._links.values())
+        self._is_prompt_at_home = False
+        self._lagging: set[str] = set()
+        """The servers that lag in any log in this round."""
+        self._lagging_rounds: dict[str, int] = {}
+        """By leader: the rounds in a row in which this server has lagged behind it."""
+
+    @property
+    def is_sound(self) -> bool:
+        """Whether other nodes may count on this node's disk and server."""
+        return self._suspension.is_sound
+
+    def list_unknown_groups(self) -> list[str]:
+        """Return the partitions whose servers are not known."""
+        return [partition for partition, group in self._peers.groups.items() if not group]
+
+    def list_slow_servers(self, now: MonotonicSeconds) -> list[SlowServer]:
+        """Return the servers that this node and the others have found slow."""
+        reported = (bulletin.slowness for bulletin in self._peers.list_bulletins(now))
+        return [slowness for slowness in (self.slowness, *reported) if slowness is not None]
+
+    def step(self, observation: Observation, now: MonotonicSeconds) -> list[Action]:
+        """Record an observation, and return what to do about it."""
+        match observation:
+            case events.Started():  # the previous indexer may have been killed while the server was suspended
+                return [events.Resume()]
+            case events.Stopped():
+                return [events.Resume()] if self._suspension.suspends else []
+            case events.RoundEnded():
+                self._judge_round(observation, now)
+                measure = events.Measure([self._server, *self._peers.list_servers()])
+                return [measure, *self._seek_quorum(observation, now)]
+            case events.SoundnessAnswered(sound):
+                return self._decide(self._peers.are_quorum(sound - self._lagging), now)
+            case events.SuspensionTried(has_succeeded):
+                failure = StallResponse.OUT_OF_REACH if self._has_fault else None
+                return [self._conclude_round(StallResponse.SUSPENDED if has_succeeded else failure, now)]
+            case events.LinkTestDue(link):
+                return self._plan_link_test(link)
+            case events.LinkTested():
+                return [self._judge_link_test(observation)]
+            case events.HandOverDue():
+                is_running = self._response is not StallResponse.SUSPENDED
+                return [events.ListLeaderships()] if self._should_hand_over and is_running else []
+            case events.LeadershipsListed(partitions):
+                return [events.HandOver(self._choose_successors(partitions, now)), events.Pause(_PAUSE_S)]
+            case _:
+                self._record(observation, now)
+                return []
+
+    def _record(
+        self,
+        observation: events.GroupFound | Bulletin | events.HomeChecked | events.RoundTripsMeasured,
+        now: MonotonicSeconds,
+    ) -> None:
+        match observation:
+            case events.GroupFound(partition, servers):
+                self._peers.groups[partition] = servers or {self._server}
+            case Bulletin():
+                self._peers.observe_bulletin(observation, now)
+            case events.HomeChecked(is_prompt):
+                self._is_prompt_at_home = is_prompt
+            case events.RoundTripsMeasured(link, seconds):
+                others_s = {server: time_s for server, time_s in seconds.items() if server != self._server}
+                self._peers.observe_round_trips(link, others_s)
+                self._links[link].observe_round_trips(seconds[self._server], others_s.values())
+            case _:
+                assert_never(observation)
+
+    # --- a round
+
+    @property
+    def _has_network_fault(self) -> bool:
+        return self._network.is_congested or self._network.is_jammed
+
+    @property
+    def _has_fault(self) -> bool:
+        return self._suspension.is_stalled or self._has_network_fault
+
+    def _judge_round(self, ended: events.RoundEnded, now: MonotonicSeconds) -> None:
+        self._observe_logs(ended.logs)
+
+        self._network.observe_round(ended.heard_at > now - _HEARD_S and self._is_prompt_at_home)
+        self._is_prompt_at_home = False
+
+        self._sync_s = ROUND_S if ended.sync_s is None else ended.sync_s
+        reported = {bulletin.server: bulletin.sync_s for bulletin in self._peers.list_bulletins(now)}
+        self._syncs.observe(self._sync_s, [reported.get(server, math.inf) for server in self._peers.list_servers()])
+
+        self._suspension.observe(ended.sync_s is not None, self._has_network_fault)
+
+    def _observe_logs(self, logs: Mapping[str, LogInfo]) -> None:
+        for partition, info in logs.items():
+            self._peers.groups[partition] = info.list_servers()
+        working = [info for info in logs.values() if info.shows_quorum]  # the others have no quorum left to lose
+        self._lagging = {server for info in working for server in info.list_lagging()}
+        leaders = {str(info.leader) for info in working if self._server in info.list_lagging()}
+        self._lagging_rounds = {leader: self._lagging_rounds.get(leader, 0) + 1 for leader in leaders}
+
+    def _seek_quorum(self, ended: events.RoundEnded, now: MonotonicSeconds) -> list[Action]:
+        """Find out whether the other servers are a quorum of every log, if that matters in this round."""
+        if not self._suspension.needs_decision:
+            return self._apply_decision(now)
+        if self._has_network_fault or self._suspension.blames_link:
+            if self._peers.list_answering():
+                return self._decide(self._peers.are_quorum(self._peers.list_fit(now)), now)
+            if not ended.reaches_only_further_servers:
+                return self._decide(None, now)
+        # Disks can stall together, so each other node must vouch for its own.
+        return [events.AskSoundness(self._peers.list_servers())]
+
+    def _decide(self, has_quorum_without: bool | None, now: MonotonicSeconds) -> list[Action]:
+        self._suspension.decide(has_quorum_without)
+        return self._apply_decision(now)
+
+    def _apply_decision(self, now: MonotonicSeconds) -> list[Action]:
+        if self._suspension.suspends:
+            return [events.Suspend()]  # in each round, because the server may have been restarted
+        was_suspended = self._response is StallResponse.SUSPENDED
+        send_bulletin = self._conclude_round(StallResponse.NEEDED if self._has_fault else None, now)
+        return [events.Resume(), send_bulletin] if was_suspended else [send_bulletin]
+
+    def _conclude_round(self, response: StallResponse | None, now: MonotonicSeconds) -> events.SendBulletin:
+        self._response = response
+        if response is None or self._suspension.blames_link:
+            self.stall = None
+        else:
+            self.stall = DiskStall(self._server, self._directory, response)
+        self.slowness = self._find_slowness()
+        bulletin = Bulletin(
+            server=self._server,
+            sent_at=now,
+            sync_s=self._sync_s,
+            is_stalled=self._suspension.is_stalled,
+            hands_over=self._should_hand_over,
+            lags_behind={leader for leader, rounds in self._lagging_rounds.items() if rounds >= _LAGGING_ROUNDS},
+            slowness=self.slowness,
+        )
+        return events.SendBulletin(bulletin, self._peers.list_servers())
+
+    def _find_slowness(self) -> SlowServer | None:
+        if self._network.is_congested:
+            return SlowServer(self._server, SlowCause.CONGESTION, response=self._response)
+        if self.stall is not None:
+            return None
+        if self._response is not None:
+            return SlowServer(self._server, SlowCause.ROUTES, response=self._response)
+        if self._syncs.is_slow:
+            return self._describe(SlowCause.SYNC, self._syncs)
+        for link in self._links.values():
+            if link.has_slow_round_trips and math.isfinite(link.round_trips.own_s):  # other checks report silence
+                return self._describe(SlowCause.ROUND_TRIP, link.round_trips)
+        return None
+
+    def _describe(self, cause: SlowCause, times: Comparison) -> SlowServer:
+        return SlowServer(self._server, cause, round(1000 * times.own_s), math.ceil(1000 * times.majority_s))
+
+    # --- a link test
+
+    def _plan_link_test(self, link: str) -> list[Action]:
+        if not self._network.needs_transfers:
+            return []
+        if self._suspension.suspends:  # only this node's own transfers can end a congestion
+            return [events.ProbeLink(link, neighbour=None)]
+        return [events.ProbeLink(link, self._peers.name_neighbour(link))]
+
+    def _judge_link_test(self, tested: events.LinkTested) -> events.Pause:
+        link = self._links[tested.link]
+        link.observe_transfers(tested.has_passed, tested.have_others_passed)
+        return events.Pause(_PAUSE_S if link.is_cleared and not link.awaits_confirmation else ROUND_S)
+
+    # --- a handover
+
+    @property
+    def _should_hand_over(self) -> bool:
+        return self._network.should_hand_over or self._syncs.is_slow
+
+    def _choose_successors(self, partitions: Collection[str], now: MonotonicSeconds) -> dict[str, list[str]]:
+        if not self._should_hand_over:  # the server may have taken long to list its leaderships
+            return {}
+        peers = self._peers
+        fast = peers.list_fit(now) - {bulletin.server for bulletin in peers.list_bulletins(now) if bulletin.hands_over}
+        behind_bad_link = {peers.name_neighbour(url) for url, link in self._links.items() if link.should_hand_over}
+        chosen = {}
+        for partition in partitions:
+            if successors := fast & peers.groups[partition]:
+                chosen[partition] = sorted(successors - behind_bad_link or successors)
+        return chosen
