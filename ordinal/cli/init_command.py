@@ -19,11 +19,9 @@ from ordinal.cli.venue_command import serve_venue, show_errors_on_terminal
 from ordinal.cli.venue_user import become_venue_user
 from ordinal.config.loader import default_credentials_file, load_venue
 from ordinal.config.location import CONFIG_VARIABLE, DEFAULT_CONFIG
-from ordinal.config.process_plan import list_committer_dirs
 from ordinal.config.tables import DEFAULT_PORT_BASE
 from ordinal.config_paths import place_data_dir
 from ordinal.errors import CommandError, PortsInUseError, UsageError
-from ordinal.exchange.hosting.local_storage import has_log
 from ordinal.gateway.sessions.credentials import hashed_password
 from ordinal.http.tokens import generate_token, hash_token
 from ordinal.runtime.files import make_directory, sync_directory, sync_file
@@ -284,11 +282,7 @@ def create(config: Config, data: Data = None, port_base: PortBase = None) -> Non
     _add_to_gitignore(data_dir, "*\n")
     for warning in list_shared_disks(venue, data_dir):
         print_notice(warning)
-    replicas = [str(each.resolve()) for each in list_committer_dirs(venue, data_dir) if has_log(each)]
-    if replicas and not has_log(data_dir):
-        print(f"{data_dir}: the next start here recovers the log of {venue.name} from {', '.join(replicas)}")
-    else:
-        print(f"{data_dir}: the next start here creates the log of {venue.name}")
+    print(f"{data_dir}: the next start here creates the log of {venue.name}")
 
 
 def _format_keys(values: Mapping[str, str]) -> str:

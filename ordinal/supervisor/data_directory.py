@@ -15,6 +15,7 @@ from ordinal.config.location import read_venue_key
 from ordinal.config.process_plan import (
     default_data_dir,
     explain_other_data_dir,
+    list_committer_dirs,
     list_sequencer_dirs,
     nats_store_dir,
     run_dir,
@@ -23,7 +24,13 @@ from ordinal.config.venue import Venue
 from ordinal.config_paths import link_data_dir, place_data_dir
 from ordinal.errors import CheckFailedError, CommandError, ConfigError, UsageError
 from ordinal.exchange.hosting.creation import PERMIT_FILE, has_permit, remove_permit, save_permit
-from ordinal.exchange.hosting.local_storage import SEQUENCERS, find_log_directories, has_data, list_further_sequencers
+from ordinal.exchange.hosting.local_storage import (
+    SEQUENCERS,
+    find_log_directories,
+    has_data,
+    has_log,
+    list_further_sequencers,
+)
 from ordinal.exchange.hosting.pending_commands import PendingCommands
 from ordinal.exchange.operating_system import unix_address
 from ordinal.exchange.record_text import printable
@@ -173,12 +180,13 @@ def _permit_new_logs(venue: Venue, data_dir: Path) -> None:
 def create_venue(venue: Venue, data: Path | None) -> Path:
     """Let the next start begin the logs of a new venue, or of a new sequencer. Return the data directory.
 
-    Raises UsageError if the venue has run there, and the error of `explain_unwritable`.
+    Raises UsageError if a venue has run there or on a second disk, and the error of `explain_unwritable`.
     """
     data_dir = prepare_data_dir(venue, data)
     try:
         used = _list_used_dirs(venue, data_dir)
         if not used:
+            _check_no_copy_survives(venue, data_dir)
             _withdraw_default_permit(venue)
             save_permit(data_dir, venue.id)
         elif data_dir in used and _list_new_sequencer_dirs(venue, data_dir):
@@ -189,6 +197,17 @@ def create_venue(venue: Venue, data: Path | None) -> Path:
     except OSError as error:
         raise explain_unwritable(data_dir, error) from error
     return data_dir
+
+
+def _check_no_copy_survives(venue: Venue, data_dir: Path) -> None:
+    """Raise UsageError if a second disk has a log. A start would recover it, but without safe mode. Raises OSError."""
+    # A path such as `data/../second` cannot be opened while `data` is missing.
+    directories = (directory.resolve() for directory in list_committer_dirs(venue, data_dir))
+    if copies := [directory for directory in directories if has_log(directory)]:
+        raise UsageError(
+            f"{copies[0]}: has a copy of a log, so nothing was changed; mount the first disk, or if that is lost, run "
+            f"`{format_command('admin', 'fill-disk')}`. For a new venue, move the copy away first"
+        )
 
 
 def create_default_venue(venue: Venue) -> None:

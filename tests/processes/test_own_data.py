@@ -128,8 +128,7 @@ async def test_empty_second_disk_is_filled_only_when_asked(scratch: Path) -> Non
     assert f"{second}: is not the disk that the venue has last used" in read_refusal(folder)[1]
 
 
-@pytest.mark.parametrize("command", ["admin fill-disk", "create"])
-async def test_empty_first_disk_is_filled_from_the_second_only_when_asked(scratch: Path, command: str) -> None:
+async def test_empty_first_disk_is_filled_from_the_second_only_when_asked(scratch: Path) -> None:
     folder = scratch / "venue"
     create_venue(folder, disks=2)
     with start_venue(folder) as venue:
@@ -138,13 +137,12 @@ async def test_empty_first_disk_is_filled_from_the_second_only_when_asked(scratc
     (folder / "data").mkdir()
     assert "a start alone does not create one" in read_refusal(folder)[1]
     assert list((folder / "data").iterdir()) == []
-    code, output = run_on(folder, *command.split())
+    code, output = run_on(folder, "admin", "fill-disk")
     assert code == 0
     assert re.match(f"{folder}/data: the next start.* recovers the log.* from .*/second\n", output)
     with start_venue(folder) as venue:
-        if command != "create":
-            assert "SAFE MODE" in venue.printed
-            venue.output("admin", "leave-safe-mode")
+        assert "SAFE MODE" in venue.printed
+        venue.output("admin", "leave-safe-mode")
         fills += await trade(venue, 1)
     assert list_fills(folder / "data") == fills
 

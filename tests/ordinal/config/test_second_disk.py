@@ -68,6 +68,18 @@ def test_fill_disk_never_permits_an_empty_venue(tmp_path: Path, capsys: pytest.C
         prepare_start(load_venue(config), data)
 
 
+def test_create_leaves_a_lost_first_disk_to_fill_disk(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    config, data = write_venue(tmp_path, disks=2), tmp_path / "data"
+    (tmp_path / "second/log").mkdir(parents=True)
+    (tmp_path / "second/log/segment-00000002.log").touch()
+    assert run_command(["create", str(config), "--data", str(data)]) == 2
+    refusal = capsys.readouterr().err
+    assert refusal.startswith(f"{tmp_path}/second: has a copy of a log, so nothing was changed; ")
+    assert " fill-disk" in refusal
+    with pytest.raises(CheckFailedError):
+        prepare_start(load_venue(config), data)
+
+
 def test_fill_disk_leaves_another_venues_disk_alone(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     config, data = write_venue(tmp_path, disks=2), tmp_path / "data"
     for directory in (data, tmp_path / "second/log"):
