@@ -568,7 +568,7 @@ def run_activate(venue: RunningVenue, *arguments: str) -> tuple[int, str]:
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("release", ["1.1", "1.3"])
+@pytest.mark.parametrize("release", ["1.0", "1.1", "1.2", "1.3"])
 async def test_older_cluster_is_upgraded_only_all_at_once(
     request: pytest.FixtureRequest, tmp_path: Path, release: str
 ) -> None:
@@ -582,7 +582,18 @@ async def test_older_cluster_is_upgraded_only_all_at_once(
         options = "--node", "n1", "--data", str(data / "n1"), "--port-base", str(venue.port_base)
         refused = ordinal("run", str(config), *options)
         assert (refused.returncode, TOO_OLD.replace("1.3", release) in refused.stderr) == (2, True), refused.stderr
+    await upgrade_stopped_cluster(data, config, history)
 
+
+@pytest.mark.soak
+async def test_cluster_of_the_previous_release_is_upgraded_with_a_stop(release_1_4: Path, tmp_path: Path) -> None:
+    config, data = write_config(release_1_4, tmp_path, CLUSTER), tmp_path / "data"
+    with running_venue(data, config, release_1_4) as venue:
+        history = await write_history(venue, release_1_4)
+    await upgrade_stopped_cluster(data, config, history)
+
+
+async def upgrade_stopped_cluster(data: Path, config: Path, history: History) -> None:
     with running_venue(data, config) as venue:
         wait_until(lambda: "activate matcher sym-1" in read_missing_steps(venue))
         follow(venue, ALL_NODES)
