@@ -237,7 +237,7 @@ async def record_backup_time(venue: Venue, data_dir: Path, now: UtcNs) -> list[s
     own = [data_dir / node for node in ("", *client.nodes) if os.path.isdir(run_dir(data_dir / node))]  # noqa: PTH112
     if own and not any(saved):
         return _save_time(own, now)
-    problem = "is down, runs an earlier release or cannot write to its data directory"
+    problem = "is down or cannot write to its data directory"
     return [f"node {node}: {problem}" for node, has_saved in zip(client.nodes, saved, strict=True) if not has_saved]
 
 

@@ -68,7 +68,7 @@ class _Contents(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     parts: list[StoredPart]
     is_compact: bool = True
-    """Makes a replica of release 1.3 that resumes from this snapshot keep to this format."""
+    """Unused. Stored snapshots have this key, so it must be known."""
 
 
 class Reusable(NamedTuple):

@@ -11,34 +11,25 @@ from pathlib import Path
 from ordinal.admin.attribution import Attribution, encode_checked
 from ordinal.admin.operator_peer import OperatorPeer, operator_peer
 from ordinal.admin.plans.notices import Notice, publish_notices
-from ordinal.admin.plans.rules import list_outdated_processes
 from ordinal.admin.plans.writer import VenueWriter
 from ordinal.config.venue import Venue
-from ordinal.errors import UsageError
 from ordinal.exchange.hosting.safe_mode_request import load_request
 from ordinal.exchange.records.partitions import COMMAND
 from ordinal.exchange.records.trading.reference_data import SafeModeSet
-from ordinal.exchange.records.trading.rules import Rules
 from ordinal.exchange.telemetry.status import SafeModeStatus
 from ordinal.monitor.safe_mode import summarize_safe_mode
-from ordinal.runtime.remedies import format_command
 
 _ENTERED = "SAFE_MODE", "Nothing trades and no money moves until the operator ends safe mode. Cancels are accepted."
 _LEFT = "SAFE_MODE_ENDED", "Orders are accepted again, and resting orders can trade. Halts stay in force."
 
 
 async def enter_safe_mode(peer: OperatorPeer, writer: VenueWriter, attribution: Attribution) -> None:
-    """Commit the record, unless the venue is in safe mode. The caller claims the plan log before, and reconciles after.
+    """Commit the record, unless the venue is in safe mode.
 
-    Raises UsageError if a process of an earlier release may be running, because it would ignore the record.
+    The caller claims the plan log before, and reconciles after.
     """
-    state = writer.log.state
-    if state.safe_mode is not None:
+    if writer.log.state.safe_mode is not None:
         return
-    if not state.is_new and state.rules < Rules.RELEASE_1_2 and (steps := await list_outdated_processes(peer)):
-        problem = "safe mode: not entered, because a process of an earlier release would ignore it"
-        kill = format_command("admin", "kill venue")
-        raise UsageError(f"{problem}; first {', '.join(steps)}. To stop trading now, run `{kill}`")
     record = SafeModeSet(active=True, who=attribution.who, why=attribution.why)
     encode_checked(record)
     await writer.commit(peer, [record])

@@ -74,12 +74,6 @@ async def _list_missing_steps(peer: OperatorPeer, is_start: bool) -> list[str]:
     return [*dict.fromkeys(filter(None, steps))]
 
 
-async def list_outdated_processes(peer: OperatorPeer) -> list[str]:
-    """Return what to do about each running process that reads records, and may have an earlier release."""
-    steps = await _find_process_steps(peer, includes_stopped=False)
-    return [*dict.fromkeys(filter(None, steps.values()))]
-
-
 async def _find_process_steps(peer: OperatorPeer, includes_stopped: bool) -> dict[str, str]:
     """Return what to do, or "", for each process that reads records.
 

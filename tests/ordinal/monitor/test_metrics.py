@@ -198,7 +198,7 @@ def test_drop_copy_that_is_not_logged_on_has_an_age_and_a_lag() -> None:
 @pytest.mark.parametrize(
     ("unread", "age", "lag"),
     [(UnreadReports(19_000, 27_000), 19, 0), (UnreadReports(61_000, 27_000), 61, 27_000), (None, None, 0)],
-    ids=["healthy on a busy market", "reads nothing", "release 1.1"],
+    ids=["healthy on a busy market", "reads nothing", "not measured"],
 )
 def test_owner_of_a_drop_copy_decides_its_metrics(unread: UnreadReports | None, age: int | None, lag: int) -> None:
     owner = {"connected": True, "drop_copy_lag": 0, "unread": unread}

@@ -17,7 +17,6 @@ from ordinal.exchange.streams.local.protocol.wire import (
     FrameSplitter,
     FrameType,
     ProtocolError,
-    control_fields,
     control_frame,
     log_frame,
     typed_fields,
@@ -159,11 +158,11 @@ class CommitterLink(asyncio.Protocol):
             self._transport.abort()
 
     def _on_log_state(self, body: bytes) -> None:
-        version, starts, end, complete = typed_fields(body, int, tuple, int, bool)
+        version, starts, end, complete, sequencer_synced, venue_id = typed_fields(body, int, tuple, int, bool, int, str)
         if version != PROTOCOL_VERSION:
             raise ProtocolError(f"protocol version {version} is not {PROTOCOL_VERSION}")
-        added = control_fields(body, 0)[4:6]  # a committer of release 1.3 does not send these, so they have defaults
-        self.log_state = LogState(tuple(SequencerStart(*start) for start in starts), end, complete, *added)
+        known_starts = tuple(SequencerStart(*start) for start in starts)
+        self.log_state = LogState(known_starts, end, complete, sequencer_synced, venue_id)
         self.on_change()
         if self._sequencer is not None:
             self._follow(self._sequencer, self.log_state)

@@ -49,7 +49,7 @@ def test_six_indexers_each_read_half_of_the_partitions_of_a_kind(kind: str) -> N
         pytest.param(range(10, 20), range(8, 18), 10, id="a little behind"),
         pytest.param([10] * 10, [10] * 10, 10, id="idle log"),
         pytest.param([None] * 10, [10] * 10, 10, id="no leader"),
-        pytest.param([10] * 10, [None] * 10, 0, id="release 1.3"),
+        pytest.param([10] * 10, [None] * 10, 0, id="never heard"),
         pytest.param([10] * 10, [10] + [None] * 9, 6, id="lost"),
         pytest.param(range(10, 20), [10] * 10, 6, id="stuck"),
     ],

@@ -517,7 +517,7 @@ async def test_members_hear_once_of_the_safe_mode_that_the_restore_of_a_cluster_
         assert [item.headline for item in items] == ["SAFE_MODE"]
 
 
-async def test_safe_mode_is_refused_while_a_process_of_an_earlier_release_runs(
+async def test_safe_mode_is_refused_only_beside_a_process_that_is_too_old(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     enter = partial(publish_reference_data, VENUE, tmp_path, safe_mode=Attribution("user:ana", ""))
@@ -526,14 +526,15 @@ async def test_safe_mode_is_refused_while_a_process_of_an_earlier_release_runs(
         with monkeypatch.context() as patch:
             patch.setattr(starts, "LATEST_RULES", Rules.RELEASE_1_1)
             await publish_reference_data(VENUE, tmp_path)
-        old_status = partial(HostStatus, ready=True, services={}, known_rules=5)
+        socket, status = tmp_path / "run" / "gateway-1.sock", partial(HostStatus, ready=True, services={})
         with (
-            closing(await serve_status(tmp_path / "run" / "gateway-1.sock", "gateway-1", old_status)),
-            pytest.raises(UsageError, match=r"earlier release would ignore it; first restart gateway-1\."),
+            closing(await serve_status(socket, "gateway-1", partial(status, known_rules=2))),
+            pytest.raises(UsageError, match=r"cannot run beside release 1\.1, which runs in gateway-1; "),
         ):
             await enter()
         assert await fetch_safe_mode(VENUE, tmp_path) is None
-        await enter()
+        with closing(await serve_status(socket, "gateway-1", partial(status, known_rules=5))):
+            await enter()
         assert await fetch_safe_mode(VENUE, tmp_path) is not None
 
 

@@ -13,6 +13,8 @@ import pytest
 from ordinal.exchange.records.positions import Position
 from ordinal.exchange.streams.api import COMMITTED_1, SETTLED, LogError
 from ordinal.exchange.streams.limits import StreamLimits
+from ordinal.exchange.streams.local.protocol.wire import PROTOCOL_VERSION, FrameType, control_frame
+from ordinal.exchange.streams.local.replication.committer_link import CommitterLink
 from ordinal.exchange.streams.local.replication.repair import AcceptedLoss, ConflictingLogError, LogLostError
 from ordinal.exchange.streams.local.storage.disk import Disk
 from ordinal.runtime.times import LogTimeNs
@@ -48,6 +50,12 @@ async def test_record_settles_once_settle_level_committers_have_synced(tmp_path:
         await until(lambda: tape.settled == 2)
         assert await readers[SETTLED].until(3) == await readers[2].until(3) == readers[COMMITTED_1].records
         assert appender.levels[1:] == [3, 3]
+
+
+async def test_committer_that_does_not_name_its_venue_is_not_used(tmp_path: Path) -> None:
+    link = CommitterLink("two", tmp_path / "two.sock", LIMITS)
+    link.data_received(control_frame(FrameType.LOG_STATE, PROTOCOL_VERSION, (), 0, True))  # as release 1.3 sends it
+    assert (link.log_state, link.reason) == (None, "a control frame has too few fields")
 
 
 async def test_absent_committer_does_not_block_level_1_and_catches_up(tmp_path: Path) -> None:
