@@ -53,7 +53,7 @@ from ordinal.gateway.sessions.handler import ConnectionEnd, SessionHandler
 from ordinal.gateway.sessions.journal_reader import read_records
 from ordinal.gateway.sessions.owned_session import OwnedSession
 from ordinal.gateway.transport.allowance import BULK_COST
-from ordinal.gateway.transport.fix_connection import PauseReason
+from ordinal.gateway.transport.held_input import PauseReason
 from ordinal.runtime.times import SECOND_NS, DeadlineNs, Instant, LogTimeNs
 
 RECEIVED_TYPES = APPLICATION_MSG_TYPES[Version.FIX_4_4] - {BUSINESS_MESSAGE_REJECT}
@@ -203,7 +203,7 @@ class DropCopyHandler(SessionHandler):
         """Send a feed heartbeat unless the client is not reading: a missing heartbeat signals a delayed feed."""
         if self._feed_heartbeat_at is not None and self._feed_heartbeat_at <= now.monotonic:
             self._schedule_feed_heartbeat(now)
-            if self._connection.writable.is_set() and not self._connection.is_paused:
+            if self._connection.writable.is_set() and not self._connection.held_input.is_paused:
                 self._renderer.send_feed_heartbeat(self.reports, now)
 
     def _schedule_feed_heartbeat(self, now: Instant) -> None:

@@ -53,7 +53,7 @@ from ordinal.gateway.sessions.handler import ConnectionEnd, SessionHandler
 from ordinal.gateway.sessions.order_latency import LatencyTracker
 from ordinal.gateway.sessions.owned_session import LONGEST_QUEUE_S, OwnedSession
 from ordinal.gateway.transport.allowance import BULK_COST
-from ordinal.gateway.transport.fix_connection import PauseReason
+from ordinal.gateway.transport.held_input import PauseReason
 from ordinal.runtime.times import SECOND_NS, DeadlineNs, Instant, LogTimeNs, MonotonicNs
 
 log = logger()
@@ -258,7 +258,7 @@ class OrderEntryHandler(SessionHandler):
         fix, limits, mass_requests = self._owned.fix, self._application.limits, self.orders.mass_requests
         # A resend may have waited in the client's engine during a stall.
         stalled = self._gate.closed_partitions(now.monotonic, find_resend_age(message))
-        held_ns = now.monotonic - (self._owned.connection.held_since or now.monotonic)
+        held_ns = now.monotonic - (self._owned.connection.held_input.since or now.monotonic)
         delay = Delay(delay_ns, min(delay_ns, held_ns))
         converter, entry, echo_tags = self._application.converter, self._session.entry, self._echo_tags
         outcome, must_log_out = admit(
@@ -302,7 +302,7 @@ class OrderEntryHandler(SessionHandler):
         if not owned.active or not owned.fix.established:
             return
         self._session.check_in_flight()  # its limit is lower during some stalls
-        if owned.connection.is_paused:
+        if owned.connection.held_input.is_paused:
             self._limit_mass_requests()
         if owned.connection.is_socket_paused and waited_ns > LONGEST_QUEUE_S * SECOND_NS:
             self._session.log_out(GatewayRejectReason.QUEUE_TOO_LONG.format(LONGEST_QUEUE_S), ConnectionEnd.LOST)
@@ -320,8 +320,8 @@ class OrderEntryHandler(SessionHandler):
         owned = self._owned
         if not owned.active or not owned.fix.established:
             return
-        if owned.connection.held_since is not None:
-            self._gate.on_input_delayed(owned.connection.held_since)
+        if owned.connection.held_input.since is not None:
+            self._gate.on_input_delayed(owned.connection.held_input.since)
         if news := self._gate.check(owned.is_input_delayed, now.monotonic):
             for message in news:
                 owned.fix.send_transient(*message, now)

@@ -14,7 +14,8 @@ from ordinal.gateway.sessions.handler import ConnectionEnd
 from ordinal.gateway.sessions.order_latency import MessageKey
 from ordinal.gateway.sessions.owned_session import OwnedSession
 from ordinal.gateway.transport.allowance import REJECT_COST
-from ordinal.gateway.transport.fix_connection import FixConnection, PauseReason
+from ordinal.gateway.transport.fix_connection import FixConnection
+from ordinal.gateway.transport.held_input import PauseReason
 from ordinal.gateway.transport.intake import Intake
 from ordinal.runtime.times import SECOND_NS, DeadlineNs, MonotonicNs, UtcSeconds
 
@@ -139,7 +140,7 @@ class SessionContext:
     def on_finished(self, count: int) -> None:
         """See Sender."""
         self.in_flight -= count
-        if self.connection is not None and self.connection.is_paused:
+        if self.connection is not None and self.connection.held_input.is_paused:
             self.check_in_flight()
 
     def on_throttled(self) -> None:
@@ -154,7 +155,7 @@ class SessionContext:
             return
         if self.in_flight >= intake.session_limit:
             connection.pause_processing(PauseReason.IN_FLIGHT_ORDERS)
-        elif connection.is_paused and self.in_flight * 2 <= intake.session_limit:
+        elif connection.held_input.is_paused and self.in_flight * 2 <= intake.session_limit:
             connection.resume_processing(PauseReason.IN_FLIGHT_ORDERS)
 
     def log_out(self, reason: Reason, end: ConnectionEnd) -> None:

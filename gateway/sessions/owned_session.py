@@ -38,7 +38,8 @@ from ordinal.gateway.sessions.order_latency import LatencyTracker
 from ordinal.gateway.sessions.rejected_reports import RejectClassifier
 from ordinal.gateway.sessions.replayer import Replayer, batch_size
 from ordinal.gateway.transport.allowance import BULK_COST, REJECT_COST
-from ordinal.gateway.transport.fix_connection import SEND_WINDOW_BYTES, FixConnection, PauseReason
+from ordinal.gateway.transport.fix_connection import SEND_WINDOW_BYTES, FixConnection
+from ordinal.gateway.transport.held_input import PauseReason
 from ordinal.runtime.times import SECOND_NS, DeadlineNs, Instant, MonotonicNs
 
 _JOURNAL_WINDOW_BYTES = 512 * 1024
@@ -189,7 +190,7 @@ class OwnedSession:
             self.journal.acknowledge(trusted if self.find_delivered is None else min(trusted, self.find_delivered()))
         self.find_delivered = None
         self.fix.disconnected()
-        if self.end is ConnectionEnd.RESET and self.connection.has_dropped_input and not self.has_received_logout:
+        if self.end is ConnectionEnd.RESET and self.connection.held_input.was_dropped and not self.has_received_logout:
             log.warning("sequence reset has dropped queued messages", session=self.name, first=self.fix.next_in)
             self.end = ConnectionEnd.LOST  # they may be cancels, and no ResendRequest reaches past a reset
         self.handler.on_logout(self.end or ConnectionEnd.LOST)
@@ -297,7 +298,7 @@ class OwnedSession:
 
     def on_data(self, data: bytes, now: Instant) -> None:
         """See ConnectionHandler."""
-        fix, held_since = self.fix, self.connection.held_since
+        fix, held_since = self.fix, self.connection.held_input.since
         if held_since is not None:
             self.handler.on_input_delayed(held_since)
         self.store.processing_from = fix.progress.next_in
@@ -331,7 +332,7 @@ class OwnedSession:
             self.fix.on_input_held(now.monotonic, now)  # the supervisor ends a monitor that only spins
         else:
             self._watch_output(now)
-            if self.connection.is_paused or self.connection.held_since is not None:
+            if self.connection.held_input.is_paused or self.connection.held_input.since is not None:
                 self.fix.on_input_held(self.connection.find_last_sign_of_life(now.monotonic), now)
         self.handler.on_time(now)
         self.fix.on_time(now)
@@ -371,7 +372,7 @@ class OwnedSession:
     @property
     def is_input_delayed(self) -> bool:
         """Whether input waits behind a sequence gap, or is held by the connection."""
-        return self.fix.has_inbound_gap or self.connection.held_since is not None
+        return self.fix.has_inbound_gap or self.connection.held_input.since is not None
 
     def _handle_events(self, events: list[Event], now: Instant) -> None:
         messages: list[ApplicationMessage] = []
@@ -545,7 +546,7 @@ class OwnedSession:
         if self.latency is not None and self.latency.unwritten:
             self.latency.on_written(self.store.writer.appended, instant().monotonic)
         if not self.store.held_bytes:
-            if self.connection.is_paused:
+            if self.connection.held_input.is_paused:
                 self.connection.resume_processing(PauseReason.JOURNAL)
             if self._pending_close_reason is not None:
                 self.connection.close(self._pending_close_reason)

@@ -1,8 +1,18 @@
 """One accepted socket: its I/O, timer, tasks and flow control. A handler interprets the bytes.
 
-Input that may not be processed yet is *held*: during a pause, and while it waits for a turn at the gateway's `Intake`.
-The socket is still read up to READ_AHEAD_BYTES. That shows when the peer falls silent or closes the connection, which
-would otherwise be noticed only after its whole queue had been processed.
+A connection passes through the phases of `ConnectionPhase`, in their order:
+
+    OPENING -> OPEN -> FINISHING_INPUT -> FINISHING_OUTPUT -> CLOSING
+
+When the venue ends a connection, it goes straight to CLOSING. The two phases before that serve a peer that stops
+sending first. Its last messages may be cancels, so held input is still processed. It may still read, so replies that
+wait for the journal are still sent. A phase with nothing to finish is skipped. Cancel on disconnect waits for CLOSING,
+so each of the two lasts at most LINGER_S.
+
+Authentication is not a phase, because it matters in CLOSING too: a stranger pays for every read, even a discarded one.
+
+Input goes straight to the handler if it is short and nothing is in its way. Otherwise it joins the `HeldInput`, and is
+processed in slices, as the pauses, the participant's `Allowance` and the gateway's `Intake` permit.
 
 Output has two limits. At SEND_WINDOW_BYTES, the connection is no longer `writable`, and reports wait in the log, where
 they cost no memory and delay no Heartbeat. Input is still processed, so a cancel acts at once on a slow link. Only if
@@ -22,6 +32,7 @@ from ordinal.gateway.clock import instant
 from ordinal.gateway.limits import GatewayLimits
 from ordinal.gateway.message_log.writer import ConnectionLog, MessageLog
 from ordinal.gateway.transport.allowance import BYTES_PER_MESSAGE, Allowance
+from ordinal.gateway.transport.held_input import HeldInput, PauseReason
 from ordinal.gateway.transport.intake import FEW_REQUESTS_BYTES, Intake
 from ordinal.gateway.transport.metered_socket import MeteredSocket
 from ordinal.gateway.transport.turns import Share
@@ -34,8 +45,6 @@ LINGER_S = 2.0
 
 Also how long the held input of a peer that has closed the connection may still take.
 """
-READ_AHEAD_BYTES = 262_144
-"""The held input at which the socket is no longer read. One read may add as much again."""
 SEND_WINDOW_BYTES = 65_536
 """The waiting output at which a connection is no longer writable, until a quarter of it is left."""
 _SUSPENDED_AFTER_NS = 500_000_000
@@ -46,31 +55,19 @@ log = logger()
 _Callback = Callable[[], None]
 
 
-class PauseReason(IntEnum):  # a plain Enum is hashed in Python, and a saturated session is often paused
-    """Why a connection's input is not being processed. Only the object that sets a reason asks for it or clears it."""
+class ConnectionPhase(IntEnum):
+    """How far a connection has come. It may skip a phase, but never returns to an earlier one."""
 
-    ALLOWANCE = auto()
-    """The participant has used up its allowance."""
-    CREDENTIALS = auto()
-    """Messages have followed a Logon that is still being checked."""
-    RESET = auto()
-    """A sequence reset in mid-session is not durable yet."""
-    JOURNAL = auto()
-    """More than `outbound_bytes` of output waits for the journal."""
-    UNSETTLED_SEQ_NUMS = auto()
-    """The session is close to the limit `unsettled_seq_nums`."""
-    OUTBOUND_BYTES = auto()
-    """More than `outbound_bytes` of output waits for the client."""
-    IN_FLIGHT_ORDERS = auto()
-    """The session has too many unanswered requests."""
-    MASS_REQUESTS = auto()
-    """The responses to too many mass requests wait for the client."""
-    STATUS_REQUESTS = auto()
-    """A drop-copy session's status requests are being published."""
-
-
-_UNREAD_OUTPUT_REASONS = (PauseReason.OUTBOUND_BYTES, PauseReason.MASS_REQUESTS)
-"""The only pauses that last until the client reads. Both bound memory."""
+    OPENING = auto()
+    """There is no transport yet. On a TLS port, this lasts until the socket's first turn."""
+    OPEN = auto()
+    """Bytes pass both ways. A TLS handshake and the Logon are part of this phase."""
+    FINISHING_INPUT = auto()
+    """The peer's input has ended, but the handler has yet to get the held part. The transport may be gone."""
+    FINISHING_OUTPUT = auto()
+    """The handler knows that the input has ended, and still has output. Its timer no longer fires."""
+    CLOSING = auto()
+    """The handler, its timer and its tasks are gone. The socket may linger, but its input is discarded."""
 
 
 class ConnectionHandler(Protocol):
@@ -123,6 +120,7 @@ class FixConnection(asyncio.Protocol):
     """An accepted socket. Once it starts to close, it drops its handler and cancels its timer and tasks."""
 
     def __init__(self, owner: ConnectionOwner, limits: GatewayLimits, message_log: MessageLog | None = None) -> None:
+        self._phase = ConnectionPhase.OPENING
         self.handler: ConnectionHandler | None = None
         self.transport: asyncio.Transport | None = None
         self.tls_socket: MeteredSocket | None = None
@@ -133,13 +131,8 @@ class FixConnection(asyncio.Protocol):
         self.has_peer_worked: Callable[[], bool] | None = None
         """Only for a monitor on this host: returns whether its process has used the CPU since the previous call."""
         self.message_log: ConnectionLog | None = None
-        self.is_paused = False
-        """Whether processing is paused, for any reason."""
-        self.held_since: MonotonicNs | None = None
-        """Since when there has always been held input, or None if there is none."""
+        self.held_input = HeldInput()
         self.is_socket_paused = False
-        self.has_dropped_input = False
-        """Whether the connection has ended with held input."""
         self.arrived_at = MonotonicNs(0)
         """When input last arrived, or the socket was last resumed."""
         self.closing = asyncio.Event()
@@ -148,7 +141,6 @@ class FixConnection(asyncio.Protocol):
         self.writable.set()
         self._is_writable = True
         """The same as a plain value, because every write tests it."""
-        self._pause_reasons: set[PauseReason] = set()
         self._owner = owner
         self._message_logs = message_log
         self._outbound_bytes = limits.outbound_bytes
@@ -156,19 +148,19 @@ class FixConnection(asyncio.Protocol):
         self._session_name: str | None = None
         self._allowance = Allowance(limits.messages_per_s)
         """The participant's allowance or, until the connection is authenticated, its own."""
-        self._held_input = bytearray()
         self._intake: Intake | None = None
         self._share: Share | None = None
         self._is_continuing = False
         """Whether a turn or a callback will process the held input."""
-        self._eof_timer: asyncio.TimerHandle | None = None
-        """Set while the end of the input waits behind held input."""
         self._output = _OutputProgress()
         self._on_closing: _Callback | None = None
         self._tasks: list[asyncio.Task[None]] = []
         self._timer: asyncio.TimerHandle | None = None
         self._timer_due: DeadlineNs = 0
+        self._eof_timer: asyncio.TimerHandle | None = None
+        """Limits FINISHING_INPUT."""
         self._linger_timer: asyncio.TimerHandle | None = None
+        """Limits the rest: FINISHING_OUTPUT and CLOSING together."""
 
     def bind(
         self, session_name: str, participant: str, allowance: Allowance, intake: Intake | None, on_closing: _Callback
@@ -184,10 +176,15 @@ class FixConnection(asyncio.Protocol):
         if self.tls_socket is not None:
             self.tls_socket.stop_metering()
 
+    def _advance_to(self, phase: ConnectionPhase) -> None:
+        """Enter a phase, unless it has passed: a transport still reports events in CLOSING."""
+        self._phase = max(self._phase, phase)
+
     # --- socket I/O
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast(asyncio.Transport, transport)  # uvloop's transports do not inherit from it
+        self._advance_to(ConnectionPhase.OPEN)
         self.transport.set_write_buffer_limits(high=min(SEND_WINDOW_BYTES, self._outbound_bytes))
         if (connected := transport.get_extra_info("socket")) is not None:
             limit_unsent_bytes(connected)
@@ -197,16 +194,17 @@ class FixConnection(asyncio.Protocol):
             self.handler.on_time(instant())
 
     def data_received(self, data: bytes) -> None:
+        is_closing = self._phase is ConnectionPhase.CLOSING
         if self._session_name is None:
             self.charge(_ANONYMOUS_READ_COST)
-            if self.handler is None and self._allowance.is_overdrawn(instant().monotonic):
+            if is_closing and self._allowance.is_overdrawn(instant().monotonic):
                 self.pause_processing(PauseReason.ALLOWANCE)  # until the linger timer aborts the connection
-        if self.handler is None:
+        if is_closing:
             return
-        now = instant()
+        now, held = instant(), self.held_input
         self.arrived_at = now.monotonic
-        if self._held_input or self.is_paused or len(data) > BYTES_PER_MESSAGE or self._must_wait_for_turn():
-            self._held_input += data
+        if held.data or held.is_paused or len(data) > BYTES_PER_MESSAGE or self._must_wait_for_turn():
+            held.data += data
             self._process_held_input(now)
         else:
             self._process(data, now)
@@ -229,64 +227,68 @@ class FixConnection(asyncio.Protocol):
     # --- closing
 
     def eof_received(self) -> bool:
-        if self._held_input or self.is_paused:
-            self._delay_eof()
-        if self._eof_timer is None and not self._handle_eof():
+        if self.held_input.data or self.held_input.is_paused:
+            self._start_finishing_input()
+        if self._phase is not ConnectionPhase.FINISHING_INPUT:
+            self._report_eof()
+        if self._phase is ConnectionPhase.CLOSING:
             return False
         return self.transport is not None and self.transport.can_write_eof()  # TLS ends both ways at once
 
     @property
     def has_input_ended(self) -> bool:
         """Whether no more input will be read, although held input or the last output may keep the connection open."""
-        is_broken = self.transport is None or self.transport.is_closing()
-        return is_broken or self._eof_timer is not None or self._linger_timer is not None
+        return self._phase is not ConnectionPhase.OPEN or self.transport is None or self.transport.is_closing()
 
-    def _delay_eof(self) -> None:
-        """Go on with the held input, which may end with cancels. Cancel on disconnect waits, so the time is bounded."""
-        if self._eof_timer is None and self.handler is not None and self._session_name is not None:
-            self._eof_timer = self._loop.call_later(LINGER_S, self._handle_delayed_eof)
+    def _start_finishing_input(self) -> None:
+        """Keep the end of the input from the handler until it has the held input. A stranger's is not worth that."""
+        if self._phase is ConnectionPhase.OPEN and self._session_name is not None:
+            self._advance_to(ConnectionPhase.FINISHING_INPUT)
+            self._eof_timer = self._loop.call_later(LINGER_S, self._stop_finishing_input)
 
-    def _handle_eof(self) -> bool:
-        """Return whether the handler still has output, after which it closes the connection."""
-        # The transport closes itself once its output is sent. If the peer does not read it, the linger timer aborts.
-        self._start_linger_timer()
-        if self.transport is not None and self.handler is not None and self.handler.on_eof():
-            return True
-        self._detach("by peer")
-        return False
-
-    def _handle_delayed_eof(self) -> None:
-        self._drop_held_input()
-        if self._handle_eof():
+    def _stop_finishing_input(self) -> None:
+        """Leave FINISHING_INPUT, because the held input has been processed or its time is up."""
+        self._stop_input()
+        self._report_eof()
+        if self._phase is ConnectionPhase.FINISHING_OUTPUT:
             return
         if self.transport is None:
             self._owner.disconnected(self)
         else:
             self.transport.close()
 
+    def _report_eof(self) -> None:
+        """Tell the handler that the input has ended. Enter FINISHING_OUTPUT if it still has output, or else CLOSING."""
+        # The transport closes itself once its output is sent. If the peer does not read it, the linger timer aborts.
+        self._start_linger_timer()
+        if self.transport is not None and self.handler is not None and self.handler.on_eof():
+            self._advance_to(ConnectionPhase.FINISHING_OUTPUT)
+        else:
+            self._start_closing("by peer")
+
     def connection_lost(self, error: Exception | None) -> None:
         self.transport = self.tls_socket = None
-        if self._held_input:
-            self._delay_eof()
-        if self._eof_timer is not None:
+        if self.held_input.data:
+            self._start_finishing_input()
+        if self._phase is ConnectionPhase.FINISHING_INPUT:
             return
-        self._detach("by peer" if error is None else reason_of(error))
+        self._start_closing("by peer" if error is None else reason_of(error))
         if self._linger_timer is not None:
             self._linger_timer.cancel()
         self._owner.disconnected(self)
 
     def close(self, reason: str) -> None:
         """Half-close the socket and discard further input, so that the final messages reach the peer."""
+        if self._phase is ConnectionPhase.CLOSING:
+            return
         transport = self.transport
-        if self._eof_timer is not None and (transport is None or transport.is_closing()):
-            self.abort()  # only the held input was left
+        if transport is None or transport.is_closing():
+            if self._phase is ConnectionPhase.FINISHING_INPUT:
+                self.abort()  # only the held input was left
             return
-        if transport is None or transport.is_closing() or self.handler is None:
-            return
-        self._detach(reason)
+        self._start_closing(reason)
         self._start_linger_timer()
-        self._pause_reasons.clear()
-        self.is_paused = False
+        self.held_input.resume(*PauseReason)
         self._pause_or_resume_socket()
         if self.tls_socket is not None:
             self.tls_socket.linger()
@@ -299,7 +301,7 @@ class FixConnection(asyncio.Protocol):
 
     def abort(self) -> None:
         """Close the connection and discard unsent data."""
-        self._detach("aborted")
+        self._start_closing("aborted")
         if self.transport is not None:
             self.transport.abort()
         elif self.tls_socket is not None:
@@ -322,21 +324,21 @@ class FixConnection(asyncio.Protocol):
         if self.transport is not None and self._linger_timer is None:
             self._linger_timer = self._loop.call_later(LINGER_S, self.transport.abort)
 
-    def _drop_held_input(self) -> None:
-        """Process no further input. Unless the session is reset, its next Logon requests what is dropped."""
-        self.has_dropped_input |= bool(self._held_input)
-        self._held_input.clear()
-        self.held_since = None
+    def _stop_input(self) -> None:
+        """Process no further input."""
+        self.held_input.drop()
         if self._share is not None:
             self._share.close()
         if self._eof_timer is not None:
             self._eof_timer.cancel()
             self._eof_timer = None
 
-    def _detach(self, reason: str) -> None:
+    def _start_closing(self, reason: str) -> None:
+        """Enter CLOSING. The phase changes first, because `on_closing` may call back. A second call does no harm."""
+        self._advance_to(ConnectionPhase.CLOSING)
         self.handler = None
         self.closing.set()
-        self._drop_held_input()
+        self._stop_input()
         self.stop_timer()
         for task in self._tasks:
             task.cancel()
@@ -368,7 +370,7 @@ class FixConnection(asyncio.Protocol):
     @property
     def is_blocking_peer(self) -> bool:
         """Whether the peer may be unable to finish a write, for a reason other than its own unread output."""
-        return self.is_socket_paused and self._pause_reasons.isdisjoint(_UNREAD_OUTPUT_REASONS)
+        return self.is_socket_paused and not self.held_input.is_paused_by_unread_output
 
     def find_output_progress(self, now: MonotonicNs) -> MonotonicNs:
         """Return `now`, or else the earliest call since which output has waited and the peer has taken none."""
@@ -408,7 +410,7 @@ class FixConnection(asyncio.Protocol):
     @property
     def is_waiting_for_turn(self) -> bool:
         """Whether input is held only because the gateway is busy."""
-        return self.held_since is not None and not self.is_paused
+        return self.held_input.since is not None and not self.held_input.is_paused
 
     def _must_wait_for_turn(self) -> bool:
         intake = self._intake
@@ -416,39 +418,37 @@ class FixConnection(asyncio.Protocol):
 
     def _process_held_input(self, now: Instant) -> None:
         """Process as much held input as is allowed now, and arrange for the rest."""
-        while self._held_input and not (self.is_paused or self._is_continuing):
+        held = self.held_input
+        while held.data and not (held.is_paused or self._is_continuing):
             if self._share is not None and self._must_wait_for_turn():
                 self._is_continuing = True
-                if len(self._held_input) > FEW_REQUESTS_BYTES:
+                if len(held.data) > FEW_REQUESTS_BYTES:
                     self._share.forgo_head_start()
                 self._share.run_in_turn(self._use_turn)
             else:
                 self._process_slice(now)
-        if self._held_input and self.held_since is None:
-            self.held_since = now.monotonic
-        self._pause_or_resume_socket()
-        if self._eof_timer is not None and not (self._held_input or self.is_paused):
-            self._handle_delayed_eof()
+        if held.data:
+            held.start_waiting(now.monotonic)
+        if held.data or self.is_socket_paused:
+            self._pause_or_resume_socket()
+        if self._phase is ConnectionPhase.FINISHING_INPUT and not (held.data or held.is_paused):
+            self._stop_finishing_input()
 
     def _use_turn(self) -> None:
         self._loop.call_soon(self._continue)
-        if self._held_input and not self.is_paused:
+        if self.held_input.data and not self.held_input.is_paused:
             self._process_slice(instant())
 
     def _continue(self) -> None:
         self._is_continuing = False
-        if self.handler is not None:
+        if self._phase is not ConnectionPhase.CLOSING:
             self._process_held_input(instant())
 
     def _process_slice(self, now: Instant) -> None:
         size = self._allowance.slice_bytes(now.monotonic)
         if self._intake is not None and self._intake.slice_bytes < size:
             size = self._intake.slice_bytes
-        data = bytes(self._held_input[:size])
-        del self._held_input[:size]
-        self._process(data, now)
-        if not self._held_input:
-            self.held_since = None
+        self.held_input.process_slice(size, self._process, now)
 
     def _process(self, data: bytes, now: Instant) -> None:
         self._allowance.charge_input(data, now.monotonic)
@@ -459,7 +459,7 @@ class FixConnection(asyncio.Protocol):
                 self.handler.on_data(data, now)
         except Exception as error:
             self.failed(error)
-        if self.handler is not None and self._allowance.wait_ns(now.monotonic):
+        if self._phase is not ConnectionPhase.CLOSING and self._allowance.wait_ns(now.monotonic):
             self.pause_processing(PauseReason.ALLOWANCE)
             self.run(self._resume_with_allowance())
 
@@ -469,30 +469,27 @@ class FixConnection(asyncio.Protocol):
 
     def is_paused_for(self, reason: PauseReason) -> bool:
         """Return whether `reason` is one of the reasons for which processing is paused."""
-        return reason in self._pause_reasons
+        return reason in self.held_input.pause_reasons
 
     def pause_processing(self, reason: PauseReason) -> None:
         """Process no input until `resume_processing` is called with the same reason."""
-        self._pause_reasons.add(reason)
-        self.is_paused = True
+        self.held_input.pause(reason)
         self._pause_or_resume_socket()
 
     def resume_processing(self, reason: PauseReason) -> None:
         """Clear one pause reason. If none remains, processing resumes in the loop's next iteration."""
-        if reason not in self._pause_reasons:
+        held = self.held_input
+        if reason not in held.pause_reasons:
             return
-        self._pause_reasons.remove(reason)
-        self.is_paused = bool(self._pause_reasons)
+        held.resume(reason)
         self._pause_or_resume_socket()
-        if not (self.is_paused or self._is_continuing) and (self._held_input or self._eof_timer is not None):
+        has_work = bool(held.data) or self._phase is ConnectionPhase.FINISHING_INPUT
+        if has_work and not (held.is_paused or self._is_continuing):
             self._is_continuing = True
             self._loop.call_soon(self._continue)
 
     def _pause_or_resume_socket(self) -> None:
-        """Read ahead only for a client that has logged on."""
-        must_pause = len(self._held_input) >= READ_AHEAD_BYTES or (
-            self.is_paused and (self._session_name is None or PauseReason.CREDENTIALS in self._pause_reasons)
-        )
+        must_pause = self.held_input.must_stop_reading(is_authenticated=self._session_name is not None)
         if must_pause == self.is_socket_paused or self.transport is None or self.transport.is_closing():
             return
         self.is_socket_paused = must_pause
@@ -545,7 +542,7 @@ class FixConnection(asyncio.Protocol):
 
     def _on_time(self) -> None:
         self._timer = None
-        if self.handler is None or self._linger_timer is not None:
+        if self._phase is ConnectionPhase.FINISHING_OUTPUT or self.handler is None:
             return
         now = instant()
         if now.monotonic - self._timer_due > _SUSPENDED_AFTER_NS:

@@ -31,7 +31,8 @@ from ordinal.gateway.sessions.journal import JournalState
 from ordinal.gateway.sessions.ports.registry import SessionRegistry
 from ordinal.gateway.transport.acceptor import RejectedLogons
 from ordinal.gateway.transport.allowance import BULK_COST
-from ordinal.gateway.transport.fix_connection import FixConnection, PauseReason
+from ordinal.gateway.transport.fix_connection import FixConnection
+from ordinal.gateway.transport.held_input import PauseReason
 from ordinal.gateway.transport.reject_history import RejectHistory
 from ordinal.runtime.times import SECOND_NS, Instant, MonotonicNs
 

@@ -20,7 +20,8 @@ from ordinal.gateway.sessions.handler import ConnectionEnd, SessionHandler
 from ordinal.gateway.sessions.journal import LOSS_NOTICE, Resets
 from ordinal.gateway.sessions.owned_session import OwnedSession
 from ordinal.gateway.transport.allowance import Allowance
-from ordinal.gateway.transport.fix_connection import FixConnection, PauseReason
+from ordinal.gateway.transport.fix_connection import FixConnection
+from ordinal.gateway.transport.held_input import PauseReason
 from ordinal.gateway.transport.intake import Intake
 from ordinal.runtime.tasks import log_failure, spawn
 from ordinal.runtime.times import SECOND_NS, Instant
@@ -166,8 +167,8 @@ class SessionRegistry:
             if owned.journal.has_applied_resets(resets):
                 continue
             owned.reset_due_at = owned.reset_due_at or now
-            connection = owned.connection
-            has_queue = connection.held_since is not None or connection.is_paused_for(PauseReason.IN_FLIGHT_ORDERS)
+            held = owned.connection.held_input
+            has_queue = held.since is not None or PauseReason.IN_FLIGHT_ORDERS in held.pause_reasons
             if not (has_queue or owned.fix.resending) or now - owned.reset_due_at >= RESET_WAIT_S * SECOND_NS:
                 owned.announce_resets(resets)
                 session.log_out(SessionRejectReason.SESSION_RESET.format(), ConnectionEnd.RESET)

@@ -9,7 +9,7 @@ from ordinal.gateway.sessions.credentials import is_address_allowed
 from ordinal.gateway.sessions.handler import SessionHandler
 from ordinal.gateway.sessions.owned_session import OwnedSession
 from ordinal.gateway.sessions.ports.logon import LogonHandler
-from ordinal.gateway.transport.fix_connection import PauseReason
+from ordinal.gateway.transport.held_input import PauseReason
 from tests.kit.fix_client import framed, numbers, utc_now, values
 from tests.kit.in_process_venue import COPIES, PASSWORD_HASH, Venue, blocked_password_checks, rejected_logons, venue
 from tests.kit.records import session_set

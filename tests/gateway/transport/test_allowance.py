@@ -53,7 +53,7 @@ async def test_held_input_is_processed_after_the_socket_has_closed(has_eof: bool
         client = await running.logged_on()
         connection, fix = running.connection(), running.fix()
         connection.data_received(b"".join(client.order_frame(f"A{n}", "buy 1 ALFA 9.90") for n in range(50)))
-        assert connection.held_since is not None
+        assert connection.held_input.since is not None
         if has_eof:
             connection.eof_received()
         connection.transport.abort()

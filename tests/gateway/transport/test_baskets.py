@@ -10,7 +10,7 @@ from ordinal.exchange.records.codec import encode
 from ordinal.exchange.records.trading.reference_data import LimitSet
 from ordinal.gateway.clock import instant
 from ordinal.gateway.order_entry.admission import CutOffDetector
-from ordinal.gateway.transport.fix_connection import PauseReason
+from ordinal.gateway.transport.held_input import PauseReason
 from ordinal.runtime.times import SECOND_NS, Instant
 from tests.kit.fix_client import FixClient, utc_now, values
 from tests.kit.in_process_venue import Venue, venue
@@ -103,7 +103,7 @@ async def test_unread_mass_requests_are_bounded() -> None:
 
         def is_paused() -> bool:
             running.gateway.order_entry.check_stalls(CutOffDetector(6_000), instant())
-            return running.connection().is_paused
+            return running.connection().held_input.is_paused
 
         names = await write(running, client, mass_cancel, 19)
         assert not is_paused()

@@ -191,10 +191,10 @@ async def test_silence_counts_from_the_arrival_of_a_queue_and_not_from_its_end()
         acme = await running.logged_on()
         await running.stop_client("matcher")
         await acme.order("FIRST", "buy 1 ALFA 9.90")
-        await until(lambda: running.connection().is_paused)
+        await until(lambda: running.connection().held_input.is_paused)
         await acme.order("HELD", "buy 1 ALFA 9.90")
-        await until(lambda: running.connection().held_since)
-        arrived_at = running.connection().held_since
+        await until(lambda: running.connection().held_input.since)
+        arrived_at = running.connection().held_input.since
         running.start_matcher()
         await acme.frames(2)
         assert running.fix()._state.last_received == arrived_at
@@ -205,7 +205,7 @@ async def test_long_and_old_queue_ends_the_session(monkeypatch: pytest.MonkeyPat
     async with venue(messages_per_s=50) as running:
         acme = await running.logged_on()
         await flood(acme, 3_000)
-        await until(lambda: running.connection().held_since and running.connection().is_socket_paused)
+        await until(lambda: running.connection().held_input.since and running.connection().is_socket_paused)
         running.gateway.order_entry.check_stalls(CutOffDetector(6_000), instant())
         assert values(await acme.until("35=5|"), 58)[-1].startswith("QUEUE_TOO_LONG: ")
 
@@ -220,9 +220,9 @@ async def test_reset_waits_for_a_queue_or_else_cancels_on_disconnect(
         owned = running.session().owned
         await running.stop_client("matcher")
         await acme.order("FIRST", "buy 1 ALFA 9.90")
-        await until(lambda: running.connection().is_paused)
+        await until(lambda: running.connection().held_input.is_paused)
         await acme.cancel("CANCEL", "FIRST")
-        await until(lambda: running.connection().held_since)
+        await until(lambda: running.connection().held_input.since)
         await running.command("sym-1", "operator", [encode(SessionReset("ACME-1", "ops", "test"))])
         await until(lambda: owned.reset_due_at)
         if wait_s:

@@ -7,7 +7,8 @@ import pytest
 from ordinal.gateway.clock import instant
 from ordinal.gateway.messages.rejects import GatewayRejectReason
 from ordinal.gateway.sessions.handler import ConnectionEnd
-from ordinal.gateway.transport.fix_connection import FixConnection, PauseReason
+from ordinal.gateway.transport.fix_connection import FixConnection
+from ordinal.gateway.transport.held_input import PauseReason
 from ordinal.runtime.times import SECOND_NS, Instant
 from tests.kit.fix_client import FixClient, numbers, utc_now, values
 from tests.kit.in_process_venue import Venue, venue
@@ -135,7 +136,7 @@ async def test_reading_pauses_at_in_flight_orders_and_resumes() -> None:
         await sending
         assert values(reports, 11) == [f"A{n}" for n in range(12_000)]
         assert running.session().in_flight == 0
-        assert not running.connection().is_paused
+        assert not running.connection().held_input.is_paused
 
 
 async def test_in_flight_count_survives_a_logon_and_a_reset() -> None:
@@ -191,7 +192,7 @@ async def test_replies_respect_unsettled_seq_nums() -> None:
         await asking
         answers = await client.frames(1_000)
         assert values(answers, 112) == [f"B{number}" for number in range(1_000)]
-        await until(lambda: not running.connection().is_paused and running.is_live())
+        await until(lambda: not running.connection().held_input.is_paused and running.is_live())
 
 
 async def cancel_all_on_a_held_disk(running: Venue, client: FixClient, open_orders: int) -> None:

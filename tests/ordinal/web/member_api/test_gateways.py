@@ -21,7 +21,7 @@ from ordinal.exchange.hosting.engine import open_relay
 from ordinal.exchange.hosting.process_config import ProcessConfig
 from ordinal.exchange.operating_system import ProcessActivity
 from ordinal.gateway.transport import acceptor
-from ordinal.gateway.transport.fix_connection import PauseReason
+from ordinal.gateway.transport.held_input import PauseReason
 from ordinal.gateway.transport.hop import HOP_INSTANCE, Hello, TunnelOffer, Welcome, serve_hop
 from ordinal.gateway.transport.tunnel import Tunnel, Tunnels
 from ordinal.http.listener import bind_unix
