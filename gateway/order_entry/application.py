@@ -271,8 +271,8 @@ class OrderEntryHandler(SessionHandler):
             self._owned.connection.charge(BULK_COST)
             self._limit_mass_requests()
         if must_log_out:
-            self._owned.end = ConnectionEnd.LOST
-            fix.logout(GatewayRejectReason.TOO_MANY_BREACHES.format(limits.throttle_breaches), now)
+            reason = GatewayRejectReason.TOO_MANY_BREACHES.format(limits.throttle_breaches)
+            self._owned.queue_logout(reason, now, ConnectionEnd.LOST)
         return outcome
 
     def _publish(self, partition: str, batch: _Staged, now: Instant) -> None:

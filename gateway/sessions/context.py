@@ -160,10 +160,7 @@ class SessionContext:
 
     def log_out(self, reason: Reason, end: ConnectionEnd) -> None:
         """Send a Logout if the client is logged on, otherwise close its connection, if any."""
-        owned = self.owned
-        if owned is not None:
-            owned.end = end
-        if owned is not None and owned.active and owned.fix.established:
-            owned.log_out(reason)
-        elif self.connection is not None:
+        if self.owned is not None and self.owned.log_out(reason, end):
+            return
+        if self.connection is not None:
             self.connection.close("logged out by the venue")

@@ -1,6 +1,21 @@
 """Drives an acquired FIX session: input from the connection to the application, output through the message store.
 
-The sans-I/O session makes all protocol decisions.
+The sans-I/O session makes all protocol decisions, and only queues its output. Whoever has used it then calls `flush`,
+which takes the same steps after every event:
+
+1. It journals the output. Any gateway must be able to resend what a client has seen, so the bytes wait in the store.
+2. It starts the pauses that a lagging journal calls for. `journal_lag.py` decides which.
+3. It sets the timer for the next deadline.
+4. It sends the output whose records are sequenced. The rest follows when the journal reports progress.
+
+A session always ends in the same way: its connection starts to close, and the registry calls `stop`. That tells the
+application the `ConnectionEnd`, on which cancel on disconnect depends. Only this class keeps that value:
+
+- The venue states it when it asks for a Logout, and its latest request counts.
+- A client's Logout makes it LOGOUT, unless the venue has stated one.
+- Otherwise it is LOST. So is a sequence reset that has dropped some of the client's input.
+
+If the FIX session or the end of the input asks to close the connection, that waits until step 4 has sent everything.
 """
 
 import asyncio
@@ -33,6 +48,7 @@ from ordinal.gateway.messages.rejects import GatewayRejectReason
 from ordinal.gateway.messages.venue_session import wire_format_of
 from ordinal.gateway.sessions.handler import ConnectionEnd, SessionHandler
 from ordinal.gateway.sessions.journal import Receipts, Resets
+from ordinal.gateway.sessions.journal_lag import find_max_lag, find_pauses
 from ordinal.gateway.sessions.message_store import MessageStore
 from ordinal.gateway.sessions.order_latency import LatencyTracker
 from ordinal.gateway.sessions.rejected_reports import RejectClassifier
@@ -76,8 +92,6 @@ class OwnedSession:
         """True from the reply to the Logon until the connection closes."""
         self.live = False
         """Whether new messages may be sent as they arise: no resend, backlog, slow client or lagging journal."""
-        self.end: ConnectionEnd | None = None
-        """Why the connection is ending, once that is known."""
         self.reset_due_at: MonotonicNs | None = None
         """When a sequence reset was first found to be due."""
         self.has_received_logout = False
@@ -96,12 +110,7 @@ class OwnedSession:
         self.on_published = store.on_published
         """See MessageStore. It is bound here, to save a call on the order path."""
         self._limits = limits
-        self._max_journal_lag = limits.unsettled_seq_nums // 2
-        """Above this many unsettled sequence numbers, reports wait, because a failover skips only `unsettled_seq_nums`.
-
-        The other half is reserved for reports in progress and for other messages: mostly replies to the client, and the
-        rest for heartbeats.
-        """
+        self._max_journal_lag = find_max_lag(limits)
         self._pacer = pacer
         self._replay: asyncio.Task[None] | None = None
         self._logon_seq_num = 0
@@ -115,7 +124,9 @@ class OwnedSession:
         self._journalled_acked_ends = dict(self.journal.state.acked_read)
         self._unsettled_changes = 0
         """The journalled resets, announcements and requeues that are not settled. All output waits for them."""
+        self._end: ConnectionEnd | None = None
         self._pending_close_reason: str | None = None
+        """Set once the connection must close after its last output."""
 
     @property
     def fencing_token(self) -> int:
@@ -178,6 +189,35 @@ class OwnedSession:
         # Process pipelined messages only now: `settled_inbound_seq_num` must not pass unpublished messages.
         self.on_data(b"", now)
 
+    # --- ending
+
+    @property
+    def end(self) -> ConnectionEnd | None:
+        """Why the connection is ending, once that is known."""
+        return self._end
+
+    def log_out(self, reason: Reason, end: ConnectionEnd) -> bool:
+        """Record why the session ends, stop live delivery and send a Logout.
+
+        Return False if the client is not logged on. Nothing is sent then, and the caller must close the connection.
+        """
+        self._end = end
+        if not (self.active and self.fix.established):
+            return False
+        self.suspend()
+        self.queue_logout(reason, instant())
+        self.flush()
+        return True
+
+    def queue_logout(self, reason: Reason, now: Instant, end: ConnectionEnd | None = None) -> None:
+        """Have the next `flush` send a Logout. Without `end`, any earlier cause of the end still counts.
+
+        Use this instead of `log_out` in the middle of a batch or a replay.
+        """
+        self._end = end or self._end
+        would_repeat = self._end is ConnectionEnd.RESET and self.fix.has_unacked_messages
+        self.fix.logout(reason, now, timeout_s=RESET_LOGOUT_S if would_repeat else LOGOUT_TIMEOUT_S)
+
     def stop(self) -> None:
         """Detach from the connection and notify the application. Later reports become backlog."""
         self.suspend()
@@ -190,10 +230,11 @@ class OwnedSession:
             self.journal.acknowledge(trusted if self.find_delivered is None else min(trusted, self.find_delivered()))
         self.find_delivered = None
         self.fix.disconnected()
-        if self.end is ConnectionEnd.RESET and self.connection.held_input.was_dropped and not self.has_received_logout:
+        has_dropped_input = self.connection.held_input.was_dropped
+        if self._end is ConnectionEnd.RESET and has_dropped_input and not self.has_received_logout:
             log.warning("sequence reset has dropped queued messages", session=self.name, first=self.fix.next_in)
-            self.end = ConnectionEnd.LOST  # they may be cancels, and no ResendRequest reaches past a reset
-        self.handler.on_logout(self.end or ConnectionEnd.LOST)
+            self._end = ConnectionEnd.LOST  # they may be cancels, and no ResendRequest reaches past a reset
+        self.handler.on_logout(self._end or ConnectionEnd.LOST)
 
     def close(self) -> None:
         """Give up ownership of a stopped session."""
@@ -309,7 +350,7 @@ class OwnedSession:
         if fix.rejections and (rejects := fix.rejections.total() - self._charged_rejects):
             self._charged_rejects += rejects
             self.connection.charge(rejects * REJECT_COST)
-        if fix.has_inbound_gap:
+        if fix.progress.gap.highest:  # `has_inbound_gap`, without a call for each read
             self.handler.on_input_delayed(now.monotonic)
         if fix.progress.acks.acked_seq_num > self._acked_seq_num:
             self._journal_ack(now)
@@ -343,7 +384,7 @@ class OwnedSession:
         fix, connection = self.fix, self.connection
         if not fix.established:
             # Any other Logout is meant to stop the client, which must not gain time by reading slowly.
-            is_orderly = self.end in (ConnectionEnd.LOGOUT, ConnectionEnd.RESET)
+            is_orderly = self._end in (ConnectionEnd.LOGOUT, ConnectionEnd.RESET)
             if is_orderly and not self.handler.cancels_on_logout and connection.poll_output(now.monotonic):
                 fix.extend_logout(now)
         elif not connection.writable.is_set():
@@ -419,7 +460,7 @@ class OwnedSession:
                 log.info("logged out", session=name, text=event.text.decode("ascii", "replace"))
                 self._count(ClientEvent.LOGOUT)
                 self.has_received_logout = True
-                self.end = self.end or ConnectionEnd.LOGOUT
+                self._end = self._end or ConnectionEnd.LOGOUT
                 self.suspend()
             case ResendRequested():
                 log.info("resend requested", session=name, begin=event.begin, end=event.end)
@@ -481,13 +522,6 @@ class OwnedSession:
         """Send a session-level Reject(3) and log it. `tag` is RefTagID(371); `detail` may be empty."""
         _log_reject(self.name, self.fix.reject(message.msg_seq_num, message.fields, reason, tag, detail, now))
 
-    def log_out(self, reason: Reason) -> None:
-        """Stop live delivery and send a Logout."""
-        self.suspend()
-        would_repeat = self.end is ConnectionEnd.RESET and self.fix.has_unacked_messages
-        self.fix.logout(reason, instant(), timeout_s=RESET_LOGOUT_S if would_repeat else LOGOUT_TIMEOUT_S)
-        self.flush()
-
     def probe(self) -> None:
         """Check whether the client is alive, because another connection, on any gateway, wants the session."""
         if self.active:
@@ -501,31 +535,40 @@ class OwnedSession:
         """
         if not self.active:
             return
-        fix, store, connection, limits = self.fix, self.store, self.connection, self._limits
-        if fix.progress.outbound_gap.may_be_miscounted and self._journal_doubt():
+        progress, store = self.fix.progress, self.store
+        if progress.outbound_gap.may_be_miscounted and self._journal_doubt():
             self._hold_output_until_settled()
         is_sendable = store.store_output()
         if self.must_abort:
-            connection.abort()
+            self.connection.abort()
             return
-        if store.held_bytes > limits.outbound_bytes:
-            connection.pause_processing(PauseReason.JOURNAL)  # or replies would accumulate while the journal lags
-        if (unsettled := store.count_unsettled()) > self._max_journal_lag:
-            if self.live:
-                self.catch_up()
-            if fix.established and unsettled * 5 > limits.unsettled_seq_nums * 4:
-                self._pause_until_settled()  # each reply consumes a MsgSeqNum
-        if fix.progress.is_closing:
-            self._pending_close_reason = fix.close_reason
-        elif not has_only_reports or fix.progress.acks.early_request_at != self._timed_early_request_at:
-            self._timed_early_request_at = fix.progress.acks.early_request_at
-            fix_deadline, handler_deadline = fix.next_deadline, self.handler.next_deadline()
-            if fix_deadline is not None:
-                connection.set_timer(fix_deadline)
-            if handler_deadline is not None:
-                connection.set_timer(handler_deadline)
+        unsettled = store.count_unsettled()
+        # No pause starts below these two levels. Testing them here keeps `find_pauses` off the order path.
+        if unsettled > self._max_journal_lag or store.held_bytes > self._limits.outbound_bytes:
+            self._pause_for_journal(unsettled)
+        if progress.is_closing:
+            self._pending_close_reason = self.fix.close_reason
+        elif not has_only_reports or progress.acks.early_request_at != self._timed_early_request_at:
+            self._set_timer()
         if is_sendable or self._pending_close_reason is not None:
             self._write_journalled()
+
+    def _set_timer(self) -> None:
+        """Have `on_time` called at the next deadline of the FIX session or the application."""
+        self._timed_early_request_at = self.fix.progress.acks.early_request_at
+        for deadline in (self.fix.next_deadline, self.handler.next_deadline()):
+            if deadline is not None:
+                self.connection.set_timer(deadline)
+
+    def _pause_for_journal(self, unsettled: int) -> None:
+        """Start the pauses that the journal's lag calls for."""
+        pauses = find_pauses(self.store.held_bytes, unsettled, self.fix.established, self._limits)
+        if pauses.input_until_journalled:
+            self.connection.pause_processing(PauseReason.JOURNAL)
+        if pauses.reports and self.live:
+            self.catch_up()
+        if pauses.input_until_settled:
+            self._pause_until_settled()
 
     def _pause_until_settled(self) -> None:
         if not self.connection.is_paused_for(PauseReason.UNSETTLED_SEQ_NUMS):

@@ -33,7 +33,7 @@ from ordinal.gateway.messages.trade_capture import is_subscription_ack
 from ordinal.gateway.messages.venue_session import wire_format_of
 from ordinal.gateway.sessions.journal_reader import MissingRun, SentRun, read_runs_between, read_runs_from
 from ordinal.gateway.sessions.message_store import MessageStore
-from ordinal.runtime.times import UtcNs
+from ordinal.runtime.times import Instant, UtcNs
 
 log = logger()
 
@@ -76,7 +76,7 @@ class _ReplayedSession(Protocol):
 
     def flush(self) -> None: ...
 
-    def log_out(self, reason: Reason) -> None: ...
+    def queue_logout(self, reason: Reason, now: Instant) -> None: ...
 
     async def drained(self) -> None: ...
 
@@ -133,7 +133,8 @@ class Replayer:
             await self._pacer.meter(self._catch_up())
         except LogError as error:
             log.warning("reports cannot be read", session=self._owned.name, reason=str(error))
-            self._owned.log_out(GatewayRejectReason.REPORTS_UNREADABLE.format())
+            self._owned.queue_logout(GatewayRejectReason.REPORTS_UNREADABLE.format(), instant())
+            self._owned.flush()
 
     async def _catch_up(self) -> None:
         fix, state, reports = self._owned.fix, self._journal.state, self._reports

@@ -9,7 +9,8 @@ sending first. Its last messages may be cancels, so held input is still processe
 wait for the journal are still sent. A phase with nothing to finish is skipped. Cancel on disconnect waits for CLOSING,
 so each of the two lasts at most LINGER_S.
 
-Authentication is not a phase, because it matters in CLOSING too: a stranger pays for every read, even a discarded one.
+Authentication is not a phase, because it matters in CLOSING too: a peer that has not logged on is charged for every
+read, even one that is discarded.
 
 Input goes straight to the handler if it is short and nothing is in its way. Otherwise it joins the `HeldInput`, and is
 processed in slices, as the pauses, the participant's `Allowance` and the gateway's `Intake` permit.
@@ -241,7 +242,7 @@ class FixConnection(asyncio.Protocol):
         return self._phase is not ConnectionPhase.OPEN or self.transport is None or self.transport.is_closing()
 
     def _start_finishing_input(self) -> None:
-        """Keep the end of the input from the handler until it has the held input. A stranger's is not worth that."""
+        """Enter FINISHING_INPUT, but only from OPEN, and only if the peer has authenticated."""
         if self._phase is ConnectionPhase.OPEN and self._session_name is not None:
             self._advance_to(ConnectionPhase.FINISHING_INPUT)
             self._eof_timer = self._loop.call_later(LINGER_S, self._stop_finishing_input)

@@ -161,6 +161,10 @@ class SessionProgress(Protocol):
         """What the peer has acknowledged, and when it is asked next."""
 
     @property
+    def gap(self) -> InboundGap:
+        """The messages from the peer that wait for a sequence gap to be filled."""
+
+    @property
     def outbound_gap(self) -> OutboundGap:
         """The messages that the peer may lack."""
 

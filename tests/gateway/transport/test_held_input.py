@@ -33,7 +33,7 @@ def test_only_input_behind_the_current_slice_counts_as_dropped(data: bytes, was_
     held.start_waiting(MonotonicNs(100))
     held.process_slice(2, lambda *_: held.drop(), NOW)
     held.drop()
-    assert (held.data, held.since, held.was_dropped) == (b"", None, was_dropped)
+    assert (bytes(held.data), held.since, held.was_dropped) == (b"", None, was_dropped)
 
 
 def test_pause_lasts_until_its_last_reason_is_cleared() -> None:

@@ -1,0 +1,39 @@
+"""Decides what a session must pause while its journal lags. Sans-I/O.
+
+Two levels rise while the journal is behind, and each has a limit:
+
+- The output that waits for its journal records uses memory. Above `outbound_bytes`, the input pauses, or else the
+  replies to it would accumulate.
+- The outbound sequence numbers that are not settled must stay within `unsettled_seq_nums`, because a failover skips
+  only that many. Reports pause above half of the limit, as they can wait in the log. The input pauses above four
+  fifths, as each reply consumes a number. The rest is reserved for work in progress and for heartbeats.
+
+These levels only start a pause. It ends at a lower one, so that a session does not pause again with its next message:
+once no output waits, or once the unsettled numbers are back within `find_max_lag`.
+"""
+
+from typing import NamedTuple
+
+from ordinal.gateway.limits import GatewayLimits
+
+
+class Pauses(NamedTuple):
+    """The pauses that must start, unless they have already."""
+
+    reports: bool
+    input_until_journalled: bool
+    input_until_settled: bool
+
+
+def find_max_lag(limits: GatewayLimits) -> int:
+    """Return the number of unsettled sequence numbers above which reports wait."""
+    return limits.unsettled_seq_nums // 2
+
+
+def find_pauses(held_bytes: int, unsettled: int, is_established: bool, limits: GatewayLimits) -> Pauses:
+    """Return the pauses for the output that waits for the journal, and the count of unsettled sequence numbers."""
+    return Pauses(
+        reports=unsettled > find_max_lag(limits),
+        input_until_journalled=held_bytes > limits.outbound_bytes,
+        input_until_settled=is_established and unsettled * 5 > limits.unsettled_seq_nums * 4,
+    )
