@@ -14,7 +14,8 @@ from ordinal.gateway.sessions.handler import ConnectionEnd
 from ordinal.gateway.sessions.order_latency import MessageKey
 from ordinal.gateway.sessions.owned_session import OwnedSession
 from ordinal.gateway.transport.allowance import REJECT_COST
-from ordinal.gateway.transport.fix_connection import FixConnection, PauseReason
+from ordinal.gateway.transport.fix_connection import FixConnection
+from ordinal.gateway.transport.held_input import PauseReason
 from ordinal.gateway.transport.intake import Intake
 from ordinal.runtime.times import SECOND_NS, DeadlineNs, MonotonicNs, UtcSeconds
 
@@ -139,7 +140,7 @@ class SessionContext:
     def on_finished(self, count: int) -> None:
         """See Sender."""
         self.in_flight -= count
-        if self.connection is not None and self.connection.is_paused:
+        if self.connection is not None and self.connection.held_input.is_paused:
             self.check_in_flight()
 
     def on_throttled(self) -> None:
@@ -154,15 +155,12 @@ class SessionContext:
             return
         if self.in_flight >= intake.session_limit:
             connection.pause_processing(PauseReason.IN_FLIGHT_ORDERS)
-        elif connection.is_paused and self.in_flight * 2 <= intake.session_limit:
+        elif connection.held_input.is_paused and self.in_flight * 2 <= intake.session_limit:
             connection.resume_processing(PauseReason.IN_FLIGHT_ORDERS)
 
     def log_out(self, reason: Reason, end: ConnectionEnd) -> None:
         """Send a Logout if the client is logged on, otherwise close its connection, if any."""
-        owned = self.owned
-        if owned is not None:
-            owned.end = end
-        if owned is not None and owned.active and owned.fix.established:
-            owned.log_out(reason)
-        elif self.connection is not None:
+        if self.owned is not None and self.owned.log_out(reason, end):
+            return
+        if self.connection is not None:
             self.connection.close("logged out by the venue")
