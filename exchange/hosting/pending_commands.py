@@ -17,7 +17,6 @@ import hashlib
 import os
 import stat
 import threading
-import zlib
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Future
 from contextlib import contextmanager, suppress
@@ -29,6 +28,7 @@ import msgspec
 from msgspec import structs
 
 from ordinal.exchange.records.trading.operator_commands import EmergencyCommand, InstrumentHalted
+from ordinal.exchange.streams.checksums import CHECKSUM_BYTES, add_checksum, strip_checksum
 from ordinal.runtime.files import sync_directory, sync_file
 from ordinal.runtime.reasons import system_reason_of
 from ordinal.runtime.times import SECOND_NS, UtcNs
@@ -38,10 +38,9 @@ SPARE_DIRECTORY = Path("/var/tmp")
 """Survives a reboot, and is rarely on the data directory's file system."""
 _DISK_TIMEOUT_S = 2.0
 _SLOT_BYTES = 1024
+"""A command's slot has a checksum, JSON and then zeros."""
 _RESERVED_SLOTS = 256
 _MAX_SLOTS = 4096
-_HEADER_BYTES = 4
-"""The CRC-32 of the rest of the slot, which is JSON and then zeros."""
 _STAMP_BYTES = 16
 _EMPTY_SLOT = bytes(_SLOT_BYTES)
 _OTHER_USER = "the venue may not accept a file of this user; run the command as the venue's user"
@@ -296,7 +295,7 @@ def _split(data: bytes) -> dict[int, bytes]:
 
 def _encode(pending: PendingCommand) -> bytes:
     """Return a slot. A reason that does not fit is cut, and after it the author: the command matters more."""
-    room = _SLOT_BYTES - _HEADER_BYTES
+    room = _SLOT_BYTES - CHECKSUM_BYTES
     while len(text := msgspec.json.encode(pending)) > room:
         command = pending.command
         if command.why:
@@ -306,13 +305,11 @@ def _encode(pending: PendingCommand) -> bytes:
         else:
             raise OSError("the name is too long")
         pending = structs.replace(pending, command=command)
-    body = text.ljust(room, b"\0")
-    return zlib.crc32(body).to_bytes(_HEADER_BYTES, "little") + body
+    return add_checksum(text.ljust(room, b"\0"))
 
 
 def _decode(slot: bytes) -> PendingCommand | None:
     """Return None for a slot that is empty, or whose write was interrupted and so has not been reported as done."""
-    checksum, body = int.from_bytes(slot[:_HEADER_BYTES], "little"), slot[_HEADER_BYTES:]
-    if slot == _EMPTY_SLOT or len(slot) < _SLOT_BYTES or checksum != zlib.crc32(body):
+    if slot == _EMPTY_SLOT or len(slot) < _SLOT_BYTES or (body := strip_checksum(slot)) is None:
         return None
-    return msgspec.json.decode(body.rstrip(b"\0"), type=PendingCommand)
+    return msgspec.json.decode(bytes(body).rstrip(b"\0"), type=PendingCommand)

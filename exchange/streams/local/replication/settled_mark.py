@@ -9,12 +9,12 @@ it says only that there has been a log.
 
 import asyncio
 import struct
-import zlib
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
+from ordinal.exchange.streams.checksums import add_checksum, strip_checksum
 from ordinal.exchange.streams.local.storage.committer import write_file
 from ordinal.exchange.streams.local.storage.disk import Disk
 from ordinal.exchange.streams.local.storage.log_table import LogState, SequencerStart
@@ -22,7 +22,6 @@ from ordinal.exchange.streams.local.storage.log_table import LogState, Sequencer
 MARK_FILE = "has-run"
 _INTERVAL_S = 0.25
 _FIELDS = struct.Struct("<IQqIQ")
-_CRC_BYTES = 4
 
 
 class SettledMark(NamedTuple):
@@ -44,8 +43,8 @@ def load_mark(disk: Disk, path: Path) -> SettledMark | None:
         data = disk.read(path)
     except FileNotFoundError:
         return None
-    crc, body = data[:_CRC_BYTES], data[_CRC_BYTES:]
-    if len(body) != _FIELDS.size or crc != _encode_crc(body):
+    body = strip_checksum(data)
+    if body is None or len(body) != _FIELDS.size:
         return SettledMark()
     *start, end = _FIELDS.unpack(body)
     return SettledMark(SequencerStart(*start), end)
@@ -84,9 +83,4 @@ class MarkKeeper:
                 self._disk.overwrite(self._path, 0, self._encode())
 
     def _encode(self) -> bytes:
-        body = _FIELDS.pack(*self._start, self._end)
-        return _encode_crc(body) + body
-
-
-def _encode_crc(body: bytes) -> bytes:
-    return zlib.crc32(body).to_bytes(_CRC_BYTES, "little")
+        return add_checksum(_FIELDS.pack(*self._start, self._end))

@@ -22,6 +22,7 @@ import msgspec
 import zstandard
 
 from ordinal.exchange.streams.api import HistoryRemovedError, LogError
+from ordinal.exchange.streams.checksums import CHECKSUM_BYTES, add_checksum, strip_checksum
 from ordinal.exchange.streams.local.protocol.block import (
     HEADER_SIZE,
     MAGIC,
@@ -41,7 +42,6 @@ _MAGIC = b"ORDINALS"
 _HEADER = struct.Struct("<8sIIQ")
 SEGMENT_HEADER_SIZE = _HEADER.size
 _NAME = re.compile(r"segment-(\d{8})\.log")
-_INDEX_CRC = struct.Struct("<I")
 _CHUNK = 256 * 1024
 CHUNK_BYTES = 1024 * 1024
 ARCHIVE_VERSION = 2
@@ -259,8 +259,7 @@ def find_blocks_after(disk: Disk, segment: Segment, offset: int) -> Iterator[tup
 
 def encode_index(index: SegmentIndex, table: LogTable) -> bytes:
     """Encode an index file."""
-    body: bytes = msgpack.packb([_INDEX_VERSION, index.to_fields(), table.to_fields()])
-    return _INDEX_CRC.pack(zlib.crc32(body)) + body
+    return add_checksum(msgpack.packb([_INDEX_VERSION, index.to_fields(), table.to_fields()]))
 
 
 class _FirstStart(msgspec.Struct, array_like=True):
@@ -300,7 +299,7 @@ class IndexFile(msgspec.Struct, array_like=True, frozen=True):
 
 def parse_index_file(data: bytes) -> IndexFile:
     """Split the result of `encode_index` into its parts."""
-    return msgspec.msgpack.decode(memoryview(data)[_INDEX_CRC.size :], type=IndexFile)
+    return msgspec.msgpack.decode(memoryview(data)[CHECKSUM_BYTES:], type=IndexFile)
 
 
 def read_index_file(disk: Disk, segment: Segment) -> IndexFile | None:
@@ -309,8 +308,7 @@ def read_index_file(disk: Disk, segment: Segment) -> IndexFile | None:
         data = disk.read(segment.index_path)
     except FileNotFoundError:
         return None
-    body = memoryview(data)[_INDEX_CRC.size :]
-    if not body or _INDEX_CRC.unpack_from(data)[0] != zlib.crc32(body):
+    if not strip_checksum(data):  # four zeros are the right checksum of an empty body
         return None
     file = parse_index_file(data)
     if file.version != _INDEX_VERSION:
