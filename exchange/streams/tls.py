@@ -159,7 +159,11 @@ def _read_fields(entry: TlsEntry) -> list[tuple[int, bytes]]:
 
 
 def _split_der(data: bytes) -> list[tuple[int, bytes]]:
-    """Return the tag and the content of each of consecutive DER values."""
+    """Return the tag and the content of each of consecutive DER values.
+
+    `cryptography` could decode the certificate. But gateways and sequencers read its validity, and importing that
+    package would slow their start and add to their memory.
+    """
     values = []
     while data:
         tag, length, start = data[0], data[1], 2
