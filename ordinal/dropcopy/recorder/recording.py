@@ -1,8 +1,16 @@
-"""Turns session events into log rows, epochs, witnesses, holes and liveness. Sans-I/O."""
+"""Turns session events into log rows, epochs, witnesses, holes and liveness. Sans-I/O.
+
+A recorder knows three kinds of things, which differ in how long they last:
+
+- `SourceState`, the epoch's start and the witnesses are committed with the rows, and survive a restart.
+- The other attributes of `Recording` last from one connection to the next, such as the Logons that were refused.
+- `_Connection` has what is true of one connection only. A disconnect replaces the whole object, so that nothing of
+  one connection can be taken for evidence about the next.
+"""
 
 import re
 from collections.abc import Sequence
-from dataclasses import replace
+from dataclasses import dataclass, field, replace
 from itertools import pairwise
 
 from ordinal.dropcopy.config import DropCopyConfig, to_nanoseconds
@@ -55,6 +63,37 @@ _EXPECTED_SEQ_NUM = re.compile(rb"too low\W+expect\w+\W+(\d{1,18})", re.IGNORECA
 _WRAPPED_FIELD = re.compile(rb"(?:^|\x01)(\d+)=([^\x01]*)")
 
 
+@dataclass(slots=True)
+class _Connection:
+    """What the recorder knows about one connection, or one attempt to connect."""
+
+    requests: Requests
+    has_logged_on: bool = False
+    """Whether the venue has accepted the Logon. It stays true after a Logout."""
+    is_logout_requested: bool = False
+    """Whether this side ends the session."""
+    is_obsolete: bool = False
+    """Whether its sequence numbers have turned out wrong. Further messages are stored, but not interpreted."""
+
+    is_reset_due: bool = False
+    """Whether the session was down at a scheduled reset, so that the next read starts an epoch."""
+    is_epoch_unused: bool = False
+    """Whether this connection started an epoch that has no message yet. A reset then needs no further epoch."""
+    is_resuming: bool = False
+    """Whether the Logon continued stored sequence numbers, and no new application message has arrived since."""
+    sequence_index: int = 0
+    """The session's count of resets, as of the last one that was handled."""
+    highest_queued: int = 0
+    """The highest MsgSeqNum of this epoch that has had to wait behind a gap."""
+    skipped_msg_types: dict[int, bytes] = field(default_factory=dict)
+    """The queued messages that the last SequenceReset skipped. They are out of sequence, but not duplicates."""
+
+    rejection: str = ""
+    """The venue's last rejection of one of our messages, for the operator."""
+    end_reason: str = ""
+    """Why the connection ends, if the messages show it. The operator gets this instead of the initiator's reason."""
+
+
 class Recording:
     """The decisions of one recorder. For each connection, call `prepare_logon`, `on_events` and `on_disconnected`.
 
@@ -84,41 +123,27 @@ class Recording:
         self._last_hole_at: UtcNs = 0
         self._refusals: set[int] = set()
         """The MsgSeqNums with which the venue has refused Logons since its scheduled Logout."""
-        self._clear_connection()
+        self._connection = _Connection(Requests(config))
 
-    def _clear_connection(self) -> None:
-        self.must_reconnect = False
+    @property
+    def must_reconnect(self) -> bool:
         """Whether the connection's sequence numbers are obsolete."""
-        self._sequence_index = self._highest_queued = 0
-        self._has_logged_on = False
-        self._is_reset_due = False
-        """Whether the session was down at a scheduled reset, so that the next read starts an epoch."""
-        self._is_epoch_unused = False
-        """Whether this connection started an epoch that has no message yet. A reset then needs no further epoch."""
-        self._is_resuming = False
-        """Whether the Logon continued stored sequence numbers, and no new application message has arrived since."""
-        self._is_logout_requested = False
-        self._requests = Requests(self._config)
-        self._rejection = ""
-        """The venue's last rejection of one of our messages, for the operator."""
-        self._end_reason = ""
-        self._skipped_msg_types: dict[int, bytes] = {}
-        """The queued messages that the last SequenceReset skipped. They are out of sequence, but not duplicates."""
+        return self._connection.is_obsolete
 
     def prepare_logon(self, now: UtcNs) -> SequenceState:
         """Return the sequence numbers for the next connection: 1 and 1 after a reset that the profile lists."""
-        state, calendar = self._state, self._profile.reset
+        state, connection, calendar = self._state, self._connection, self._profile.reset
         if state.last_position:
             last_contact = max(self._epoch_started_at, (state.in_sync_at or 0) - _RESET_TOLERANCE_NS)
             if any(last_contact < to_nanoseconds(reset) <= now for reset in self._profile.unscheduled_resets):
-                self._is_reset_due, state.logged_out_for = True, None
+                connection.is_reset_due, state.logged_out_for = True, None
             elif calendar:
-                self._is_reset_due = last_contact < calendar.previous_reset(now)
+                connection.is_reset_due = last_contact < calendar.previous_reset(now)
         if self._profile.resets_at_logon:  # the epoch starts only if the venue accepts the Logon
-            self._is_reset_due = False
+            connection.is_reset_due = False
             return SequenceState()
-        self._is_resuming = state.next_in > 1
-        return SequenceState() if self._is_reset_due else SequenceState(0, state.next_in, state.next_out)
+        connection.is_resuming = state.next_in > 1
+        return SequenceState() if connection.is_reset_due else SequenceState(0, state.next_in, state.next_out)
 
     def time_to_reset_ns(self, now: UtcNs) -> int:
         """Return how long the next Logon must wait, because the scheduled Logout came just before its time."""
@@ -126,30 +151,30 @@ class Recording:
 
     def on_events(self, events: Sequence[Event], numbers: SequenceState, now: UtcNs) -> None:
         """Process the events of one read."""
-        state = self._state
-        if self._is_reset_due:
+        state, connection = self._state, self._connection
+        if connection.is_reset_due:
             self._on_announced_reset("the session was down at the venue's reset", now)
         elif events and not state.epoch:
             self._start_epoch("first connection", None, now)
-        state.next_out = max(state.next_out, numbers.next_out) if self.must_reconnect else numbers.next_out
+        state.next_out = max(state.next_out, numbers.next_out) if connection.is_obsolete else numbers.next_out
         rejects = {id(event.fields): event.text for event in events if type(event) is MessageRejected}
         for event in events:
             if type(event) is MessageReceived:
                 self._on_message(event, rejects.get(id(event.fields)), now)
-            elif not isinstance(event, ApplicationMessage) and not self.must_reconnect:
+            elif not isinstance(event, ApplicationMessage) and not connection.is_obsolete:
                 self._on_session_event(event, now)
         if events and state.connected:
             self._update_liveness(now)
 
     def send_requests(self, send: Send, now: UtcNs) -> None:
         """Send the application messages that are due: a trade replay request, the subscription or a probe."""
-        state = self._state
+        state, connection = self._state, self._connection
         if not state.connected:
             return
         if self._verifier and (request := self._verifier.take_request(now)):
             send(TRADE_CAPTURE_REPORT_REQUEST, request)
-        if self._highest_queued < state.next_in:  # an answer would wait behind the gap
-            self._requests.send_due(send, state.current_at, now)
+        if connection.highest_queued < state.next_in:  # an answer would wait behind the gap
+            connection.requests.send_due(send, state.current_at, now)
 
     def on_confirmation(self, confirmed_at: UtcNs, now: UtcNs) -> None:
         """Adopt an operator's confirmation, unless a hole was detected after it, even one not yet committed."""
@@ -166,23 +191,23 @@ class Recording:
 
     def on_logout_requested(self) -> None:
         """Note that this side ends the session, so that the venue's reply is not taken for its scheduled Logout."""
-        self._is_logout_requested = True
+        self._connection.is_logout_requested = True
 
     def on_disconnected(self, reason: str) -> str:
         """End a connection or an attempt, given the initiator's reason, if any. Return the reason for the operator."""
-        state = self._state
-        if self._end_reason or reason:
-            state.reason = self._end_reason or reason
-        elif self._has_logged_on:
+        state, connection = self._state, self._connection
+        if connection.end_reason or reason:
+            state.reason = connection.end_reason or reason
+        elif connection.has_logged_on:
             state.reason = "the venue closed the connection"
         else:
             state.reason = (
                 "the venue did not answer the Logon; check that this is its drop-copy port,"
                 " the password, CompIDs and fix_version in [source], and that no other client uses the session"
             )
-        state.reason += f"; {self._rejection}" if self._rejection else ""
+        state.reason += f"; {connection.rejection}" if connection.rejection else ""
         state.connected = False
-        self._clear_connection()
+        self._connection = _Connection(Requests(self._config))
         return state.reason
 
     def take_batch(self, now: UtcNs) -> tuple[SourceState, Batch]:
@@ -192,8 +217,8 @@ class Recording:
         return replace(self._state, updated_at=now, feed_state=feed_state), batch
 
     def _update_liveness(self, now: UtcNs) -> None:
-        state, verifier = self._state, self._verifier
-        if self._highest_queued >= state.next_in:
+        state, connection, verifier = self._state, self._connection, self._verifier
+        if connection.highest_queued >= state.next_in:
             state.recovering, state.reason = True, f"waiting for the venue to resend from MsgSeqNum {state.next_in}"
         else:
             state.in_sync_at = now
@@ -202,17 +227,17 @@ class Recording:
                 state.recovering, state.reason = verifier.is_recovering, verifier.reason
                 state.current_at = verifier.current_at
             else:
-                state.reason = self._requests.subscription_problem
+                state.reason = connection.requests.subscription_problem
                 state.recovering = state.reason is not None
-        state.reason = "; ".join(filter(None, (state.reason, self._rejection))) or None
+        state.reason = "; ".join(filter(None, (state.reason, connection.rejection))) or None
 
     # Messages.
 
     def _on_message(self, message: MessageReceived, problem: str | None, now: UtcNs) -> None:
         sequence_index, number, in_sequence, frame, fields = message
-        state = self._state
+        state, connection = self._state, self._connection
         # Our own reset takes effect only with the venue's Logon.
-        if sequence_index != self._sequence_index and (in_sequence or not self._profile.resets_at_logon):
+        if sequence_index != connection.sequence_index and (in_sequence or not self._profile.resets_at_logon):
             self._on_reset(sequence_index, now)
         msg_type = fields.get(Tag.MSG_TYPE) or frame.partition(b"\x0135=")[2].partition(b"\x01")[0]
         if problem:
@@ -226,11 +251,11 @@ class Recording:
             self._append(number, msg_type, self._logon.mask_frame(frame), None, now)
         else:
             self._append(number, msg_type, frame, problem, now)
-        if self.must_reconnect:
+        if connection.is_obsolete:
             return
         if in_sequence:
-            state.next_in, self._is_epoch_unused = number + 1, False
-        if not self._has_logged_on and msg_type != LOGON:
+            state.next_in, connection.is_epoch_unused = number + 1, False
+        if not connection.has_logged_on and msg_type != LOGON:
             # A venue may reuse the MsgSeqNum of a message that refuses a Logon, so that message is no witness.
             if is_rejected or msg_type == LOGOUT:
                 self._on_logon_refused(number, fields.get(Tag.TEXT, b""), now)
@@ -240,17 +265,17 @@ class Recording:
         if problem:
             return
         if is_rejected and not (self._verifier and msg_type == TRADE_CAPTURE_REPORT_REQUEST_ACK):  # it reports those
-            self._requests.on_rejection(fields)
+            connection.requests.on_rejection(fields)
             self._describe_rejection(msg_type, fields.get(Tag.TEXT, b""))
         if msg_type == LOGOUT and in_sequence:
             self._note_scheduled_logout(now)
         if is_harmless:
             self._witness(number, now)
-        elif in_sequence or self._skipped_msg_types.pop(number, b"") == msg_type:
+        elif in_sequence or connection.skipped_msg_types.pop(number, b"") == msg_type:
             self._on_new_message(fields, self._batch.rows[-1])
 
     def _on_new_message(self, fields: Fields, row: LogRow) -> None:
-        self._is_resuming = False
+        self._connection.is_resuming = False
         if self._verifier:
             finding = self._verifier.on_message(fields, row)
             if isinstance(finding, Resolution):
@@ -270,14 +295,15 @@ class Recording:
         msg_type = fields.get(Tag.MSG_TYPE, b"")
         if is_rejection(msg_type, fields):
             return
-        if requested_at := self._requests.on_message(msg_type, fields):
-            self._rejection = ""
+        requests = self._connection.requests
+        if requested_at := requests.on_message(msg_type, fields):
+            self._connection.rejection = ""
             self._add_evidence(requested_at, now)
-        if msg_type in (EXECUTION_REPORT, TRADE_CAPTURE_REPORT) and not self._requests.is_probe_answer(fields):
+        if msg_type in (EXECUTION_REPORT, TRADE_CAPTURE_REPORT) and not requests.is_probe_answer(fields):
             self._add_evidence(min(now, parse_timestamp(sent_at)), now)
 
     def _describe_rejection(self, msg_type: bytes, text: bytes) -> None:
-        self._rejection = f"the venue sent a reject (35={msg_type.decode()}): {self._show(text)}"
+        self._connection.rejection = f"the venue sent a reject (35={msg_type.decode()}): {self._show(text)}"
 
     def _append(self, number: int, msg_type: bytes, frame: bytes, problem: str | None, now: UtcNs) -> None:
         state = self._state
@@ -289,25 +315,25 @@ class Recording:
         return decode_text(self._logon.mask(text)[:_MAX_REJECTION_BYTES]) or "no reason given"
 
     def _on_session_event(self, event: Event, now: UtcNs) -> None:
-        state = self._state
+        state, connection = self._state, self._connection
         match event:
             case LoggedOn():
-                state.connected = self._has_logged_on = True
+                state.connected = connection.has_logged_on = True
                 self.is_logon_rejected = False
                 self._end_no_trading_period(now)
                 if self._verifier:
                     state.current_at = None
                     self._verifier.on_logon()
-            case LoggedOut(text) if self._has_logged_on:
-                state.connected, self._end_reason = False, f"the session was logged out: {self._show(text)}"
+            case LoggedOut(text) if connection.has_logged_on:
+                state.connected, connection.end_reason = False, f"the session was logged out: {self._show(text)}"
             case MessageQueued(sequence_index, number, msg_type, text):
-                if self._has_logged_on:
+                if connection.has_logged_on:
                     state.logged_out_for = None
                 if msg_type in (REJECT, BUSINESS_MESSAGE_REJECT):
                     self._describe_rejection(msg_type, text)
-                if sequence_index != self._sequence_index:
+                if sequence_index != connection.sequence_index:
                     self._on_reset(sequence_index, now)
-                self._highest_queued, self._is_epoch_unused = max(self._highest_queued, number), False
+                connection.highest_queued, connection.is_epoch_unused = max(connection.highest_queued, number), False
                 if msg_type in _HARMLESS_TYPES:
                     self._witness(number, now)
             case SeqNumsSkipped():
@@ -324,24 +350,26 @@ class Recording:
                 self._append(received, msg_type, row.raw, row.unreadable, now)
                 if msg_type in _HARMLESS_TYPES:
                     self._witness(received, now)
-            case ResendRequested(begin=1) if self._is_resuming:
+            case ResendRequested(begin=1) if connection.is_resuming:
                 # This is the only sign of a reset after which the venue's numbers have overtaken ours.
                 self._on_unannounced_reset("it requested our messages from MsgSeqNum 1", now)
 
     def _on_logon_refused(self, number: int, text: bytes, now: UtcNs) -> None:
-        state, shown = self._state, self._show(text)
+        state, connection, shown = self._state, self._connection, self._show(text)
         if self._is_trading_paused(now) and len(self._refusals) < _MAX_WITNESSED:
             self._refusals.add(number)
         expected = None if self._profile.resets_at_logon else _EXPECTED_SEQ_NUM.search(text)
         if expected and int(expected[1]) >= state.next_out:
             # ResetSeqNumFlag would also work, but would discard the messages that we need resent.
-            self._end_reason = f"the venue expects MsgSeqNum {int(expected[1])}, which is ahead of this database"
-            state.next_out, self.must_reconnect = int(expected[1]), True
+            connection.end_reason = f"the venue expects MsgSeqNum {int(expected[1])}, which is ahead of this database"
+            state.next_out, connection.is_obsolete = int(expected[1]), True
             if state.next_in > 1:
-                detail = f"{self._end_reason}: it was restored, or another client has used the session"
+                detail = f"{connection.end_reason}: it was restored, or another client has used the session"
                 self._add_hole(Hole(state.last_position, HoleKind.DATABASE_BEHIND, state.epoch, now, detail))
         else:
-            self._end_reason = f"the venue rejected the Logon: {shown}; check the password and other keys in [source]"
+            connection.end_reason = (
+                f"the venue rejected the Logon: {shown}; check the password and other keys in [source]"
+            )
             self.is_logon_rejected = True
 
     # Gaps.
@@ -355,7 +383,7 @@ class Recording:
     def _on_skipped(self, skipped: SeqNumsSkipped, now: UtcNs) -> None:
         state, window_s = self._state, self._profile.resend_window_s
         first, last, is_gap_fill, queued = skipped
-        state.next_in, self._skipped_msg_types = last + 1, dict(queued)
+        state.next_in, self._connection.skipped_msg_types = last + 1, dict(queued)
         witnessed = {number for number in self._witnessed if first <= number <= last}
         self._witnessed -= witnessed
         known = witnessed.union(it for it, msg_type in queued.items() if it >= first and msg_type != SEQUENCE_RESET)
@@ -381,9 +409,11 @@ class Recording:
 
     def _on_reset(self, sequence_index: int, now: UtcNs) -> None:
         """Handle a reset by either side's Logon with ResetSeqNumFlag(141)=Y."""
-        self._sequence_index, state = sequence_index, self._state
-        is_ours = self._profile.resets_at_logon and not self._has_logged_on
-        if self._is_epoch_unused or (is_ours and state.next_in == 1 and not self._witnessed and not state.in_sync_at):
+        state, connection = self._state, self._connection
+        connection.sequence_index = sequence_index
+        is_ours = self._profile.resets_at_logon and not connection.has_logged_on
+        is_first_session = is_ours and state.next_in == 1 and not self._witnessed and not state.in_sync_at
+        if connection.is_epoch_unused or is_first_session:
             return  # there was no session to lose messages from
         # Even in session, no later MsgSeqNum can show whether the last messages before the reset arrived.
         cause = (
@@ -394,18 +424,18 @@ class Recording:
         self._on_announced_reset(f"{cause} cannot resend from MsgSeqNum {state.next_in}", now)
 
     def _on_announced_reset(self, reason: str, now: UtcNs) -> None:
-        if self._is_trading_paused(now) and not self._has_logged_on:
+        if self._is_trading_paused(now) and not self._connection.has_logged_on:
             self._start_epoch("the venue's scheduled reset, during its no-trading period", None, now)
         else:
             self._start_epoch(reason, HoleKind.SESSION_RESET, now)
 
     def _on_unannounced_reset(self, evidence: str, now: UtcNs) -> None:
-        self._end_reason = f"the venue reset or lost its sequence numbers: {evidence}"
-        self._start_epoch(self._end_reason, HoleKind.UNANNOUNCED_RESET, now)
-        self._state.connected, self.must_reconnect = False, True
+        self._connection.end_reason = f"the venue reset or lost its sequence numbers: {evidence}"
+        self._start_epoch(self._connection.end_reason, HoleKind.UNANNOUNCED_RESET, now)
+        self._state.connected, self._connection.is_obsolete = False, True
 
     def _start_epoch(self, reason: str, hole_kind: HoleKind | None, now: UtcNs) -> None:
-        state = self._state
+        state, connection = self._state, self._connection
         if hole_kind:
             self._add_hole(
                 Hole(
@@ -418,8 +448,8 @@ class Recording:
                 )
             )
         state.epoch += 1
-        state.next_in, self._highest_queued, self._epoch_started_at = 1, 0, now
-        self._is_epoch_unused, self._is_reset_due, self._is_resuming = True, False, False
+        state.next_in, connection.highest_queued, self._epoch_started_at = 1, 0, now
+        connection.is_epoch_unused, connection.is_reset_due, connection.is_resuming = True, False, False
         self._witnessed.clear()
         self._batch.epochs.append(Epoch(state.epoch, state.last_position + 1, now, reason))
 
@@ -427,11 +457,11 @@ class Recording:
 
     def _note_scheduled_logout(self, now: UtcNs) -> None:
         """Start the no-trading period if an in-sequence Logout is the venue's scheduled one and nothing is missing."""
-        state, calendar = self._state, self._profile.reset
-        if not calendar or not self._profile.no_trading_until or self._is_logout_requested:
+        state, connection, calendar = self._state, self._connection, self._profile.reset
+        if not calendar or not self._profile.no_trading_until or connection.is_logout_requested:
             return
         reset = calendar.previous_reset(now + _EARLY_LOGOUT_NS)
-        is_complete = self._highest_queued < state.next_in and not self._requests.subscription_problem
+        is_complete = connection.highest_queued < state.next_in and not connection.requests.subscription_problem
         if is_complete and self._epoch_started_at < reset and now - reset <= _RESET_TOLERANCE_NS:
             state.logged_out_for = reset
 
@@ -444,7 +474,7 @@ class Recording:
         state = self._state
         if self._is_trading_paused(now):
             for number in sorted(self._refusals):
-                if number < self._highest_queued:  # the venue has not reused it
+                if number < self._connection.highest_queued:  # the venue has not reused it
                     self._witness(number, now)
         elif state.logged_out_for and self._epoch_started_at >= state.logged_out_for - _EARLY_LOGOUT_NS:
             detail = "the first Logon after the venue's reset came after no_trading_until"
