@@ -14,6 +14,7 @@ from ordinal.sandbox.orders.instruments import ALIAS_PREFIX, Description, Use
 from ordinal.sandbox.proxy.client_session import ClientSession
 from ordinal.sandbox.proxy.naming import Symbols
 from ordinal.sandbox.proxy.proxy import Proxy, Relay
+from ordinal.sandbox.proxy.relay_state import Phase
 from ordinal.sandbox.wire import Frame, adapt_inbound, parse_frame
 
 log = logger()
@@ -24,7 +25,7 @@ class TokenRelay(Relay):
 
     def __init__(self, proxy: Proxy, client: socket.socket, monitor: str) -> None:
         super().__init__(proxy, client, "order_entry")
-        self.has_begun = True  # a reset must not pass the connection on
+        self.phase = Phase.WAITING  # a reset must not pass the connection on
         self._monitor = monitor
 
     async def _identify(self, first: list[bytes], inbound: AsyncIterator[list[bytes]]) -> bool:
@@ -33,12 +34,13 @@ class TokenRelay(Relay):
         self.client, self.session = ClientSession(logon), logon.find(Tag.SENDER_COMP_ID).decode()
         return True
 
-    async def _connect(self) -> None:
-        self._venue, other = socket.socketpair()
-        self._venue.setblocking(False)  # noqa: FBT003
-        self._own_address, hop = self._monitor, self._proxy.gateway.ports[self._purpose].hop
+    async def _open_socket(self) -> tuple[socket.socket, str]:
+        venue, other = socket.socketpair()
+        self._venue_resources.enter_context(venue)
+        venue.setblocking(False)  # noqa: FBT003
+        hop = self._proxy.gateway.ports[self._purpose].hop
         await self._loop.connect_accepted_socket(lambda: hop.accept(self._monitor), other)
-        self._reading = self._tasks.create_task(self._read_venue())
+        return venue, self._monitor
 
     async def _open_instruments(self, frames: list[Frame]) -> list[Symbols]:
         await open_symbols(self._proxy, (frame.find(Tag.SYMBOL).decode("latin-1") for frame in frames))

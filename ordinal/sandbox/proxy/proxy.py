@@ -80,6 +80,7 @@ from ordinal.sandbox.proxy.numbers import (
     read_number,
 )
 from ordinal.sandbox.proxy.outbox import Outbox
+from ordinal.sandbox.proxy.relay_state import GatewayConnection, InputState, Phase
 from ordinal.sandbox.proxy.scripted import complete_message
 from ordinal.sandbox.proxy.wire_log import WireLog
 from ordinal.sandbox.rules.logons import LogonAnswer, plan_logon
@@ -196,12 +197,12 @@ class Proxy:
 
     async def detach(self) -> Handover:
         """Take the connections that are logged on from this venue, once it has read what their clients have sent."""
-        silent = [relay for relay in self.connections if not relay.has_begun]
+        silent = [relay for relay in self.connections if relay.phase is Phase.SILENT]
         for relay in silent:
             await relay.hold_logon()
         with suppress(TimeoutError):
             async with asyncio.timeout(_INPUT_WAIT_S):
-                while any(relay.is_logging_on for relay in self.connections):  # noqa: ASYNC110
+                while any(relay.phase is Phase.LOGGING_ON for relay in self.connections):  # noqa: ASYNC110
                     await asyncio.sleep(_POLL_S)
         relays = [*self.relays.values()]
         # No connection ends before all are ready, or a drop copy would show another's cancel on disconnect.
@@ -333,21 +334,21 @@ class Proxy:
 
 
 class Relay:
-    """One connection of a client, and the proxy's own connection to the gateway. A reset may replace the latter."""
+    """One connection of a client, and the proxy's own connection to the gateway. A reset may replace the latter.
+
+    `relay_state` explains the state of each.
+    """
 
     client: ClientSession
     identity: Identity
     """These two are set once a Logon has named a session."""
-    _venue: socket.socket
-    _reading: asyncio.Task[None]
+    _venue: GatewayConnection
+    """The latest connection, once there has been one."""
 
     def __init__(self, proxy: Proxy, client: socket.socket, purpose: Purpose) -> None:
         self.session = UNIDENTIFIED
         self.outbox = Outbox()
-        self.has_begun = self.is_logging_on = False
-        """Whether the client has sent its first message, and whether that still awaits its answer."""
-        self.is_suspended = False
-        """Whether the client's connection outlasts the present one to the gateway."""
+        self.phase = Phase.SILENT
         self._proxy = proxy
         self._socket = client
         self._purpose = purpose
@@ -361,23 +362,22 @@ class Relay:
         """By the venue's symbol, the qualifiers with which the client has asked for an instrument's market data."""
         self._forwarding = asyncio.Lock()
         """Held while input is forwarded, and during a reset."""
-        self._awaits_input = self._has_ended_input = False
-        self._is_logon_repeated = False
+        self._input = InputState.FORWARDING
         self._attempt: Attempt | None = None
         """The client's Logon, once the gateway may have it."""
         self._answer = LogonAnswer()
-        self._is_logon_answered = asyncio.Event()
         self._logged_ahead = 0
         """How many messages are in the log already, because they have waited for a delayed reply to the Logon."""
         self._next_in = 1
         self._resend_from: int | None = None
-        self._resources = ExitStack()
-        self._resources.enter_context(client)
+        self._venue_resources = ExitStack()
+        """Closes the socket to the gateway, even if that has failed to connect."""
         self.task = spawn(self._run(), log_failure)
         self.task.add_done_callback(self._on_done)
 
     def _on_done(self, _: object) -> None:
-        self._resources.close()
+        self._venue_resources.close()
+        self._socket.close()
         self._proxy.connections.discard(self)
 
     async def _run(self) -> None:
@@ -388,7 +388,7 @@ class Relay:
             async with asyncio.timeout(LOGON_TIMEOUT_S):  # wait_for can swallow the cancellation of a reset
                 first = await anext(inbound, None)
             async with self._forwarding:
-                self.has_begun = self.is_logging_on = True
+                self.phase = Phase.LOGGING_ON
             if first is not None and await self._identify(first, inbound):
                 await self._relay(first, inbound)
 
@@ -427,13 +427,13 @@ class Relay:
         """
         current = self._proxy.find_current_numbers(self.session)
         self._proxy.next_logons.on_delayed(self.identity, self.client.logon, current)
-        self.is_logging_on, due = False, self._loop.time() + self._answer.delay_s
+        self.phase, due = Phase.WAITING, self._loop.time() + self._answer.delay_s
         while True:
             for data in pieces[self._logged_ahead :]:
                 self._proxy.log.add(self.session, ChunkKind.IN, data, is_garbled=parse_frame(data) is None)
             self._logged_ahead = len(pieces)
             if (left_s := due - self._loop.time()) <= 0:
-                self.is_logging_on = True
+                self.phase = Phase.LOGGING_ON
                 return True
             if not _has_input(self._socket) or sum(map(len, pieces)) > _READ_BYTES:
                 await asyncio.sleep(min(left_s, _DELAY_POLL_S))
@@ -470,36 +470,36 @@ class Relay:
             self._to_venue[tag, value], self._to_client[tag, stand_in] = stand_in, value
         return True
 
-    async def _connect(self) -> None:
-        self._venue = socket.socket()
-        self._venue.setblocking(False)  # noqa: FBT003
-        self._venue.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        port = self._proxy.gateway.ports[self._purpose].acceptor.port
-        await self._loop.sock_connect(self._venue, (LOOPBACK, port))
-        self._own_address = "{}:{}".format(*self._venue.getsockname())
-        self._reading = self._tasks.create_task(self._read_venue())
+    async def _connect(self, *, is_logon_repeated: bool) -> None:
+        venue, own_address = await self._open_socket()
+        reading = self._tasks.create_task(self._read_venue())
+        self._venue = GatewayConnection(venue, own_address, reading, is_logon_repeated)
 
-    def _close_venue(self) -> None:
-        if hasattr(self, "_venue"):  # there may have been no descriptor for it
-            self._venue.close()
+    async def _open_socket(self) -> tuple[socket.socket, str]:
+        """Return a socket that is connected to the gateway, and the name by which the gateway knows it."""
+        venue = self._venue_resources.enter_context(socket.socket())
+        venue.setblocking(False)  # noqa: FBT003
+        venue.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        port = self._proxy.gateway.ports[self._purpose].acceptor.port
+        await self._loop.sock_connect(venue, (LOOPBACK, port))
+        return venue, "{}:{}".format(*venue.getsockname())
 
     async def _relay(self, first: list[bytes], inbound: AsyncIterator[list[bytes]]) -> None:
-        self._resources.callback(self._close_venue)
         try:
             async with asyncio.TaskGroup() as tasks:
                 self._tasks = tasks
-                await self._connect()
+                await self._connect(is_logon_repeated=False)
                 forwarding = tasks.create_task(self._forward(first, inbound))
                 await self._deliver()
                 forwarding.cancel()
-                self._reading.cancel()
+                self._venue.reading.cancel()
         finally:
             if self._proxy.relays.get(self.session) is self:
                 del self._proxy.relays[self.session]
             self._is_disconnected = True
             self._has_report.set()
         rejected = reversed(self._proxy.gateway.ports[self._purpose].rejected_logons.recent)
-        rejections = (from_wire_text(logon.reason) for logon in rejected if logon.peer == self._own_address)
+        rejections = (from_wire_text(logon.reason) for logon in rejected if logon.peer == self._venue.own_address)
         self._proxy.add_event(self.session, f"disconnected: {next(rejections, 'the connection has closed')}")
 
     async def _read_frames(self, source: socket.socket) -> AsyncIterator[list[bytes]]:
@@ -525,12 +525,12 @@ class Relay:
                 with suppress(OSError):  # the venue has closed the connection, which its reader will notice
                     await self._forward_input(pieces)
             await self._proxy.driver.wait_for_room(self.session)
-            self._awaits_input = True
+            self._input = InputState.AWAITED
             pieces = await anext(inbound, None)
-            self._awaits_input = False
-        self._has_ended_input = True
+            self._input = InputState.FORWARDING
+        self._input = InputState.ENDED
         async with self._forwarding:
-            self._end_input()
+            self._venue.end_input()
 
     async def _forward_input(self, pieces: list[bytes]) -> None:
         """Forward messages in one write, unless what the proxy does with one depends on the answer to another."""
@@ -546,10 +546,10 @@ class Relay:
                 return
             self._note_received(data, frame)
             batch.append((data, frame))
-            if frame is not None and is_known and (self.is_logging_on or is_reset_logon(frame)):
-                self._is_logon_answered.clear()
+            if frame is not None and is_known and (self.phase is Phase.LOGGING_ON or is_reset_logon(frame)):
+                self._venue.is_logon_answered.clear()
                 await self._forward_batch(batch)
-                await self._wait_for_logon_answer(None if self.is_logging_on else deadline)
+                await self._venue.wait_for_logon_answer(None if self.phase is Phase.LOGGING_ON else deadline)
         await self._forward_batch(batch)
 
     async def _forward_batch(self, batch: list[tuple[bytes, Frame | None]]) -> None:
@@ -561,13 +561,7 @@ class Relay:
             adapted = iter(await self._adapt_all([frame for _, frame in batch if frame is not None]))
             pieces = [data if frame is None else next(adapted) for data, frame in batch]
         batch.clear()
-        await self._loop.sock_sendall(self._venue, b"".join(pieces))
-
-    async def _wait_for_logon_answer(self, deadline: MonotonicSeconds | None) -> None:
-        with suppress(TimeoutError):
-            async with asyncio.timeout_at(deadline):
-                if not self._reading.done():
-                    await self._is_logon_answered.wait()
+        await self._loop.sock_sendall(self._venue.socket, b"".join(pieces))
 
     async def _wait_for_answers(self, deadline: MonotonicSeconds) -> None:
         """Wait until the first answer to each request so far has come from the venue or from a rule."""
@@ -577,7 +571,7 @@ class Relay:
                 await self._proxy.driver.wait_until_idle(self.session)
                 while quiet_polls < 2 and session and (owned := session.owned) and not owned.is_input_delayed:
                     is_answered = owned.fix.next_in > self.client.last_seq_num and not owned.is_awaiting_journal
-                    quiet_polls = quiet_polls + 1 if is_answered and not _has_input(self._venue) else 0
+                    quiet_polls = quiet_polls + 1 if is_answered and not _has_input(self._venue.socket) else 0
                     await asyncio.sleep(_POLL_S)
         self.client.on_settled()
 
@@ -652,7 +646,7 @@ class Relay:
 
     async def _read_venue(self) -> None:
         """Queue the venue's messages until its connection ends."""
-        async for pieces in self._read_frames(self._venue):
+        async for pieces in self._read_frames(self._venue.socket):
             batch: list[bytes] = []
             for frame in filter(None, map(parse_frame, pieces)):
                 self._note_report(frame)
@@ -674,8 +668,8 @@ class Relay:
                     self.disconnect()
             self.outbox.put(batch)
             await self.outbox.wait_for_room()
-        self._is_logon_answered.set()
-        if not self.is_suspended:
+        self._venue.is_logon_answered.set()
+        if not self._venue.is_suspended:
             self.outbox.close()
 
     def _adapt_for_client(self, frame: Frame) -> Frame | None:
@@ -683,8 +677,8 @@ class Relay:
         if self.session == UNIDENTIFIED:
             return frame
         if frame.msg_type in (LOGON, LOGOUT):
-            self._is_logon_answered.set()
-            is_first, is_repeated = not self._is_accepted, self._is_logon_repeated
+            self._venue.is_logon_answered.set()
+            is_first, is_repeated = not self._is_accepted, self._venue.is_logon_repeated
             if frame.msg_type == LOGON:
                 self._on_logon(frame)
                 if is_repeated:
@@ -697,7 +691,8 @@ class Relay:
 
     def _on_logon(self, reply: Frame) -> None:
         self._proxy.relays[self.session] = self
-        self.is_logging_on = self._is_logon_repeated = False
+        self.phase = Phase.LOGGED_ON
+        self._venue.is_logon_repeated = False
         if is_reset_logon(reply):
             self.outbox.omitted.clear()
         if (session := self._proxy.find_session(self.session)) and session.owned is not None:
@@ -767,11 +762,8 @@ class Relay:
     def disconnect(self) -> None:
         """Close the connection without a Logout, after the messages that have come from the venue so far."""
         self._is_disconnected = True
-        self._end_input()  # the venue must see it first, or it would reject the client's next Logon as a second one
-
-    def _end_input(self) -> None:
-        with suppress(OSError):
-            self._venue.shutdown(socket.SHUT_WR)
+        # The venue must see it first, or it would reject the client's next Logon as a second one.
+        self._venue.end_input()
 
     def on_renumbered(self, numbers: Numbers) -> None:
         """Note that the session's numbers have been set, so that a reset keeps the new ones."""
@@ -782,6 +774,11 @@ class Relay:
 
     # --- a reset that keeps the session
 
+    @property
+    def is_suspended(self) -> bool:
+        """Whether `stop_output` has left the client's connection for the next venue."""
+        return self._venue.is_suspended
+
     async def stop_input(self) -> None:
         """Forward what the client has sent so far, and leave the rest in its socket until `resume`."""
         self.outbox.drain_venue()
@@ -789,32 +786,33 @@ class Relay:
             async with asyncio.timeout(_INPUT_WAIT_S):
                 quiet_polls = 0
                 # Input that has just been read is in neither place, so one quiet poll is not enough.
-                while quiet_polls < 2 and not self._has_ended_input and not self.task.done():
-                    quiet_polls = quiet_polls + 1 if self._awaits_input and not _has_input(self._socket) else 0
+                while quiet_polls < 2 and self._input is not InputState.ENDED and not self.task.done():
+                    is_quiet = self._input is InputState.AWAITED and not _has_input(self._socket)
+                    quiet_polls = quiet_polls + 1 if is_quiet else 0
                     await asyncio.sleep(_POLL_S)
         await self._forwarding.acquire()
 
     async def stop_output(self) -> None:
         """End the connection to the gateway, and note where the session stands. Delayed messages are dropped."""
         session = self._proxy.find_session(self.session)
-        if session is None or self._is_disconnected or self._reading.done() or self._has_ended_input:
+        if session is None or self._is_disconnected or self._venue.reading.done() or self._input is InputState.ENDED:
             return
-        self.is_suspended = True
-        self._end_input()
+        self._venue.is_suspended = True
+        self._venue.end_input()
         resend = session.owned and session.owned.fix.next_resend()
-        await asyncio.wait([self._reading], timeout=_OUTPUT_WAIT_S)
-        self._reading.cancel()
-        await asyncio.wait([self._reading])
-        self._venue.close()
+        await asyncio.wait([self._venue.reading], timeout=_OUTPUT_WAIT_S)
+        self._venue.reading.cancel()
+        await asyncio.wait([self._venue.reading])
+        self._venue_resources.close()
         self.outbox.drop_delayed()
         self._next_in = max(session.numbers[0] or 1, self.client.last_seq_num + 1)
         unfinished = resend.begin if resend and resend.begin < self.outbox.next_out else None
         self._resend_from = self.outbox.first_lost_resend or unfinished
-        self.is_suspended = not (self.client.has_logout or self._is_disconnected)
+        self._venue.is_suspended = not (self.client.has_logout or self._is_disconnected)
 
     async def resume(self, proxy: Proxy) -> None:
         """Log on to the gateway of a new venue with the session's numbers, and repeat the client's subscriptions."""
-        self._proxy, self.is_suspended, self.client.is_unused = proxy, False, True
+        self._proxy, self.client.is_unused = proxy, True
         if not self.task.done():
             try:
                 async with asyncio.timeout(LOGON_TIMEOUT_S):
@@ -844,16 +842,15 @@ class Relay:
         self._proxy.next_logons.chosen[self.session] = Numbers(1, self.outbox.next_out - 1)
         self._attempt = Attempt(self.identity, self.client.logon, refusal=None)
         self._proxy.next_logons.offer(self.session, self._attempt)
-        self._is_logon_repeated = True
-        self._is_logon_answered.clear()
-        await self._connect()
-        await self._loop.sock_sendall(self._venue, b"".join(repeats))
-        await self._wait_for_logon_answer(None)
+        await self._connect(is_logon_repeated=True)
+        await self._loop.sock_sendall(self._venue.socket, b"".join(repeats))
+        await self._venue.wait_for_logon_answer(None)
         await self._forward_batch([(b"", frame) for frame in scripted])
         session = self._proxy.find_session(self.session)
-        while session is not None and not self._reading.done():
+        while session is not None and not self._venue.reading.done():
             owned = session.owned
-            if owned is not None and not self._is_logon_repeated and owned.fix.next_in > len(frames) + len(scripted):
+            is_accepted = not self._venue.is_logon_repeated
+            if owned is not None and is_accepted and owned.fix.next_in > len(frames) + len(scripted):
                 owned.renumber(self._next_in, None)
                 owned.flush()
                 self._proxy.add_event(self.session, "the reset has kept the session")
@@ -866,7 +863,7 @@ class Relay:
         self._proxy.add_event(self.session, "a new Logon replaces the connection, which is unused since the reset")
         self.outbox.drain_venue()
         self.disconnect()
-        await asyncio.wait([self._reading], timeout=_OUTPUT_WAIT_S)
+        await asyncio.wait([self._venue.reading], timeout=_OUTPUT_WAIT_S)
 
 
 def _explain_logout(code: RejectCode, step: Step) -> Reason:
