@@ -6,7 +6,6 @@ restore, and one after retention has removed records.
 """
 
 import asyncio
-import re
 import shlex
 import shutil
 import subprocess
@@ -23,6 +22,7 @@ from packaging.version import Version
 
 from tests.kit import fix_client
 from tests.kit.fake_clock import FakeClock
+from tests.kit.fix_client import FixClient
 from tests.kit.operations import edit_config
 from tests.kit.program import ordinal
 from tests.kit.running_venue import RunningVenue, running_venue
@@ -57,43 +57,102 @@ def admin(venue: RunningVenue, command: str) -> None:
     venue.output("admin", *shlex.split(command), "--why", "for the golden log")
 
 
-def add_id(venue: RunningVenue) -> None:
-    """Give the config the ID that the start has suggested."""
-    warning, *_ = venue.wait_for_events("the venue has no ID")
-    (line,) = re.findall(r"id = '\w+'", warning["remedy"])
-    edit_config(venue.config, ("[venue]\n", f"[venue]\n{line}\n"))
+async def enter(client: FixClient, cl_ord_id: str, terms: str, expected: str = "|150=0|") -> None:
+    """Send a limit order, and check its first report."""
+    await client.order(cl_ord_id, terms)
+    *_, report = await client.until(f"|11={cl_ord_id}|")
+    assert expected in report, report
 
 
-async def reject_after_fill(venue: RunningVenue) -> None:
-    """Have a Reject(3) follow an unacknowledged fill, so that the session's journal has its delivery in doubt."""
-    crux, bolt = await venue.logged_on("CRUX-1"), await venue.logged_on("BOLT-1")
-    await crux.order("IN-DOUBT", "sell 2 BETA 5.00")
-    await bolt.order("ITS-BUYER", "buy 2 BETA 5.00")
-    await crux.until("|32=2|")
-    await crux.send(crux.frame("D", "11=MALFORMED|"))
-    await crux.until("35=3|")
-    await crux.log_off()
-    await bolt.log_off()
-
-
-async def send_delayed_order(venue: RunningVenue) -> None:
-    """Send an order that is stale although it is not a resend."""
-    crux = await venue.logged_on("CRUX-1")
+async def send_stale_replace(client: FixClient, cl_ord_id: str, orig_cl_ord_id: str, terms: str) -> None:
+    """Send a replace of an offer in BETA that has been delayed for too long, and wait for its reject."""
     sent = datetime.fromisoformat(fix_client.utc_now()) - timedelta(seconds=65)
     with mock.patch.object(fix_client, "utc_now", lambda: f"{sent:%Y%m%d-%H:%M:%S}"):
-        await crux.order("DELAYED", "sell 1 BETA 5.00")
-    await crux.until("|58=STALE_ORDER")
+        body = f"11={cl_ord_id}|41={orig_cl_ord_id}|55=BETA|54=2|60={fix_client.utc_now()}|40=2|59=1|{terms}"
+        await client.send(client.frame("G", body))
+    await client.until("|58=STALE_ORDER")
+
+
+async def refuse_replaces(venue: RunningVenue) -> None:
+    """Have one refused replace lower an order, and another cancel it. The second names it by the first's ClOrdID."""
+    crux = await venue.logged_on("CRUX-1")
+    await enter(crux, "OFFER", "sell 10 BETA 6.00")
+    await send_stale_replace(crux, "LOWER-QUANTITY", "OFFER", "38=4|44=6.00|")
+    await crux.until("|151=4|")
+    await send_stale_replace(crux, "HIGHER-PRICE", "LOWER-QUANTITY", "38=4|44=7.00|")
+    await crux.until("|150=4|")
     await crux.log_off()
+
+
+async def refuse_replace_in_safe_mode(venue: RunningVenue) -> None:
+    """Send a stale replace that safe mode would also reject."""
+    crux = await venue.logged_on("CRUX-1")
+    await send_stale_replace(crux, "IN-SAFE-MODE", "OFFER", "38=2|44=6.00|")
+    await crux.log_off()
+
+
+async def reject_far_from_reference_price(venue: RunningVenue, seller: FixClient, buyer: FixClient) -> None:
+    """Have the wide band reject a bid, and `max_notional` a sale that only the reference price makes too large."""
+    admin(venue, "instrument change DLTA --set reference_price=100")
+    await enter(buyer, "ABOVE-THE-WIDE-BAND", "buy 1 DLTA 150", "|58=PRICE_OUTSIDE_BAND")
+    admin(venue, "participant change CRUX --set max_notional=1000")
+    await enter(seller, "CHEAP-SALE", "sell 11 DLTA 90", "|58=NOTIONAL_TOO_LARGE")
+    admin(venue, "participant change CRUX --unset max_notional")
+
+
+async def hold_band_for_stop(venue: RunningVenue, seller: FixClient, buyer: FixClient) -> None:
+    """Have a stop start a volatility auction, at a price that is within the band around the trade that triggers it."""
+    admin(venue, "instrument change DLTA --set volatility_auction_s=3600")
+    for price in (100, 94, 88):
+        await enter(buyer, f"BID-{price}", f"buy 1 DLTA {price}")
+    await enter(seller, "CONFIRMS-THE-PRICE", "sell 1 DLTA 100")
+    await seller.send(seller.frame("D", f"11=STOP-95|55=DLTA|54=2|60={fix_client.utc_now()}|38=1|40=3|99=95|59=1|"))
+    await enter(seller, "TRIGGERS-THE-STOP", "sell 1 DLTA 94")
+    admin(venue, "phase continuous DLTA")
+    await buyer.until("|31=88")
+
+
+async def extend_auction(venue: RunningVenue, seller: FixClient, buyer: FixClient) -> None:
+    """Move the reference price away from the last trade. Then have a mistyped offer extend an auction, and end that."""
+    admin(venue, "instrument change DLTA --set reference_price=200")
+    admin(venue, "phase reopening-auction DLTA")
+    await enter(buyer, "BID-200", "buy 1 DLTA 200")
+    await enter(seller, "MISTYPED", "sell 2 DLTA 2")
+    for _ in range(2):
+        admin(venue, "phase continuous DLTA")
+    await buyer.until("|32=1|")
+    await seller.cancel("CANCELS-THE-REST", "MISTYPED", "sell", "DLTA")
+    await seller.until("|150=4|")
+
+
+async def withdraw_from_silent_partition(venue: RunningVenue, bolt: FixClient) -> None:
+    """Withdraw all that BOLT's one offer leaves, while the matchers cannot return the rest of their budget."""
+    await enter(bolt, "TAKES-A-BUDGET", "sell 1 DLTA 200")
+    with venue.paused(*venue.find_all("matcher:sym-2:a", "matcher:sym-2:b")):
+        done = venue.run("ledger", "withdraw", "BOLT", "100003", "DLTA")
+    assert "sym-2 is busy or stopped" in done.stdout + done.stderr, done
+
+
+async def trade_dlta(venue: RunningVenue) -> None:
+    """Trade 4 DLTA, which has a price band of 10 % and no earlier trade."""
+    crux, bolt = await venue.logged_on("CRUX-2", heart_bt_int=300), await venue.logged_on("BOLT-1", heart_bt_int=300)
+    await reject_far_from_reference_price(venue, crux, bolt)
+    await hold_band_for_stop(venue, crux, bolt)
+    await extend_auction(venue, crux, bolt)
+    await withdraw_from_silent_partition(venue, bolt)
+    await crux.log_off()
+    await bolt.log_off()
 
 
 def use_additions(data: Path, config: Path) -> RunningVenue:
     """Write each record kind, option, enumeration value and file that this release adds. Return the stopped venue."""
     with running_venue(data, config) as venue:
         venue.wait_until_healthy()
-    add_id(venue)
-    with running_venue(data, config) as venue:
-        asyncio.run(reject_after_fill(venue))
-        asyncio.run(send_delayed_order(venue))
+        asyncio.run(refuse_replaces(venue))
+        asyncio.run(trade_dlta(venue))
+    with running_venue(data, config, None, "--safe-mode") as venue:
+        asyncio.run(refuse_replace_in_safe_mode(venue))
+        admin(venue, "leave-safe-mode --confirm")
         venue.wait_until_healthy()
     return venue
 

@@ -44,6 +44,7 @@ VOLUMES = {"1.0.0": FIRST_VOLUMES, "1.1.0": FIRST_VOLUMES | {"BETA": 1, "SNOW": 
 VOLUMES["1.2.0"] = VOLUMES["1.1.0"] | {"EPSI": 2, "HAIL": 180}
 VOLUMES["1.3.0"] = VOLUMES["1.2.0"] | {"BETA": 4}
 VOLUMES["1.4.0"] = VOLUMES["1.3.0"] | {"BETA": 6}
+VOLUMES["1.5.0"] = VOLUMES["1.4.0"] | {"DLTA": 4}
 
 
 @pytest.fixture(params=RELEASES)
@@ -188,7 +189,7 @@ def test_its_checkpoints_have_the_old_candles(release: Path, monkeypatch: pytest
     monkeypatch.setattr(run_tape_query, "publish_trade", lambda _: pytest.fail("a candle was computed from the tape"))
     history, before = open_local_history(release / "backup"), 30_000 * DAY_NS
     for symbol, volume in VOLUMES[release.name].items():
-        partition = "sym-2" if symbol == "GAMA" else "sym-1"
+        partition = "sym-2" if symbol in ("GAMA", "DLTA") else "sym-1"
         end = history.partitions[partition].end
         source, page = TapeSource(Place(before, partition, end), end), PageQuery(symbol, "1d", 0, Place(before), 9)
         (candle,) = run_tape_query.read_page(history, TapeQuery(page, [source], (1, 2, 1, 0))).candles
