@@ -18,6 +18,8 @@ class FollowedStreams:
         self, connection: Connection, log: NatsLogReader, on_message: Callable[[str, Msg], Awaitable[None]]
     ) -> None:
         self.names: set[str] = set()
+        self.subscribed: set[str] = set()
+        """`names`, and the streams that are about to be added."""
         self._connection = connection
         self._log = log
         self._on_message = on_message
@@ -30,9 +32,14 @@ class FollowedStreams:
 
     def add(self, stream: str) -> None:
         """Follow a stream, or note that it is still in use."""
+        self.subscribe(stream)
+        self.names.add(stream)
+
+    def subscribe(self, stream: str) -> None:
+        """Receive a stream's messages, but do not count it as followed yet."""
         self._recent.add(stream)
-        if stream not in self.names:
-            self.names.add(stream)
+        if stream not in self.subscribed:
+            self.subscribed.add(stream)
             self._connection.subscribe(self._subject_of(stream), partial(self._receive, stream))
 
     async def _receive(self, stream: str, message: Msg) -> None:
@@ -42,29 +49,30 @@ class FollowedStreams:
     def drop_unused(self, in_use: Iterable[str]) -> None:
         """Stop following the streams that are not `in_use`, and have not been since the previous call."""
         recent, self._recent = self._recent, set(in_use)
-        self._drop(self.names - recent - self._recent)
+        self._drop(self.subscribed - recent - self._recent)
 
     def drop_all(self) -> None:
         """Stop following every stream."""
-        self._drop(set(self.names))
+        self._drop(set(self.subscribed))
 
     def _drop(self, streams: set[str]) -> None:
         self.names -= streams
+        self.subscribed -= streams
         for stream in streams:
             self._connection.unsubscribe(self._subject_of(stream))
 
     def _subject_of(self, stream: str) -> str:
         return self._connection.subjects.live_stream(self._log.partition, stream)
 
-    async def has_lost_message(self, subscribed: Collection[str], sequence_of: Callable[[str], int]) -> bool:
+    async def has_lost_message(self, awaited: Collection[str], sequence_of: Callable[[str], int]) -> bool:
         """Return whether the log has a message of a silent stream that has not arrived.
 
-        A subscriber may be waiting for that message, so each call covers all `subscribed` streams. The others may be
+        A subscriber may be waiting for that message, so each call covers all `awaited` streams. The others may be
         many, and take turns. `sequence_of` returns the sequence number up to which a stream is known.
         Raises ConnectionError.
         """
         silent, self._heard = self.names - self._heard, set()
-        streams = silent.intersection(subscribed) | self._take_turn(silent.difference(subscribed))
+        streams = silent.intersection(awaited) | self._take_turn(silent.difference(awaited))
         # One request covers all permanent streams, which are silent nearly always.
         permanent = self._connection.subjects.log(self._log.partition, "permanent.>")
         known: dict[str, int] = {}

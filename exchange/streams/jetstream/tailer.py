@@ -199,21 +199,21 @@ class LogTailer:
 
     def follow(self, stream: str) -> None:
         """Receive a stream's messages from now on, until it has been unused for some time."""
-        if self._needs is None:
-            return
-        self._followed.add(stream)
-        if len(self._followed.names) > MAX_FOLLOWED_STREAMS:
-            self._become_whole()
+        if self.is_narrow:
+            self._followed.add(stream)
 
     async def start_following(self, streams: Collection[str]) -> None:
         """Follow some streams, and wait until `state_of` is valid for them. Raises like `sync`."""
-        has_new = self.is_narrow and not self._followed.names.issuperset(streams)
-        if has_new or not self.is_open:
-            await self.sync()  # once they are followed, the fold could not skip their old messages
+        if self.is_narrow and len(self._followed.subscribed.union(streams)) > MAX_FOLLOWED_STREAMS:
+            await self.start_following_all()
+        elif self.is_narrow and not self._followed.names.issuperset(streams):
+            for stream in streams:
+                self._followed.subscribe(stream)
+            await self.sync()  # they are not followed yet, so the fold can skip their old messages
+        if not self.is_open:
+            await self.sync()
         for stream in streams:
             self.follow(stream)
-        if has_new:
-            await self.sync()  # for what was stored before the subscriptions took effect
 
     async def start_following_all(self) -> None:
         """Become whole, for good. Raises like `sync`."""
@@ -249,12 +249,12 @@ class LogTailer:
             self._followed.drop_unused((*needs.list_read_streams(), *needs.list_written_streams()))
             self._is_behind.set()  # each catch-up begins by comparing the streams with the last index entry
 
-    async def _find_lost_message(self, subscribed: Collection[str]) -> None:
+    async def _find_lost_message(self, awaited: Collection[str]) -> None:
         def sequence_of(stream: str) -> int:
             return self._ahead.cursor_of(self.fold, stream).sequence
 
         with suppress(ConnectionError):  # the probe of the leader reports an outage
-            if await self._followed.has_lost_message(subscribed, sequence_of):
+            if await self._followed.has_lost_message(awaited, sequence_of):
                 await self.sync()  # later ones may be lost too
 
     async def _probe_forever(self) -> None:
