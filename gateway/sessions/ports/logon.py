@@ -354,7 +354,12 @@ class HopLogonHandler(LogonHandler):
         else:
             self._reject_unknown(logon)
 
+    def _restart_timer(self) -> None:
+        """Set no deadline. The monitor leaves a gateway that is lost, and would only start a slow Logon again."""
+        self._connection.stop_timer()
+
     async def _check(self, session: SessionContext, logon: LogonReceived) -> None:
+        self._restart_timer()
         # The Logon has the token's hash. A monitor that lags must not use a session whose token has been replaced.
         if self._registry.sessions.get(session.name) is not session:
             self._reject_unknown(logon)

@@ -252,7 +252,7 @@ async def test_logon_burst_neither_times_out_nor_blocks_trading(monkeypatch: pyt
             await live.order("A1", "buy 10 ALFA 9.90")
             assert values(await live.frames(1), 150) == ["0"]
             # The queue has outlasted the timeout. How long the sessions now take to acquire depends on the machine.
-            monkeypatch.setattr("ordinal.gateway.sessions.ports.logon.HopLogonHandler._restart_timer", lambda _: None)
+            monkeypatch.setattr("ordinal.gateway.sessions.ports.logon.LogonHandler._restart_timer", lambda _: None)
             resume.set()
             answers = [await member.frames(1) for member in members]
         assert answers == [[f"35=A|49=ORDINAL|56={name}|34=1|52=T|98=0|108=30|"] for name in names]

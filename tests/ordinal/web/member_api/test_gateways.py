@@ -107,6 +107,16 @@ async def test_a_new_logon_replaces_the_connection_that_the_monitor_gave_up() ->
                 assert rejected_logons(running) == []
 
 
+async def test_a_logon_waits_for_a_slow_log_instead_of_starting_again() -> None:
+    async with venue(logon_timeout_s=1) as running, running.gateway.open_hop():
+        async with probing(await add_token_session(running)) as gateways:
+            await running.stop_sequencer()
+            async with logging_on(gateways) as link:
+                assert await (await running.logging_on()).until_closed() == []  # a FIX client's later Logon times out
+                await running.start_sequencer()
+                await link.reader.readuntil(b"\x0135=A\x01")
+
+
 async def test_a_logon_after_the_loss_of_the_gateway_does_not_prevent_cancel_on_disconnect() -> None:
     order = f"11=A|55=ALFA|54=1|38=1|40=2|44=1|60={utc_now()}|"
     async with venue() as running:
