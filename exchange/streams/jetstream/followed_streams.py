@@ -75,12 +75,13 @@ class FollowedStreams:
         streams = silent.intersection(awaited) | self._take_turn(silent.difference(awaited))
         # One request covers all permanent streams, which are silent nearly always.
         permanent = self._connection.subjects.log(self._log.partition, "permanent.>")
-        known: dict[str, int] = {}
-        for stream in streams:
+        groups: dict[str, list[str]] = {}
+        for stream in sorted(streams):
             subject = permanent if is_permanent_stream(stream) else self._log.subject_of(stream)
-            known[subject] = min(sequence_of(stream), known.get(subject, sequence_of(stream)))
-        for subject, sequence in sorted(known.items()):
-            if await self._log.find_first(subject, sequence + 1):
+            groups.setdefault(subject, []).append(stream)
+        for subject, group in groups.items():
+            found = await self._log.find_first(subject, min(map(sequence_of, group)) + 1)
+            if found is not None and found > min(map(sequence_of, group)):  # it may have arrived meanwhile
                 return True
         return False
 

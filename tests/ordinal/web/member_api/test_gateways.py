@@ -109,7 +109,8 @@ async def test_a_new_logon_replaces_the_connection_that_the_monitor_gave_up() ->
 
 async def test_a_logon_waits_for_a_slow_log_instead_of_starting_again() -> None:
     async with venue(logon_timeout_s=1) as running, running.gateway.open_hop():
-        async with probing(await add_token_session(running)) as gateways:
+        gateways = await add_token_session(running)
+        async with probing(gateways):
             await running.stop_sequencer()
             async with logging_on(gateways) as link:
                 assert await (await running.logging_on()).until_closed() == []  # a FIX client's later Logon times out
