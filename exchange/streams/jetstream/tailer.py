@@ -28,6 +28,7 @@ from ordinal.exchange.streams.jetstream.messages import NatsLogEntry
 from ordinal.exchange.streams.jetstream.streams_ahead import StreamsAhead
 from ordinal.exchange.telemetry.log import logger
 from ordinal.runtime.reasons import reason_of
+from ordinal.runtime.times import MonotonicSeconds
 
 _SILENCE_S = 1.25
 """The time without a message after which the leader is probed, and a narrow tailer searches for a lost one."""
@@ -239,7 +240,7 @@ class LogTailer:
         if self._needs is not None and self.is_open:
             self._watch_streams(self._needs, now)
 
-    def _watch_streams(self, needs: StreamNeeds, now: float) -> None:
+    def _watch_streams(self, needs: StreamNeeds, now: MonotonicSeconds) -> None:
         """Look for a lost last message, which the messages of other streams do not reveal to a narrow tailer."""
         if now >= self._searched_at + _SILENCE_S and (self._search is None or self._search.done()):
             self._searched_at = now
