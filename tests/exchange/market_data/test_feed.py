@@ -76,7 +76,7 @@ def test_moved_instrument_is_served_from_its_new_partition_in_either_order(order
 async def test_staleness_survives_a_wrong_clock(
     wall_s: int, written_s: int, silent_s: int, is_stale: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def subscribe(partition: str, reader: _PartitionReader, *_: object) -> None:
+    def subscribe(partition: str, reader: _PartitionReader, *_: object, **__: object) -> None:
         reader.on_subscribed({})
         reader.on_records(
             ReadRun("market-data", 0, 0, 0, written_s * SECOND, [encode(MarketHeartbeat(1_000 * SECOND))])
@@ -94,7 +94,7 @@ async def test_staleness_survives_a_wrong_clock(
 
 
 async def test_feed_reads_only_settled_records(monkeypatch: pytest.MonkeyPatch) -> None:
-    def subscribe(partition: str, reader: _PartitionReader, level: int, *_: object) -> None:
+    def subscribe(partition: str, reader: _PartitionReader, level: int, *_: object, **__: object) -> None:
         levels.append(level)
         reader.on_subscribed({})
         reader.on_level(0)
@@ -135,7 +135,7 @@ async def test_slow_listeners_lengthen_the_conflation_interval(
     listeners_s: float, interval_s: float, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     clock, client = Mock(monotonic=Mock(return_value=0.0), monotonic_ns=lambda: 0), Mock()
-    client.subscribe.side_effect = lambda _, reader, *__: (reader.on_subscribed({}), reader.on_level(0))
+    client.subscribe.side_effect = lambda _, reader, *__, **___: (reader.on_subscribed({}), reader.on_level(0))
     monkeypatch.setattr("ordinal.exchange.market_data.feed.time", clock)
     no_checkpoint = AsyncMock(return_value=(None, Mock(emitted={}, end=0)))
     monkeypatch.setattr("ordinal.exchange.market_data.feed.restore_latest_parts", no_checkpoint)
