@@ -30,7 +30,7 @@ async def test_first_logon_opens_the_members_partition_and_gets_the_reports_that
     await assign_elsewhere(running, "user-1", "user-2")
     assert list_read_partitions(running) == []
 
-    bolt = await running.logging_on("BOLT-1", bolt.number)
+    bolt = await running.logged_on("BOLT-1")
     assert values((await bolt.until("|150=F|"))[-1:], 11) == ["B1"]
     await bolt.order("B2", "sell 10 ALFA 9.90")
     assert values((await bolt.until("|11=B2|"))[-1:], 150) == ["0"]

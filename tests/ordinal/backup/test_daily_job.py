@@ -184,7 +184,7 @@ def test_time_is_recorded_if_possible(operator: Operator) -> None:
 async def test_time_of_a_stopped_cluster_is_recorded_only_on_this_host(tmp_path: Path) -> None:
     venue = load_venue(write_cluster(tmp_path), free_port_base(CLUSTER_PORT_OFFSETS))
     problems = await commands.record_backup_time(venue, tmp_path, 7)
-    assert [problem.partition(",")[0] for problem in problems] == [f"node n{it}: is down" for it in (1, 2, 3)]
+    assert problems == [f"node n{it}: is down or cannot write to its data directory" for it in (1, 2, 3)]
     (tmp_path / "n2/run").mkdir(parents=True)
     assert (await commands.record_backup_time(venue, tmp_path, 7), load_backup_time(tmp_path / "n2")) == ([], 7)
 
