@@ -189,8 +189,13 @@ def test_cluster_of_an_earlier_release_is_restored_for_this_one(tmp_path: Path, 
         code, output = run(venue, "process", "operator")
         assert code == 0, output
         # No matcher ran before that activation, so the gateways reject orders until they see its first tick.
-        wait_for(lambda: len(venue.poll_events("gate closed")) - len(venue.poll_events("gate open")), 0)
+        wait_for(lambda: list_processes(venue, "gate closed") - list_processes(venue, "gate open"), set())
         asyncio.run(trade_after_restore(venue, acme))
         venue.wait_until_healthy()
         code, output = run(venue, "audit")
         assert code == 0, output
+
+
+def list_processes(venue: RunningVenue, event: str) -> set[str]:
+    """Return the processes that have logged an event. A gateway logs "gate closed" again when the stalls change."""
+    return {line["process"] for line in venue.poll_events(event)}
