@@ -1,6 +1,6 @@
 """Drives an acquired FIX session: input from the connection to the application, output through the message store.
 
-The sans-I/O session makes all protocol decisions, and only queues its output. Whoever has used it then calls `flush`,
+The sans-I/O session makes all protocol decisions, and only queues its output. Its caller then calls `flush`,
 which takes the same steps after every event:
 
 1. It journals the output. Any gateway must be able to resend what a client has seen, so the bytes wait in the store.
