@@ -262,7 +262,12 @@ class FixConnection(asyncio.Protocol):
         """Tell the handler that the input has ended. Enter FINISHING_OUTPUT if it still has output, or else CLOSING."""
         # The transport closes itself once its output is sent. If the peer does not read it, the linger timer aborts.
         self._start_linger_timer()
-        if self.transport is not None and self.handler is not None and self.handler.on_eof():
+        try:
+            has_output = self.transport is not None and self.handler is not None and self.handler.on_eof()
+        except Exception as error:
+            self.failed(error)
+            return
+        if has_output:
             self._advance_to(ConnectionPhase.FINISHING_OUTPUT)
         else:
             self._start_closing("by peer")
@@ -289,7 +294,7 @@ class FixConnection(asyncio.Protocol):
             return
         self._start_closing(reason)
         self._start_linger_timer()
-        self.held_input.resume(*PauseReason)
+        self.held_input.clear_pauses()
         self._pause_or_resume_socket()
         if self.tls_socket is not None:
             self.tls_socket.linger()
@@ -430,7 +435,7 @@ class FixConnection(asyncio.Protocol):
                 self._process_slice(now)
         if held.data:
             held.start_waiting(now.monotonic)
-        if held.data or self.is_socket_paused:
+        if held.data or self.is_socket_paused:  # the usual read leaves nothing held, and needs no such call
             self._pause_or_resume_socket()
         if self._phase is ConnectionPhase.FINISHING_INPUT and not (held.data or held.is_paused):
             self._stop_finishing_input()

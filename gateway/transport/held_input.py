@@ -19,7 +19,7 @@ READ_AHEAD_BYTES = 262_144
 
 
 class PauseReason(IntEnum):  # a plain Enum is hashed in Python, and a saturated session is often paused
-    """Why a connection's input is not being processed. Only the object that sets a reason asks for it or clears it."""
+    """Why a connection's input is not being processed."""
 
     ALLOWANCE = auto()
     """The participant has used up its allowance."""
@@ -87,10 +87,15 @@ class HeldInput:
         self.pause_reasons.add(reason)
         self.is_paused = True
 
-    def resume(self, *reasons: PauseReason) -> None:
-        """Clear some reasons to pause."""
-        self.pause_reasons.difference_update(reasons)
+    def resume(self, reason: PauseReason) -> None:
+        """Clear a reason to pause, if it is set."""
+        self.pause_reasons.discard(reason)
         self.is_paused = bool(self.pause_reasons)
+
+    def clear_pauses(self) -> None:
+        """Clear every reason to pause."""
+        self.pause_reasons.clear()
+        self.is_paused = False
 
     @property
     def is_paused_by_unread_output(self) -> bool:

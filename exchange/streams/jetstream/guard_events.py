@@ -1,4 +1,7 @@
-"""The observations that `GuardPolicy` takes, and the actions that it returns. A link is named by its neighbour."""
+"""The observations that `GuardPolicy` takes, and the actions that it returns.
+
+A `link` is the URL of a neighbouring server, to which this node connects. A `neighbour` is the name of that server.
+"""
 
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass

@@ -6,7 +6,8 @@ answer in one does not delay the others:
 
 - **A round** (`RoundEnded`) judges the measurements so far and starts the next ones. If the disk has stalled or the
   link is congested, it finds out whether the other servers are a quorum, and suspends or resumes the server by the
-  rules of `stall_policy.py`. It ends with a bulletin to the other nodes.
+  rules of `stall_policy.py`. It ends with a bulletin to the other nodes. The longest round takes three steps:
+  `RoundEnded` leads to `AskSoundness`, its answer to `Suspend`, and the result of that to `SendBulletin`.
 - **A link test** (`LinkTestDue`) tries a transfer while a link is in doubt.
 - **A handover** (`HandOverDue`) moves the leaderships of a server that is slow by the rules of `slow_policy.py`.
 

@@ -68,8 +68,8 @@ class ServerGuard:
         address, process = connection.address, connection.process
         self._home = Viewpoint(address, process, address.servers[0])
         """The indexer's own connection leaves this server when it is slow."""
-        self._neighbours = {url: Viewpoint(address, process, url) for url in choose_neighbours(address)}
-        self._policy = GuardPolicy(self._server, str(watcher.directory), address.partitions, self._neighbours)
+        self._views = {url: Viewpoint(address, process, url) for url in choose_neighbours(address)}
+        self._policy = GuardPolicy(self._server, str(watcher.directory), address.partitions, self._views)
 
     @property
     def stall(self) -> DiskStall | None:
@@ -81,10 +81,10 @@ class ServerGuard:
         connection = self._connection
         connection.serve(self._name_subject(self._server, _SOUNDNESS), self._answer_soundness)
         connection.spawn(self._play_rounds())
-        if self._neighbours:
+        if self._views:
             connection.spawn(self._home.stay_connected(self._serve_transfers))
             connection.spawn(self._check_forever(events.HandOverDue()))
-        for view in self._neighbours.values():
+        for view in self._views.values():
             connection.spawn(view.stay_connected(self._subscribe_to_bulletins))
             connection.spawn(self._look_up_groups(view))
             connection.spawn(self._check_forever(events.LinkTestDue(view.url)))
@@ -111,7 +111,7 @@ class ServerGuard:
             case events.SendBulletin(bulletin, servers):
                 self._send_bulletin(bulletin, servers)
             case events.ProbeLink(link, neighbour):
-                await self._step(await self._probe_link(self._neighbours[link], neighbour))
+                await self._step(await self._probe_link(self._views[link], neighbour))
             case events.ListLeaderships():
                 await self._step(events.LeadershipsListed(await self._list_led_partitions()))
             case events.HandOver(successors):
@@ -141,7 +141,7 @@ class ServerGuard:
             await self._step(events.Stopped())  # this never waits, so a second cancellation cannot interrupt it
 
     def _observe_round(self, sync_s: float | None) -> events.RoundEnded:
-        views = self._neighbours.values()
+        views = self._views.values()
         reaches_neighbour = any(view.connection.connected for view in views)
         return events.RoundEnded(
             sync_s=sync_s,
@@ -166,7 +166,7 @@ class ServerGuard:
 
     def _start_measurements(self, servers: list[str]) -> None:
         self._connection.spawn(self._check_home())
-        for view in self._neighbours.values():
+        for view in self._views.values():
             self._connection.spawn(self._measure_round_trips(view, servers))
 
     async def _check_home(self) -> None:
@@ -226,13 +226,13 @@ class ServerGuard:
         connection.serve(self._name_subject(self._server, _TRANSFER), self._answer_transfer)
 
     async def _answer_transfer(self, asker_url: bytes) -> bytes:
-        views = self._neighbours.values()
+        views = self._views.values()
         view = next((it for it in views if it.url.encode() != asker_url and not it.is_transferring), None)
         return _SOUND if view is not None and await view.try_transfer(is_strict=True) else _UNSOUND
 
     def _send_bulletin(self, bulletin: events.Bulletin, servers: list[str]) -> None:
         for server in servers:
-            for view in self._neighbours.values():  # either may lead to a slow server
+            for view in self._views.values():  # either may lead to a slow server
                 view.connection.publish(self._name_subject(server, _BULLETINS), msgspec.msgpack.encode(bulletin))
 
     def _subscribe_to_bulletins(self, connection: Connection) -> None:

@@ -72,7 +72,7 @@ class _Connection:
     """Whether the venue has accepted the Logon. It stays true after a Logout."""
     is_logout_requested: bool = False
     """Whether this side ends the session."""
-    is_obsolete: bool = False
+    must_reconnect: bool = False
     """Whether its sequence numbers have turned out wrong. Further messages are stored, but not interpreted."""
 
     is_reset_due: bool = False
@@ -128,7 +128,7 @@ class Recording:
     @property
     def must_reconnect(self) -> bool:
         """Whether the connection's sequence numbers are obsolete."""
-        return self._connection.is_obsolete
+        return self._connection.must_reconnect
 
     def prepare_logon(self, now: UtcNs) -> SequenceState:
         """Return the sequence numbers for the next connection: 1 and 1 after a reset that the profile lists."""
@@ -156,12 +156,12 @@ class Recording:
             self._on_announced_reset("the session was down at the venue's reset", now)
         elif events and not state.epoch:
             self._start_epoch("first connection", None, now)
-        state.next_out = max(state.next_out, numbers.next_out) if connection.is_obsolete else numbers.next_out
+        state.next_out = max(state.next_out, numbers.next_out) if connection.must_reconnect else numbers.next_out
         rejects = {id(event.fields): event.text for event in events if type(event) is MessageRejected}
         for event in events:
             if type(event) is MessageReceived:
                 self._on_message(event, rejects.get(id(event.fields)), now)
-            elif not isinstance(event, ApplicationMessage) and not connection.is_obsolete:
+            elif not isinstance(event, ApplicationMessage) and not connection.must_reconnect:
                 self._on_session_event(event, now)
         if events and state.connected:
             self._update_liveness(now)
@@ -251,7 +251,7 @@ class Recording:
             self._append(number, msg_type, self._logon.mask_frame(frame), None, now)
         else:
             self._append(number, msg_type, frame, problem, now)
-        if connection.is_obsolete:
+        if connection.must_reconnect:
             return
         if in_sequence:
             state.next_in, connection.is_epoch_unused = number + 1, False
@@ -362,7 +362,7 @@ class Recording:
         if expected and int(expected[1]) >= state.next_out:
             # ResetSeqNumFlag would also work, but would discard the messages that we need resent.
             connection.end_reason = f"the venue expects MsgSeqNum {int(expected[1])}, which is ahead of this database"
-            state.next_out, connection.is_obsolete = int(expected[1]), True
+            state.next_out, connection.must_reconnect = int(expected[1]), True
             if state.next_in > 1:
                 detail = f"{connection.end_reason}: it was restored, or another client has used the session"
                 self._add_hole(Hole(state.last_position, HoleKind.DATABASE_BEHIND, state.epoch, now, detail))
@@ -432,7 +432,7 @@ class Recording:
     def _on_unannounced_reset(self, evidence: str, now: UtcNs) -> None:
         self._connection.end_reason = f"the venue reset or lost its sequence numbers: {evidence}"
         self._start_epoch(self._connection.end_reason, HoleKind.UNANNOUNCED_RESET, now)
-        self._state.connected, self._connection.is_obsolete = False, True
+        self._state.connected, self._connection.must_reconnect = False, True
 
     def _start_epoch(self, reason: str, hole_kind: HoleKind | None, now: UtcNs) -> None:
         state, connection = self._state, self._connection

@@ -49,8 +49,9 @@ class TokenRelay(Relay):
     def _adapt_inbound(self, frame: Frame, symbols: Symbols) -> Frame:
         return frame if frame.msg_type in ADMIN_MSG_TYPES else adapt_inbound(frame, {}, is_for_rules=False)
 
-    async def stop_output(self) -> None:
-        """Do nothing, so that the session ends with the venue. The next venue's member API logs on by itself."""
+    async def stop_output(self) -> bool:
+        """Let the session end with the venue. The next venue's member API logs on by itself."""
+        return False
 
 
 async def open_symbols(proxy: Proxy, symbols: Iterable[str]) -> bool:

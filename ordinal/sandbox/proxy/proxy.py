@@ -16,7 +16,7 @@ import time
 from collections import OrderedDict, defaultdict
 from collections.abc import AsyncIterator, Sequence
 from contextlib import ExitStack, suppress
-from itertools import chain
+from itertools import chain, compress
 from typing import NamedTuple, Protocol
 
 from ordinal.api.errors import ApiError
@@ -207,8 +207,8 @@ class Proxy:
         relays = [*self.relays.values()]
         # No connection ends before all are ready, or a drop copy would show another's cancel on disconnect.
         await asyncio.gather(*(relay.stop_input() for relay in relays))
-        await asyncio.gather(*(relay.stop_output() for relay in relays))
-        kept = [relay for relay in relays if relay.is_suspended and not relay.task.done()]
+        can_keep = await asyncio.gather(*(relay.stop_output() for relay in relays))
+        kept = [relay for relay in compress(relays, can_keep) if not relay.task.done()]
         self.connections.difference_update(kept, silent)
         return Handover(kept, silent)
 
@@ -342,7 +342,7 @@ class Relay:
     client: ClientSession
     identity: Identity
     """These two are set once a Logon has named a session."""
-    _venue: GatewayConnection
+    _gateway: GatewayConnection
     """The latest connection, once there has been one."""
 
     def __init__(self, proxy: Proxy, client: socket.socket, purpose: Purpose) -> None:
@@ -472,8 +472,8 @@ class Relay:
 
     async def _connect(self, *, is_logon_repeated: bool) -> None:
         venue, own_address = await self._open_socket()
-        reading = self._tasks.create_task(self._read_venue())
-        self._venue = GatewayConnection(venue, own_address, reading, is_logon_repeated)
+        reading = self._tasks.create_task(self._read_venue(venue))
+        self._gateway = GatewayConnection(venue, own_address, reading, is_logon_repeated)
 
     async def _open_socket(self) -> tuple[socket.socket, str]:
         """Return a socket that is connected to the gateway, and the name by which the gateway knows it."""
@@ -492,14 +492,14 @@ class Relay:
                 forwarding = tasks.create_task(self._forward(first, inbound))
                 await self._deliver()
                 forwarding.cancel()
-                self._venue.reading.cancel()
+                self._gateway.reading.cancel()
         finally:
             if self._proxy.relays.get(self.session) is self:
                 del self._proxy.relays[self.session]
             self._is_disconnected = True
             self._has_report.set()
         rejected = reversed(self._proxy.gateway.ports[self._purpose].rejected_logons.recent)
-        rejections = (from_wire_text(logon.reason) for logon in rejected if logon.peer == self._venue.own_address)
+        rejections = (from_wire_text(logon.reason) for logon in rejected if logon.peer == self._gateway.own_address)
         self._proxy.add_event(self.session, f"disconnected: {next(rejections, 'the connection has closed')}")
 
     async def _read_frames(self, source: socket.socket) -> AsyncIterator[list[bytes]]:
@@ -530,7 +530,7 @@ class Relay:
             self._input = InputState.FORWARDING
         self._input = InputState.ENDED
         async with self._forwarding:
-            self._venue.end_input()
+            self._gateway.end_input()
 
     async def _forward_input(self, pieces: list[bytes]) -> None:
         """Forward messages in one write, unless what the proxy does with one depends on the answer to another."""
@@ -547,9 +547,9 @@ class Relay:
             self._note_received(data, frame)
             batch.append((data, frame))
             if frame is not None and is_known and (self.phase is Phase.LOGGING_ON or is_reset_logon(frame)):
-                self._venue.is_logon_answered.clear()
+                self._gateway.is_logon_answered.clear()
                 await self._forward_batch(batch)
-                await self._venue.wait_for_logon_answer(None if self.phase is Phase.LOGGING_ON else deadline)
+                await self._gateway.wait_for_logon_answer(None if self.phase is Phase.LOGGING_ON else deadline)
         await self._forward_batch(batch)
 
     async def _forward_batch(self, batch: list[tuple[bytes, Frame | None]]) -> None:
@@ -561,7 +561,7 @@ class Relay:
             adapted = iter(await self._adapt_all([frame for _, frame in batch if frame is not None]))
             pieces = [data if frame is None else next(adapted) for data, frame in batch]
         batch.clear()
-        await self._loop.sock_sendall(self._venue.socket, b"".join(pieces))
+        await self._loop.sock_sendall(self._gateway.socket, b"".join(pieces))
 
     async def _wait_for_answers(self, deadline: MonotonicSeconds) -> None:
         """Wait until the first answer to each request so far has come from the venue or from a rule."""
@@ -571,7 +571,7 @@ class Relay:
                 await self._proxy.driver.wait_until_idle(self.session)
                 while quiet_polls < 2 and session and (owned := session.owned) and not owned.is_input_delayed:
                     is_answered = owned.fix.next_in > self.client.last_seq_num and not owned.is_awaiting_journal
-                    quiet_polls = quiet_polls + 1 if is_answered and not _has_input(self._venue.socket) else 0
+                    quiet_polls = quiet_polls + 1 if is_answered and not _has_input(self._gateway.socket) else 0
                     await asyncio.sleep(_POLL_S)
         self.client.on_settled()
 
@@ -644,9 +644,9 @@ class Relay:
 
     # --- to the client
 
-    async def _read_venue(self) -> None:
+    async def _read_venue(self, venue: socket.socket) -> None:
         """Queue the venue's messages until its connection ends."""
-        async for pieces in self._read_frames(self._venue.socket):
+        async for pieces in self._read_frames(venue):
             batch: list[bytes] = []
             for frame in filter(None, map(parse_frame, pieces)):
                 self._note_report(frame)
@@ -668,8 +668,8 @@ class Relay:
                     self.disconnect()
             self.outbox.put(batch)
             await self.outbox.wait_for_room()
-        self._venue.is_logon_answered.set()
-        if not self._venue.is_suspended:
+        self._gateway.is_logon_answered.set()
+        if not self._gateway.is_suspended:
             self.outbox.close()
 
     def _adapt_for_client(self, frame: Frame) -> Frame | None:
@@ -677,8 +677,8 @@ class Relay:
         if self.session == UNIDENTIFIED:
             return frame
         if frame.msg_type in (LOGON, LOGOUT):
-            self._venue.is_logon_answered.set()
-            is_first, is_repeated = not self._is_accepted, self._venue.is_logon_repeated
+            self._gateway.is_logon_answered.set()
+            is_first, is_repeated = not self._is_accepted, self._gateway.is_logon_repeated
             if frame.msg_type == LOGON:
                 self._on_logon(frame)
                 if is_repeated:
@@ -692,7 +692,7 @@ class Relay:
     def _on_logon(self, reply: Frame) -> None:
         self._proxy.relays[self.session] = self
         self.phase = Phase.LOGGED_ON
-        self._venue.is_logon_repeated = False
+        self._gateway.is_logon_repeated = False
         if is_reset_logon(reply):
             self.outbox.omitted.clear()
         if (session := self._proxy.find_session(self.session)) and session.owned is not None:
@@ -763,7 +763,7 @@ class Relay:
         """Close the connection without a Logout, after the messages that have come from the venue so far."""
         self._is_disconnected = True
         # The venue must see it first, or it would reject the client's next Logon as a second one.
-        self._venue.end_input()
+        self._gateway.end_input()
 
     def on_renumbered(self, numbers: Numbers) -> None:
         """Note that the session's numbers have been set, so that a reset keeps the new ones."""
@@ -773,11 +773,6 @@ class Relay:
             self.outbox.next_out = numbers.next_out
 
     # --- a reset that keeps the session
-
-    @property
-    def is_suspended(self) -> bool:
-        """Whether `stop_output` has left the client's connection for the next venue."""
-        return self._venue.is_suspended
 
     async def stop_input(self) -> None:
         """Forward what the client has sent so far, and leave the rest in its socket until `resume`."""
@@ -792,23 +787,26 @@ class Relay:
                     await asyncio.sleep(_POLL_S)
         await self._forwarding.acquire()
 
-    async def stop_output(self) -> None:
-        """End the connection to the gateway, and note where the session stands. Delayed messages are dropped."""
+    async def stop_output(self) -> bool:
+        """End the connection to the gateway, and note where the session stands. Delayed messages are dropped.
+
+        Return whether the client's connection can be kept for the next venue.
+        """
         session = self._proxy.find_session(self.session)
-        if session is None or self._is_disconnected or self._venue.reading.done() or self._input is InputState.ENDED:
-            return
-        self._venue.is_suspended = True
-        self._venue.end_input()
+        if session is None or self._is_disconnected or self._gateway.reading.done() or self._input is InputState.ENDED:
+            return False
+        self._gateway.is_suspended = True
+        self._gateway.end_input()
         resend = session.owned and session.owned.fix.next_resend()
-        await asyncio.wait([self._venue.reading], timeout=_OUTPUT_WAIT_S)
-        self._venue.reading.cancel()
-        await asyncio.wait([self._venue.reading])
+        await asyncio.wait([self._gateway.reading], timeout=_OUTPUT_WAIT_S)
+        self._gateway.reading.cancel()
+        await asyncio.wait([self._gateway.reading])
         self._venue_resources.close()
         self.outbox.drop_delayed()
         self._next_in = max(session.numbers[0] or 1, self.client.last_seq_num + 1)
         unfinished = resend.begin if resend and resend.begin < self.outbox.next_out else None
         self._resend_from = self.outbox.first_lost_resend or unfinished
-        self._venue.is_suspended = not (self.client.has_logout or self._is_disconnected)
+        return not (self.client.has_logout or self._is_disconnected)
 
     async def resume(self, proxy: Proxy) -> None:
         """Log on to the gateway of a new venue with the session's numbers, and repeat the client's subscriptions."""
@@ -843,14 +841,14 @@ class Relay:
         self._attempt = Attempt(self.identity, self.client.logon, refusal=None)
         self._proxy.next_logons.offer(self.session, self._attempt)
         await self._connect(is_logon_repeated=True)
-        await self._loop.sock_sendall(self._venue.socket, b"".join(repeats))
-        await self._venue.wait_for_logon_answer(None)
+        await self._loop.sock_sendall(self._gateway.socket, b"".join(repeats))
+        await self._gateway.wait_for_logon_answer(None)
         await self._forward_batch([(b"", frame) for frame in scripted])
         session = self._proxy.find_session(self.session)
-        while session is not None and not self._venue.reading.done():
+        while session is not None and not self._gateway.reading.done():
             owned = session.owned
-            is_accepted = not self._venue.is_logon_repeated
-            if owned is not None and is_accepted and owned.fix.next_in > len(frames) + len(scripted):
+            has_logged_on = not self._gateway.is_logon_repeated
+            if owned is not None and has_logged_on and owned.fix.next_in > len(frames) + len(scripted):
                 owned.renumber(self._next_in, None)
                 owned.flush()
                 self._proxy.add_event(self.session, "the reset has kept the session")
@@ -863,7 +861,7 @@ class Relay:
         self._proxy.add_event(self.session, "a new Logon replaces the connection, which is unused since the reset")
         self.outbox.drain_venue()
         self.disconnect()
-        await asyncio.wait([self._venue.reading], timeout=_OUTPUT_WAIT_S)
+        await asyncio.wait([self._gateway.reading], timeout=_OUTPUT_WAIT_S)
 
 
 def _explain_logout(code: RejectCode, step: Step) -> Reason:

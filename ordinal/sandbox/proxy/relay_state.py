@@ -54,7 +54,7 @@ class GatewayConnection:
     is_logon_answered: asyncio.Event = field(default_factory=asyncio.Event)
     """Set by a Logon or a Logout from the gateway, and by the end of the connection."""
     is_suspended: bool = False
-    """Whether a reset ends this connection, and the client's connection outlasts it."""
+    """Whether a reset is ending this connection. Its end must then not close the client's."""
 
     async def wait_for_logon_answer(self, deadline: MonotonicSeconds | None) -> None:
         """Wait until the gateway has answered the latest Logon, the connection has ended or the deadline has passed."""

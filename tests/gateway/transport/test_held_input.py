@@ -39,7 +39,8 @@ def test_only_input_behind_the_current_slice_counts_as_dropped(data: bytes, was_
 def test_pause_lasts_until_its_last_reason_is_cleared() -> None:
     held = hold(b"", PauseReason.JOURNAL, PauseReason.JOURNAL, PauseReason.OUTBOUND_BYTES)
     assert (held.is_paused, held.is_paused_by_unread_output) == (True, True)
-    held.resume(PauseReason.OUTBOUND_BYTES, PauseReason.RESET)
+    held.resume(PauseReason.OUTBOUND_BYTES)
+    held.resume(PauseReason.RESET)
     assert (held.is_paused, held.is_paused_by_unread_output) == (True, False)
     held.resume(PauseReason.JOURNAL)
     assert not held.is_paused

@@ -4,12 +4,14 @@ import asyncio
 import gc
 import random
 import re
+from unittest.mock import Mock
 
 import pytest
 import uvloop
 
 from ordinal.gateway.sessions.journal import SessionJournal
 from ordinal.gateway.transport.fix_connection import FixConnection
+from ordinal.gateway.transport.held_input import PauseReason
 from tests.kit.fix_client import FixClient, numbers, utc_now, values
 from tests.kit.in_process_venue import USER_PARTITIONS, Venue, venue
 from tests.kit.waiting import until
@@ -177,3 +179,17 @@ async def test_internal_error_closes_the_connection_and_loses_no_order(running: 
     received += await acme.until("|11=A2|")
     received += await acme.heartbeat("ALL")
     assert sorted(values(received, 11)) == ["A1", "A2"]
+
+
+async def test_internal_error_at_the_end_of_held_input_releases_the_session(
+    running: Venue, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Otherwise the member could not log on again, and cancel on disconnect would never act."""
+    acme = await running.logged_on()
+    connection = running.connection()
+    monkeypatch.setattr(connection.handler, "on_eof", Mock(side_effect=RuntimeError("fault")))
+    connection.pause_processing(PauseReason.ALLOWANCE)
+    acme.close()
+    await until(lambda: connection.has_input_ended)
+    connection.resume_processing(PauseReason.ALLOWANCE)
+    await running.released()
