@@ -92,6 +92,11 @@ class SuspensionTried:
 
 
 @dataclass(frozen=True, slots=True)
+class Resumed:
+    """The result of a `Resume` that has found the server's process. Otherwise there is none."""
+
+
+@dataclass(frozen=True, slots=True)
 class LinkTestDue:
     """A link may be tested now."""
 
@@ -129,6 +134,7 @@ Observation = (
     | RoundTripsMeasured
     | SoundnessAnswered
     | SuspensionTried
+    | Resumed
     | LinkTestDue
     | LinkTested
     | HandOverDue

@@ -95,6 +95,8 @@ class GuardPolicy:
         self._suspension = StallPolicy()
         self._response: StallResponse | None = None
         """How a fault is being handled, or None if there is none."""
+        self._owes_resume = False
+        """True from a suspension until the server's process has been found and resumed. A search can fail."""
         self._syncs = Comparison()
         self._sync_s = 0.0
         self._links = {link: LinkPolicy() for link in links}
@@ -125,7 +127,7 @@ class GuardPolicy:
             case events.Started():  # the previous indexer may have been killed while the server was suspended
                 return [events.Resume()]
             case events.Stopped():
-                return [events.Resume()] if self._suspension.suspends else []
+                return [events.Resume()] if self._owes_resume else []
             case events.RoundEnded():
                 self._judge_round(observation, now)
                 measure = events.Measure([self._server, *self._peers.list_servers()])
@@ -133,8 +135,12 @@ class GuardPolicy:
             case events.SoundnessAnswered(sound):
                 return self._decide(self._peers.are_quorum(sound - self._lagging), now)
             case events.SuspensionTried(has_succeeded):
+                self._owes_resume = self._owes_resume or has_succeeded
                 failure = StallResponse.OUT_OF_REACH if self._has_fault else None
                 return [self._conclude_round(StallResponse.SUSPENDED if has_succeeded else failure, now)]
+            case events.Resumed():
+                self._owes_resume = False
+                return []
             case events.LinkTestDue(link):
                 return self._plan_link_test(link)
             case events.LinkTested():
@@ -216,9 +222,8 @@ class GuardPolicy:
     def _apply_decision(self, now: MonotonicSeconds) -> list[Action]:
         if self._suspension.suspends:
             return [events.Suspend()]  # in each round, because the server may have been restarted
-        was_suspended = self._response is StallResponse.SUSPENDED
         send_bulletin = self._conclude_round(StallResponse.NEEDED if self._has_fault else None, now)
-        return [events.Resume(), send_bulletin] if was_suspended else [send_bulletin]
+        return [events.Resume(), send_bulletin] if self._owes_resume else [send_bulletin]
 
     def _conclude_round(self, response: StallResponse | None, now: MonotonicSeconds) -> events.SendBulletin:
         self._response = response

@@ -107,7 +107,8 @@ class ServerGuard:
             case events.Suspend():
                 await self._step(events.SuspensionTried(self._suspend()))
             case events.Resume():
-                self._resume()
+                if self._resume():
+                    await self._step(events.Resumed())
             case events.SendBulletin(bulletin, servers):
                 self._send_bulletin(bulletin, servers)
             case events.ProbeLink(link, neighbour):
@@ -181,9 +182,10 @@ class ServerGuard:
         pid = find_process(_PROGRAM, self._server_config)
         return pid is not None and suspend_process(pid)
 
-    def _resume(self) -> None:
+    def _resume(self) -> bool:
         if (pid := find_process(_PROGRAM, self._server_config)) is not None:
             resume_process(pid)
+        return pid is not None
 
     async def _list_led_partitions(self) -> list[str]:
         led = await list_led_logs(self._home.connection, self._server, _SLOW_SERVER_TIMEOUT_S)

@@ -12,6 +12,7 @@ Suspending and resuming can each cost an election. A server is therefore resumed
 for a while, and that time doubles if the disk stalls again soon. It is resumed sooner if the others need it.
 
 A congested link or jammed routes, as `slow_policy.py` finds them, count as a stall. No round is prompt meanwhile.
+The time for which a repaired link must work can grow to a day. A single slow sync does not start that time again.
 
 Time is counted in rounds, so that a pause of the process or of the machine does not look like a stall.
 """
@@ -55,7 +56,7 @@ class StallPolicy:
         """Whether the latest fault is that of the link, and not of the disk."""
         self._is_congested = False
         self._waited_rounds = self._prompt_rounds = self._needed_rounds = 0
-        self._hold_rounds = self._prompt_syncs = 0
+        self._hold_rounds = self._prompt_syncs = self._uncongested_rounds = 0
 
     @property
     def is_sound(self) -> bool:
@@ -67,12 +68,18 @@ class StallPolicy:
         """Whether the state of the other servers matters in this round."""
         return self.suspends or self._is_congested or self._waited_rounds >= _STALLED_ROUNDS
 
+    @property
+    def _has_recovered(self) -> bool:
+        disk_hold_rounds = min(self._hold_rounds, _FIRST_HOLD_ROUNDS if self.blames_link else _LONGEST_HOLD_ROUNDS)
+        return self._uncongested_rounds >= self._hold_rounds and self._prompt_rounds >= disk_hold_rounds
+
     def observe(self, has_synced: bool, is_congested: bool = False) -> None:
         """Record whether the latest sync had returned by the end of a round, and whether the link is congested."""
         self._prompt_syncs = self._prompt_syncs + 1 if has_synced and not self._waited_rounds else 0
         self._prompt_rounds = self._prompt_rounds + 1 if self._prompt_syncs and not is_congested else 0
         self._waited_rounds = 0 if has_synced else self._waited_rounds + 1
         self._is_congested = is_congested
+        self._uncongested_rounds = 0 if is_congested else self._uncongested_rounds + 1
         if self._waited_rounds >= _STALLED_ROUNDS:
             self.is_stalled = True
         elif self._prompt_syncs >= _SOUND_ROUNDS:
@@ -90,7 +97,7 @@ class StallPolicy:
         if has_quorum_without is not None:
             self._needed_rounds = 0 if has_quorum_without else self._needed_rounds + 1
         if self.suspends:
-            self.suspends = self._prompt_rounds < self._hold_rounds and self._needed_rounds < _NEEDED_ROUNDS
+            self.suspends = not self._has_recovered and self._needed_rounds < _NEEDED_ROUNDS
         elif has_quorum_without:
             self.suspends = True
             longest = _LONGEST_LINK_HOLD_ROUNDS if self.blames_link else _LONGEST_HOLD_ROUNDS

@@ -85,10 +85,11 @@ class Cluster:
             case events.AskSoundness(servers):
                 return [events.SoundnessAnswered({it for it in servers if self.nodes[it].guard.is_sound})]
             case events.Suspend():
-                self._set_suspended(node, node.can_be_signalled)
+                self._set_suspended(node, node.is_suspended or node.can_be_signalled)
                 return [events.SuspensionTried(node.can_be_signalled)]
-            case events.Resume():
+            case events.Resume() if node.can_be_signalled:
                 self._set_suspended(node, False)
+                return [events.Resumed()]
             case events.SendBulletin(bulletin, servers):
                 for server in servers:
                     self.step(self.nodes[server], bulletin)
@@ -179,6 +180,17 @@ def test_server_that_cannot_be_signalled_is_reported_and_tried_again(cluster: Cl
     assert cluster.run(5) == ["1 s: n2 is suspended"]
 
 
+def test_suspended_server_is_resumed_although_its_process_is_not_found_at_first(cluster: Cluster) -> None:
+    cluster.n1.sync_s = None
+    assert cluster.run(10) == ["4 s: n1 is suspended"]
+    cluster.n1.sync_s, cluster.n1.can_be_signalled = 0.002, False
+    assert cluster.run(20) == []
+
+    cluster.n1.can_be_signalled = True
+    assert cluster.run(5) == ["1 s: n1 is resumed"]
+    assert cluster.n1.guard.step(events.Stopped(), cluster.now) == []
+
+
 def test_leader_with_a_slow_disk_hands_over_and_every_node_reports_it(cluster: Cluster) -> None:
     cluster.n1.sync_s = 0.1
     assert cluster.run(60) == ["10 s: n1 hands over to n2 or n3"]
@@ -219,6 +231,16 @@ def test_server_with_jammed_routes_is_suspended_and_resumed_on_trial(cluster: Cl
 
     cluster.n3.delay_s = 0.001
     assert cluster.run(60) == ["17 s: n3 is resumed"]
+
+
+def test_occasional_slow_sync_does_not_keep_a_server_suspended_after_a_long_jam(cluster: Cluster) -> None:
+    cluster.n3.delay_s = OVERDUE
+    assert cluster.run(200)[-1].endswith("n3 is suspended")
+    cluster.n3.delay_s = 0.001
+    for second in range(400):
+        cluster.n3.sync_s = None if second % 30 == 0 else 0.002
+        cluster.run(1)
+    assert not cluster.n3.is_suspended
 
 
 @pytest.mark.parametrize(
