@@ -167,6 +167,7 @@ class Gateway:
             resets_of=self._resets_of,
             list_losses=self._list_losses,
             prepare=self._wait_for_user_partitions,
+            is_prepared=lambda session: self._list_user_partitions(session) <= self._dispatchers.keys(),
             messages_per_s=self._limits.messages_per_s,
             intake=intake,
         )
@@ -250,27 +251,35 @@ class Gateway:
         """Have the brake assume that the user partitions which this gateway does not read are as busy as the others."""
         self.intake.brake.fill_weight = max(1, round(len(self._user_partitions) / max(1, len(self._dispatchers))))
 
-    def _follow_participant(self, participant: str) -> ReportDispatcher | None:
-        """Return the dispatcher of a participant's user partition, or None if the participant is unknown."""
+    def _find_user_partition(self, participant: str) -> str | None:
+        """Return a participant's user partition, or None if the participant is unknown."""
         records = filter(None, (reader.state.participants.get(participant) for reader in self._references.values()))
-        return next((self._follow_user_partition(record.participant.user_partition) for record in records), None)
+        return next((record.participant.user_partition for record in records), None)
 
     def _open_dispatcher_for(self, participant: str) -> ReportDispatcher | None:
         """Start to read a participant's user partition for a drop copy. Return its dispatcher once that is ready."""
-        dispatcher = self._follow_participant(participant)
-        return dispatcher if dispatcher is not None and dispatcher.ready.is_set() else None
+        if (name := self._find_user_partition(participant)) is None:
+            return None
+        dispatcher = self._follow_user_partition(name)
+        return dispatcher if dispatcher.ready.is_set() else None
+
+    def _list_user_partitions(self, session: SessionContext) -> set[str]:
+        """Return the user partitions whose reports a session gets."""
+        purpose = session.entry.purpose
+        if purpose == "market_data":
+            return set()
+        owners = self._scopes_of(session.entry).owners() if purpose == "drop_copy" else ()
+        return {session.user_partition, *filter(None, map(self._find_user_partition, owners))}
 
     async def _wait_for_user_partitions(self, session: SessionContext) -> None:
         """Wait until the user partitions that a session needs are being read."""
-        purpose = session.entry.purpose
-        if purpose == "market_data" or not self._entry.read_on_demand:
+        if not self._entry.read_on_demand:
             return
-        home = self._follow_user_partition(session.user_partition)
-        owners = self._scopes_of(session.entry).owners() if purpose == "drop_copy" else ()
-        for dispatcher in {home, *filter(None, map(self._follow_participant, owners))}:
+        dispatchers = [self._follow_user_partition(name) for name in sorted(self._list_user_partitions(session))]
+        for dispatcher in dispatchers:
             await dispatcher.ready.wait()
-        if purpose == "order_entry":
-            await self._wait_for_heartbeats(home)
+        if session.entry.purpose == "order_entry":
+            await self._wait_for_heartbeats(self._dispatchers[session.user_partition])
 
     async def _wait_for_heartbeats(self, dispatcher: ReportDispatcher) -> None:
         """Wait until a dispatcher knows which symbol partitions are stalled, because those must not get orders."""

@@ -83,3 +83,17 @@ async def test_brake_counts_a_fill_for_each_partition_that_is_not_read(running: 
     assert running.gateway.intake.brake.fill_weight == 2
     await running.logged_on("BOLT-1")
     assert running.gateway.intake.brake.fill_weight == 1
+
+
+async def test_wrong_password_opens_no_partition_and_is_explained_once_they_are_open(running: Venue) -> None:
+    async def guess() -> list[str]:
+        stranger = await running.logging_on("ALL-DC", body="98=0|108=30|141=Y|554=wrong|")
+        return [frame.partition("|")[0] for frame in await stranger.until_closed()]
+
+    await assign_elsewhere(running, "user-1", "user-2")
+    assert await guess() == []
+    assert list_read_partitions(running) == []
+
+    await running.logged_on()
+    await running.logged_on("BOLT-1")
+    assert await guess() == ["35=5"]

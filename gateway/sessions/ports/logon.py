@@ -314,7 +314,8 @@ class LogonHandler:
         self._record_reject(session.name, GatewayRejectReason.LOGON_REJECTED.format(detail=missing or fault))
         reason = GatewayRejectReason.LOGON_REJECTED.format(detail=missing)
         # A Logout costs the session a MsgSeqNum and journal records, so only the first failure gets one.
-        if not session.authentication_failed:
+        # Nor may a stranger make this gateway read further user partitions, which it would never close.
+        if not session.authentication_failed and self._registry.is_prepared(session):
             session.authentication_failed = True
             await self._reject_by_logout(session, logon, reason)
         self._connection.close(reason.text)

@@ -51,8 +51,8 @@ class SessionRegistry:
     """The sessions that may log on to `application`, by SenderCompID.
 
     `resets_of` returns a session's latest resets, and `list_losses` every accepted loss with its symbol partition.
-    `prepare` is awaited before a session is acquired. `intake` is None for a port whose input causes no requests to a
-    symbol partition.
+    `prepare` is awaited before a session is acquired, and opens the user partitions that it needs. `is_prepared` says
+    whether they are all open already. `intake` is None for a port whose input causes no requests to a symbol partition.
     """
 
     def __init__(
@@ -62,6 +62,7 @@ class SessionRegistry:
         resets_of: Callable[[Session], Resets],
         list_losses: Callable[[], list[tuple[str, RecordsLost]]],
         prepare: Callable[[SessionContext], Awaitable[None]],
+        is_prepared: Callable[[SessionContext], bool],
         messages_per_s: int,
         intake: Intake | None,
     ) -> None:
@@ -69,6 +70,7 @@ class SessionRegistry:
         self.sessions: dict[str, SessionContext] = {}
         self.events: Counter[ClientEvent] = Counter()
         """The events of all sessions, including removed ones."""
+        self.is_prepared = is_prepared
         self._acquirer = acquirer
         self._prepare = prepare
         self._intake = intake
