@@ -296,7 +296,7 @@ class _SnapshotBacklog:
         if not self._subscriber.has_pending:
             return True
         # Only held output keeps `send_backlog` from sending, so this always waits.
-        await self._owned.wait_journalled()
+        await self._owned.wait_for_release()
         return False
 
     def suspend(self) -> None:

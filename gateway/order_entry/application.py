@@ -129,7 +129,8 @@ class OrderEntryApplication:
             handler.announce_stalls(now)
             handler.check_queue(now)
         sessions = [session.owned for session in self.handlers if session.owned is not None]
-        waiting = [owned for owned in sessions if owned.fix.established and owned.is_awaiting_journal]
+        # This includes a session that has ended, and would close its connection once its last output is journalled.
+        waiting = [owned for owned in sessions if owned.active and owned.is_awaiting_journal]
         before, self._journal_ends = self._journal_ends, {owned.name: owned.journalled_end for owned in sessions}
         has_progressed = any(end > before.get(name, end) for name, end in self._journal_ends.items())
         if cut_off.check(bool(waiting), has_progressed):

@@ -3,13 +3,14 @@
 Two levels rise while the journal is behind, and each has a limit:
 
 - The output that waits for its journal records uses memory. Above `outbound_bytes`, the input pauses, or else the
-  replies to it would accumulate.
+  replies to it would accumulate. Reports pause too. Other members cause them, and must not be able to keep the level
+  high, because the paused input may have a cancel.
 - The outbound sequence numbers that are not settled must stay within `unsettled_seq_nums`, because a failover skips
   only that many. Reports pause above half of the limit, as they can wait in the log. The input pauses above four
   fifths, as each reply consumes a number. The rest is reserved for work in progress and for heartbeats.
 
 These levels only start a pause. It ends at a lower one, so that a session does not pause again with its next message:
-once no output waits, or once the unsettled numbers are back within `find_max_lag`.
+once the output is below `find_resume_bytes`, or once the unsettled numbers are back within `find_max_lag`.
 """
 
 from typing import NamedTuple
@@ -30,10 +31,16 @@ def find_max_lag(limits: GatewayLimits) -> int:
     return limits.unsettled_seq_nums // 2
 
 
+def find_resume_bytes(limits: GatewayLimits) -> int:
+    """Return the size of the waiting output below which input and reports continue."""
+    return max(1, limits.outbound_bytes // 2)
+
+
 def find_pauses(held_bytes: int, unsettled: int, is_established: bool, limits: GatewayLimits) -> Pauses:
     """Return the pauses for the output that waits for the journal, and the count of unsettled sequence numbers."""
+    is_full = held_bytes > limits.outbound_bytes
     return Pauses(
-        reports=unsettled > find_max_lag(limits),
-        input_until_journalled=held_bytes > limits.outbound_bytes,
+        reports=is_full or unsettled > find_max_lag(limits),
+        input_until_journalled=is_full,
         input_until_settled=is_established and unsettled * 5 > limits.unsettled_seq_nums * 4,
     )

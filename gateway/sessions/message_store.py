@@ -13,7 +13,7 @@ from ordinal.gateway.sessions.journal import SessionJournal
 class MessageStore:
     """Writes one session's journal, and holds its output until the journal records are sequenced.
 
-    The owner stops reading the socket while `held_bytes` exceeds `outbound_bytes`. `feed_names` maps the stream numbers
+    `journal_lag.py` decides what pauses if `held_bytes` grows. `feed_names` maps the stream numbers
     in `Session.send_applications` to user stream names.
     """
 
@@ -29,7 +29,7 @@ class MessageStore:
         self.client = client
         self.writer = writer
         self.held_bytes = 0
-        """The output added since the store was last empty."""
+        """The size of the output that waits for its journal records."""
         self.processing_from: int | None = None
         """The first inbound MsgSeqNum being processed. If processing fails, the member must resend from there."""
         self._fix = fix
@@ -37,8 +37,8 @@ class MessageStore:
         self._feed_names = feed_names
         self._held: deque[tuple[int, bytes]] = deque()
         """Pairs of (journal end that must be sequenced first, output)."""
-        self._emptied: asyncio.Event | None = None
-        """Exists only while a task waits in `wait_empty`."""
+        self._released: asyncio.Event | None = None
+        """Exists only while a task waits in `wait_for_release`."""
         self._is_state_due = False
         self._update_state: Callable[[], None] | None = None
         self._unsettled_out: deque[tuple[int, int]] = deque()
@@ -63,18 +63,21 @@ class MessageStore:
         held, appended, ready = self._held, self.writer.appended, []
         while held and held[0][0] <= appended:
             ready.append(held.popleft()[1])
-        if not held:
-            self.held_bytes = 0
-            if self._emptied is not None:
-                self._emptied.set()
-                self._emptied = None
-        return b"".join(ready)
+        data = b"".join(ready)
+        self.held_bytes -= len(data)
+        if self._released is not None and ready:
+            self._released.set()
+            self._released = None
+        return data
 
-    async def wait_empty(self) -> None:
-        """Wait until no output is held."""
+    async def wait_for_release(self) -> None:
+        """Wait until some of the held output is released, if there is any.
+
+        Never wait until none is held: the store of a busy session need not become empty.
+        """
         if self._held:
-            self._emptied = self._emptied or asyncio.Event()
-            await self._emptied.wait()
+            self._released = self._released or asyncio.Event()
+            await self._released.wait()
 
     def record_sent(self) -> None:
         """Journal the sequence numbers used since the last call, followed by the state if that is due."""

@@ -16,6 +16,7 @@ application the `ConnectionEnd`, on which cancel on disconnect depends. Only thi
 - Otherwise it is LOST. So is a sequence reset that has dropped some of the client's input.
 
 If the FIX session or the end of the input asks to close the connection, that waits until step 4 has sent everything.
+Cancel on disconnect waits as well, so `OrderEntryApplication.check_stalls` ends the wait if the journal has stalled.
 """
 
 import asyncio
@@ -48,7 +49,7 @@ from ordinal.gateway.messages.rejects import GatewayRejectReason
 from ordinal.gateway.messages.venue_session import wire_format_of
 from ordinal.gateway.sessions.handler import ConnectionEnd, SessionHandler
 from ordinal.gateway.sessions.journal import Receipts, Resets
-from ordinal.gateway.sessions.journal_lag import find_max_lag, find_pauses
+from ordinal.gateway.sessions.journal_lag import find_max_lag, find_pauses, find_resume_bytes
 from ordinal.gateway.sessions.message_store import MessageStore
 from ordinal.gateway.sessions.order_latency import LatencyTracker
 from ordinal.gateway.sessions.rejected_reports import RejectClassifier
@@ -588,11 +589,10 @@ class OwnedSession:
         self.connection.write(self.store.pop_sendable())
         if self.latency is not None and self.latency.unwritten:
             self.latency.on_written(self.store.writer.appended, instant().monotonic)
-        if not self.store.held_bytes:
-            if self.connection.held_input.is_paused:
-                self.connection.resume_processing(PauseReason.JOURNAL)
-            if self._pending_close_reason is not None:
-                self.connection.close(self._pending_close_reason)
+        if self.connection.held_input.is_paused and self.store.held_bytes < find_resume_bytes(self._limits):
+            self.connection.resume_processing(PauseReason.JOURNAL)
+        if self._pending_close_reason is not None and not self.store.held_bytes:
+            self.connection.close(self._pending_close_reason)
 
     # --- live delivery and backpressure
 
@@ -611,12 +611,12 @@ class OwnedSession:
 
     @property
     def held_bytes(self) -> int:
-        """The output since the last time that none waited for the journal."""
+        """The size of the output that waits for the journal."""
         return self.store.held_bytes
 
-    async def wait_journalled(self) -> None:
-        """Wait until `held_bytes` is 0."""
-        await self.store.wait_empty()
+    async def wait_for_release(self) -> None:
+        """Wait until `held_bytes` has fallen, unless it is 0."""
+        await self.store.wait_for_release()
 
     @property
     def journalled_end(self) -> int:
@@ -652,8 +652,8 @@ class OwnedSession:
         """Wait until the journal and the socket can accept more output."""
         # If the client is slower than the journal, running ahead would only lengthen the socket's queue.
         window_bytes = SEND_WINDOW_BYTES if self.connection.has_waiting_output else _JOURNAL_WINDOW_BYTES
-        if self.store.held_bytes >= min(window_bytes, self._limits.outbound_bytes // 2):
-            await self.store.wait_empty()
+        while self.store.held_bytes >= min(window_bytes, find_resume_bytes(self._limits)):
+            await self.store.wait_for_release()
         await self.connection.writable.wait()
         if self.active and self._is_journal_lagging():
             await self.store.writer.drain()

@@ -278,10 +278,10 @@ class Venue:
             ),
         )
 
-    async def start_gateway(self) -> None:
+    async def start_gateway(self, clients: dict[str, StreamClient] | None = None) -> None:
         config = self.config()
         assert config.gateway is not None
-        self.gateway = Gateway(config, config.gateway)
+        self.gateway = Gateway(config, config.gateway, clients)
         self.gateway.start()
         async with asyncio.timeout(60):
             await self.gateway.open()

@@ -12,7 +12,7 @@ LIMITS = GatewayLimits(unsettled_seq_nums=1_000, outbound_bytes=65_536)
     ("held_bytes", "unsettled", "is_established", "expected"),
     [
         (65_536, 500, True, []),
-        (65_537, 500, True, ["input_until_journalled"]),
+        (65_537, 500, True, ["reports", "input_until_journalled"]),
         (0, 501, True, ["reports"]),
         (0, 800, True, ["reports"]),
         (0, 801, True, ["reports", "input_until_settled"]),
