@@ -29,7 +29,7 @@ from ordinal.exchange.hosting.polling import (
 )
 from ordinal.exchange.hosting.process_config import AUDITOR, INDEXER, ProcessConfig, Role, SupervisionLimits
 from ordinal.exchange.hosting.releases import explain_downgrades, explain_old_processes
-from ordinal.exchange.hosting.status_client import name_supervisor
+from ordinal.exchange.hosting.status_client import NODE, name_supervisor
 from ordinal.exchange.ledger.limits import LedgerLimits
 from ordinal.exchange.operating_system import read_host_memory_bytes
 from ordinal.exchange.records.ledger.names import TRANSACTOR
@@ -324,7 +324,11 @@ class HealthEvaluator:
         return Finding(name, problems, tracker.age_s(now))
 
     def _check_nodes(self, polled: Mapping[str, PollResult], node: Mapping[str, str]) -> Iterator[Finding]:
-        """Check the supervisor and the indexer of each node of a cluster."""
+        """Check the supervisor of one host, or the supervisor and the indexer of each node of a cluster."""
+        # On one host, processes can also run without a supervisor, so only one that hangs is a problem.
+        if (own := polled.get(NODE)) and own.reason and not own.is_stopped:
+            text = f"`ordinal run` {own.reason}, so it restarts no process; resume it, or restart the venue"
+            yield Finding("supervisor", (Problem(Code.PROCESS_DOWN, text, Condition.ALL),))
         for name, entry in self._config.nodes.items():
             supervisor = name_supervisor(name)
             reason = polled[supervisor].reason

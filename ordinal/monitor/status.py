@@ -393,6 +393,8 @@ def print_status(status: VenueStatus, console: Console) -> None:
     for check in health.checks:
         if check.reason:
             console.print(f"  {check.name}: {printable(check.reason)}", highlight=False, markup=False, soft_wrap=True)
+    if causes := ", ".join(f"{cause.check} reports {cause.code}" for cause in health.causes):
+        console.print(f"causes (docs/reference/health.md): {causes}", highlight=False, markup=False, soft_wrap=True)
     for line in describe_safe_mode(status.safe_mode):
         console.print(line, highlight=False, markup=False, soft_wrap=True)
     for line in _describe_missed_reports(status.sessions):

@@ -110,6 +110,10 @@ def stop(*processes: str) -> Inject:
     return lambda polled: [polled.hosts.pop(name) for name in processes]
 
 
+def suspend(process: str) -> Inject:
+    return lambda polled: polled.hosts.update({process: None})
+
+
 def stall_orders(polled: Round) -> None:
     """What the gateways and the monitor report once reports no longer arrive."""
     for gateway in polled.list_services("gateway"):
@@ -183,6 +187,8 @@ _ON_DISK = change(lambda it: it.hosts["node"], disk_waits=["sequencer"])
 
 ON_ONE_HOST = (
     degraded("matcher-a PROCESS_DOWN", stop("matcher-a")),
+    degraded("supervisor PROCESS_DOWN", suspend("node")),
+    degraded("matcher-a PROCESS_DOWN", stop("node"), suspend("matcher-a")),  # a venue needs no supervisor
     failed("matcher-a PROCESS_DOWN, matcher-b PROCESS_DOWN", stop("matcher-a", "matcher-b"), stall_orders),
     failed("sequencer PROCESS_DOWN", disconnect_all, stop("sequencer")),
     failed("gateway-1 PROCESS_DOWN", stop("gateway-1"), lose_member_api),

@@ -72,7 +72,12 @@ class Watch:
     async def fetch(self, name: str) -> Any:
         if name not in self._round.hosts:
             raise FileNotFoundError
+        if self._round.hosts[name] is None:
+            raise TimeoutError
         return self._round.hosts[name]
+
+    async def fetch_record(self, name: str) -> None:
+        return None
 
     async def scrape_after(self, *steps: Inject, polls: int = 4) -> Scrape:
         for _ in range(polls):

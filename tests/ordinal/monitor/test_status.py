@@ -4,7 +4,7 @@ from io import StringIO
 
 from rich.console import Console
 
-from ordinal.exchange.telemetry.status import HaltedInstrument, Health, RejectedLogon
+from ordinal.exchange.telemetry.status import Cause, Check, HaltedInstrument, Health, RejectedLogon
 from ordinal.monitor.status import DecoderRow, RetentionRow, SessionSummary, VenueStatus, print_status
 
 
@@ -60,6 +60,18 @@ def test_status_names_a_drop_copy_with_an_overdue_report_once() -> None:
         "health: ok",
         "drop copy ACME-DC: a report has been unread for 95 s",
         "venue ID: none (docs/venue/running.md, The venue's ID)",
+    ]
+
+
+def test_status_shows_the_codes_that_the_alerts_name() -> None:
+    check = Check("sym-1", connected=True, caught_up=True, current=False, age_s=0, reason="the log failed")
+    health = Health("failed", (check,), causes=(Cause("sequencer", "DISK_FULL"), Cause("matcher-b", "PROCESS_DOWN")))
+    out = StringIO()
+    print_status(VenueStatus([], [], [], {}, [], [], [], [], [], health), Console(file=out, width=100))
+    assert out.getvalue().splitlines()[:3] == [
+        "health: failed",
+        "  sym-1: the log failed",
+        "causes (docs/reference/health.md): sequencer reports DISK_FULL, matcher-b reports PROCESS_DOWN",
     ]
 
 
