@@ -100,7 +100,9 @@ async def trade(url: str, admin: Recorder, acme: Recorder, bolt: Recorder) -> No
     send("PATCH", f"{url}/api/v1/admin/instruments/RAIN", closes_at="2020-01-01T00:00:00Z")  # it cannot confirm
     await admin.settle("RAIN", "1")
     await admin.bust(fill.trade_id)
-    assert [it.kind for it in await acme.list_fills()] == ["bust", "correction", "fill"]
+    while len(fills := await acme.list_fills()) < 3:  # noqa: ASYNC110 - the operator can hear before the member
+        await asyncio.sleep(0.05)
+    assert [it.kind for it in fills] == ["bust", "correction", "fill"]
     await acme.close()
 
 
