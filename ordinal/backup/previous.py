@@ -112,7 +112,7 @@ class Continuation:
                 self._note_divergence(directory)
             except _DamagedError as error:
                 self._skip_damaged(directory, error)
-        return self._write_full(f"--previous {folder}: has no usable backup")
+        return self._write_full(f"{folder}: has no usable backup")
 
     def continue_backup(self, directory: Path, manifest: Manifest) -> BackupReport:
         """Continue one backup, and repair it first if that turns out to be needed."""
@@ -127,7 +127,7 @@ class Continuation:
         """Refuse or warn if a folder may lack backups only because its disk is not mounted."""
         needed = folder if folder.is_symlink() else folder.parent
         if not needed.is_dir():
-            raise UsageError(f"--previous {folder}: {needed.resolve()} does not exist; mount its disk, or create it")
+            raise UsageError(f"{folder}: {needed.resolve()} does not exist; mount its disk, or create it")
         if recorded := max(load_backup_time(self._data_dir / node) for node in ("", *self._venue.nodes)):
             problem = f"has no backup, although the venue was backed up at {time_text(recorded)}"
             self._notify(f"warning: {folder}: {problem}; unless the folder is new, check that its disk is mounted")
@@ -198,7 +198,7 @@ class Continuation:
 
     def _write_after(self, directory: Path, manifest: Manifest) -> BackupReport:
         if (previous := self._open(directory, manifest)) is None:
-            return self._write_full(f"--previous {directory}: has no audit that this release can continue")
+            return self._write_full(f"{directory}: has no audit that this release can continue")
         return self._write(previous, self._not_proved)
 
     def _open_log(self, directory: Path, venue_name: str, config: str) -> History:

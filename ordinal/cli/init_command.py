@@ -161,7 +161,6 @@ _IGNORED = """\
 /passwords.toml
 /.venue.new-venue
 /data
-/data.lost
 /backups
 """
 

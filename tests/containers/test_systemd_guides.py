@@ -35,15 +35,15 @@ done
 ip link set lo up
 useradd --system {UNIT["User"]}
 runuser -u {UNIT["User"]} -- {ORDINAL} --version >/dev/null || exit {NO_ACCESS}
-mkdir -p /opt/ordinal-1/bin /opt/ordinal-2/bin /etc/systemd/system
+mkdir -p /opt/ordinal-1/bin /opt/ordinal-1.5.0/bin /etc/systemd/system
 ln -s {ORDINAL} /opt/ordinal-1/bin/ordinal
-ln -s {ORDINAL} /opt/ordinal-2/bin/ordinal
+ln -s {ORDINAL} /opt/ordinal-1.5.0/bin/ordinal
 ln -s /opt/ordinal-1 /opt/ordinal
 
 as_user() {{ setpriv --reuid {UNIT["User"]} --regid {UNIT["User"]} --clear-groups "$@"; }}
 ordinal() {{ as_user {ORDINAL} "$1" /etc/ordinal/venue.toml "${{@:2}}"; }}
 as_root() {{ {ORDINAL} "$1" /etc/ordinal/venue.toml "${{@:2}}"; }}
-list_foreign_files() {{ find /etc/ordinal /var/lib/ordinal* /var/backups/ordinal ! -user ordinal ! -name '*.lost'; }}
+list_foreign_files() {{ find /etc/ordinal /var/lib/ordinal* /var/backups/ordinal ! -user ordinal; }}
 back_up_as_unit() {{  # only the unit's ReadWritePaths can be written
     unshare --mount bash -ec '
         for path in {BACKUP_UNIT["ReadWritePaths"]}; do mount --bind "$path" "$path"; done

@@ -18,7 +18,7 @@ def operator(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.Cap
     write_demo(tmp_path, REMOVES)
     operator = Operator(capsys)
     run_day(activate(Matcher.version, 0))
-    assert "--previous backups: has no usable backup, so this is a full backup" in operator.back_up(1)
+    assert "backups: has no usable backup, so this is a full backup" in operator.back_up(1)
     run_day()
     assert "it continues the audit of backups/1," in operator.back_up(2)
     return operator
