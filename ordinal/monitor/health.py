@@ -19,6 +19,7 @@ from ordinal.exchange.hosting.engine import select_engine
 from ordinal.exchange.hosting.local_storage import locate_sequencer
 from ordinal.exchange.hosting.polling import (
     NO_INDEXER,
+    NOT_POLLED,
     PollResult,
     check_lost_messages,
     check_stores,
@@ -325,8 +326,9 @@ class HealthEvaluator:
 
     def _check_nodes(self, polled: Mapping[str, PollResult], node: Mapping[str, str]) -> Iterator[Finding]:
         """Check the supervisor of one host, or the supervisor and the indexer of each node of a cluster."""
-        # On one host, processes can also run without a supervisor, so only one that hangs is a problem.
-        if (own := polled.get(NODE)) and own.reason and not own.is_stopped:
+        # On one host, processes can also run without a supervisor, so only one that has begun to hang is a problem.
+        own = polled.get(NODE, NOT_POLLED)
+        if own.answered_at is not None and own.status is None and not own.is_stopped:
             text = f"`ordinal run` {own.reason}, so it restarts no process; resume it, or restart the venue"
             yield Finding("supervisor", (Problem(Code.PROCESS_DOWN, text, Condition.ALL),))
         for name, entry in self._config.nodes.items():
