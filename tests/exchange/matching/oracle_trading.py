@@ -33,6 +33,8 @@ FILL_OR_KILL_LEVELS = 1_000
 FILL_OR_KILL_ORDERS = 10_000
 MAX_REFILLS = 100
 MAX_STOPS_PER_RECORD = 1_000
+ANY_PRICE = range(1, 2**63)
+"""The band that is held for an order that has found no reference price."""
 
 
 class SlowTrading(SlowCredit):
@@ -80,7 +82,7 @@ class SlowTrading(SlowCredit):
         """Cancel the orders through the band that are in an incoming order's way, and then trade it."""
         instrument, bound, canceled = self.instruments[order.symbol], self.price_bound(order), []
         if instrument.options.volatility_auction_s and instrument.phase == TradingPhase.CONTINUOUS:
-            instrument.held_band = instrument.band
+            instrument.held_band = instrument.band or ANY_PRICE
             makers = takewhile(lambda maker: self.gives_way(maker, order), self.reachable(order, bound, None))
             canceled = [self.mark_canceled(maker, UNSOLICITED, CancelReason.THROUGH_BAND) for maker in makers]
         return canceled + self.trade(order, bound)

@@ -56,6 +56,14 @@ def test_one_auction_fills_all_triggered_stops(price: int | None, options: dict[
     assert venue.tick_at(2.1) == [*(f"AuctionTrade B/{name} 20@90" for name in "cdefg"), "CONTINUOUS"]
 
 
+def test_stop_of_the_first_trade_has_no_band_without_a_reference_price() -> None:
+    venue = Venue(price_band_bps=500, volatility_auction_s=HOUR)
+    venue.order("A", BUY, 1, 100)
+    venue.order("B", BUY, 2, 50)
+    venue.order("c", SELL, 1, None, stop_price=100)
+    assert venue.order("d", SELL, 1, 100) == ["Accepted d", "Trade A/d 1@100", "Triggered c", "Trade B/c 1@50"]
+
+
 def test_stop_that_cannot_join_is_canceled() -> None:
     venue = banded_venue()
     venue.order("A", BUY, 1, 97)
