@@ -330,7 +330,11 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
             if not is_trading and entry.amount:
                 deposits = account.net_deposits
                 deposits[entry.asset] = pack_amount(int(deposits.get(entry.asset, 0)) + int(entry.amount))
-        if self.checked:
+        if self.converting and self.rules >= Rules.RELEASE_1_5:
+            # A position that has yet to be converted counts as cash, so an entry alone does not show an overdraft.
+            for name in dict.fromkeys(entry.account for entry in entries):
+                self._review(name)
+        elif self.checked:
             for entry in entries:
                 total, held = entry.total, entry.held
                 is_funded = type(total) is int and type(held) is int and total >= held  # faster than converting them

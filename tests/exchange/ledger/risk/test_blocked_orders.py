@@ -188,6 +188,25 @@ def test_settlement_blocks_a_debtor_before_its_position_is_converted(monkeypatch
     assert [(each.cl_ord_id, each.reason.name) for each in reports] == [("C3", "INSUFFICIENT_CREDIT")]
 
 
+def test_trade_blocks_a_member_that_spends_what_it_owes_for_a_settlement(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(transactor, "TRANSACTIONS_PER_STEP", 1)
+    monkeypatch.setattr(transactor, "POSITIONS_PER_TRANSACTION", 1)  # which is ACME's
+    venue = CreditVenue()
+    venue.put("clearing", "refdata", instrument_set("BETA", cash_settled=True))
+    venue.set_participant("DUNE", credit_check=True, credit_lines={"BETA": 10})
+    venue.order("ACME", "BETA", BUY, 10, 100)
+    venue.order("DUNE", "BETA", SELL, 10, 100)
+    venue.run()
+    venue.order("DUNE", "ALFA", BUY, 2, 100)
+    venue.run()
+    venue.put("sym-2", "refdata", InstrumentDelisted("BETA", settlement_price="1"))
+    venue.run()
+    venue.order("ACME", "ALFA", SELL, 1, 100)
+    venue.run()
+    reports = [it for it in map(decode_tape, venue.logs["sym-1"].streams["tape"]) if isinstance(it, OrderCanceled)]
+    assert [(each.cl_ord_id, each.cum_qty, each.reason.name) for each in reports] == [("C3", 1, "INSUFFICIENT_CREDIT")]
+
+
 def repay_before_the_matcher_has_the_block(venue: DebtorVenue) -> None:
     """Leave DUNE solvent again, with an offer of all its ALFA that has yet to be canceled."""
     venue.order("DUNE", "ALFA", SELL, 20, 100)

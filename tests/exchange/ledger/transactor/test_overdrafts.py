@@ -3,6 +3,7 @@
 from collections.abc import Callable
 
 import pytest
+from msgspec.structs import astuple, replace
 
 from ordinal.exchange.ledger.transactor import transactor
 from ordinal.exchange.records.ledger.operations import (
@@ -25,7 +26,7 @@ from ordinal.exchange.records.ledger.trades import SettleContract, TradeBusted, 
 from ordinal.exchange.records.ledger.transactions import Status, Transaction
 from ordinal.exchange.records.trading.rules import LATEST_RULES, RULES, Rules
 from tests.exchange.ledger.functions.modules import load_example
-from tests.kit.clearing_partition import TRADES, ClearingPartition, alerts, amend_trade, amounts
+from tests.kit.clearing_partition import TRADE, TRADES, ClearingPartition, alerts, amend_trade, amounts
 from tests.kit.records import instrument_set, participant_set
 
 TAKE_A_COIN = Withdrawal("BOLT", "ALFA", 1)
@@ -208,6 +209,22 @@ def test_short_position_that_has_yet_to_be_converted_counts_as_a_debt(monkeypatc
     assert partition.balance("BOLT", "RAIN") == (-3, 0)
     leaving = Withdrawal("BOLT", "USD", 151), Transfer("BOLT", "ACME", "USD", 151), Withdrawal("BOLT", "USD", 150)
     assert run(partition, *leaving) == ["ACCOUNT_OVERDRAWN", "ACCOUNT_OVERDRAWN", "OK"]
+
+
+@pytest.mark.parametrize(("rules", "expected"), [(Rules.RELEASE_1_4, {}), (LATEST_RULES, {"BOLT": {"USD": 2850}})])
+def test_bust_after_a_settlement_overdraws_before_the_position_is_converted(
+    rules: int, expected: dict[str, dict[str, int]], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(transactor, "TRANSACTIONS_PER_STEP", 1)
+    monkeypatch.setattr(transactor, "POSITIONS_PER_TRANSACTION", 1)  # which is ACME's
+    partition = open_venue(rules)
+    sell_contract(partition)
+    purchase = replace(TRADE, symbol="RAIN", base="RAIN", number=2, buyer="BOLT", seller="ACME")
+    partition.put(TRADES, purchase)
+    partition.put(TRADES, SettleContract("RAIN", 20, 0))
+    partition.put(TRADES, TradeBusted(*astuple(purchase)))
+    assert (partition.balance("BOLT"), partition.balance("BOLT", "RAIN")) == ((3150, 0), (-3, 0))
+    assert overdrawn(partition) == expected
 
 
 def test_short_position_beyond_its_line_needs_a_higher_line_or_the_settlement() -> None:
