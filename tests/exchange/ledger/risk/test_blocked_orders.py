@@ -171,7 +171,8 @@ def test_chargeback_of_reserved_funds_cancels_only_the_orders_that_needed_them(v
     assert venue.read_reports() == ["canceled: INSUFFICIENT_CREDIT"]
 
 
-def test_settlement_blocks_a_debtor_before_its_position_is_converted(monkeypatch: pytest.MonkeyPatch) -> None:
+def settle_without_converting(monkeypatch: pytest.MonkeyPatch, bid_lots: int, price: str) -> CreditVenue:
+    """DUNE has sold 10 BETA short for 10.00 USD, and bids for ALFA. Its settled position has yet to be converted."""
     monkeypatch.setattr(transactor, "TRANSACTIONS_PER_STEP", 1)
     monkeypatch.setattr(transactor, "POSITIONS_PER_TRANSACTION", 1)  # which is ACME's
     venue = CreditVenue()
@@ -180,27 +181,21 @@ def test_settlement_blocks_a_debtor_before_its_position_is_converted(monkeypatch
     venue.order("ACME", "BETA", BUY, 10, 100)
     venue.order("DUNE", "BETA", SELL, 10, 100)
     venue.run()
-    venue.order("DUNE", "ALFA", BUY, 1, 100)
+    venue.order("DUNE", "ALFA", BUY, bid_lots, 100)
     venue.run()
-    venue.put("sym-2", "refdata", InstrumentDelisted("BETA", settlement_price="2"))
+    venue.put("sym-2", "refdata", InstrumentDelisted("BETA", settlement_price=price))
     venue.run()
+    return venue
+
+
+def test_settlement_blocks_a_debtor_before_its_position_is_converted(monkeypatch: pytest.MonkeyPatch) -> None:
+    venue = settle_without_converting(monkeypatch, bid_lots=1, price="2")
     reports = [it for it in map(decode_tape, venue.logs["sym-1"].streams["tape"]) if isinstance(it, OrderCanceled)]
     assert [(each.cl_ord_id, each.reason.name) for each in reports] == [("C3", "INSUFFICIENT_CREDIT")]
 
 
 def test_trade_blocks_a_member_that_spends_what_it_owes_for_a_settlement(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(transactor, "TRANSACTIONS_PER_STEP", 1)
-    monkeypatch.setattr(transactor, "POSITIONS_PER_TRANSACTION", 1)  # which is ACME's
-    venue = CreditVenue()
-    venue.put("clearing", "refdata", instrument_set("BETA", cash_settled=True))
-    venue.set_participant("DUNE", credit_check=True, credit_lines={"BETA": 10})
-    venue.order("ACME", "BETA", BUY, 10, 100)
-    venue.order("DUNE", "BETA", SELL, 10, 100)
-    venue.run()
-    venue.order("DUNE", "ALFA", BUY, 2, 100)
-    venue.run()
-    venue.put("sym-2", "refdata", InstrumentDelisted("BETA", settlement_price="1"))
-    venue.run()
+    venue = settle_without_converting(monkeypatch, bid_lots=2, price="1")
     venue.order("ACME", "ALFA", SELL, 1, 100)
     venue.run()
     reports = [it for it in map(decode_tape, venue.logs["sym-1"].streams["tape"]) if isinstance(it, OrderCanceled)]
