@@ -22,7 +22,7 @@ from ordinal.exchange.records.ledger.operations import (
     Transfer,
     Withdrawal,
 )
-from ordinal.exchange.records.ledger.trades import SettleContract, TradeBusted, TradeCorrected
+from ordinal.exchange.records.ledger.trades import SettleContract, TradeBusted, TradeCorrected, TradeExecuted
 from ordinal.exchange.records.ledger.transactions import Status, Transaction
 from ordinal.exchange.records.trading.rules import LATEST_RULES, RULES, Rules
 from tests.exchange.ledger.functions.modules import load_example
@@ -211,19 +211,35 @@ def test_short_position_that_has_yet_to_be_converted_counts_as_a_debt(monkeypatc
     assert run(partition, *leaving) == ["ACCOUNT_OVERDRAWN", "ACCOUNT_OVERDRAWN", "OK"]
 
 
-@pytest.mark.parametrize(("rules", "expected"), [(Rules.RELEASE_1_4, {}), (LATEST_RULES, {"BOLT": {"USD": 2850}})])
-def test_bust_after_a_settlement_overdraws_before_the_position_is_converted(
-    rules: int, expected: dict[str, dict[str, int]], monkeypatch: pytest.MonkeyPatch
-) -> None:
+def buy_back_and_settle(rules: int, monkeypatch: pytest.MonkeyPatch) -> tuple[ClearingPartition, TradeExecuted]:
+    """BOLT sells 3 RAIN and buys them back. RAIN settles at 20 USD, but the next step converts only ACME's position."""
     monkeypatch.setattr(transactor, "TRANSACTIONS_PER_STEP", 1)
-    monkeypatch.setattr(transactor, "POSITIONS_PER_TRANSACTION", 1)  # which is ACME's
+    monkeypatch.setattr(transactor, "POSITIONS_PER_TRANSACTION", 1)
     partition = open_venue(rules)
     sell_contract(partition)
     purchase = replace(TRADE, symbol="RAIN", base="RAIN", number=2, buyer="BOLT", seller="ACME")
     partition.put(TRADES, purchase)
     partition.put(TRADES, SettleContract("RAIN", 20, 0))
+    return partition, purchase
+
+
+@pytest.mark.parametrize(("rules", "expected"), [(Rules.RELEASE_1_4, {}), (LATEST_RULES, {"BOLT": {"USD": 2850}})])
+def test_bust_after_a_settlement_overdraws_before_the_position_is_converted(
+    rules: int, expected: dict[str, dict[str, int]], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    partition, purchase = buy_back_and_settle(rules, monkeypatch)
     partition.put(TRADES, TradeBusted(*astuple(purchase)))
     assert (partition.balance("BOLT"), partition.balance("BOLT", "RAIN")) == ((3150, 0), (-3, 0))
+    assert overdrawn(partition) == expected
+
+
+@pytest.mark.parametrize(("rules", "expected"), [(Rules.RELEASE_1_4, {}), (LATEST_RULES, {"BOLT": {"USD": 1900}})])
+def test_correction_after_a_settlement_overdraws_before_the_position_is_converted(
+    rules: int, expected: dict[str, dict[str, int]], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    partition, purchase = buy_back_and_settle(rules, monkeypatch)
+    partition.put(TRADES, TradeCorrected(*astuple(replace(purchase, quantity=1))))
+    assert (partition.balance("BOLT"), partition.balance("BOLT", "RAIN")) == ((2100, 0), (-2, 0))
     assert overdrawn(partition) == expected
 
 
