@@ -25,7 +25,11 @@ async def test_an_order_is_traced_and_the_audit_passes_after_a_kill(tmp_path: Pa
         assert order_id == f"sym-1-{record.split()[0]}"
 
         trace = guide.take("See what it caused")[0].replace("sym-1-2310", order_id)
-        repeat_until_shown(terminal, trace, *guide.take("See what it caused", "text"))
+        (caused,) = guide.take("See what it caused", "text")
+        *matching, accepted, filled, booked = caused.splitlines()
+        # Both the reports and the ledger's transaction follow the trade, but either can be first.
+        repeat_until_shown(terminal, trace, "\n".join([*matching, accepted, filled]))
+        repeat_until_shown(terminal, trace, "\n".join([*matching, booked]))
         async with open_console(terminal, "trace", height=460) as page:
             await page.get_by_label("OrderID, ClOrdID or ExecID").fill(order_id)
             await page.keyboard.press("Enter")
