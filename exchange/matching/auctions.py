@@ -141,6 +141,7 @@ def _cancel_unfunded(market: Market, instrument: TradedInstrument, price: int, l
             unfunded.append(order)
         else:
             funds.reprice(order, price)
+            market.recount(order)  # the auction may be extended, and then goes on using its sums
     for order in unfunded:
         live.cancel(order, market.explain_unfunded(order))
     return bool(unfunded)

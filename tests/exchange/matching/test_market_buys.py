@@ -271,6 +271,23 @@ def test_tick_requests_what_the_orders_lack_at_the_indicative_price(
     assert auction.requests() == requests
 
 
+def test_request_after_an_extension_counts_what_the_market_buy_has_reserved_for_the_uncross() -> None:
+    market = SymbolPartition()  # without restarts, which would add the orders up afresh
+    market.put("refdata", instrument_set("ALFA", reference_ticks=1000, price_band_bps=500, volatility_auction_s=60))
+    market.put("operator", PhaseSet("ALFA", TradingPhase.OPENING_AUCTION, 0, "jane", ""))
+    market.put("refdata", participant_set("ACME", credit_check=True))
+    market.put("credit", GrantBudget("ACME", "USD", "sym-1", market.next_position, exact(10_000), 2))
+    market.order("ACME-1", "A", BUY, 5, None, order_type=MARKET)
+    market.order("CRUX-1", "B", SELL, 5, 1500)
+    market.tick()
+    market.put("operator", PhaseSet("ALFA", TradingPhase.CONTINUOUS, 0, "jane", ""))  # 15.00 extends the auction
+    market.order("BOLT-1", "C", BUY, 5, None, order_type=MARKET)
+    market.order("CRUX-1", "D", SELL, 5, 2100)
+    market.tick()
+    requests = [(each.account, each.amount) for each in market.reports if isinstance(each, BudgetRequested)]
+    assert requests == [("ACME", exact(500))]
+
+
 def test_requests_of_an_auction_follow_its_market_buys_from_tick_to_tick() -> None:
     market = SymbolPartition()  # without restarts, which would add the orders up afresh
     market.put("refdata", instrument_set("ALFA", reference_ticks=1000))
