@@ -191,6 +191,8 @@ def _run(venue: SimulatedVenue, faults: Faults) -> Evidence:
         "a new feed heartbeat on every drop copy",
         lambda: all(map(int.__lt__, feed_heartbeats, (copy.feed_heartbeats for copy in venue.drop_copies))),
     )
+    # A reset of sequence numbers can take effect this late, and its client then needs time to log on again.
+    _run_until(venue, "every client is in sync again", venue.is_caught_up)
     assert not faults.bits.undetected, f"undetected replica mismatch: {faults.bits.undetected}"
     return _collect_evidence(venue)
 
