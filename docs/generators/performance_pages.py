@@ -65,7 +65,7 @@ def _format_block(name: str, parts: Mapping[str, Part]) -> str:
 def _format_summary(booking: Part, latency: Part) -> str:
     """Lead with the real venue. Only the bare one, in the layout `standard`, was measured beside QuickFIX."""
     booked = _find_row(booking, "Booked orders/s")
-    rows = [["Orders/s, booked in the ledger", booked["Real venue"], booked["Bare venue"], None, None]]
+    rows = [["Booked orders/s, without drop copies", booked["Real venue"], booked["Bare venue"], None, None]]
     for label, measure in _COMPARED_MEASURES.items():
         row = _find_row(latency, measure)
         rows.append([label, None, row["standard"], row["QuickFIX"], row["QuickFIX, synced"]])

@@ -62,7 +62,7 @@ def test_the_summary_leads_with_the_real_venue_and_names_the_run_of_each_row() -
     assert summarize(RUN) == [
         "| Measure | Real venue | Bare venue | QuickFIX | QuickFIX, synced |",
         "| --- | ---: | ---: | ---: | ---: |",
-        "| Orders/s, booked in the ledger | 400 | 600 |  |  |",
+        "| Booked orders/s, without drop copies | 400 | 600 |  |  |",
         "| Answered orders/s, with drop copies |  | 700 | 800 | 900 |",
         "| Median latency of a lone order, ms |  | 1.11 | 2.22 | 3.33 |",
         "| Median latency at 2,000 orders/s, ms |  | 4.44 | 5.55 | 6.66 |",
