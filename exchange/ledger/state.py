@@ -379,6 +379,9 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
             for account in self.checked:
                 if operation.asset in self.accounts[account].balances:
                     self._review(account)
+        elif type(operation) is LimitSet and self.converting and self.rules >= Rules.RELEASE_1_5:
+            for account in self.checked:  # the earlier rules may have left an overdraft for the conversion to find
+                self._review(account)
 
     def _note_trade_record(self, transaction: Transaction) -> None:
         """Count a bust or a correction, or move past a record that will never be booked, so that no read awaits it."""

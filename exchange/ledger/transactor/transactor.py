@@ -345,6 +345,8 @@ class Transactor:
             self.ledger.window.accept_clock(now)
         elif isinstance(record, ParticipantSet):  # a credit line may be lower
             self._review_budgets(record.participant.name, now)
+        elif isinstance(record, reference_data.LimitSet):  # the rules may be new
+            self._block_new_debtors(now)
         if self.ledger.state.rules >= _RELEASE_1_1:  # what still waits under the old rules continues under the new ones
             for source, queued in self._stream_queues.take_all():
                 self._scheduler.submit(source, queued.stream_position, now, queued.payload)
@@ -364,7 +366,7 @@ class Transactor:
                 return
 
     def _block_new_debtors(self, now: UtcNs) -> None:
-        """Block the accounts that a settlement has just overdrawn, before their positions are converted."""
+        """Block the accounts that the last transaction has found overdrawn, before their positions are converted."""
         state = self.ledger.state
         for account in [account for account, since in state.overdrawn.items() if since == state.last_id]:
             self._review_budgets(account, now)

@@ -94,7 +94,7 @@ class Stage:
 class CreditVenue:
     """DUNE and ECHO are credit-checked and have no funds. ACME is not checked."""
 
-    def __init__(self) -> None:
+    def __init__(self, rules: int = LATEST_RULES) -> None:
         self.now = 1_750_000_000_000_000_000
         self.logs = {name: Log() for name in (*SYMBOL_PARTITIONS, "clearing")}
         roles = [(kind, name) for name in SYMBOL_PARTITIONS for kind in ("matcher", "clearer")]
@@ -103,7 +103,7 @@ class CreditVenue:
         self.requests = 0
         self.orders: list[tuple[str, NewOrder]] = []
         for partition in self.logs:
-            self.put(partition, "refdata", LimitSet(RULES, LATEST_RULES))
+            self.put(partition, "refdata", LimitSet(RULES, rules))
         for asset, scale in ASSETS.items():
             self.put("clearing", "refdata", DefineAsset(asset, scale))
         for symbol, (partition, units, options) in INSTRUMENTS.items():

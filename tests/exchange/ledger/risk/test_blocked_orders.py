@@ -11,6 +11,7 @@ from ordinal.exchange.records.trading.operator_commands import AmendTrade, Phase
 from ordinal.exchange.records.trading.order_entry import NewOrder, OrderAttributes, OrderOptions, ReplaceOrder
 from ordinal.exchange.records.trading.phases import TradingPhase
 from ordinal.exchange.records.trading.reference_data import InstrumentDelisted, LimitSet
+from ordinal.exchange.records.trading.rules import LATEST_RULES, RULES, Rules
 from ordinal.exchange.records.trading.trade_tape import (
     OrderAccepted,
     OrderCanceled,
@@ -171,11 +172,13 @@ def test_chargeback_of_reserved_funds_cancels_only_the_orders_that_needed_them(v
     assert venue.read_reports() == ["canceled: INSUFFICIENT_CREDIT"]
 
 
-def settle_without_converting(monkeypatch: pytest.MonkeyPatch, bid_lots: int, price: str) -> CreditVenue:
+def settle_without_converting(
+    monkeypatch: pytest.MonkeyPatch, bid_lots: int, price: str, rules: int = LATEST_RULES
+) -> CreditVenue:
     """DUNE has sold 10 BETA short for 10.00 USD, and bids for ALFA. Its settled position has yet to be converted."""
     monkeypatch.setattr(transactor, "TRANSACTIONS_PER_STEP", 1)
     monkeypatch.setattr(transactor, "POSITIONS_PER_TRANSACTION", 1)  # which is ACME's
-    venue = CreditVenue()
+    venue = CreditVenue(rules)
     venue.put("clearing", "refdata", instrument_set("BETA", cash_settled=True))
     venue.set_participant("DUNE", credit_check=True, credit_lines={"BETA": 10})
     venue.order("ACME", "BETA", BUY, 10, 100)
@@ -197,6 +200,18 @@ def test_settlement_blocks_a_debtor_before_its_position_is_converted(monkeypatch
 def test_trade_blocks_a_member_that_spends_what_it_owes_for_a_settlement(monkeypatch: pytest.MonkeyPatch) -> None:
     venue = settle_without_converting(monkeypatch, bid_lots=2, price="1")
     venue.order("ACME", "ALFA", SELL, 1, 100)
+    venue.run()
+    reports = [it for it in map(decode_tape, venue.logs["sym-1"].streams["tape"]) if isinstance(it, OrderCanceled)]
+    assert [(each.cl_ord_id, each.cum_qty, each.reason.name) for each in reports] == [("C3", 1, "INSUFFICIENT_CREDIT")]
+
+
+def test_upgrade_blocks_a_member_that_has_spent_what_it_owes_for_a_settlement(monkeypatch: pytest.MonkeyPatch) -> None:
+    venue = settle_without_converting(monkeypatch, bid_lots=2, price="1", rules=Rules.RELEASE_1_4)
+    venue.order("ACME", "ALFA", SELL, 1, 100)
+    venue.run()
+    for partition in venue.logs:
+        venue.put(partition, "refdata", LimitSet(RULES, LATEST_RULES))
+    venue.submit(Deposit("DUNE", "USD", 1))  # a deposit blocks nobody, so it must not be the first to find the overdraft
     venue.run()
     reports = [it for it in map(decode_tape, venue.logs["sym-1"].streams["tape"]) if isinstance(it, OrderCanceled)]
     assert [(each.cl_ord_id, each.cum_qty, each.reason.name) for each in reports] == [("C3", 1, "INSUFFICIENT_CREDIT")]
