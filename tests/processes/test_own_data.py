@@ -221,6 +221,20 @@ async def test_accepted_loss_issues_no_id_again(scratch: Path, loss: str) -> Non
     assert_audit_passes(config, data)
 
 
+@pytest.mark.parametrize("deleted", ["data", "data/log"])
+async def test_running_venue_stops_trading_when_its_log_is_deleted(scratch: Path, deleted: str) -> None:
+    folder = scratch / "venue"
+    config = create_venue(folder)
+    edit_config(config, ("segment_blocks = 60\n", ""))  # creating the next segment would fail too
+    with start_venue(folder) as venue:
+        await trade(venue, 1)
+        shutil.rmtree(folder / deleted)
+        (failure, *_) = venue.wait_for_events("log failed, appending stopped")
+        assert failure["reason"].startswith("The open segment was deleted, moved or replaced")
+        venue.wait_for_events("process failed", child="main")
+        assert list((folder / "data").glob("log/segment-*")) == []
+
+
 def test_other_venues_config_changes_nothing(scratch: Path) -> None:
     folder, other, without_id = scratch / "venue", scratch / "other", scratch / "old"
     own_id, other_id = load_venue(create_venue(folder)).id, load_venue(write_venue(other)).id

@@ -277,6 +277,9 @@ class SimulatedDisk(Disk):
             raise OSError(errno.EIO, "Input/output error")
         self._descriptors[descriptor].file.sync()
 
+    def is_open_at(self, descriptor: int, path: Path) -> bool:
+        return self._storage.names.get(path) is self._descriptors[descriptor].file
+
     def close(self, descriptor: int) -> None:
         closed = self._descriptors.pop(descriptor)
         if self._locks.get(closed.path) is self._process:

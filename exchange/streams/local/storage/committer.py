@@ -5,6 +5,7 @@ fast disk is committed on the event loop, because the thread handoff would take 
 executes jobs: files, bytes and indexes are chosen in order on the event loop.
 """
 
+import errno
 from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -13,6 +14,7 @@ from pathlib import Path
 import msgspec
 
 from ordinal.exchange.streams.local.storage.disk import Disk
+from ordinal.runtime.times import SECOND_NS
 
 
 class Written(msgspec.Struct, frozen=True, gc=False):
@@ -43,6 +45,8 @@ Report = Callable[[Committed | OSError], object]
 _WRITEV_MAX = 512
 _PREALLOCATED_BYTES = 64 * 1024
 """Zeros written ahead of small writes, so that most syncs need not update the file's metadata."""
+_PATH_CHECK_NS = SECOND_NS
+"""How often a commit checks that the active segment still has its path. A check in each one would delay every order."""
 
 
 class Committer:
@@ -50,7 +54,9 @@ class Committer:
 
     def __init__(self, path: Path, report: Report, disk: Disk) -> None:
         self._disk = disk
+        self._path = path
         self._descriptor = disk.append(path)
+        self._next_path_check_ns = 0
         self._preallocated = 0
         self._report = report
         self._submitted: deque[list[Job]] = deque()
@@ -106,6 +112,9 @@ class Committer:
 
     def _commit(self, jobs: Sequence[Job]) -> Committed:
         started = self._disk.now_ns()
+        if started >= self._next_path_check_ns:
+            self._check_path()
+            self._next_path_check_ns = started + _PATH_CHECK_NS
         size = 0
         waiting: list[bytes] = []
         for job in jobs:
@@ -122,6 +131,11 @@ class Committer:
             self._append(waiting)
         self._disk.sync(self._descriptor)
         return Committed(size, self._disk.now_ns() - started)
+
+    def _check_path(self) -> None:
+        """Raise OSError if the next start would not find the active segment. Its writes and syncs still succeed."""
+        if not self._disk.is_open_at(self._descriptor, self._path):
+            raise OSError(errno.ENOENT, "The open segment was deleted, moved or replaced", str(self._path))
 
     def _append(self, blocks: Sequence[bytes]) -> None:
         size = write_all(self._disk, self._descriptor, blocks)
@@ -144,7 +158,7 @@ class Committer:
         self._disk.sync_directory(job.next_path.parent)
         following = self._disk.append(job.next_path)
         self._disk.close(self._descriptor)
-        self._descriptor = following
+        self._path, self._descriptor = job.next_path, following
 
 
 def write_all(disk: Disk, descriptor: int, pieces: Sequence[bytes]) -> int:

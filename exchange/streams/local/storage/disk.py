@@ -94,6 +94,13 @@ class Disk:
         finally:
             os.close(descriptor)
 
+    def is_open_at(self, descriptor: int, path: Path) -> bool:
+        """Return whether `path` still names the file of a descriptor."""
+        try:
+            return os.path.samestat(os.fstat(descriptor), path.stat())
+        except FileNotFoundError:
+            return False
+
     def close(self, descriptor: int) -> None:
         """Close a descriptor."""
         os.close(descriptor)

@@ -1,8 +1,9 @@
 """The log: synced data survives any crash, torn tails are truncated, and damage is rejected."""
 
 import shutil
+from collections.abc import Callable
 from contextlib import suppress
-from itertools import product
+from itertools import count, product
 from pathlib import Path
 from queue import SimpleQueue
 
@@ -22,6 +23,7 @@ from ordinal.exchange.streams.local.storage.segment import (
     segment_header,
     segment_path,
 )
+from ordinal.runtime.times import SECOND_NS
 from tests.exchange.streams.local.storage.log_writer import LogWriter
 from tests.kit.disks import DeferredDisk, FullDisk
 from tests.kit.local_streams import open_log
@@ -152,6 +154,38 @@ def test_write_fails_after_an_unreported_sync_failure(tmp_path: Path) -> None:
     assert raised.value is error
     committer.stop()
     assert (tmp_path / "segment").read_bytes().rstrip(b"\0") == b"first"
+
+
+class UnhurriedDisk(Disk):
+    """A disk on which a second passes between any two readings of the time."""
+
+    def __init__(self) -> None:
+        self._seconds = count()
+
+    def now_ns(self) -> int:
+        return next(self._seconds) * SECOND_NS
+
+
+LOSSES: dict[str, Callable[[Path], object]] = {
+    "deleted": Path.unlink,
+    "directory deleted": lambda segment: shutil.rmtree(segment.parent),
+    "directory moved": lambda segment: segment.parent.rename(segment.parent.with_name("moved")),
+    "replaced by a copy": lambda segment: Path(shutil.copy(segment, segment.with_name("copy"))).replace(segment),
+}
+
+
+@pytest.mark.parametrize("loss", LOSSES)
+def test_commit_fails_once_the_active_segment_has_lost_its_path(tmp_path: Path, loss: str) -> None:
+    (directory := tmp_path / "log").mkdir()
+    first, second = segment_path(directory, 1), segment_path(directory, 2)
+    committer = Committer(first, lambda _: None, UnhurriedDisk())
+    committer.commit_inline([b"A", Seal(first.with_suffix(".index"), b"", second, b"")])
+    first.unlink()  # as retention may
+    assert isinstance(committer.commit_inline([b"B"]), Committed)
+    LOSSES[loss](second)
+    error = committer.commit_inline([b"C"])
+    committer.stop()
+    assert str(error) == f"[Errno 2] The open segment was deleted, moved or replaced: '{second}'"
 
 
 def test_inline_writes_do_not_overtake_the_worker(tmp_path: Path) -> None:
