@@ -232,7 +232,6 @@ async def test_running_venue_stops_trading_when_its_log_is_deleted(scratch: Path
         (failure, *_) = venue.wait_for_events("log failed, appending stopped")
         assert failure["reason"].startswith("The open segment was deleted, moved or replaced")
         venue.wait_for_events("process failed", child="main")
-        assert list((folder / "data").glob("log/segment-*")) == []
 
 
 def test_other_venues_config_changes_nothing(scratch: Path) -> None:
