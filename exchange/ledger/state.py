@@ -203,10 +203,26 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
                     budgeted += amount
         return budgeted
 
+    def sum_settlement_debts(self, account: str, asset: str) -> int:
+        """Return the exact cash that a checked participant must pay when its short positions are converted.
+
+        Converting a contract with many holders takes several ticks, and this cash must not be spent meanwhile.
+        A collateralized contract does not count, because its collateral is held already.
+        """
+        if not self.converting or account not in self.checked or self.rules < Rules.RELEASE_1_5:
+            return 0
+        debts = 0
+        for name in self.converting:
+            contract = self.contracts[name]
+            position, _ = self.accounts[account].balances.get(name, (0, 0))
+            if contract.quote == asset and name not in self.max_prices:
+                debts += max(0, -int(position) * self.find_settlement_value(contract))
+        return debts
+
     def find_unbudgeted(self, account: str, asset: str, available: int) -> int:
-        """Return the exact amount that an account's budgets leave of `available` minor units. It may be negative."""
-        remainder = int(self.remainders.get((account, asset), 0))
-        return to_exact(available, self.assets[asset]) + remainder - self.sum_budgets(account, asset)
+        """Return the exact amount that budgets and settlements leave of `available` minor units. It may be negative."""
+        funds = to_exact(available, self.assets[asset]) + int(self.remainders.get((account, asset), 0))
+        return funds - self.sum_settlement_debts(account, asset) - self.sum_budgets(account, asset)
 
     def find_spare(self, account: str, asset: str) -> int:
         """Return the exact amount of an account's funds and credit line that is in no budget. It may be negative."""
@@ -221,7 +237,7 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
         if not budgeted or self.is_blocked(account):
             return budgeted
         total, held = self.accounts[account].balances.get(asset, (0, 0))
-        if budgeted <= (int(total) - int(held)) * EXACT_UNITS[self.assets[asset]]:
+        if budgeted <= (int(total) - int(held)) * EXACT_UNITS[self.assets[asset]] and not self.converting:
             return 0  # the remainder and the line could only add to these funds
         return max(0, min(budgeted, -self.find_spare(account, asset)))
 

@@ -158,7 +158,7 @@ class TransactionBuilder:
         self.check_balanced()
         if self.state.contracts:
             self.check_no_contract(since)
-        if self.state.budgets and not may_overdraw:
+        if (self.state.budgets or self.state.converting) and not may_overdraw:
             self._check_budgets(since, self.state.find_unbudgeted)
         if self.is_unusual:
             if not may_overdraw:
@@ -208,7 +208,7 @@ class TransactionBuilder:
         """Raise RejectedError if the entries after a savepoint take more than `find_free` leaves of a balance."""
         earlier = self._balances_at(since)
         for account, asset in self._list_changed(since):
-            if self.state.list_budgets(account, asset):
+            if self.state.list_budgets(account, asset) or self.state.sum_settlement_debts(account, asset):
                 total, held = self._balances[account, asset]
                 old_total, old_held = earlier.get((account, asset)) or self._stored_balance(account, asset)
                 left = find_free(account, asset, total - held)

@@ -310,6 +310,7 @@ class Transactor:
             self._block_new_debtors(now)
         if Contract in map(type, builder.effects):
             self._convert_positions(now)
+            self._revoke_owed_cash(now)
         elif type(record) is not TradeExecuted and isinstance(record, BudgetReport):  # the first test is faster
             self._allocator.on_report(partition, record, now)
             self._allocator.serve(now)
@@ -347,6 +348,7 @@ class Transactor:
             self._review_budgets(record.participant.name, now)
         elif isinstance(record, reference_data.LimitSet):  # the rules may be new
             self._block_new_debtors(now)
+            self._revoke_owed_cash(now)
         if self.ledger.state.rules >= _RELEASE_1_1:  # what still waits under the old rules continues under the new ones
             for source, queued in self._stream_queues.take_all():
                 self._scheduler.submit(source, queued.stream_position, now, queued.payload)
@@ -370,6 +372,15 @@ class Transactor:
         state = self.ledger.state
         for account in [account for account, since in state.overdrawn.items() if since == state.last_id]:
             self._review_budgets(account, now)
+
+    def _revoke_owed_cash(self, now: UtcNs) -> None:
+        """Take out of the budgets the cash that must pay for the positions that have yet to be converted."""
+        state = self.ledger.state
+        if state.rules < Rules.RELEASE_1_5:
+            return
+        for contract in state.converting:
+            quote = state.contracts[contract].quote
+            self._allocator.revoke_uncovered([(account, quote) for account in state.budgets], now)
 
     def _follow_debits(self, transaction: Transaction, is_within_budgets: bool = False) -> None:
         """Adjust the budgets after a transaction that, unlike an ordinary submission, may have taken their funds.

@@ -111,8 +111,19 @@ class SlowLedger:
 
     def find_spare(self, key: Key) -> Fraction:
         """Return the funds and the credit line that are in no budget."""
-        funds = 0 if self._is_blocked(key[0]) else self._available(key) + self.rests.get(key, 0) + self.lines[key]
+        funds = 0 if self._is_blocked(key[0]) else self._find_own_funds(key) + self.lines[key]
         return funds - self._budgeted(key)
+
+    def _find_own_funds(self, key: Key) -> Fraction:
+        """Return the exact available balance, without what a checked participant owes for settled short positions."""
+        account, asset = key
+        funds = self._available(key) + self.rests.get(key, Fraction())
+        if account in self.checked and asset == QUOTE:
+            for contract, price in self.contracts.items():
+                if price is not None and contract not in self.max_prices:
+                    position = Fraction(self.totals[account, contract], 10 ** self.scales[contract])
+                    funds += min(0, self._to_minor(QUOTE, price * position))
+        return funds
 
     def _is_blocked(self, account: str) -> bool:
         return account in self._frozen or self.is_overdrawn(account)
@@ -231,11 +242,7 @@ class SlowLedger:
         keys = {*self.totals, *self.held}
         lowered = [key for key in keys if key[0] not in _UNLIMITED and self._available(key) < before[key]]
         _require(all(self._available(key) >= 0 for key in lowered))
-        short = [
-            key
-            for key in lowered
-            if self._available(key) + self.rests.get(key, 0) < self._budgeted(key) + self._unconfirmed(key)
-        ]
+        short = [key for key in lowered if self._find_own_funds(key) < self._budgeted(key) + self._unconfirmed(key)]
         if len(short) == 1:  # with several, the first that a recall does not cure ends the wait
             (self.lacking,) = short
         _require(not short)

@@ -175,7 +175,10 @@ def test_chargeback_of_reserved_funds_cancels_only_the_orders_that_needed_them(v
 def settle_without_converting(
     monkeypatch: pytest.MonkeyPatch, bid_lots: int, price: str, rules: int = LATEST_RULES
 ) -> CreditVenue:
-    """DUNE has sold 10 BETA short for 10.00 USD, and bids for ALFA. Its settled position has yet to be converted."""
+    """DUNE has sold 10 BETA short for 10.00 USD, and bids for ALFA. Its settled position has yet to be converted.
+
+    The matchers have not yet heard what the ledger made of the settlement.
+    """
     monkeypatch.setattr(transactor, "TRANSACTIONS_PER_STEP", 1)
     monkeypatch.setattr(transactor, "POSITIONS_PER_TRANSACTION", 1)  # which is ACME's
     venue = CreditVenue(rules)
@@ -187,34 +190,69 @@ def settle_without_converting(
     venue.order("DUNE", "ALFA", BUY, bid_lots, 100)
     venue.run()
     venue.put("sym-2", "refdata", InstrumentDelisted("BETA", settlement_price=price))
-    venue.run()
+    venue.run(stopped=RISK)
     return venue
+
+
+def list_cancels(venue: CreditVenue) -> list[tuple[str, int, str]]:
+    """Run the venue, and return the ClOrdID, the filled lots and the reason of each canceled order in ALFA."""
+    venue.run()
+    reports = [it for it in map(decode_tape, venue.logs["sym-1"].streams["tape"]) if isinstance(it, OrderCanceled)]
+    return [(each.cl_ord_id, each.cum_qty, each.reason.name) for each in reports]
+
+
+def upgrade(venue: CreditVenue) -> None:
+    for partition in venue.logs:
+        venue.put(partition, "refdata", LimitSet(RULES, LATEST_RULES))
 
 
 def test_settlement_blocks_a_debtor_before_its_position_is_converted(monkeypatch: pytest.MonkeyPatch) -> None:
     venue = settle_without_converting(monkeypatch, bid_lots=1, price="2")
-    reports = [it for it in map(decode_tape, venue.logs["sym-1"].streams["tape"]) if isinstance(it, OrderCanceled)]
-    assert [(each.cl_ord_id, each.reason.name) for each in reports] == [("C3", "INSUFFICIENT_CREDIT")]
+    assert list_cancels(venue) == [("C3", 0, "INSUFFICIENT_CREDIT")]
 
 
-def test_trade_blocks_a_member_that_spends_what_it_owes_for_a_settlement(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_settlement_cancels_a_bid_that_needs_the_cash_that_is_owed(monkeypatch: pytest.MonkeyPatch) -> None:
+    venue = settle_without_converting(monkeypatch, bid_lots=2, price="1")
+    assert list_cancels(venue) == [("C3", 0, "INSUFFICIENT_CREDIT")]
+
+
+def test_new_order_cannot_spend_the_cash_that_is_owed_for_a_settlement(monkeypatch: pytest.MonkeyPatch) -> None:
+    venue = settle_without_converting(monkeypatch, bid_lots=1, price="0.5")
+    venue.run()
+    venue.order("DUNE", "ALFA", BUY, 5, 100)
+    venue.order("DUNE", "ALFA", BUY, 3, 100)
+    assert list_cancels(venue) == []
+    tape = map(decode_tape, venue.logs["sym-1"].streams["tape"])
+    assert [type(it) for it in tape if isinstance(it, OrderAccepted | OrderRejected)] == [
+        OrderAccepted,
+        OrderRejected,
+        OrderAccepted,
+    ]
+
+
+def test_fill_before_the_revocation_blocks_a_member_that_owes_the_cash(monkeypatch: pytest.MonkeyPatch) -> None:
     venue = settle_without_converting(monkeypatch, bid_lots=2, price="1")
     venue.order("ACME", "ALFA", SELL, 1, 100)
-    venue.run()
-    reports = [it for it in map(decode_tape, venue.logs["sym-1"].streams["tape"]) if isinstance(it, OrderCanceled)]
-    assert [(each.cl_ord_id, each.cum_qty, each.reason.name) for each in reports] == [("C3", 1, "INSUFFICIENT_CREDIT")]
+    venue.run(stopped=RISK)
+    assert list_cancels(venue) == [("C3", 1, "INSUFFICIENT_CREDIT")]
 
 
-def test_upgrade_blocks_a_member_that_has_spent_what_it_owes_for_a_settlement(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_upgrade_cancels_a_bid_that_needs_the_cash_that_is_owed(monkeypatch: pytest.MonkeyPatch) -> None:
     venue = settle_without_converting(monkeypatch, bid_lots=2, price="1", rules=Rules.RELEASE_1_4)
+    assert list_cancels(venue) == []
+    upgrade(venue)
+    assert list_cancels(venue) == [("C3", 0, "INSUFFICIENT_CREDIT")]
+
+
+def test_upgrade_blocks_a_member_that_has_spent_the_cash_that_it_owes(monkeypatch: pytest.MonkeyPatch) -> None:
+    venue = settle_without_converting(monkeypatch, bid_lots=1, price="1", rules=Rules.RELEASE_1_4)
     venue.order("ACME", "ALFA", SELL, 1, 100)
     venue.run()
-    for partition in venue.logs:
-        venue.put(partition, "refdata", LimitSet(RULES, LATEST_RULES))
-    venue.submit(Deposit("DUNE", "USD", 1))  # a deposit blocks nobody, so it must not be the first to find the overdraft
-    venue.run()
-    reports = [it for it in map(decode_tape, venue.logs["sym-1"].streams["tape"]) if isinstance(it, OrderCanceled)]
-    assert [(each.cl_ord_id, each.cum_qty, each.reason.name) for each in reports] == [("C3", 1, "INSUFFICIENT_CREDIT")]
+    venue.order("DUNE", "ALFA", SELL, 1, 105)
+    assert list_cancels(venue) == []
+    upgrade(venue)
+    venue.submit(Deposit("DUNE", "USD", 1))  # no block follows a deposit, so the overdraft must be known by then
+    assert list_cancels(venue) == [("C5", 0, "INSUFFICIENT_CREDIT")]
 
 
 def repay_before_the_matcher_has_the_block(venue: DebtorVenue) -> None:

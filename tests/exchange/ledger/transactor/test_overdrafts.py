@@ -200,15 +200,26 @@ def test_held_funds_do_not_cover_a_debt_until_the_hold_ends() -> None:
     assert (overdrawn(partition), partition.balance("BOLT")) == ({}, (0, 0))
 
 
-def test_short_position_that_has_yet_to_be_converted_counts_as_a_debt(monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize(
+    ("rules", "line", "reject"),
+    [
+        (Rules.RELEASE_1_4, "0", "ACCOUNT_OVERDRAWN"),
+        (LATEST_RULES, "0", "INSUFFICIENT_FUNDS"),
+        (LATEST_RULES, "100", "INSUFFICIENT_FUNDS"),  # a line serves only for trading
+    ],
+)
+def test_short_position_that_has_yet_to_be_converted_counts_as_a_debt(
+    rules: int, line: str, reject: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(transactor, "TRANSACTIONS_PER_STEP", 1)
     monkeypatch.setattr(transactor, "POSITIONS_PER_TRANSACTION", 1)
-    partition = open_venue()
+    partition = open_venue(rules)
     sell_contract(partition)
+    set_bolt(partition, RAIN="3", USD=line)
     partition.put(TRADES, SettleContract("RAIN", 10, 0))
     assert partition.balance("BOLT", "RAIN") == (-3, 0)
     leaving = Withdrawal("BOLT", "USD", 151), Transfer("BOLT", "ACME", "USD", 151), Withdrawal("BOLT", "USD", 150)
-    assert run(partition, *leaving) == ["ACCOUNT_OVERDRAWN", "ACCOUNT_OVERDRAWN", "OK"]
+    assert run(partition, *leaving) == [reject, reject, "OK"]
 
 
 def buy_back_and_settle(rules: int, monkeypatch: pytest.MonkeyPatch) -> tuple[ClearingPartition, TradeExecuted]:
