@@ -148,6 +148,7 @@ class Committer:
         self._preallocated = 0
 
     def _seal(self, job: Seal) -> None:
+        self._check_path()  # later checks are about the next segment
         self._trim()
         self._disk.sync(self._descriptor)
         # Written atomically, because a torn segment header would prevent the next start.

@@ -188,6 +188,16 @@ def test_commit_fails_once_the_active_segment_has_lost_its_path(tmp_path: Path, 
     assert str(error) == f"[Errno 2] The open segment was deleted, moved or replaced: '{second}'"
 
 
+def test_deleted_segment_is_not_sealed(tmp_path: Path) -> None:
+    first, second = segment_path(tmp_path, 1), segment_path(tmp_path, 2)
+    committer = Committer(first, lambda _: None, DISK)
+    committer.commit_inline([b"A"])
+    first.unlink()
+    error = committer.commit_inline([Seal(first.with_suffix(".index"), b"", second, b"")])
+    committer.stop()
+    assert (type(error), second.exists()) == (FileNotFoundError, False)
+
+
 def test_inline_writes_do_not_overtake_the_worker(tmp_path: Path) -> None:
     """This can happen when the progress timer commits a full block before the same iteration's flush."""
     writer = LogWriter(tmp_path, StreamLimits(inline_sync_bytes=0), DeferredDisk())
