@@ -203,26 +203,24 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
                     budgeted += amount
         return budgeted
 
-    def sum_settlement_debts(self, account: str, asset: str) -> int:
-        """Return the exact cash that a checked participant must pay when its short positions are converted.
+    def find_settlement_debt(self, account: str, asset: str) -> int:
+        """Return the exact cash that a checked participant must pay on balance when its positions are converted.
 
         Converting a contract with many holders takes several ticks, and this cash must not be spent meanwhile.
-        A collateralized contract does not count, because its collateral is held already.
         """
         if not self.converting or account not in self.checked or self.rules < Rules.RELEASE_1_5:
             return 0
-        debts = 0
+        proceeds = 0
         for name in self.converting:
-            contract = self.contracts[name]
             position, _ = self.accounts[account].balances.get(name, (0, 0))
-            if contract.quote == asset and name not in self.max_prices:
-                debts += max(0, -int(position) * self.find_settlement_value(contract))
-        return debts
+            if position and self.contracts[name].quote == asset:
+                proceeds += self._find_proceeds(self.contracts[name], int(position))
+        return max(0, -proceeds)
 
     def find_unbudgeted(self, account: str, asset: str, available: int) -> int:
         """Return the exact amount that budgets and settlements leave of `available` minor units. It may be negative."""
         funds = to_exact(available, self.assets[asset]) + int(self.remainders.get((account, asset), 0))
-        return funds - self.sum_settlement_debts(account, asset) - self.sum_budgets(account, asset)
+        return funds - self.find_settlement_debt(account, asset) - self.sum_budgets(account, asset)
 
     def find_spare(self, account: str, asset: str) -> int:
         """Return the exact amount of an account's funds and credit line that is in no budget. It may be negative."""
@@ -237,8 +235,8 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
         if not budgeted or self.is_blocked(account):
             return budgeted
         total, held = self.accounts[account].balances.get(asset, (0, 0))
-        if budgeted <= (int(total) - int(held)) * EXACT_UNITS[self.assets[asset]] and not self.converting:
-            return 0  # the remainder and the line could only add to these funds
+        if not self.converting and budgeted <= (int(total) - int(held)) * EXACT_UNITS[self.assets[asset]]:
+            return 0  # nothing is owed for a settlement, and the remainder and the line could only add to these funds
         return max(0, min(budgeted, -self.find_spare(account, asset)))
 
     def find_unconfirmed(self, account: str, asset: str, except_in: str = "") -> int:
@@ -288,9 +286,7 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
         for asset in balances:
             contract = self.contracts.get(asset)
             if contract is not None and contract.settlement is not None:
-                position = available.pop(asset)
-                released = to_exact(self.find_collateral(asset, position), self.assets[contract.quote])
-                value = position * self.find_settlement_value(contract) + released
+                value = self._find_proceeds(contract, available.pop(asset))
                 proceeds[contract.quote] = proceeds.get(contract.quote, 0) + value
             elif asset in self.max_prices:
                 del available[asset]
@@ -299,6 +295,11 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
             available[asset] = available.get(asset, 0) + cash
         excess = {asset: -amount - self.find_credit_line(account, asset) for asset, amount in available.items()}
         return {asset: amount for asset, amount in sorted(excess.items()) if amount > 0}
+
+    def _find_proceeds(self, contract: Contract, position: int) -> int:
+        """Return the exact amount by which converting a position changes the available cash, with its collateral."""
+        released = to_exact(self.find_collateral(contract.asset, position), self.assets[contract.quote])
+        return position * self.find_settlement_value(contract) + released
 
     def find_settlement_value(self, contract: Contract) -> int:
         """Return the exact cash that one minor unit of a settled contract is worth."""
@@ -395,8 +396,8 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
             for account in self.checked:
                 if operation.asset in self.accounts[account].balances:
                     self._review(account)
-        elif type(operation) is LimitSet and self.converting and self.rules >= Rules.RELEASE_1_5:
-            for account in self.checked:  # the earlier rules may have left an overdraft for the conversion to find
+        elif type(operation) is LimitSet and operation.name == RULES and self.rules >= Rules.RELEASE_1_5:
+            for account in self.checked:  # the earlier rules may have left an overdraft for a conversion to find
                 self._review(account)
 
     def _note_trade_record(self, transaction: Transaction) -> None:

@@ -208,7 +208,7 @@ class TransactionBuilder:
         """Raise RejectedError if the entries after a savepoint take more than `find_free` leaves of a balance."""
         earlier = self._balances_at(since)
         for account, asset in self._list_changed(since):
-            if self.state.list_budgets(account, asset) or self.state.sum_settlement_debts(account, asset):
+            if self.state.list_budgets(account, asset) or self.state.find_settlement_debt(account, asset):
                 total, held = self._balances[account, asset]
                 old_total, old_held = earlier.get((account, asset)) or self._stored_balance(account, asset)
                 left = find_free(account, asset, total - held)
@@ -222,6 +222,8 @@ class TransactionBuilder:
                 f"{' or '.join(silent)} is busy or stopped, and has not said whether {account} has spent the missing "
                 f"{self.format_amount(shortfall, asset)} there; if not, a retry with a new reference can succeed"
             )
+        elif self.state.find_settlement_debt(account, asset):
+            text += " once it has paid for its positions in settled contracts"
         elif any(int(budget.amount) > 0 for budget in self.state.list_budgets(account, asset)):
             text += "; cancel open orders to free the funds that they reserve"
         elif self.state.find_unconfirmed(account, asset):

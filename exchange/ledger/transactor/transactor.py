@@ -65,7 +65,7 @@ from ordinal.exchange.records.positions import Destination, Outputs
 from ordinal.exchange.records.trading import clock, reference_data
 from ordinal.exchange.records.trading.credit import BlockAccount, BudgetReport
 from ordinal.exchange.records.trading.reference_data import ParticipantSet
-from ordinal.exchange.records.trading.rules import Rules
+from ordinal.exchange.records.trading.rules import RULES, Rules
 from ordinal.runtime.times import SECOND_NS, UtcNs
 
 VERSION = 10
@@ -310,7 +310,8 @@ class Transactor:
             self._block_new_debtors(now)
         if Contract in map(type, builder.effects):
             self._convert_positions(now)
-            self._revoke_owed_cash(now)
+            if type(record) is SettleContract:
+                self._revoke_owed_cash(now)
         elif type(record) is not TradeExecuted and isinstance(record, BudgetReport):  # the first test is faster
             self._allocator.on_report(partition, record, now)
             self._allocator.serve(now)
@@ -346,7 +347,7 @@ class Transactor:
             self.ledger.window.accept_clock(now)
         elif isinstance(record, ParticipantSet):  # a credit line may be lower
             self._review_budgets(record.participant.name, now)
-        elif isinstance(record, reference_data.LimitSet):  # the rules may be new
+        elif isinstance(record, reference_data.LimitSet) and record.name == RULES:
             self._block_new_debtors(now)
             self._revoke_owed_cash(now)
         if self.ledger.state.rules >= _RELEASE_1_1:  # what still waits under the old rules continues under the new ones
@@ -378,8 +379,7 @@ class Transactor:
         state = self.ledger.state
         if state.rules < Rules.RELEASE_1_5:
             return
-        for contract in state.converting:
-            quote = state.contracts[contract].quote
+        for quote in dict.fromkeys(state.contracts[name].quote for name in state.converting):
             self._allocator.revoke_uncovered([(account, quote) for account in state.budgets], now)
 
     def _follow_debits(self, transaction: Transaction, is_within_budgets: bool = False) -> None:

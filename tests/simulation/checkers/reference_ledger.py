@@ -115,15 +115,14 @@ class SlowLedger:
         return funds - self._budgeted(key)
 
     def _find_own_funds(self, key: Key) -> Fraction:
-        """Return the exact available balance, without what a checked participant owes for settled short positions."""
+        """Return the exact available balance, without what a checked participant owes for settled positions."""
         account, asset = key
-        funds = self._available(key) + self.rests.get(key, Fraction())
-        if account in self.checked and asset == QUOTE:
-            for contract, price in self.contracts.items():
-                if price is not None and contract not in self.max_prices:
-                    position = Fraction(self.totals[account, contract], 10 ** self.scales[contract])
-                    funds += min(0, self._to_minor(QUOTE, price * position))
-        return funds
+        proceeds = Fraction()
+        for contract, price in self.contracts.items():
+            if price is not None and account in self.checked and asset == QUOTE:
+                proceeds += self._to_minor(QUOTE, price * self.totals[account, contract] / 10 ** self.scales[contract])
+                proceeds += self._find_collateral(account, contract)
+        return self._available(key) + self.rests.get(key, Fraction()) + min(0, proceeds)
 
     def _is_blocked(self, account: str) -> bool:
         return account in self._frozen or self.is_overdrawn(account)

@@ -222,6 +222,22 @@ def test_short_position_that_has_yet_to_be_converted_counts_as_a_debt(
     assert run(partition, *leaving) == [reject, reject, "OK"]
 
 
+def test_settled_long_position_offsets_the_debt_for_a_short_one(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(transactor, "TRANSACTIONS_PER_STEP", 0)
+    partition = open_venue()
+    sell_contract(partition)
+    run(partition, DefineAsset("HAIL", 0))
+    partition.put("refdata", instrument_set("HAIL", cash_settled=True))
+    partition.put(TRADES, replace(TRADE, symbol="HAIL", base="HAIL", number=2, buyer="BOLT", seller="ACME", quantity=1))
+    partition.put(TRADES, SettleContract("HAIL", 10, 0))
+    partition.put(TRADES, SettleContract("RAIN", 10, 0))
+    assert partition.balance("BOLT") == (2100, 0)  # of which it owes 30 USD for RAIN, less 10 USD for HAIL
+    assert partition.submit(Withdrawal("BOLT", "USD", 101)).details.text == (
+        "the available balance of BOLT is 0.01 USD too low once it has paid for its positions in settled contracts"
+    )
+    assert run(partition, Withdrawal("BOLT", "USD", 100)) == ["OK"]
+
+
 def buy_back_and_settle(rules: int, monkeypatch: pytest.MonkeyPatch) -> tuple[ClearingPartition, TradeExecuted]:
     """BOLT sells 3 RAIN and buys them back. RAIN settles at 20 USD, but the next step converts only ACME's position."""
     monkeypatch.setattr(transactor, "TRANSACTIONS_PER_STEP", 1)
