@@ -204,7 +204,7 @@ class LedgerState(msgspec.Struct, forbid_unknown_fields=True):
         return budgeted
 
     def find_settlement_debt(self, account: str, asset: str) -> int:
-        """Return the exact cash that a checked participant must pay on balance when its positions are converted.
+        """Return the exact net cash that a checked participant must pay when its settled positions are converted.
 
         Converting a contract with many holders takes several ticks, and this cash must not be spent meanwhile.
         """
