@@ -15,8 +15,8 @@ from typing import Any, NamedTuple
 from bench.options import Options
 from bench.targets import paused_collector
 from docs.generators.figures import Table
-from ordinal.exchange.matching.order_book import Book, Order
-from ordinal.exchange.records.trading.order_entry import OrderAttributes
+from exchange.matching.order_book import Book, Order
+from exchange.records.trading.order_entry import OrderAttributes
 
 EVENTS = 500_000
 ADD_SHARE, CANCEL_SHARE = 0.6, 0.3

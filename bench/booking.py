@@ -17,12 +17,12 @@ from bench.rounds import SATURATED_ORDERS
 from bench.targets import DEADLINE_S, SETTLE_S, Target, Usage, start_target
 from bench.venues import REAL_PRICE_DECIMALS, add_real_terms, check_out, plan_members, read_limits, write_config
 from docs.generators.figures import Cell, Table
-from ordinal.exchange.hosting.engine import open_local_history
-from ordinal.exchange.records.ledger.names import TRANSACTIONS
-from ordinal.exchange.records.ledger.trades import TradeExecuted
-from ordinal.exchange.records.ledger.transactions import decode_transaction
-from ordinal.exchange.records.partitions import CLEARING
-from ordinal.exchange.records.positions import StreamPosition
+from exchange.hosting.engine import open_local_history
+from exchange.records.ledger.names import TRANSACTIONS
+from exchange.records.ledger.trades import TradeExecuted
+from exchange.records.ledger.transactions import decode_transaction
+from exchange.records.partitions import CLEARING
+from exchange.records.positions import StreamPosition
 from tests.kit.load.config import WARM_UP_ORDERS
 from tests.kit.load.layout import VenueLayout
 from tests.kit.load.order_program import seeded_program

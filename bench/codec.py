@@ -14,11 +14,11 @@ from bench import report_encoders
 from bench.options import Options
 from bench.targets import paused_collector
 from docs.generators.figures import Table
-from ordinal.gateway.fix.codec.fields import FieldViolation
-from ordinal.gateway.fix.codec.framing import Framing
-from ordinal.gateway.fix.codec.layouts import Layout, Layouts
-from ordinal.gateway.fix.codec.parser import split_fields
-from ordinal.gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
+from gateway.fix.codec.fields import FieldViolation
+from gateway.fix.codec.framing import Framing
+from gateway.fix.codec.layouts import Layout, Layouts
+from gateway.fix.codec.parser import split_fields
+from gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
 from tests.kit.load.fix_text import VENUE, frame, new_order_body
 
 ORDER_BYTES = 171

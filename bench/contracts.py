@@ -18,9 +18,9 @@ from bench.machine import read_cpu_us
 from bench.options import Options
 from bench.targets import start_venue
 from docs.generators.figures import Table
+from exchange.decoding.runner import CheckpointLimits
 from ordinal import AsyncClient
 from ordinal.client.ledger import connect
-from ordinal.exchange.decoding.runner import CheckpointLimits
 from ordinal.http.tokens import hash_token
 from tests.kit.configs import DISTANT_DAY_END, write_demo
 from tests.kit.operations import add_credentials

@@ -29,12 +29,12 @@ from bench.machine import ROOT
 from bench.options import Options
 from bench.venues import check_out, ordinal_command
 from docs.generators.figures import Table
+from gateway.fix.codec.fields import timestamp_text
 from ordinal.dropcopy.consumers.loop import PAGE_ROWS
 from ordinal.dropcopy.database.bulk import insert_rows
 from ordinal.dropcopy.database.log import LogRow
 from ordinal.dropcopy.database.schema import dropcopy_log, fill_journal, net_positions
 from ordinal.dropcopy.database.store import Database
-from ordinal.gateway.fix.codec.fields import timestamp_text
 from tests.kit.load.fix_text import VENUE, frame, utc_timestamp
 from tests.kit.postgres import PostgresServer
 from tests.kit.running_venue import http

@@ -3,9 +3,9 @@
 import os
 from pathlib import Path
 
-from ordinal.exchange.streams.local.protocol.block import HEADER_SIZE, MAGIC, parse_header
-from ordinal.exchange.streams.local.storage.log_reader import log_directory
-from ordinal.exchange.streams.local.storage.segment import SEGMENT_HEADER_SIZE, segment_path
+from exchange.streams.local.protocol.block import HEADER_SIZE, MAGIC, parse_header
+from exchange.streams.local.storage.log_reader import log_directory
+from exchange.streams.local.storage.segment import SEGMENT_HEADER_SIZE, segment_path
 
 
 class LogCursor:

@@ -19,8 +19,8 @@ from bench.subscribers import DEPTH, Books, RoundReport
 from bench.targets import start_module, start_ordinal
 from bench.venues import plan_members
 from docs.generators.figures import Table
+from exchange.hosting.engine import open_local_history
 from ordinal.config.loader import load_venue
-from ordinal.exchange.hosting.engine import open_local_history
 from ordinal.history.book import view_book
 from tests.kit.load.order_program import SYMBOLS, seeded_program
 from tests.kit.running_venue import RunningVenue, VenueError

@@ -15,7 +15,7 @@ from collections.abc import Awaitable, Callable, Iterable
 
 import uvloop
 
-from ordinal.exchange.matching.limits import MatcherLimits
+from exchange.matching.limits import MatcherLimits
 from tests.kit.load.fix_text import frame, logon, utc_timestamp
 from tests.kit.ports import DROP_COPY_OFFSET, MARKET_DATA_OFFSET, ORDER_ENTRY_OFFSET
 

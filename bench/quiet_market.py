@@ -19,7 +19,7 @@ from bench.rounds import WORST_ROUND, Statistic, split_into_rounds, summarize_ro
 from bench.targets import DEADLINE_S, paused_collector, start_venue
 from bench.venues import check_out
 from docs.generators.figures import Cell, Table
-from ordinal.exchange.market_data.feed import MarketDataLimits
+from exchange.market_data.feed import MarketDataLimits
 from tests.kit.configs import DISTANT_DAY_END, write_demo
 from tests.kit.fix_client import FixClient
 from tests.kit.running_venue import RunningVenue, VenueError

@@ -20,8 +20,8 @@ from bench.options import STANDARD, Options
 from bench.targets import DEADLINE_S, log_on, paused_collector, start_venue
 from bench.venues import plan_members, read_limits, write_config
 from docs.generators.figures import Table
-from ordinal.exchange.decoding.runner import CheckpointLimits
-from ordinal.exchange.hosting.process_config import CLOCK
+from exchange.decoding.runner import CheckpointLimits
+from exchange.hosting.process_config import CLOCK
 from tests.kit.load.client import LoadClient
 from tests.kit.load.config import WINDOW
 from tests.kit.load.order_program import seeded_program

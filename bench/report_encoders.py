@@ -9,13 +9,13 @@ import quickfix
 import simplefix
 from fixcore.message.message import Message as FixcoreMessage
 
-from ordinal.exchange.records.trading.order_entry import OrderAttributes, OrderType, Side, TimeInForce
-from ordinal.exchange.records.trading.trade_tape import OrderAccepted
-from ordinal.exchange.records.trading.user_feed import Fill, Liquidity
-from ordinal.gateway.fix.session.session import Session
-from ordinal.gateway.messages.execution_report import render
-from ordinal.gateway.messages.venue_session import create_session
-from ordinal.runtime.times import Instant
+from exchange.records.trading.order_entry import OrderAttributes, OrderType, Side, TimeInForce
+from exchange.records.trading.trade_tape import OrderAccepted
+from exchange.records.trading.user_feed import Fill, Liquidity
+from exchange.runtime.times import Instant
+from gateway.fix.session.session import Session
+from gateway.messages.execution_report import render
+from gateway.messages.venue_session import create_session
 from tests.kit.load.fix_text import HEARTBEAT_SECONDS, VENUE, frame, utc_timestamp
 
 MEMBER = "ACME-1"

@@ -28,12 +28,12 @@ from typing import TypeVar
 
 from msgspec import structs
 
+from exchange.ledger.transactor.transactor import Transactor
+from exchange.matching.matcher import Matcher
+from exchange.records.ledger.trades import TradeExecuted
+from exchange.records.ledger.transactions import decode_transaction
 from ordinal.config.process_plan import OBSERVER
 from ordinal.config.venue import Venue
-from ordinal.exchange.ledger.transactor.transactor import Transactor
-from ordinal.exchange.matching.matcher import Matcher
-from ordinal.exchange.records.ledger.trades import TradeExecuted
-from ordinal.exchange.records.ledger.transactions import decode_transaction
 from tests.simulation import hosting, ledger_clients
 from tests.simulation import venue as simulated
 from tests.simulation.members import Member

@@ -8,16 +8,16 @@ from typing import TypedDict
 
 import msgspec
 
-from ordinal.exchange.records.codec import DECODE_ERRORS, Payload, decimal_text
-from ordinal.exchange.records.platform.projection import Projected
-from ordinal.exchange.records.positions import Record
-from ordinal.exchange.records.registry import decode_record
-from ordinal.exchange.records.tables import Table
-from ordinal.exchange.records.trading import order_entry
-from ordinal.exchange.records.trading.entities import ANY_PRECISION, Units
-from ordinal.exchange.records.trading.operator_commands import KillScope
-from ordinal.exchange.records.trading.trade_tape import Fee
-from ordinal.runtime.times import MICROSECOND_NS, SECOND_NS, UtcNs
+from exchange.records.codec import DECODE_ERRORS, Payload, decimal_text
+from exchange.records.platform.projection import Projected
+from exchange.records.positions import Record
+from exchange.records.registry import decode_record
+from exchange.records.tables import Table
+from exchange.records.trading import order_entry
+from exchange.records.trading.entities import ANY_PRECISION, Units
+from exchange.records.trading.operator_commands import KillScope
+from exchange.records.trading.trade_tape import Fee
+from exchange.runtime.times import MICROSECOND_NS, SECOND_NS, UtcNs
 
 
 def _names_of(enumeration: type[IntEnum]) -> Mapping[int, str]:

@@ -2,7 +2,7 @@
 
 import time
 
-from ordinal.runtime.times import Instant, UtcNs
+from exchange.runtime.times import Instant, UtcNs
 
 
 def instant() -> Instant:

@@ -7,13 +7,13 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 
-from ordinal.gateway.fix.session.events import Event
-from ordinal.gateway.fix.session.handshake import LOGOUT_TIMEOUT_S
-from ordinal.gateway.fix.session.memory_store import STORED_MESSAGES, MemoryStore
-from ordinal.gateway.fix.session.session import Session
-from ordinal.gateway.fix.session.settings import SessionSettings
-from ordinal.gateway.fix.session.state import SequenceState
-from ordinal.runtime.times import SECOND_NS, Instant, MonotonicNs
+from exchange.runtime.times import SECOND_NS, Instant, MonotonicNs
+from gateway.fix.session.events import Event
+from gateway.fix.session.handshake import LOGOUT_TIMEOUT_S
+from gateway.fix.session.memory_store import STORED_MESSAGES, MemoryStore
+from gateway.fix.session.session import Session
+from gateway.fix.session.settings import SessionSettings
+from gateway.fix.session.state import SequenceState
 
 _CONNECT_TIMEOUT_S = 30
 _READ_BYTES = 262_144

@@ -3,17 +3,17 @@
 import asyncio
 from collections.abc import Callable
 
-from ordinal.exchange.records.ledger.names import TRANSACTIONS
-from ordinal.exchange.records.partitions import CLEARING
-from ordinal.exchange.records.trading.entities import Participant
-from ordinal.exchange.streams.api import LogError, StreamClient, StreamClientError
-from ordinal.exchange.telemetry.log import logger
-from ordinal.gateway.clock import instant
-from ordinal.gateway.transport.allowance import Allowance
-from ordinal.gateway.transport.intake import Intake
-from ordinal.runtime.reasons import reason_of
-from ordinal.runtime.tasks import spawn
-from ordinal.runtime.times import SECOND_NS, MonotonicNs
+from exchange.records.ledger.names import TRANSACTIONS
+from exchange.records.partitions import CLEARING
+from exchange.records.trading.entities import Participant
+from exchange.runtime.reasons import reason_of
+from exchange.runtime.tasks import spawn
+from exchange.runtime.times import SECOND_NS, MonotonicNs
+from exchange.streams.api import LogError, StreamClient, StreamClientError
+from exchange.telemetry.log import logger
+from gateway.clock import instant
+from gateway.transport.allowance import Allowance
+from gateway.transport.intake import Intake
 
 _RETRY_S = 5
 _LINE_NS = 60 * SECOND_NS

@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 
-from ordinal.gateway.fix.session.settings import Limits
+from gateway.fix.session.settings import Limits
 
 
 @dataclass(frozen=True, slots=True)

@@ -3,27 +3,27 @@
 import asyncio
 from collections.abc import Callable, Mapping
 
-from ordinal.exchange.records.platform import venue_time
-from ordinal.exchange.records.platform.epochs import RecordsLost
-from ordinal.exchange.records.positions import End, Position, StreamEnd
-from ordinal.exchange.records.trading import operator_commands, reference_data, scripts
-from ordinal.exchange.records.trading.reference_data import (
+from exchange.records.platform import venue_time
+from exchange.records.platform.epochs import RecordsLost
+from exchange.records.positions import End, Position, StreamEnd
+from exchange.records.trading import operator_commands, reference_data, scripts
+from exchange.records.trading.reference_data import (
     CalendarSet,
     InstrumentSet,
     RefdataRecord,
     SessionSet,
     decode_reference_data,
 )
-from ordinal.exchange.reference.amendments import COMMAND_STREAMS, AmendmentIndex
-from ordinal.exchange.reference.drop_copy_scope import Scope
-from ordinal.exchange.reference.venue_state import VenueState
-from ordinal.exchange.streams.api import SETTLED, Detail, ReadGapError, ReadRun, StreamClient
-from ordinal.exchange.telemetry.log import logger
-from ordinal.gateway.messages.value_texts import TradeDates
-from ordinal.gateway.sessions.journal import SCHEDULE, Resets
-from ordinal.gateway.sessions.reset_schedule import ScheduledResets
-from ordinal.runtime.reasons import reason_of
-from ordinal.runtime.times import SECOND_NS, Instant, UtcNs, UtcSeconds
+from exchange.reference.amendments import COMMAND_STREAMS, AmendmentIndex
+from exchange.reference.drop_copy_scope import Scope
+from exchange.reference.venue_state import VenueState
+from exchange.runtime.reasons import reason_of
+from exchange.runtime.times import SECOND_NS, Instant, UtcNs, UtcSeconds
+from exchange.streams.api import SETTLED, Detail, ReadGapError, ReadRun, StreamClient
+from exchange.telemetry.log import logger
+from gateway.messages.value_texts import TradeDates
+from gateway.sessions.journal import SCHEDULE, Resets
+from gateway.sessions.reset_schedule import ScheduledResets
 
 log = logger()
 

@@ -3,12 +3,12 @@
 import asyncio
 from collections.abc import Callable
 
-from ordinal.exchange.records.partitions import COMMAND
-from ordinal.exchange.records.positions import End, Position, StreamEnd
-from ordinal.exchange.records.trading import plans
-from ordinal.exchange.records.trading.plans import decode_plan_record
-from ordinal.exchange.reference.venue_state import PlanBuffer, VenueState
-from ordinal.exchange.streams.api import SETTLED, ReadRun, StreamClient
+from exchange.records.partitions import COMMAND
+from exchange.records.positions import End, Position, StreamEnd
+from exchange.records.trading import plans
+from exchange.records.trading.plans import decode_plan_record
+from exchange.reference.venue_state import PlanBuffer, VenueState
+from exchange.streams.api import SETTLED, ReadRun, StreamClient
 
 
 class PlanLogReader:

@@ -10,19 +10,19 @@ from operator import attrgetter
 from pathlib import Path
 from typing import Any
 
-from ordinal.exchange.hosting.cpu_wake_ups import keep_awake_while_busy
-from ordinal.exchange.hosting.engine import select_engine
-from ordinal.exchange.hosting.process_config import GatewayEntry, ProcessConfig
-from ordinal.exchange.hosting.safe_mode_request import has_request
-from ordinal.exchange.hosting.service import Service, sequencer_status
-from ordinal.exchange.market_data.feed import MarketDataFeed, MarketDataLimits
-from ordinal.exchange.matching.limits import MatcherLimits
-from ordinal.exchange.records.partitions import CLEARING, SESSION
-from ordinal.exchange.records.platform.epochs import RecordsLost
-from ordinal.exchange.records.platform.venue_time import MAX_CLOCK_STEP_NS
-from ordinal.exchange.records.trading import scripts
-from ordinal.exchange.records.trading.entities import Session
-from ordinal.exchange.records.trading.reference_data import (
+from exchange.hosting.cpu_wake_ups import keep_awake_while_busy
+from exchange.hosting.engine import select_engine
+from exchange.hosting.process_config import GatewayEntry, ProcessConfig
+from exchange.hosting.safe_mode_request import has_request
+from exchange.hosting.service import Service, sequencer_status
+from exchange.market_data.feed import MarketDataFeed, MarketDataLimits
+from exchange.matching.limits import MatcherLimits
+from exchange.records.partitions import CLEARING, SESSION
+from exchange.records.platform.epochs import RecordsLost
+from exchange.records.platform.venue_time import MAX_CLOCK_STEP_NS
+from exchange.records.trading import scripts
+from exchange.records.trading.entities import Session
+from exchange.records.trading.reference_data import (
     InstrumentDelisted,
     InstrumentSet,
     ParticipantSet,
@@ -31,42 +31,42 @@ from ordinal.exchange.records.trading.reference_data import (
     SessionRemoved,
     SessionSet,
 )
-from ordinal.exchange.reference.drop_copy_scope import ScopeHistory
-from ordinal.exchange.streams.api import LogError, StreamClient, StreamClientError, retry_until_connected
-from ordinal.exchange.streams.certificate import Certificate
-from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.status import ClientEvent, GatewayCounters, GatewayStatus, SessionStatus, UnreadReports
-from ordinal.gateway.clock import instant
-from ordinal.gateway.drop_copy.application import DropCopyApplication
-from ordinal.gateway.drop_copy.unread import UnreadMeter
-from ordinal.gateway.ledger_monitor import LedgerMonitor
-from ordinal.gateway.limits import GatewayLimits
-from ordinal.gateway.market_data.application import MarketDataApplication
-from ordinal.gateway.message_log.writer import MessageLog, MessageLogLimits
-from ordinal.gateway.messages.value_texts import TradeDates
-from ordinal.gateway.operator_reader import OperatorReader, wait_for_reference_data
-from ordinal.gateway.order_entry.admission import ELECTION_TIMEOUT_S, STALL_CHECK_MS, CutOffDetector
-from ordinal.gateway.order_entry.application import OrderEntryApplication
-from ordinal.gateway.order_entry.converter import RequestConverter
-from ordinal.gateway.sessions.acquirer import SessionAcquirer
-from ordinal.gateway.sessions.context import SessionContext
-from ordinal.gateway.sessions.credentials import Passwords
-from ordinal.gateway.sessions.delivery.dispatcher import ReportDispatcher
-from ordinal.gateway.sessions.delivery.feed_reader import CommitLevels
-from ordinal.gateway.sessions.delivery.stall_detector import StallDetector
-from ordinal.gateway.sessions.journal import LOSS, Resets
-from ordinal.gateway.sessions.journal_reader import read_numbers
-from ordinal.gateway.sessions.ports.logon import LogonPolicy
-from ordinal.gateway.sessions.ports.port import FixPort
-from ordinal.gateway.sessions.ports.registry import Application, SessionRegistry
-from ordinal.gateway.transport.hop import serve_hop
-from ordinal.gateway.transport.intake import Intake
-from ordinal.gateway.transport.ledger_brake import BACKLOG_CHECK_MS, LedgerBrake
-from ordinal.gateway.transport.turns import get_turns
-from ordinal.gateway.withdrawal import withdraw_while_congested
-from ordinal.runtime.tasks import log_failure, spawn, start_awaited
-from ordinal.runtime.times import MILLISECOND_NS, SECOND_NS, Instant, UtcNs
+from exchange.reference.drop_copy_scope import ScopeHistory
+from exchange.runtime.tasks import log_failure, spawn, start_awaited
+from exchange.runtime.times import MILLISECOND_NS, SECOND_NS, Instant, UtcNs
+from exchange.streams.api import LogError, StreamClient, StreamClientError, retry_until_connected
+from exchange.streams.certificate import Certificate
+from exchange.streams.limits import StreamLimits
+from exchange.telemetry.log import logger
+from exchange.telemetry.status import ClientEvent, GatewayCounters, GatewayStatus, SessionStatus, UnreadReports
+from gateway.clock import instant
+from gateway.drop_copy.application import DropCopyApplication
+from gateway.drop_copy.unread import UnreadMeter
+from gateway.ledger_monitor import LedgerMonitor
+from gateway.limits import GatewayLimits
+from gateway.market_data.application import MarketDataApplication
+from gateway.message_log.writer import MessageLog, MessageLogLimits
+from gateway.messages.value_texts import TradeDates
+from gateway.operator_reader import OperatorReader, wait_for_reference_data
+from gateway.order_entry.admission import ELECTION_TIMEOUT_S, STALL_CHECK_MS, CutOffDetector
+from gateway.order_entry.application import OrderEntryApplication
+from gateway.order_entry.converter import RequestConverter
+from gateway.sessions.acquirer import SessionAcquirer
+from gateway.sessions.context import SessionContext
+from gateway.sessions.credentials import Passwords
+from gateway.sessions.delivery.dispatcher import ReportDispatcher
+from gateway.sessions.delivery.feed_reader import CommitLevels
+from gateway.sessions.delivery.stall_detector import StallDetector
+from gateway.sessions.journal import LOSS, Resets
+from gateway.sessions.journal_reader import read_numbers
+from gateway.sessions.ports.logon import LogonPolicy
+from gateway.sessions.ports.port import FixPort
+from gateway.sessions.ports.registry import Application, SessionRegistry
+from gateway.transport.hop import serve_hop
+from gateway.transport.intake import Intake
+from gateway.transport.ledger_brake import BACKLOG_CHECK_MS, LedgerBrake
+from gateway.transport.turns import get_turns
+from gateway.withdrawal import withdraw_while_congested
 
 _FIRST_HEARTBEAT_POLL_S = 0.01
 LISTED_SESSIONS = 500

@@ -10,11 +10,11 @@ still keep up. So it accepts clients again once it does, which also serves those
 import asyncio
 from collections.abc import Callable, Collection
 
-from ordinal.exchange.hosting.polling import fetch_own_slowness
-from ordinal.exchange.hosting.process_config import ProcessConfig
-from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.status import SlowCause, StallResponse
-from ordinal.gateway.transport.acceptor import Acceptor
+from exchange.hosting.polling import fetch_own_slowness
+from exchange.hosting.process_config import ProcessConfig
+from exchange.telemetry.log import logger
+from exchange.telemetry.status import SlowCause, StallResponse
+from gateway.transport.acceptor import Acceptor
 
 _CHECK_S = 1.0
 _CALM_CHECKS = 10

@@ -3,8 +3,8 @@
 from collections.abc import Iterable
 from pathlib import Path
 
-from ordinal.exchange.records.tables import Problem
-from ordinal.runtime.reasons import system_reason_of
+from exchange.records.tables import Problem
+from exchange.runtime.reasons import system_reason_of
 
 
 class CommandError(Exception):

@@ -14,7 +14,7 @@ import pytest
 import uvloop
 from hypothesis import HealthCheck, settings
 
-from ordinal.exchange.telemetry.log import structlog
+from exchange.telemetry.log import structlog
 from tests.kit.environment import isolate_environment
 from tests.kit.fix_client import close_all
 from tests.kit.program import forked_commands

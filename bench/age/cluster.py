@@ -10,19 +10,19 @@ import re
 from functools import partial
 from pathlib import Path
 
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.partitions import COMMAND
-from ordinal.exchange.records.positions import StreamPosition
-from ordinal.exchange.records.trading import operator_commands, plans
-from ordinal.exchange.records.trading.operator_commands import InstrumentHalted, InstrumentResumed
-from ordinal.exchange.streams.address import JetStreamAddress
-from ordinal.exchange.streams.api import retry_until_connected
-from ordinal.exchange.streams.jetstream.connection import Connection
-from ordinal.exchange.streams.jetstream.fold import PartitionFold, StreamFold, encode_index_entry
-from ordinal.exchange.streams.jetstream.log_admin import configure_log, store_in_index
-from ordinal.exchange.streams.jetstream.log_reader import NatsLogReader
-from ordinal.exchange.streams.jetstream.messages import Append, encode_attempt
-from ordinal.runtime.times import SECOND_NS
+from exchange.records.codec import encode
+from exchange.records.partitions import COMMAND
+from exchange.records.positions import StreamPosition
+from exchange.records.trading import operator_commands, plans
+from exchange.records.trading.operator_commands import InstrumentHalted, InstrumentResumed
+from exchange.runtime.times import SECOND_NS
+from exchange.streams.address import JetStreamAddress
+from exchange.streams.api import retry_until_connected
+from exchange.streams.jetstream.connection import Connection
+from exchange.streams.jetstream.fold import PartitionFold, StreamFold, encode_index_entry
+from exchange.streams.jetstream.log_admin import configure_log, store_in_index
+from exchange.streams.jetstream.log_reader import NatsLogReader
+from exchange.streams.jetstream.messages import Append, encode_attempt
 from tests.kit.configs import DISTANT_DAY_END, write_cluster
 from tests.kit.nats_cluster import ADMIN, PASSWORD, running_server
 from tests.kit.ports import HOST, ORDER_ENTRY_OFFSET, free_port_base

@@ -5,22 +5,22 @@ from contextlib import closing
 from functools import partial
 from pathlib import Path
 
-from ordinal.exchange.hosting.process_config import build_retention, load_process_config
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.partitions import COMMAND, SESSION, STATE, PartitionKind, Ticks, select_by_ticks
-from ordinal.exchange.records.positions import StreamPosition
-from ordinal.exchange.records.trading import clock, operator_commands, plans, reference_data
-from ordinal.exchange.records.trading.operator_commands import InstrumentHalted, InstrumentResumed
-from ordinal.exchange.records.trading.order_entry import order_stream
-from ordinal.exchange.records.trading.reference_data import InstrumentSet, decode_reference_data
-from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.exchange.streams.local.appender import Appender, Stream
-from ordinal.exchange.streams.local.protocol.block import Run
-from ordinal.exchange.streams.local.storage.disk import Disk
-from ordinal.exchange.streams.local.storage.log import Log
-from ordinal.exchange.streams.local.storage.log_reader import LogReader, load_log, log_directory
-from ordinal.exchange.streams.local.storage.retainer import journal_tails, retain
-from ordinal.runtime.times import SECOND_NS, LogTimeNs
+from exchange.hosting.process_config import build_retention, load_process_config
+from exchange.records.codec import encode
+from exchange.records.partitions import COMMAND, SESSION, STATE, PartitionKind, Ticks, select_by_ticks
+from exchange.records.positions import StreamPosition
+from exchange.records.trading import clock, operator_commands, plans, reference_data
+from exchange.records.trading.operator_commands import InstrumentHalted, InstrumentResumed
+from exchange.records.trading.order_entry import order_stream
+from exchange.records.trading.reference_data import InstrumentSet, decode_reference_data
+from exchange.runtime.times import SECOND_NS, LogTimeNs
+from exchange.streams.limits import StreamLimits
+from exchange.streams.local.appender import Appender, Stream
+from exchange.streams.local.protocol.block import Run
+from exchange.streams.local.storage.disk import Disk
+from exchange.streams.local.storage.log import Log
+from exchange.streams.local.storage.log_reader import LogReader, load_log, log_directory
+from exchange.streams.local.storage.retainer import journal_tails, retain
 
 DAY_S = 86_400
 _TRADING_NS = 8 * 3_600 * SECOND_NS

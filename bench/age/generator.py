@@ -21,11 +21,11 @@ from unittest.mock import patch
 from bench.age import cluster
 from bench.age.days import DAY_S, append_days, apply_retention, create_idle_log
 from bench.options import STANDARD, Options
+from exchange.decoding.runner import CheckpointLimits
+from exchange.runtime.times import SECOND_NS, LogTimeNs
+from exchange.streams.local.storage.log_reader import log_directory
+from exchange.streams.retention import ARCHIVE, KEEP, REMOVE
 from ordinal.client.admin import connect_admin
-from ordinal.exchange.decoding.runner import CheckpointLimits
-from ordinal.exchange.streams.local.storage.log_reader import log_directory
-from ordinal.exchange.streams.retention import ARCHIVE, KEEP, REMOVE
-from ordinal.runtime.times import SECOND_NS, LogTimeNs
 from tests.kit.configs import DISTANT_DAY_END, PASSWORD_HASH, SEPARATE, write_demo
 from tests.kit.operations import edit_config
 from tests.kit.program import FAKETIME_VARIABLES, LIBFAKETIME, select_venue_program

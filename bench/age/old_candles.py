@@ -7,7 +7,7 @@ hours with trades than a generated venue has.
 import sys
 from pathlib import Path
 
-from ordinal.exchange.hosting.engine import open_local_history
+from exchange.hosting.engine import open_local_history
 from ordinal.web.public_api.ranges import PageQuery, Place, TapeQuery, TapeSource
 from ordinal.web.public_api.run_tape_query import read_page
 

@@ -6,8 +6,8 @@ A query may run in a command, in the sequencer or in a child process, and the pr
 from collections.abc import Iterator
 from pathlib import Path
 
-from ordinal.exchange.streams.local.storage import segment
-from ordinal.exchange.streams.local.storage.disk import Disk
+from exchange.streams.local.storage import segment
+from exchange.streams.local.storage.disk import Disk
 
 BLOCKS_FILE = "blocks"
 """Beside the copy. It has a line for each block: its log offset, and its number of records."""

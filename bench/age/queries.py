@@ -23,9 +23,9 @@ from bench.age.trading import BUYER, FIRST_DAY_SESSION, SYMBOL, TradedVenue, gen
 from bench.age.usage import read_usage
 from bench.options import Options
 from docs.generators.figures import Cell, Table, format_cell
-from ordinal.exchange.market_data.summary import find_period
-from ordinal.exchange.record_text import to_nanoseconds
-from ordinal.runtime.times import DAY_S
+from exchange.market_data.summary import find_period
+from exchange.record_text import to_nanoseconds
+from exchange.runtime.times import DAY_S
 from tests.kit.configs import DISTANT_DAY_END
 from tests.kit.fix_client import FixClient
 from tests.kit.running_venue import RunningVenue, VenueError, call

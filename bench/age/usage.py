@@ -8,9 +8,9 @@ import psutil
 
 from bench.age.cluster import is_cluster
 from bench.machine import read_cpu_us, read_resident_mib
-from ordinal.exchange.streams.local.storage.log_reader import load_log, log_directory
-from ordinal.exchange.telemetry.status import HostStatus, SequencerStatus
-from ordinal.exchange.telemetry.status_socket import fetch_status
+from exchange.streams.local.storage.log_reader import load_log, log_directory
+from exchange.telemetry.status import HostStatus, SequencerStatus
+from exchange.telemetry.status_socket import fetch_status
 from tests.kit.running_venue import RunningVenue
 
 

@@ -14,7 +14,7 @@ from bench.machine import ROOT
 from bench.options import Options
 from bench.venues import check_out
 from docs.generators.figures import Cell, Table
-from ordinal.exchange.matching.limits import MatcherLimits
+from exchange.matching.limits import MatcherLimits
 from tests.kit.load.client import LoadClient, LoadError
 from tests.kit.load.order_program import BUY, DAY, MIDDLE_TICKS, SYMBOLS, OrderProgram
 

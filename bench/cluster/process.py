@@ -9,8 +9,8 @@ from pathlib import Path
 
 from bench.machine import ROOT
 from bench.venues import ordinal_command
-from ordinal.exchange.telemetry.status import ReplicationStatus
-from ordinal.exchange.telemetry.status_socket import fetch_status
+from exchange.telemetry.status import ReplicationStatus
+from exchange.telemetry.status_socket import fetch_status
 from tests.kit.load.layout import PORT_BASE, VenueLayout
 from tests.kit.ports import HOST
 from tests.kit.running_venue import RunningVenue, VenueError

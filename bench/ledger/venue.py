@@ -10,6 +10,10 @@ from pathlib import Path
 from bench.ledger.workload import ASSET, BATCH, OPENING_CENTS, Payment
 from bench.machine import ROOT
 from bench.targets import start_venue
+from exchange.hosting.engine import open_local_history
+from exchange.ledger.service.queries import open_stored_queries
+from exchange.records.ledger.names import TRANSACTOR
+from exchange.telemetry.status import DecoderStatus
 from ordinal.api.ledger.operations import (
     CallFunction,
     Deposit,
@@ -20,10 +24,6 @@ from ordinal.api.ledger.operations import (
     Withdrawal,
 )
 from ordinal.client.ledger import LedgerClient, connect
-from ordinal.exchange.hosting.engine import open_local_history
-from ordinal.exchange.ledger.service.queries import open_stored_queries
-from ordinal.exchange.records.ledger.names import TRANSACTOR
-from ordinal.exchange.telemetry.status import DecoderStatus
 from tests.kit.load.config import SHIPPED_CONFIGS, extend_config
 from tests.kit.running_venue import RunningVenue
 

@@ -15,13 +15,13 @@ from bench.overload.engine import ACCEPTED, FILL, Engine, format_terms
 from bench.overload.venue import BYSTANDER, DROP_COPY, LATECOMERS, NEWCOMERS, POLL_S, SAVERS, Observer
 from bench.targets import DEADLINE_S, paused_collector
 from docs.generators.figures import Cell
+from exchange.telemetry.status import OK
 from ordinal.api.errors import ApiError
 from ordinal.api.ledger.operations import Withdrawal
 from ordinal.client import AdminClient, connect_admin
 from ordinal.client.ledger import LedgerClient
 from ordinal.client.ledger import connect as connect_ledger
 from ordinal.config.deployment import admin_socket
-from ordinal.exchange.telemetry.status import OK
 from tests.kit.running_venue import ROLE_FAILURES, RunningVenue
 
 PATIENCE_S = 60.0

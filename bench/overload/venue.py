@@ -15,9 +15,9 @@ from argon2 import PasswordHasher
 
 from bench.machine import read_resident_mib
 from bench.venues import ordinal_command
-from ordinal.exchange.records.partitions import CLEARING
-from ordinal.exchange.records.trading.entities import DEFAULT_SYMBOL_PARTITION
-from ordinal.exchange.telemetry.status import (
+from exchange.records.partitions import CLEARING
+from exchange.records.trading.entities import DEFAULT_SYMBOL_PARTITION
+from exchange.telemetry.status import (
     DEGRADED,
     FAILED,
     OK,
@@ -29,8 +29,8 @@ from ordinal.exchange.telemetry.status import (
     StatusDocument,
     select_parts,
 )
-from ordinal.exchange.telemetry.status_socket import fetch_status
-from ordinal.gateway.sessions.credentials import hashed_password
+from exchange.telemetry.status_socket import fetch_status
+from gateway.sessions.credentials import hashed_password
 from tests.kit.load.fix_text import PASSWORD
 from tests.kit.running_venue import RunningVenue
 

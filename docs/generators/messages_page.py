@@ -4,8 +4,8 @@ from collections.abc import Iterable, Iterator, Mapping
 from itertools import product
 from typing import Final
 
-from ordinal.gateway.fix.dictionary.tags import Version
-from ordinal.gateway.messages.dictionary.message_table import (
+from gateway.fix.dictionary.tags import Version
+from gateway.messages.dictionary.message_table import (
     APPLICATION_MESSAGES,
     HEADER,
     TRAILER,
@@ -17,7 +17,7 @@ from ordinal.gateway.messages.dictionary.message_table import (
     messages,
     parts,
 )
-from ordinal.gateway.messages.dictionary.wire_format import Dialect
+from gateway.messages.dictionary.wire_format import Dialect
 
 _INTRODUCTION = """\
 # FIX messages

@@ -7,10 +7,10 @@ from enum import Enum
 import msgspec
 from msgspec import inspect as types
 
-from ordinal.exchange.records.codec import Options, Payload
-from ordinal.exchange.records.registry import SCHEMAS
-from ordinal.exchange.records.tables import Table
-from ordinal.exchange.records.trading.order_entry import MassScope, OrderType, TimeInForce
+from exchange.records.codec import Options, Payload
+from exchange.records.registry import SCHEMAS
+from exchange.records.tables import Table
+from exchange.records.trading.order_entry import MassScope, OrderType, TimeInForce
 
 _INTRODUCTION = """\
 # Records

@@ -2,10 +2,10 @@
 
 from collections.abc import Iterable
 
-from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.gateway.fix.dictionary.tags import BUSINESS_MESSAGE_REJECT, LOGOUT, MARKET_DATA_REQUEST_REJECT, REJECT
-from ordinal.gateway.fix.reject_reasons import NO_REASON, NO_REPLY, SessionRejectReason
-from ordinal.gateway.messages.rejects import REJECT_MAPPINGS, GatewayRejectReason
+from exchange.records.trading.reject_reasons import RejectReason
+from gateway.fix.dictionary.tags import BUSINESS_MESSAGE_REJECT, LOGOUT, MARKET_DATA_REQUEST_REJECT, REJECT
+from gateway.fix.reject_reasons import NO_REASON, NO_REPLY, SessionRejectReason
+from gateway.messages.rejects import REJECT_MAPPINGS, GatewayRejectReason
 from ordinal.web.member_api.reject_texts import describe_reject
 
 _INTRODUCTION = """\

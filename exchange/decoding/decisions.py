@@ -5,8 +5,8 @@ from collections.abc import Callable, Iterable
 from itertools import pairwise
 from typing import NamedTuple
 
-from ordinal.exchange.records.partitions import COMMAND
-from ordinal.exchange.records.platform.decoder_commands import (
+from exchange.records.partitions import COMMAND
+from exchange.records.platform.decoder_commands import (
     STREAM,
     Decision,
     DecoderSuspended,
@@ -15,8 +15,8 @@ from ordinal.exchange.records.platform.decoder_commands import (
     PositionQuarantined,
     decode_decision,
 )
-from ordinal.exchange.records.positions import End, Position, StreamEnd
-from ordinal.exchange.streams.api import History, ReadRun, StreamClient
+from exchange.records.positions import End, Position, StreamEnd
+from exchange.streams.api import History, ReadRun, StreamClient
 
 
 class VersionRange(NamedTuple):

@@ -12,9 +12,9 @@ from enum import Enum, auto
 from fnmatch import fnmatchcase
 from typing import NamedTuple, Protocol
 
-from ordinal.exchange.records.partitions import PartitionKind
-from ordinal.exchange.records.positions import Outputs
-from ordinal.runtime.times import UtcNs
+from exchange.records.partitions import PartitionKind
+from exchange.records.positions import Outputs
+from exchange.runtime.times import UtcNs
 
 ANY_SOURCE = "*"
 """Stands for every input partition of a decoder."""

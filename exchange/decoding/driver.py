@@ -4,25 +4,25 @@ import gc
 import time
 from collections.abc import Callable, Mapping
 
-from ordinal.exchange.decoding.checkpoints.checkpointer import Checkpointer, Encode, ResumePoint
-from ordinal.exchange.decoding.checkpoints.forked_encoding import encode_in_child
-from ordinal.exchange.decoding.checkpoints.stored_snapshot import decompress_parts
-from ordinal.exchange.decoding.decisions import NO_DECISIONS, Decisions
-from ordinal.exchange.decoding.decoder import Decoder
-from ordinal.exchange.decoding.runner import (
+from exchange.decoding.checkpoints.checkpointer import Checkpointer, Encode, ResumePoint
+from exchange.decoding.checkpoints.forked_encoding import encode_in_child
+from exchange.decoding.checkpoints.stored_snapshot import decompress_parts
+from exchange.decoding.decisions import NO_DECISIONS, Decisions
+from exchange.decoding.decoder import Decoder
+from exchange.decoding.runner import (
     CheckpointLimits,
     CutSchedule,
     DecoderCrashedError,
     Runner,
     under_quarantine,
 )
-from ordinal.exchange.records.platform.decoder_commands import PairDecision, PositionQuarantined
-from ordinal.exchange.records.positions import End, Position, StreamEnd, StreamPosition
-from ordinal.exchange.streams.api import LogError, Publication, ReadRun, StreamClient, StreamClientError
-from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.status import DecoderStatus, RecordInProgress
-from ordinal.runtime.reasons import kind_and_reason
+from exchange.records.platform.decoder_commands import PairDecision, PositionQuarantined
+from exchange.records.positions import End, Position, StreamEnd, StreamPosition
+from exchange.runtime.reasons import kind_and_reason
+from exchange.streams.api import LogError, Publication, ReadRun, StreamClient, StreamClientError
+from exchange.streams.limits import StreamLimits
+from exchange.telemetry.log import logger
+from exchange.telemetry.status import DecoderStatus, RecordInProgress
 
 log = logger()
 

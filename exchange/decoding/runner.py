@@ -14,11 +14,11 @@ from typing import NamedTuple
 
 import msgspec
 
-from ordinal.exchange.decoding.decoder import Decoder, Part
-from ordinal.exchange.records.positions import Destination, End, Outputs, Position, StreamPosition
-from ordinal.exchange.streams.api import ReadRun
-from ordinal.runtime.reasons import kind_and_reason
-from ordinal.runtime.times import SECOND_NS, LogTimeNs, UtcNs
+from exchange.decoding.decoder import Decoder, Part
+from exchange.records.positions import Destination, End, Outputs, Position, StreamPosition
+from exchange.runtime.reasons import kind_and_reason
+from exchange.runtime.times import SECOND_NS, LogTimeNs, UtcNs
+from exchange.streams.api import ReadRun
 
 _NO_DESTINATION: Destination = ("", "")
 

@@ -10,7 +10,7 @@ from itertools import chain
 
 import msgspec
 
-from ordinal.exchange.decoding.decoder import Part
+from exchange.decoding.decoder import Part
 
 REMEMBERED_TRADES = 100_000
 """The default of the limit `remembered_trades`."""

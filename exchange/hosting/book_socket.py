@@ -17,22 +17,22 @@ from typing import TYPE_CHECKING, cast
 import msgspec
 from msgspec import Struct
 
-from ordinal.exchange.decoding.checkpoints.compression import Compressed
-from ordinal.exchange.decoding.checkpoints.forked_encoding import ChildFailedError, encode_in_child
-from ordinal.exchange.decoding.decoder import Part
-from ordinal.exchange.decoding.driver import DecoderDriver
-from ordinal.exchange.matching.instrument import TradedInstrument
-from ordinal.exchange.matching.order_book import BookSide, Order
-from ordinal.exchange.operating_system import listen_unix
-from ordinal.exchange.record_text import price_text, quantity_text
-from ordinal.exchange.records.positions import End, Epoch
-from ordinal.exchange.records.trading import trade_tape
-from ordinal.exchange.records.trading.entities import Units
-from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.streams.api import StreamClient
+from exchange.decoding.checkpoints.compression import Compressed
+from exchange.decoding.checkpoints.forked_encoding import ChildFailedError, encode_in_child
+from exchange.decoding.decoder import Part
+from exchange.decoding.driver import DecoderDriver
+from exchange.matching.instrument import TradedInstrument
+from exchange.matching.order_book import BookSide, Order
+from exchange.record_text import price_text, quantity_text
+from exchange.records.positions import End, Epoch
+from exchange.records.trading import trade_tape
+from exchange.records.trading.entities import Units
+from exchange.records.trading.phases import TradingPhase
+from exchange.runtime.operating_system import listen_unix
+from exchange.streams.api import StreamClient
 
 if TYPE_CHECKING:
-    from ordinal.exchange.matching.matcher import Matcher
+    from exchange.matching.matcher import Matcher
 
 MAX_CONNECTIONS = 8
 """The requests that may be open at once. They are answered one at a time."""

@@ -7,14 +7,14 @@ the same payload. A clock publishes at the stream end that it last observed, so 
 import asyncio
 import time
 
-from ordinal.exchange.records.positions import StreamEnd, StreamPosition
-from ordinal.exchange.records.trading.clock import STREAM, TICK_PAYLOAD
-from ordinal.exchange.streams.api import StreamClient
-from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.status import DecoderStatus
-from ordinal.runtime.reasons import kind_and_reason
-from ordinal.runtime.tasks import spawn
-from ordinal.runtime.times import MILLISECOND_NS, SECOND_NS
+from exchange.records.positions import StreamEnd, StreamPosition
+from exchange.records.trading.clock import STREAM, TICK_PAYLOAD
+from exchange.runtime.reasons import kind_and_reason
+from exchange.runtime.tasks import spawn
+from exchange.runtime.times import MILLISECOND_NS, SECOND_NS
+from exchange.streams.api import StreamClient
+from exchange.telemetry.log import logger
+from exchange.telemetry.status import DecoderStatus
 
 _TIMER_ERROR_NS = 2 * MILLISECOND_NS
 """How early an event loop timer can fire. A tick sequenced just before `day_end` would not end the day."""

@@ -8,25 +8,25 @@ from contextlib import asynccontextmanager
 from functools import cache, partial
 from pathlib import Path
 
-from ordinal.exchange.hosting.engine import SAVED_LOGS
-from ordinal.exchange.hosting.local_storage import NotApplicableError, create_file
-from ordinal.exchange.records.codec import Payload, encode
-from ordinal.exchange.records.partitions import COMMAND, has_consumers
-from ordinal.exchange.records.platform import epochs
-from ordinal.exchange.records.positions import Position, StreamPosition
-from ordinal.exchange.records.trading import plans
-from ordinal.exchange.records.trading.reference_data import SafeModeSet
-from ordinal.exchange.streams.address import JetStreamAddress
-from ordinal.exchange.streams.api import History, LogError, Progress, ignore_progress
-from ordinal.exchange.streams.jetstream.connection import Connection
-from ordinal.exchange.streams.jetstream.cut import Writers
-from ordinal.exchange.streams.jetstream.excerpts import is_startup_stream
-from ordinal.exchange.streams.jetstream.fold import PartitionFold, StreamFold
-from ordinal.exchange.streams.jetstream.log_transfer import LogRestorer, LogSaver, LogsExistError
-from ordinal.exchange.streams.jetstream.messages import Append, Attempt, Skip
-from ordinal.exchange.streams.jetstream.saved_log import SavedHistory, open_saved_logs
-from ordinal.exchange.streams.local.replication.repair import first_unused_id
-from ordinal.runtime.times import LogTimeNs
+from exchange.hosting.engine import SAVED_LOGS
+from exchange.hosting.local_storage import NotApplicableError, create_file
+from exchange.records.codec import Payload, encode
+from exchange.records.partitions import COMMAND, has_consumers
+from exchange.records.platform import epochs
+from exchange.records.positions import Position, StreamPosition
+from exchange.records.trading import plans
+from exchange.records.trading.reference_data import SafeModeSet
+from exchange.runtime.times import LogTimeNs
+from exchange.streams.address import JetStreamAddress
+from exchange.streams.api import History, LogError, Progress, ignore_progress
+from exchange.streams.jetstream.connection import Connection
+from exchange.streams.jetstream.cut import Writers
+from exchange.streams.jetstream.excerpts import is_startup_stream
+from exchange.streams.jetstream.fold import PartitionFold, StreamFold
+from exchange.streams.jetstream.log_transfer import LogRestorer, LogSaver, LogsExistError
+from exchange.streams.jetstream.messages import Append, Attempt, Skip
+from exchange.streams.jetstream.saved_log import SavedHistory, open_saved_logs
+from exchange.streams.local.replication.repair import first_unused_id
 
 _WAIT_S = 30.0
 """How long a request is repeated. It outlasts a leader election."""

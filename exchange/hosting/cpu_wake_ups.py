@@ -10,8 +10,8 @@ import os
 from collections.abc import Callable
 from pathlib import Path
 
-from ordinal.exchange.telemetry.log import logger
-from ordinal.runtime.reasons import reason_of
+from exchange.runtime.reasons import reason_of
+from exchange.telemetry.log import logger
 
 DEVICE = Path("/dev/cpu_dma_latency")
 _ZERO_LATENCY = bytes(4)

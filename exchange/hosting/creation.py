@@ -6,10 +6,10 @@ interrupted first start can be repeated. Each sequencer has its own, and in a cl
 
 from pathlib import Path
 
-from ordinal.exchange.hosting.process_config import ProcessConfig
-from ordinal.exchange.streams.local.storage.committer import write_file
-from ordinal.exchange.streams.local.storage.disk import DISK, Disk
-from ordinal.exchange.telemetry.log import logger
+from exchange.hosting.process_config import ProcessConfig
+from exchange.streams.local.storage.committer import write_file
+from exchange.streams.local.storage.disk import DISK, Disk
+from exchange.telemetry.log import logger
 
 PERMIT_FILE = "new-venue"
 log = logger()

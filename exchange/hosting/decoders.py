@@ -5,53 +5,53 @@ Each factory imports its decoder, so that a process loads only the decoders that
 
 from collections.abc import Mapping
 
-from ordinal.exchange.decoding.decoder import Decoder, DecoderSpec, OutputStreams, ReadLevel, SnapshotMode
-from ordinal.exchange.records.ledger.names import TRANSACTIONS, TRANSACTOR, trades_stream
-from ordinal.exchange.records.partitions import PartitionKind
-from ordinal.exchange.records.platform.projection import ProjectionEntry, kind_of_projection, projection_stream
-from ordinal.exchange.records.trading import clock, market_data, trade_tape
-from ordinal.exchange.records.trading.credit import CREDIT
-from ordinal.exchange.records.trading.news import news_stream
+from exchange.decoding.decoder import Decoder, DecoderSpec, OutputStreams, ReadLevel, SnapshotMode
+from exchange.records.ledger.names import TRANSACTIONS, TRANSACTOR, trades_stream
+from exchange.records.partitions import PartitionKind
+from exchange.records.platform.projection import ProjectionEntry, kind_of_projection, projection_stream
+from exchange.records.trading import clock, market_data, trade_tape
+from exchange.records.trading.credit import CREDIT
+from exchange.records.trading.news import news_stream
 
 
 def _create_matcher(partition: str) -> Decoder:
-    from ordinal.exchange.matching.matcher import Matcher
+    from exchange.matching.matcher import Matcher
 
     return Matcher(partition)
 
 
 def _create_user_partitioner(partition: str) -> Decoder:
-    from ordinal.exchange.partitioners.user_partitioner import UserPartitioner
+    from exchange.partitioners.user_partitioner import UserPartitioner
 
     return UserPartitioner(partition)
 
 
 def _create_transactor(partition: str) -> Decoder:
-    from ordinal.exchange.ledger.transactor.transactor import Transactor
+    from exchange.ledger.transactor.transactor import Transactor
 
     return Transactor(partition)
 
 
 def _create_clearing_partitioner(partition: str) -> Decoder:
-    from ordinal.exchange.partitioners.clearing_partitioner import ClearingPartitioner
+    from exchange.partitioners.clearing_partitioner import ClearingPartitioner
 
     return ClearingPartitioner(partition)
 
 
 def _create_risk_decoder(partition: str) -> Decoder:
-    from ordinal.exchange.ledger.risk import RiskDecoder
+    from exchange.ledger.risk import RiskDecoder
 
     return RiskDecoder()
 
 
 def _create_market_data_decoder(partition: str) -> Decoder:
-    from ordinal.exchange.market_data.decoder import MarketDataDecoder
+    from exchange.market_data.decoder import MarketDataDecoder
 
     return MarketDataDecoder(partition)
 
 
 def _create_projection(name: str, entry: ProjectionEntry) -> Decoder:
-    from ordinal.exchange.partitioners.projection import Projection
+    from exchange.partitioners.projection import Projection
 
     return Projection(name, entry)
 

@@ -14,17 +14,17 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcon
 from pathlib import Path
 from typing import TYPE_CHECKING, Protocol
 
-from ordinal.exchange.hosting.local_storage import find_log_directories
-from ordinal.exchange.hosting.process_config import ProcessConfig
-from ordinal.exchange.streams.address import JetStreamAddress
-from ordinal.exchange.streams.api import History, StreamClient
-from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.exchange.streams.local.client import LocalClient
-from ordinal.exchange.streams.local.history import LocalHistory
-from ordinal.exchange.streams.local.memory import MemoryServer
+from exchange.hosting.local_storage import find_log_directories
+from exchange.hosting.process_config import ProcessConfig
+from exchange.streams.address import JetStreamAddress
+from exchange.streams.api import History, StreamClient
+from exchange.streams.limits import StreamLimits
+from exchange.streams.local.client import LocalClient
+from exchange.streams.local.history import LocalHistory
+from exchange.streams.local.memory import MemoryServer
 
 if TYPE_CHECKING:
-    from ordinal.exchange.streams.jetstream.connection import Connection
+    from exchange.streams.jetstream.connection import Connection
 
 _POLL_S = 0.005
 CONNECT_TIMEOUT_S = 10
@@ -81,7 +81,7 @@ class Relay:
 @asynccontextmanager
 async def open_relay(address: JetStreamAddress, user: str, wait_s: float = CONNECT_TIMEOUT_S) -> AsyncIterator[Relay]:
     """Yield a relay once it is connected, has tried every server or has waited `wait_s`. It keeps reconnecting."""
-    from ordinal.exchange.streams.jetstream.connection import Connection
+    from exchange.streams.jetstream.connection import Connection
 
     connection = Connection(address, user)
     connection.start()
@@ -157,14 +157,14 @@ class _JetStreamEngine:
         self._address = address
 
     def connect(self, memory: MemoryServer | None = None) -> dict[str, StreamClient]:
-        from ordinal.exchange.streams.jetstream.client import JetStreamClient
+        from exchange.streams.jetstream.client import JetStreamClient
 
         config = self._config
         client = JetStreamClient(self._address, config.name, config.access, config.limits.select(StreamLimits))
         return {home.name: client for home in config.partitions}
 
     def open_history(self) -> History:
-        from ordinal.exchange.streams.jetstream.history import JetStreamHistory
+        from exchange.streams.jetstream.history import JetStreamHistory
 
         config = self._config
         if has_saved_logs(Path(config.data_dir)):
@@ -185,7 +185,7 @@ def has_saved_logs(directory: Path) -> bool:
 
 def open_saved_history(backup: Path) -> History:
     """Open the history in the backup of a cluster. Raises LogError or OSError."""
-    from ordinal.exchange.streams.jetstream.saved_log import SavedHistory
+    from exchange.streams.jetstream.saved_log import SavedHistory
 
     return SavedHistory(backup / SAVED_LOGS)
 

@@ -5,8 +5,8 @@ It is not a record, because a backup must only read the log, and may be taken wh
 
 from pathlib import Path
 
-from ordinal.runtime.files import write_private_file
-from ordinal.runtime.times import UtcNs
+from exchange.runtime.files import write_private_file
+from exchange.runtime.times import UtcNs
 
 _NAME = "last-backup"
 

@@ -14,24 +14,26 @@ from itertools import pairwise
 from pathlib import Path
 from typing import BinaryIO
 
-from ordinal.exchange.hosting.free_space import LimitedFile
-from ordinal.exchange.records.platform.venue_time import MAX_CLOCK_STEP_NS
-from ordinal.exchange.streams.api import HistoryRemovedError, LogError, LogNotFoundError, Progress, ignore_progress
-from ordinal.exchange.streams.local.protocol.block import BINDING_STREAM as BINDING_STREAM
-from ordinal.exchange.streams.local.protocol.block import DamagedBlockError
-from ordinal.exchange.streams.local.replication.repair import (
+from exchange.hosting.free_space import LimitedFile
+from exchange.records.platform.venue_time import MAX_CLOCK_STEP_NS
+from exchange.runtime.remedies import format_command
+from exchange.runtime.times import LogTimeNs, UtcNs
+from exchange.streams.api import HistoryRemovedError, LogError, LogNotFoundError, Progress, ignore_progress
+from exchange.streams.local.protocol.block import BINDING_STREAM as BINDING_STREAM
+from exchange.streams.local.protocol.block import DamagedBlockError
+from exchange.streams.local.replication.repair import (
     AcceptedLoss,
     ExpectedLog,
     has_accepted_loss,
     load_log_state,
     save_accepted_loss,
 )
-from ordinal.exchange.streams.local.replication.settled_mark import MARK_FILE, SettledMark, load_mark, save_empty_mark
-from ordinal.exchange.streams.local.storage.catalog_keeper import CATALOG_FILE, is_catalog_misleading
-from ordinal.exchange.streams.local.storage.damage import Damage, verify_segment
-from ordinal.exchange.streams.local.storage.disk import DISK, Disk
-from ordinal.exchange.streams.local.storage.log import RESTORING_MARKER, VENUE_ID_FILE, load_venue_id
-from ordinal.exchange.streams.local.storage.log_reader import (
+from exchange.streams.local.replication.settled_mark import MARK_FILE, SettledMark, load_mark, save_empty_mark
+from exchange.streams.local.storage.catalog_keeper import CATALOG_FILE, is_catalog_misleading
+from exchange.streams.local.storage.damage import Damage, verify_segment
+from exchange.streams.local.storage.disk import DISK, Disk
+from exchange.streams.local.storage.log import RESTORING_MARKER, VENUE_ID_FILE, load_venue_id
+from exchange.streams.local.storage.log_reader import (
     LoadedLog,
     LogReader,
     index_block,
@@ -39,9 +41,9 @@ from ordinal.exchange.streams.local.storage.log_reader import (
     load_more,
     log_directory,
 )
-from ordinal.exchange.streams.local.storage.log_table import LogState, LogTable, SegmentIndex, TableError
-from ordinal.exchange.streams.local.storage.scrubber import save_suspects
-from ordinal.exchange.streams.local.storage.segment import (
+from exchange.streams.local.storage.log_table import LogState, LogTable, SegmentIndex, TableError
+from exchange.streams.local.storage.scrubber import save_suspects
+from exchange.streams.local.storage.segment import (
     SEGMENT_HEADER_SIZE,
     Segment,
     SegmentBytes,
@@ -52,9 +54,7 @@ from ordinal.exchange.streams.local.storage.segment import (
     read_blocks,
     segment_path,
 )
-from ordinal.exchange.streams.venue_id import explain_other_venue
-from ordinal.runtime.remedies import format_command
-from ordinal.runtime.times import LogTimeNs, UtcNs
+from exchange.streams.venue_id import explain_other_venue
 
 SEQUENCERS = "sequencers"
 """The subdirectory of the data directory for sequencers that do not host the command partition."""

@@ -27,11 +27,11 @@ from typing import TypeVar
 import msgspec
 from msgspec import structs
 
-from ordinal.exchange.records.trading.operator_commands import EmergencyCommand, InstrumentHalted
-from ordinal.exchange.streams.checksums import CHECKSUM_BYTES, add_checksum, strip_checksum
-from ordinal.runtime.files import sync_directory, sync_file
-from ordinal.runtime.reasons import system_reason_of
-from ordinal.runtime.times import SECOND_NS, UtcNs
+from exchange.records.trading.operator_commands import EmergencyCommand, InstrumentHalted
+from exchange.runtime.files import sync_directory, sync_file
+from exchange.runtime.reasons import system_reason_of
+from exchange.runtime.times import SECOND_NS, UtcNs
+from exchange.streams.checksums import CHECKSUM_BYTES, add_checksum, strip_checksum
 
 FILE_NAME = "pending-commands"
 SPARE_DIRECTORY = Path("/var/tmp")

@@ -13,21 +13,21 @@ import asyncio
 from collections.abc import Callable
 from contextlib import suppress
 
-from ordinal.exchange.hosting.pending_commands import PendingCommand, PendingCommands
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.partitions import PartitionKind
-from ordinal.exchange.records.positions import End, StreamPosition
-from ordinal.exchange.records.trading import reference_data
-from ordinal.exchange.records.trading.operator_commands import PENDING_STREAM, InstrumentHalted
-from ordinal.exchange.records.trading.reference_data import decode_reference_data
-from ordinal.exchange.reference.venue_state import VenueState
-from ordinal.exchange.streams.api import LogError
-from ordinal.exchange.streams.local.appender import Appender
-from ordinal.exchange.streams.local.sequencer import Sequencer
-from ordinal.exchange.telemetry.log import logger
-from ordinal.runtime.reasons import reason_of
-from ordinal.runtime.tasks import log_failure, spawn
-from ordinal.runtime.times import MILLISECOND_NS, LogTimeNs, UtcNs
+from exchange.hosting.pending_commands import PendingCommand, PendingCommands
+from exchange.records.codec import encode
+from exchange.records.partitions import PartitionKind
+from exchange.records.positions import End, StreamPosition
+from exchange.records.trading import reference_data
+from exchange.records.trading.operator_commands import PENDING_STREAM, InstrumentHalted
+from exchange.records.trading.reference_data import decode_reference_data
+from exchange.reference.venue_state import VenueState
+from exchange.runtime.reasons import reason_of
+from exchange.runtime.tasks import log_failure, spawn
+from exchange.runtime.times import MILLISECOND_NS, LogTimeNs, UtcNs
+from exchange.streams.api import LogError
+from exchange.streams.local.appender import Appender
+from exchange.streams.local.sequencer import Sequencer
+from exchange.telemetry.log import logger
 
 CHECK_INTERVAL_NS = 100 * MILLISECOND_NS
 _POLL_S = 0.01

@@ -14,12 +14,15 @@ from typing import TypeVar
 
 from msgspec import Struct
 
-from ordinal.exchange.hosting.engine import MessageTooLargeError, select_engine
-from ordinal.exchange.hosting.process_config import ProcessConfig, name_indexer
-from ordinal.exchange.hosting.status_client import TIMEOUT_S, NodeUnreachableError, StatusClient, name_supervisor
-from ordinal.exchange.streams.address import JETSTREAM
-from ordinal.exchange.telemetry.problems import Code, Finding, Problem
-from ordinal.exchange.telemetry.status import (
+from exchange.hosting.engine import MessageTooLargeError, select_engine
+from exchange.hosting.process_config import ProcessConfig, name_indexer
+from exchange.hosting.status_client import TIMEOUT_S, NodeUnreachableError, StatusClient, name_supervisor
+from exchange.runtime.reasons import reason_of
+from exchange.runtime.tasks import start_awaited
+from exchange.runtime.times import MonotonicSeconds
+from exchange.streams.address import JETSTREAM
+from exchange.telemetry.problems import Code, Finding, Problem
+from exchange.telemetry.status import (
     DiskStall,
     IndexerStatus,
     LogDamage,
@@ -35,9 +38,6 @@ from ordinal.exchange.telemetry.status import (
     find_part,
     select_parts,
 )
-from ordinal.runtime.reasons import reason_of
-from ordinal.runtime.tasks import start_awaited
-from ordinal.runtime.times import MonotonicSeconds
 
 INTERVAL_S = 0.5
 _Status = TypeVar("_Status", bound=ProcessStatus)

@@ -11,17 +11,17 @@ from typing import TypeVar
 
 import msgspec
 
-from ordinal.exchange.records.partitions import COMMAND
-from ordinal.exchange.records.platform import venue_time
-from ordinal.exchange.records.platform.checkpoints import STREAMS
-from ordinal.exchange.records.platform.projection import ProjectionEntry
-from ordinal.exchange.records.trading import operator_commands, plans, reference_data
-from ordinal.exchange.streams.access import Access
-from ordinal.exchange.streams.address import JetStreamAddress, SequencerAddress
-from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.exchange.streams.retention import Retention
-from ordinal.exchange.streams.tls import TlsEntry
-from ordinal.runtime.remedies import CommandTarget
+from exchange.records.partitions import COMMAND
+from exchange.records.platform import venue_time
+from exchange.records.platform.checkpoints import STREAMS
+from exchange.records.platform.projection import ProjectionEntry
+from exchange.records.trading import operator_commands, plans, reference_data
+from exchange.runtime.remedies import CommandTarget
+from exchange.streams.access import Access
+from exchange.streams.address import JetStreamAddress, SequencerAddress
+from exchange.streams.limits import StreamLimits
+from exchange.streams.retention import Retention
+from exchange.streams.tls import TlsEntry
 
 CLOCK = "clock"
 """The role kind that publishes clock ticks. It runs as a replica pair beside decoders, but has no input."""

@@ -15,10 +15,10 @@ from pathlib import Path
 
 import msgspec
 
-from ordinal.exchange.decoding.driver import DecoderDriver
-from ordinal.exchange.operating_system import unix_address
-from ordinal.exchange.telemetry.status import RecordInProgress
-from ordinal.runtime.times import MonotonicSeconds
+from exchange.decoding.driver import DecoderDriver
+from exchange.runtime.operating_system import unix_address
+from exchange.runtime.times import MonotonicSeconds
+from exchange.telemetry.status import RecordInProgress
 
 _INTERRUPT = signal.SIGUSR2
 _REQUEST_BYTES = 1024

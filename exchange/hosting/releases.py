@@ -8,10 +8,10 @@ import asyncio
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 
-from ordinal.exchange.hosting.process_config import INDEXER
-from ordinal.exchange.hosting.status_client import StatusClient
-from ordinal.exchange.records.trading.rules import LATEST_RULES, Rules
-from ordinal.exchange.telemetry.status import HostStatus, ProcessStatus
+from exchange.hosting.process_config import INDEXER
+from exchange.hosting.status_client import StatusClient
+from exchange.records.trading.rules import LATEST_RULES, Rules
+from exchange.telemetry.status import HostStatus, ProcessStatus
 
 PREVIOUS_RELEASE = Rules.RELEASE_1_4
 _STORAGE_SERVICES = frozenset(("committer", "sequencer", INDEXER))

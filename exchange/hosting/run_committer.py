@@ -5,22 +5,22 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from ordinal.exchange.hosting.creation import has_permit
-from ordinal.exchange.hosting.local_storage import locate_sequencer
-from ordinal.exchange.hosting.process_config import ProcessConfig
-from ordinal.exchange.hosting.second_disk import accept_disk, explain_unknown_disk
-from ordinal.exchange.hosting.service import Service, exit_code_for
-from ordinal.exchange.operating_system import listen_unix
-from ordinal.exchange.records.partitions import COMMAND
-from ordinal.exchange.streams.api import LogError
-from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.exchange.streams.local.replication.log_follower import LeaderConnection, LogFollower
-from ordinal.exchange.streams.local.storage.disk import DISK, Disk
-from ordinal.exchange.streams.local.storage.scrubber import Scrubber
-from ordinal.exchange.telemetry.log import logger
-from ordinal.runtime.reasons import reason_of
-from ordinal.runtime.remedies import format_command
-from ordinal.runtime.tasks import spawn
+from exchange.hosting.creation import has_permit
+from exchange.hosting.local_storage import locate_sequencer
+from exchange.hosting.process_config import ProcessConfig
+from exchange.hosting.second_disk import accept_disk, explain_unknown_disk
+from exchange.hosting.service import Service, exit_code_for
+from exchange.records.partitions import COMMAND
+from exchange.runtime.operating_system import listen_unix
+from exchange.runtime.reasons import reason_of
+from exchange.runtime.remedies import format_command
+from exchange.runtime.tasks import spawn
+from exchange.streams.api import LogError
+from exchange.streams.limits import StreamLimits
+from exchange.streams.local.replication.log_follower import LeaderConnection, LogFollower
+from exchange.streams.local.storage.disk import DISK, Disk
+from exchange.streams.local.storage.scrubber import Scrubber
+from exchange.telemetry.log import logger
 
 _REPLACE_LOG = "; if the sequencer's log is intact, give this committer an empty directory"
 log = logger()

@@ -7,38 +7,38 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeGuard, cast
 
-from ordinal.exchange.decoding.checkpoints.checkpointer import encode_in_process
-from ordinal.exchange.decoding.checkpoints.forked_encoding import encode_in_child
-from ordinal.exchange.decoding.decisions import DecisionsReader, decisions_about
-from ordinal.exchange.decoding.decoder import ReadLevel, SnapshotMode
-from ordinal.exchange.decoding.driver import DecoderDriver
-from ordinal.exchange.decoding.runner import CheckpointLimits
-from ordinal.exchange.hosting.book_socket import serve_books
-from ordinal.exchange.hosting.clock_driver import ClockDriver
-from ordinal.exchange.hosting.decoders import decoder_specs
-from ordinal.exchange.hosting.process_config import CLOCK, DECODER_SERVICE, ProcessConfig, Role, SupervisionLimits
-from ordinal.exchange.hosting.service import EXIT_RESTART, Service, sequencer_status
-from ordinal.exchange.hosting.status_client import locate_book_socket
-from ordinal.exchange.matching.limits import MatcherLimits
-from ordinal.exchange.records.partitions import ALL_PARTICIPANTS, COMMAND
-from ordinal.exchange.records.platform.decoder_commands import PairDecision, PositionQuarantined
-from ordinal.exchange.records.trading import clock, trade_tape
-from ordinal.exchange.streams.api import SEQUENCED, StreamClient
-from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.status import (
+from exchange.decoding.checkpoints.checkpointer import encode_in_process
+from exchange.decoding.checkpoints.forked_encoding import encode_in_child
+from exchange.decoding.decisions import DecisionsReader, decisions_about
+from exchange.decoding.decoder import ReadLevel, SnapshotMode
+from exchange.decoding.driver import DecoderDriver
+from exchange.decoding.runner import CheckpointLimits
+from exchange.hosting.book_socket import serve_books
+from exchange.hosting.clock_driver import ClockDriver
+from exchange.hosting.decoders import decoder_specs
+from exchange.hosting.process_config import CLOCK, DECODER_SERVICE, ProcessConfig, Role, SupervisionLimits
+from exchange.hosting.service import EXIT_RESTART, Service, sequencer_status
+from exchange.hosting.status_client import locate_book_socket
+from exchange.matching.limits import MatcherLimits
+from exchange.records.partitions import ALL_PARTICIPANTS, COMMAND
+from exchange.records.platform.decoder_commands import PairDecision, PositionQuarantined
+from exchange.records.trading import clock, trade_tape
+from exchange.runtime.remedies import format_command
+from exchange.runtime.tasks import log_failure, spawn, start_awaited
+from exchange.streams.api import SEQUENCED, StreamClient
+from exchange.streams.limits import StreamLimits
+from exchange.telemetry.log import logger
+from exchange.telemetry.status import (
     DecoderHostStatus,
     DecoderStatus,
     HaltedInstrument,
     KillSwitchStatus,
     TradingStatus,
 )
-from ordinal.exchange.telemetry.status_socket import mark_progress
-from ordinal.runtime.remedies import format_command
-from ordinal.runtime.tasks import log_failure, spawn, start_awaited
+from exchange.telemetry.status_socket import mark_progress
 
 if TYPE_CHECKING:
-    from ordinal.exchange.matching.matcher import Matcher
+    from exchange.matching.matcher import Matcher
 
 log = logger()
 

@@ -2,15 +2,15 @@
 
 from pathlib import Path
 
-from ordinal.exchange.hosting.creation import has_permit, remove_permit, warn_of_missing_id
-from ordinal.exchange.hosting.process_config import NATS_CONFIG, ProcessConfig, build_retention, name_indexer
-from ordinal.exchange.hosting.service import Service, exit_code_for
-from ordinal.exchange.streams.api import HistoryRemovedError, LogError, StreamClientError
-from ordinal.exchange.streams.jetstream.indexer import Indexer
-from ordinal.exchange.streams.jetstream.log_admin import JetStreamDisabledError
-from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.exchange.telemetry.log import logger
-from ordinal.runtime.reasons import reason_of
+from exchange.hosting.creation import has_permit, remove_permit, warn_of_missing_id
+from exchange.hosting.process_config import NATS_CONFIG, ProcessConfig, build_retention, name_indexer
+from exchange.hosting.service import Service, exit_code_for
+from exchange.runtime.reasons import reason_of
+from exchange.streams.api import HistoryRemovedError, LogError, StreamClientError
+from exchange.streams.jetstream.indexer import Indexer
+from exchange.streams.jetstream.log_admin import JetStreamDisabledError
+from exchange.streams.limits import StreamLimits
+from exchange.telemetry.log import logger
 
 log = logger()
 

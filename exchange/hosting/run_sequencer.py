@@ -11,23 +11,27 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from ordinal.exchange.hosting.creation import has_permit, remove_permit, warn_of_missing_id
-from ordinal.exchange.hosting.local_storage import load_sequencer_mark, locate_mark, locate_sequencer
-from ordinal.exchange.hosting.pending_commands import PendingCommands
-from ordinal.exchange.hosting.pending_feed import PendingFeed
-from ordinal.exchange.hosting.process_config import ProcessConfig, build_retention
-from ordinal.exchange.hosting.service import Service, exit_code_for
-from ordinal.exchange.operating_system import listen_unix
-from ordinal.exchange.record_text import time_text
-from ordinal.exchange.records.partitions import COMMAND, PartitionKind, Ticks, select_by_ticks
-from ordinal.exchange.streams.access import AccessTable
-from ordinal.exchange.streams.address import SequencerAddress
-from ordinal.exchange.streams.api import LogError
-from ordinal.exchange.streams.certificate import Certificate
-from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.exchange.streams.local.memory import MemoryServer
-from ordinal.exchange.streams.local.replication.committer_link import DISAGREEING_LOGS, CommitterLink, report_copy
-from ordinal.exchange.streams.local.replication.repair import (
+from exchange.hosting.creation import has_permit, remove_permit, warn_of_missing_id
+from exchange.hosting.local_storage import load_sequencer_mark, locate_mark, locate_sequencer
+from exchange.hosting.pending_commands import PendingCommands
+from exchange.hosting.pending_feed import PendingFeed
+from exchange.hosting.process_config import ProcessConfig, build_retention
+from exchange.hosting.service import Service, exit_code_for
+from exchange.record_text import time_text
+from exchange.records.partitions import COMMAND, PartitionKind, Ticks, select_by_ticks
+from exchange.runtime.operating_system import listen_unix
+from exchange.runtime.reasons import reason_of
+from exchange.runtime.remedies import format_command
+from exchange.runtime.tasks import limit_time, report_long_wait, spawn, start_awaited
+from exchange.runtime.times import UtcNs
+from exchange.streams.access import AccessTable
+from exchange.streams.address import SequencerAddress
+from exchange.streams.api import LogError
+from exchange.streams.certificate import Certificate
+from exchange.streams.limits import StreamLimits
+from exchange.streams.local.memory import MemoryServer
+from exchange.streams.local.replication.committer_link import DISAGREEING_LOGS, CommitterLink, report_copy
+from exchange.streams.local.replication.repair import (
     CHECK_COMMITTER,
     ConflictingLogError,
     ExpectedLog,
@@ -36,22 +40,18 @@ from ordinal.exchange.streams.local.replication.repair import (
     load_accepted_loss,
     repair,
 )
-from ordinal.exchange.streams.local.replication.settled_mark import MarkKeeper, save_empty_mark
-from ordinal.exchange.streams.local.sequencer import Sequencer
-from ordinal.exchange.streams.local.sequencer_peer import HELLO_S, Peer
-from ordinal.exchange.streams.local.storage.catalog_keeper import CatalogKeeper
-from ordinal.exchange.streams.local.storage.disk import DISK, Disk
-from ordinal.exchange.streams.local.storage.log import Log
-from ordinal.exchange.streams.local.storage.log_reader import log_directory
-from ordinal.exchange.streams.local.storage.retainer import Retainer
-from ordinal.exchange.streams.local.storage.scrubber import Scrubber
-from ordinal.exchange.streams.tls import TlsEntry, check_streams_certificate, streams_context, watch_handshakes
-from ordinal.exchange.streams.venue_id import derive_venue_id
-from ordinal.exchange.telemetry.log import logger
-from ordinal.runtime.reasons import reason_of
-from ordinal.runtime.remedies import format_command
-from ordinal.runtime.tasks import limit_time, report_long_wait, spawn, start_awaited
-from ordinal.runtime.times import UtcNs
+from exchange.streams.local.replication.settled_mark import MarkKeeper, save_empty_mark
+from exchange.streams.local.sequencer import Sequencer
+from exchange.streams.local.sequencer_peer import HELLO_S, Peer
+from exchange.streams.local.storage.catalog_keeper import CatalogKeeper
+from exchange.streams.local.storage.disk import DISK, Disk
+from exchange.streams.local.storage.log import Log
+from exchange.streams.local.storage.log_reader import log_directory
+from exchange.streams.local.storage.retainer import Retainer
+from exchange.streams.local.storage.scrubber import Scrubber
+from exchange.streams.tls import TlsEntry, check_streams_certificate, streams_context, watch_handshakes
+from exchange.streams.venue_id import derive_venue_id
+from exchange.telemetry.log import logger
 
 log = logger()
 

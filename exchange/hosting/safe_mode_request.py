@@ -11,7 +11,7 @@ from pathlib import Path
 
 import msgspec
 
-from ordinal.runtime.files import sync_directory, write_private_file
+from exchange.runtime.files import sync_directory, write_private_file
 
 _NAME = "safe-mode.json"
 

@@ -9,9 +9,9 @@ still accepts the second. The committer's own file is written first, so a crash 
 import time
 from pathlib import Path
 
-from ordinal.exchange.hosting.local_storage import has_log
-from ordinal.exchange.streams.local.storage.committer import write_file
-from ordinal.exchange.streams.local.storage.disk import DISK
+from exchange.hosting.local_storage import has_log
+from exchange.streams.local.storage.committer import write_file
+from exchange.streams.local.storage.disk import DISK
 
 _NUMBER_FILE = "disk-number"
 

@@ -13,15 +13,15 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 
-from ordinal.exchange.hosting.engine import select_engine
-from ordinal.exchange.hosting.process_config import ProcessConfig
-from ordinal.exchange.streams.api import LogError, StreamClient
-from ordinal.exchange.streams.local.memory import MemoryServer
-from ordinal.exchange.streams.local.storage.disk import Disk
-from ordinal.exchange.telemetry.status import LinkStatus, ServiceStatus
+from exchange.hosting.engine import select_engine
+from exchange.hosting.process_config import ProcessConfig
+from exchange.streams.api import LogError, StreamClient
+from exchange.streams.local.memory import MemoryServer
+from exchange.streams.local.storage.disk import Disk
+from exchange.telemetry.status import LinkStatus, ServiceStatus
 
 if TYPE_CHECKING:
-    from ordinal.exchange.decoding.driver import DecoderDriver
+    from exchange.decoding.driver import DecoderDriver
 
 EXIT_RESTART = 75
 """Exit code that requests a restart of the process. It does not indicate a failure."""

@@ -12,12 +12,12 @@ from pathlib import Path
 
 import msgspec
 
-from ordinal.exchange.hosting.engine import Relay, select_engine
-from ordinal.exchange.hosting.last_backup import save_backup_time
-from ordinal.exchange.hosting.process_config import NodeEntry, ProcessConfig
-from ordinal.exchange.telemetry.status import RecordInProgress, StatusDocument
-from ordinal.exchange.telemetry.status_socket import RECORD_TIMEOUT_S, decode_status, fetch_record, read_status
-from ordinal.runtime.times import UtcNs
+from exchange.hosting.engine import Relay, select_engine
+from exchange.hosting.last_backup import save_backup_time
+from exchange.hosting.process_config import NodeEntry, ProcessConfig
+from exchange.runtime.times import UtcNs
+from exchange.telemetry.status import RecordInProgress, StatusDocument
+from exchange.telemetry.status_socket import RECORD_TIMEOUT_S, decode_status, fetch_record, read_status
 
 NODE = "node"
 """The name of a supervisor's status socket."""

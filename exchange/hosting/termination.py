@@ -7,8 +7,8 @@ import signal
 import sys
 from collections.abc import Callable
 
-from ordinal.exchange.operating_system import die_with_parent
-from ordinal.exchange.telemetry.log import hide_routine_events
+from exchange.runtime.operating_system import die_with_parent
+from exchange.telemetry.log import hide_routine_events
 
 SUPERVISOR_PID = "ORDINAL_SUPERVISOR_PID"
 """The environment variable in which a supervisor passes its process ID to a child."""

@@ -3,9 +3,9 @@
 from collections.abc import Callable, Container, Iterable
 from typing import assert_never
 
-from ordinal.exchange.records.amounts import MAX_AMOUNT
-from ordinal.exchange.records.ledger.names import EXTERNAL
-from ordinal.exchange.records.ledger.operations import (
+from exchange.records.amounts import MAX_AMOUNT
+from exchange.records.ledger.names import EXTERNAL
+from exchange.records.ledger.operations import (
     CallFunction,
     Chain,
     DefineAsset,

@@ -8,11 +8,11 @@ from collections.abc import Iterable
 
 import msgspec
 
-from ordinal.exchange.records.amounts import EXACT_UNITS, Amount, pack_amount
-from ordinal.exchange.records.codec import MAX_INT
-from ordinal.exchange.records.ledger.names import RESERVED_ACCOUNTS
-from ordinal.exchange.records.ledger.trades import TradeCorrected, TradeExecuted
-from ordinal.exchange.records.ledger.transactions import ENTRIES_BEFORE_FEES, Entry, Transaction
+from exchange.records.amounts import EXACT_UNITS, Amount, pack_amount
+from exchange.records.codec import MAX_INT
+from exchange.records.ledger.names import RESERVED_ACCOUNTS
+from exchange.records.ledger.trades import TradeCorrected, TradeExecuted
+from exchange.records.ledger.transactions import ENTRIES_BEFORE_FEES, Entry, Transaction
 
 RESTATABLE_TRADES = 10
 """A holding keeps at least this many trades, and fewer than twice as many. Changing it changes the snapshots."""

@@ -9,13 +9,13 @@ The decoder also relays each position that a settlement has converted to cash, s
 
 from collections.abc import Iterator, Mapping
 
-from ordinal.exchange.decoding.decoder import Part
-from ordinal.exchange.records.codec import DECODE_ERRORS, encode
-from ordinal.exchange.records.ledger.names import TRANSACTIONS
-from ordinal.exchange.records.ledger.transactions import OWN_SOURCE, decode_transaction
-from ordinal.exchange.records.positions import Outputs
-from ordinal.exchange.records.trading.credit import CREDIT, RelayedEffect
-from ordinal.runtime.times import UtcNs
+from exchange.decoding.decoder import Part
+from exchange.records.codec import DECODE_ERRORS, encode
+from exchange.records.ledger.names import TRANSACTIONS
+from exchange.records.ledger.transactions import OWN_SOURCE, decode_transaction
+from exchange.records.positions import Outputs
+from exchange.records.trading.credit import CREDIT, RelayedEffect
+from exchange.runtime.times import UtcNs
 
 VERSION = 5
 """Increment when the output or snapshot bytes of the risk decoder change (docs/internals/decoder-versions.md)."""
@@ -25,7 +25,7 @@ _OWN_SOURCE = OWN_SOURCE.encode()
 
 
 class RiskDecoder:
-    """The decoder of kind `risk` for the clearing partition; see ordinal.exchange.decoding.decoder.Decoder."""
+    """The decoder of kind `risk` for the clearing partition; see exchange.decoding.decoder.Decoder."""
 
     kind = "risk"
     version = str(VERSION)

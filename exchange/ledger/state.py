@@ -7,13 +7,13 @@ from zlib import crc32
 
 import msgspec
 
-from ordinal.exchange.decoding.decoder import Part
-from ordinal.exchange.ledger.holdings import Cost, Holding, Holdings, record_settlement, record_trade
-from ordinal.exchange.ledger.limits import LedgerLimits
-from ordinal.exchange.records.amounts import EXACT_UNITS, Amount, pack_amount, round_up, to_exact
-from ordinal.exchange.records.ledger.names import SYSTEM_ACCOUNTS, TRADES_PREFIX
-from ordinal.exchange.records.ledger.operations import Deposit, Transfer, Withdrawal
-from ordinal.exchange.records.ledger.trades import (
+from exchange.decoding.decoder import Part
+from exchange.ledger.holdings import Cost, Holding, Holdings, record_settlement, record_trade
+from exchange.ledger.limits import LedgerLimits
+from exchange.records.amounts import EXACT_UNITS, Amount, pack_amount, round_up, to_exact
+from exchange.records.ledger.names import SYSTEM_ACCOUNTS, TRADES_PREFIX
+from exchange.records.ledger.operations import Deposit, Transfer, Withdrawal
+from exchange.records.ledger.trades import (
     Contract,
     ConvertPositions,
     MaxPriceSet,
@@ -24,7 +24,7 @@ from ordinal.exchange.records.ledger.trades import (
     TradeExecuted,
     TradeNotCleared,
 )
-from ordinal.exchange.records.ledger.transactions import (
+from exchange.records.ledger.transactions import (
     AccountOpened,
     AlertReason,
     AssetDefined,
@@ -38,10 +38,10 @@ from ordinal.exchange.records.ledger.transactions import (
     TransactionReversed,
     ValueSet,
 )
-from ordinal.exchange.records.platform.epochs import RecordsLost
-from ordinal.exchange.records.platform.venue_time import ClockAccepted
-from ordinal.exchange.records.positions import skip_lost
-from ordinal.exchange.records.trading.credit import (
+from exchange.records.platform.epochs import RecordsLost
+from exchange.records.platform.venue_time import ClockAccepted
+from exchange.records.positions import skip_lost
+from exchange.records.trading.credit import (
     BlockOrders,
     BudgetChanged,
     BudgetReturned,
@@ -52,10 +52,10 @@ from ordinal.exchange.records.trading.credit import (
     RecallBudget,
     RevokeBudget,
 )
-from ordinal.exchange.records.trading.entities import Participant
-from ordinal.exchange.records.trading.reference_data import LimitSet, ParticipantSet
-from ordinal.exchange.records.trading.rules import RULES, Rules
-from ordinal.runtime.times import SECOND_NS, UtcNs
+from exchange.records.trading.entities import Participant
+from exchange.records.trading.reference_data import LimitSet, ParticipantSet
+from exchange.records.trading.rules import RULES, Rules
+from exchange.runtime.times import SECOND_NS, UtcNs
 
 STATE_PART = "state"
 """The only part of the transactor's snapshot that the view needs."""

@@ -11,26 +11,26 @@ from typing import Generic, TypeVar
 
 import msgspec
 
-from ordinal.exchange.decoding.decoder import Part
-from ordinal.exchange.market_data.marks import Marks
-from ordinal.exchange.market_data.standing_trades import StandingTrades
-from ordinal.exchange.market_data.state import (
+from exchange.decoding.decoder import Part
+from exchange.market_data.marks import Marks
+from exchange.market_data.standing_trades import StandingTrades
+from exchange.market_data.state import (
     DisplayedLevel,
     InstrumentState,
     MarketState,
     restore_state,
     snapshot_state,
 )
-from ordinal.exchange.matching.shared_values import LARGE_ORDERS, create_sharer
-from ordinal.exchange.matching.trading_day import TradingDay
-from ordinal.exchange.records.codec import DECODE_ERRORS, encode, try_decode
-from ordinal.exchange.records.platform import venue_time
-from ordinal.exchange.records.platform.epochs import RecordsLost
-from ordinal.exchange.records.positions import Destination, Outputs
-from ordinal.exchange.records.trading import clock, market_data, reference_data, trade_tape
-from ordinal.exchange.records.trading.clock import BASE_TICK_MS, TICK_INTERVALS_MS
-from ordinal.exchange.records.trading.entities import Calendar, Instrument
-from ordinal.exchange.records.trading.market_data import (
+from exchange.matching.shared_values import LARGE_ORDERS, create_sharer
+from exchange.matching.trading_day import TradingDay
+from exchange.records.codec import DECODE_ERRORS, encode, try_decode
+from exchange.records.platform import venue_time
+from exchange.records.platform.epochs import RecordsLost
+from exchange.records.positions import Destination, Outputs
+from exchange.records.trading import clock, market_data, reference_data, trade_tape
+from exchange.records.trading.clock import BASE_TICK_MS, TICK_INTERVALS_MS
+from exchange.records.trading.entities import Calendar, Instrument
+from exchange.records.trading.market_data import (
     BookChanged,
     HaltExplained,
     IndicationChanged,
@@ -46,14 +46,14 @@ from ordinal.exchange.records.trading.market_data import (
     TermsChanged,
     TradingDayStarted,
 )
-from ordinal.exchange.records.trading.operator_commands import (
+from exchange.records.trading.operator_commands import (
     InstrumentHalted,
     decode_operator_command,
     is_command_stream,
 )
-from ordinal.exchange.records.trading.order_entry import Side
-from ordinal.exchange.records.trading.phases import UTC, TradingPhase
-from ordinal.exchange.records.trading.reference_data import (
+from exchange.records.trading.order_entry import Side
+from exchange.records.trading.phases import UTC, TradingPhase
+from exchange.records.trading.reference_data import (
     REMEMBERED_TRADES,
     TICK_INTERVAL_MS,
     CalendarSet,
@@ -61,9 +61,9 @@ from ordinal.exchange.records.trading.reference_data import (
     LimitSet,
     decode_reference_data,
 )
-from ordinal.exchange.records.trading.rules import RULES, Rules
-from ordinal.exchange.records.trading.terms import NO_TERMS, read_terms
-from ordinal.exchange.records.trading.trade_tape import (
+from exchange.records.trading.rules import RULES, Rules
+from exchange.records.trading.terms import NO_TERMS, read_terms
+from exchange.records.trading.trade_tape import (
     AuctionIndicated,
     Display,
     InstrumentStateChanged,
@@ -80,7 +80,7 @@ from ordinal.exchange.records.trading.trade_tape import (
     decode_tape,
     pack_notional,
 )
-from ordinal.runtime.times import UtcNs
+from exchange.runtime.times import UtcNs
 
 VERSION = 8
 """Increment when the output or snapshot bytes of the decoder change (docs/internals/decoder-versions.md)."""
@@ -124,7 +124,7 @@ _decode_resting_order = msgspec.msgpack.Decoder(_RestingOrder).decode
 
 
 class MarketDataDecoder:
-    """The decoder of kind `marketdata` for one symbol partition; see ordinal.exchange.decoding.decoder.Decoder."""
+    """The decoder of kind `marketdata` for one symbol partition; see exchange.decoding.decoder.Decoder."""
 
     kind = market_data.DECODER
     version = str(VERSION)
@@ -167,7 +167,7 @@ class MarketDataDecoder:
         sequencing_time: UtcNs,
         payload: bytes,
     ) -> Outputs:
-        """Return the output of one record; see ordinal.exchange.decoding.decoder.Decoder."""
+        """Return the output of one record; see exchange.decoding.decoder.Decoder."""
         self._outputs, self._now = [], sequencing_time
         if stream == trade_tape.STREAM:
             try:

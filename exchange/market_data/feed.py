@@ -10,12 +10,12 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass
 from functools import partial
 
-from ordinal.exchange.decoding.checkpoints.restore import restore_latest_parts
-from ordinal.exchange.market_data.state import STATE_PARTS, InstrumentState, MarketState, restore_state
-from ordinal.exchange.market_data.updates import InstrumentUpdate, apply_records
-from ordinal.exchange.records.platform.venue_time import MAX_CLOCK_STEP_NS
-from ordinal.exchange.records.positions import End, Position, StreamEnd
-from ordinal.exchange.records.trading.market_data import (
+from exchange.decoding.checkpoints.restore import restore_latest_parts
+from exchange.market_data.state import STATE_PARTS, InstrumentState, MarketState, restore_state
+from exchange.market_data.updates import InstrumentUpdate, apply_records
+from exchange.records.platform.venue_time import MAX_CLOCK_STEP_NS
+from exchange.records.positions import End, Position, StreamEnd
+from exchange.records.trading.market_data import (
     DECODER,
     STREAM,
     BookChanged,
@@ -25,10 +25,10 @@ from ordinal.exchange.records.trading.market_data import (
     MarketHeartbeat,
     decode_market_data,
 )
-from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.streams.api import SETTLED, Detail, ReadGapError, ReadRun, StreamClient, retry_until_connected
-from ordinal.exchange.telemetry.log import logger
-from ordinal.runtime.times import MILLISECOND_NS, Instant, MonotonicNs, MonotonicSeconds, UtcNs
+from exchange.records.trading.phases import TradingPhase
+from exchange.runtime.times import MILLISECOND_NS, Instant, MonotonicNs, MonotonicSeconds, UtcNs
+from exchange.streams.api import SETTLED, Detail, ReadGapError, ReadRun, StreamClient, retry_until_connected
+from exchange.telemetry.log import logger
 
 log = logger()
 

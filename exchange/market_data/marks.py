@@ -12,12 +12,12 @@ from itertools import accumulate
 
 import msgspec
 
-from ordinal.exchange.decoding.decoder import Part
-from ordinal.exchange.decoding.trade_window import TradeKey
-from ordinal.exchange.records.amounts import EXACT
-from ordinal.exchange.records.trading.market_data import MarkChanged, PublicTrade
-from ordinal.exchange.records.trading.trade_tape import TradeAmended
-from ordinal.runtime.times import SECOND_NS, UtcNs
+from exchange.decoding.decoder import Part
+from exchange.decoding.trade_window import TradeKey
+from exchange.records.amounts import EXACT
+from exchange.records.trading.market_data import MarkChanged, PublicTrade
+from exchange.records.trading.trade_tape import TradeAmended
+from exchange.runtime.times import SECOND_NS, UtcNs
 
 MINUTES_KEPT = 60
 """The minutes with trades that are kept per instrument."""

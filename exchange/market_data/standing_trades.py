@@ -8,12 +8,12 @@ from operator import attrgetter, itemgetter
 
 import msgspec
 
-from ordinal.exchange.decoding.decoder import Part
-from ordinal.exchange.decoding.trade_window import REMEMBERED_TRADES, TradeKey, TradePage, TradeWindow, WindowSnapshot
-from ordinal.exchange.market_data.summary import CANDLES_KEPT, Candle, TradeSummary, find_period
-from ordinal.exchange.records.trading.entities import Units
-from ordinal.exchange.records.trading.market_data import PackedCandle, PublicTrade, PublicTradeAmended, TimeSetBack
-from ordinal.runtime.times import UtcNs
+from exchange.decoding.decoder import Part
+from exchange.decoding.trade_window import REMEMBERED_TRADES, TradeKey, TradePage, TradeWindow, WindowSnapshot
+from exchange.market_data.summary import CANDLES_KEPT, Candle, TradeSummary, find_period
+from exchange.records.trading.entities import Units
+from exchange.records.trading.market_data import PackedCandle, PublicTrade, PublicTradeAmended, TimeSetBack
+from exchange.runtime.times import UtcNs
 
 _WINDOW_PART = "trades"
 _FINAL_PART = "final-trades"

@@ -11,11 +11,11 @@ from itertools import islice
 import msgspec
 from msgspec import structs
 
-from ordinal.exchange.decoding.decoder import Part
-from ordinal.exchange.market_data.summary import Candle, TradeSummary
-from ordinal.exchange.matching.order_book import MAX_RUN_LENGTH, PriceLadder
-from ordinal.exchange.records.trading.ids import format_trade_id
-from ordinal.exchange.records.trading.market_data import (
+from exchange.decoding.decoder import Part
+from exchange.market_data.summary import Candle, TradeSummary
+from exchange.matching.order_book import MAX_RUN_LENGTH, PriceLadder
+from exchange.records.trading.ids import format_trade_id
+from exchange.records.trading.market_data import (
     BookChanged,
     HaltExplained,
     IndicationChanged,
@@ -32,10 +32,10 @@ from ordinal.exchange.records.trading.market_data import (
     TimeSetBack,
     TradingDayStarted,
 )
-from ordinal.exchange.records.trading.order_entry import Side
-from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.records.trading.terms import NO_TERMS, Terms
-from ordinal.runtime.times import UtcNs
+from exchange.records.trading.order_entry import Side
+from exchange.records.trading.phases import TradingPhase
+from exchange.records.trading.terms import NO_TERMS, Terms
+from exchange.runtime.times import UtcNs
 
 FULL_DEPTH = 0
 """The depth that selects every price level, as in MarketDepth(264)."""

@@ -10,10 +10,10 @@ from operator import attrgetter
 
 import msgspec
 
-from ordinal.exchange.records.trading.entities import Units
-from ordinal.exchange.records.trading.market_data import PackedCandle, PublicTrade, PublicTradeAmended
-from ordinal.exchange.records.trading.trade_tape import pack_notional
-from ordinal.runtime.times import SECOND_NS, UtcNs
+from exchange.records.trading.entities import Units
+from exchange.records.trading.market_data import PackedCandle, PublicTrade, PublicTradeAmended
+from exchange.records.trading.trade_tape import pack_notional
+from exchange.runtime.times import SECOND_NS, UtcNs
 
 RECENT_TRADES = 500
 """The number of trades kept per instrument."""

@@ -7,8 +7,8 @@ from itertools import groupby
 from operator import attrgetter
 from typing import NamedTuple, cast
 
-from ordinal.exchange.market_data.state import FULL_DEPTH, DisplayedLevel, DisplayedSide, InstrumentState, MarketState
-from ordinal.exchange.records.trading.market_data import (
+from exchange.market_data.state import FULL_DEPTH, DisplayedLevel, DisplayedSide, InstrumentState, MarketState
+from exchange.records.trading.market_data import (
     BookChanged,
     IndicationChanged,
     InstrumentDefined,
@@ -22,8 +22,8 @@ from ordinal.exchange.records.trading.market_data import (
     TimeSetBack,
     TradingDayStarted,
 )
-from ordinal.exchange.records.trading.order_entry import Side
-from ordinal.exchange.records.trading.phases import TradingPhase
+from exchange.records.trading.order_entry import Side
+from exchange.records.trading.phases import TradingPhase
 
 _RESULT = attrgetter("announced_price", "settles_at", "settlement_price")
 

@@ -9,16 +9,16 @@ band is therefore moved towards the reference price, as far as the same volume s
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from ordinal.exchange.matching.executor import Executor
-from ordinal.exchange.matching.instrument import AuctionPrice, TradedInstrument
-from ordinal.exchange.matching.live_orders import LiveOrders
-from ordinal.exchange.matching.market import Market
-from ordinal.exchange.matching.max_notional import list_too_large
-from ordinal.exchange.matching.order_book import BookSide, Order
-from ordinal.exchange.matching.order_types import AT_THE_CLOSE, AT_THE_OPENING, MARKET
-from ordinal.exchange.matching.tape_writer import TapeWriter
-from ordinal.exchange.matching.volatility import update_bars
-from ordinal.exchange.records.trading.trade_tape import CancelReason
+from exchange.matching.executor import Executor
+from exchange.matching.instrument import AuctionPrice, TradedInstrument
+from exchange.matching.live_orders import LiveOrders
+from exchange.matching.market import Market
+from exchange.matching.max_notional import list_too_large
+from exchange.matching.order_book import BookSide, Order
+from exchange.matching.order_types import AT_THE_CLOSE, AT_THE_OPENING, MARKET
+from exchange.matching.tape_writer import TapeWriter
+from exchange.matching.volatility import update_bars
+from exchange.records.trading.trade_tape import CancelReason
 
 
 class Interest(NamedTuple):

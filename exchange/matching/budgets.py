@@ -5,13 +5,13 @@ from typing import NamedTuple
 
 import msgspec
 
-from ordinal.exchange.matching.cl_ord_ids import ClOrdIds
-from ordinal.exchange.matching.instrument import TradedInstrument
-from ordinal.exchange.matching.order_book import Order
-from ordinal.exchange.records.amounts import Amount, pack_amount
-from ordinal.exchange.records.trading.entities import RATE_DECIMALS
-from ordinal.exchange.records.trading.order_entry import NewOrder, ReplaceOrder, Side
-from ordinal.runtime.times import UtcNs
+from exchange.matching.cl_ord_ids import ClOrdIds
+from exchange.matching.instrument import TradedInstrument
+from exchange.matching.order_book import Order
+from exchange.records.amounts import Amount, pack_amount
+from exchange.records.trading.entities import RATE_DECIMALS
+from exchange.records.trading.order_entry import NewOrder, ReplaceOrder, Side
+from exchange.runtime.times import UtcNs
 
 _WHOLE: int = 10**RATE_DECIMALS
 _BUY = Side.BUY  # looking up an enum member is slow

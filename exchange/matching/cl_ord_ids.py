@@ -14,11 +14,11 @@ from typing import NamedTuple, TypeVar
 
 import msgspec
 
-from ordinal.exchange.decoding.decoder import Part
-from ordinal.exchange.matching.order_book import Order
-from ordinal.exchange.records.trading.entities import Units
-from ordinal.exchange.records.trading.order_entry import BOOK_SIDES, NO_ORDER, OrdStatus
-from ordinal.exchange.records.trading.trade_tape import (
+from exchange.decoding.decoder import Part
+from exchange.matching.order_book import Order
+from exchange.records.trading.entities import Units
+from exchange.records.trading.order_entry import BOOK_SIDES, NO_ORDER, OrdStatus
+from exchange.records.trading.trade_tape import (
     CancelReason,
     Notional,
     OrderCanceled,

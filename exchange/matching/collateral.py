@@ -26,13 +26,13 @@ proceeds of a sale are therefore added to the budget at once, and so is released
 from bisect import bisect_left
 from collections.abc import Mapping
 
-from ordinal.exchange.matching.budgets import Claim, Credit, Exposure
-from ordinal.exchange.matching.fee_rates import FeeRates
-from ordinal.exchange.matching.instrument import TradedInstrument
-from ordinal.exchange.matching.order_book import ABOVE_ALL_PRICES, BELOW_ALL_PRICES, Order
-from ordinal.exchange.matching.positions import Positions
-from ordinal.exchange.records.trading.entities import RATE_DECIMALS
-from ordinal.exchange.records.trading.order_entry import OrderAttributes, Side
+from exchange.matching.budgets import Claim, Credit, Exposure
+from exchange.matching.fee_rates import FeeRates
+from exchange.matching.instrument import TradedInstrument
+from exchange.matching.order_book import ABOVE_ALL_PRICES, BELOW_ALL_PRICES, Order
+from exchange.matching.positions import Positions
+from exchange.records.trading.entities import RATE_DECIMALS
+from exchange.records.trading.order_entry import OrderAttributes, Side
 
 _WHOLE: int = 10**RATE_DECIMALS
 _BUY = Side.BUY  # looking up an enum member is slow

@@ -14,14 +14,14 @@ from typing import NamedTuple
 
 import msgspec
 
-from ordinal.exchange.records.trading.clock import BASE_TICK_MS
-from ordinal.exchange.records.trading.order_entry import (
+from exchange.records.trading.clock import BASE_TICK_MS
+from exchange.records.trading.order_entry import (
     GATEWAY_TIMEOUT_TICKS,
     DisconnectCompleted,
     SessionConnected,
     SessionDisconnected,
 )
-from ordinal.runtime.times import UtcNs
+from exchange.runtime.times import UtcNs
 
 MAX_TRACKED_CONNECTIONS = 16
 """Connection start positions kept per session. Completing the disconnect of an older connection cancels nothing."""

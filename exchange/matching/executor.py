@@ -7,13 +7,13 @@ from collections.abc import Sequence
 
 from msgspec import structs
 
-from ordinal.exchange.matching.fee_rates import NO_FEES
-from ordinal.exchange.matching.fees import charge_fees
-from ordinal.exchange.matching.instrument import NO_RATES, TradedInstrument, find_price_bound
-from ordinal.exchange.matching.live_orders import LiveOrders
-from ordinal.exchange.matching.market import Market
-from ordinal.exchange.matching.order_book import BookSide, MakerFill, Order, OrderQueue
-from ordinal.exchange.matching.order_types import (
+from exchange.matching.fee_rates import NO_FEES
+from exchange.matching.fees import charge_fees
+from exchange.matching.instrument import NO_RATES, TradedInstrument, find_price_bound
+from exchange.matching.live_orders import LiveOrders
+from exchange.matching.market import Market
+from exchange.matching.order_book import BookSide, MakerFill, Order, OrderQueue
+from exchange.matching.order_types import (
     AT_THE_CLOSE,
     FILL_OR_KILL,
     IMMEDIATE,
@@ -23,26 +23,26 @@ from ordinal.exchange.matching.order_types import (
     STOP_TYPES,
     find_minimum,
 )
-from ordinal.exchange.matching.quotas import REFILL_RECORDS, VISITS_PER_RECORD, Work
-from ordinal.exchange.matching.self_trade import (
+from exchange.matching.quotas import REFILL_RECORDS, VISITS_PER_RECORD, Work
+from exchange.matching.self_trade import (
     FILL_OR_KILL_ORDERS,
     find_prevention,
     list_own_orders,
     search_minimum,
 )
-from ordinal.exchange.matching.tape_writer import TapeWriter
-from ordinal.exchange.matching.volatility import (
+from exchange.matching.tape_writer import TapeWriter
+from exchange.matching.volatility import (
     is_barred,
     may_start_auction,
     note_replace,
     restrict_to_band,
     start_auction,
 )
-from ordinal.exchange.records.codec import MAX_INT
-from ordinal.exchange.records.trading.fees import Fee
-from ordinal.exchange.records.trading.order_entry import NewOrder, OrderAttributes, SelfTradeMode, Side
-from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.records.trading.trade_tape import CancelReason, Requester
+from exchange.records.codec import MAX_INT
+from exchange.records.trading.fees import Fee
+from exchange.records.trading.order_entry import NewOrder, OrderAttributes, SelfTradeMode, Side
+from exchange.records.trading.phases import TradingPhase
+from exchange.records.trading.trade_tape import CancelReason, Requester
 
 SHORT_SEARCH = VISITS_PER_RECORD
 """The orders or price levels that a search may visit while its participant's quota for searches is used up."""

@@ -2,10 +2,10 @@
 
 import msgspec
 
-from ordinal.exchange.matching.instrument import TradedInstrument
-from ordinal.exchange.records.amounts import Amount, pack_amount
-from ordinal.exchange.records.trading.entities import ALL_SYMBOLS, Participant, parse_rate
-from ordinal.exchange.records.trading.fees import Fee
+from exchange.matching.instrument import TradedInstrument
+from exchange.records.amounts import Amount, pack_amount
+from exchange.records.trading.entities import ALL_SYMBOLS, Participant, parse_rate
+from exchange.records.trading.fees import Fee
 
 Fees = tuple[Fee | None, Fee | None]
 """The maker's and the taker's fee for one trade."""
@@ -25,7 +25,7 @@ class FeeRates(msgspec.Struct):
 
     overrides: dict[str, tuple[dict[str, int], dict[str, int]]] = {}
     carried: dict[tuple[str, str], int] = {}
-    """By participant and asset, the exact fees that fills have yet to report (ordinal.exchange.matching.fees)."""
+    """By participant and asset, the exact fees that fills have yet to report (exchange.matching.fees)."""
 
     def state(self) -> FeeRatesSnapshot:
         """Return the state for a snapshot."""

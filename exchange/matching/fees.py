@@ -16,19 +16,19 @@ then paid back, but only from the fees of the same trade, so that they never low
 
 from msgspec import structs
 
-from ordinal.exchange.matching.budgets import NO_CLAIM
-from ordinal.exchange.matching.fee_rates import Fees
-from ordinal.exchange.matching.instrument import TradedInstrument
-from ordinal.exchange.matching.market import Market
-from ordinal.exchange.matching.order_book import Order
-from ordinal.exchange.matching.order_types import MARKET, find_minimum
-from ordinal.exchange.matching.quotas import VISITS_PER_RECORD
-from ordinal.exchange.records.amounts import EXACT_UNITS, pack_amount, to_exact
-from ordinal.exchange.records.trading.entities import Units
-from ordinal.exchange.records.trading.fees import Fee, SymmetricRate, apply_rate, compute_fee
-from ordinal.exchange.records.trading.order_entry import Side
-from ordinal.exchange.records.trading.rules import Rules
-from ordinal.exchange.records.trading.trade_tape import TradeAmended, TradeHalf
+from exchange.matching.budgets import NO_CLAIM
+from exchange.matching.fee_rates import Fees
+from exchange.matching.instrument import TradedInstrument
+from exchange.matching.market import Market
+from exchange.matching.order_book import Order
+from exchange.matching.order_types import MARKET, find_minimum
+from exchange.matching.quotas import VISITS_PER_RECORD
+from exchange.records.amounts import EXACT_UNITS, pack_amount, to_exact
+from exchange.records.trading.entities import Units
+from exchange.records.trading.fees import Fee, SymmetricRate, apply_rate, compute_fee
+from exchange.records.trading.order_entry import Side
+from exchange.records.trading.rules import Rules
+from exchange.records.trading.trade_tape import TradeAmended, TradeHalf
 
 _BUY, _RELEASE_1_1 = Side.BUY, Rules.RELEASE_1_1  # looking up an enum member is slow
 

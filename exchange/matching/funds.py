@@ -2,15 +2,15 @@
 
 from collections.abc import Mapping
 
-from ordinal.exchange.matching.budgets import Budget, Credit, find_lot_cost, find_spent_asset
-from ordinal.exchange.matching.collateral import Collateral
-from ordinal.exchange.matching.fee_rates import FeeRates
-from ordinal.exchange.matching.instrument import TradedInstrument
-from ordinal.exchange.matching.order_book import Order
-from ordinal.exchange.matching.positions import Positions
-from ordinal.exchange.records.amounts import to_exact
-from ordinal.exchange.records.trading.fees import Fee
-from ordinal.exchange.records.trading.order_entry import OrderAttributes, Side
+from exchange.matching.budgets import Budget, Credit, find_lot_cost, find_spent_asset
+from exchange.matching.collateral import Collateral
+from exchange.matching.fee_rates import FeeRates
+from exchange.matching.instrument import TradedInstrument
+from exchange.matching.order_book import Order
+from exchange.matching.positions import Positions
+from exchange.records.amounts import to_exact
+from exchange.records.trading.fees import Fee
+from exchange.records.trading.order_entry import OrderAttributes, Side
 
 _BUY = Side.BUY  # looking up an enum member is slow
 

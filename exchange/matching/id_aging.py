@@ -20,7 +20,7 @@ from itertools import chain, islice
 
 import msgspec
 
-from ordinal.exchange.matching.cl_ord_ids import ClOrdIds, Generation
+from exchange.matching.cl_ord_ids import ClOrdIds, Generation
 
 REMEMBERED_ORDER_DAYS = 4
 """The default of the limit `remembered_order_days`. It covers a long weekend of a venue that has no schedule."""

@@ -20,16 +20,16 @@ from typing import NamedTuple
 
 import msgspec
 
-from ordinal.exchange.matching.order_book import Book, BookSide, Order, WaitingOrders
-from ordinal.exchange.matching.order_types import AT_THE_CLOSE, STOP
-from ordinal.exchange.records.amounts import to_exact
-from ordinal.exchange.records.codec import MAX_INT
-from ordinal.exchange.records.trading.entities import DEFAULT_QUOTE_ASSET, DEFAULT_QUOTE_SCALE, Instrument, Units
-from ordinal.exchange.records.trading.order_entry import BOOK_SIDES, OrderAttributes, Side
-from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.records.trading.rules import LATEST_RULES, Rules
-from ordinal.exchange.records.trading.terms import NO_TERMS
-from ordinal.runtime.times import UtcNs
+from exchange.matching.order_book import Book, BookSide, Order, WaitingOrders
+from exchange.matching.order_types import AT_THE_CLOSE, STOP
+from exchange.records.amounts import to_exact
+from exchange.records.codec import MAX_INT
+from exchange.records.trading.entities import DEFAULT_QUOTE_ASSET, DEFAULT_QUOTE_SCALE, Instrument, Units
+from exchange.records.trading.order_entry import BOOK_SIDES, OrderAttributes, Side
+from exchange.records.trading.phases import TradingPhase
+from exchange.records.trading.rules import LATEST_RULES, Rules
+from exchange.records.trading.terms import NO_TERMS
+from exchange.runtime.times import UtcNs
 
 _BUY = int(Side.BUY)
 _SELL = int(Side.SELL)

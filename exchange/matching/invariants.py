@@ -16,16 +16,16 @@ from collections.abc import Iterator
 from itertools import groupby, pairwise
 from operator import attrgetter
 
-from ordinal.exchange.matching.budgets import Budget, Credit
-from ordinal.exchange.matching.funds import Funds
-from ordinal.exchange.matching.market import Market
-from ordinal.exchange.matching.open_lots import OpenLots, OwnOrders
-from ordinal.exchange.matching.order_book import Order
-from ordinal.exchange.matching.order_types import MARKET, STOP_TYPES
-from ordinal.exchange.records.amounts import EXACT_DECIMALS
-from ordinal.exchange.records.codec import decimal_text
-from ordinal.exchange.records.trading.order_entry import NewOrder
-from ordinal.exchange.records.trading.phases import TradingPhase
+from exchange.matching.budgets import Budget, Credit
+from exchange.matching.funds import Funds
+from exchange.matching.market import Market
+from exchange.matching.open_lots import OpenLots, OwnOrders
+from exchange.matching.order_book import Order
+from exchange.matching.order_types import MARKET, STOP_TYPES
+from exchange.records.amounts import EXACT_DECIMALS
+from exchange.records.codec import decimal_text
+from exchange.records.trading.order_entry import NewOrder
+from exchange.records.trading.phases import TradingPhase
 
 
 def find_violation(market: Market) -> str | None:

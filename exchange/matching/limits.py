@@ -2,9 +2,9 @@
 
 from dataclasses import dataclass
 
-from ordinal.exchange.decoding.trade_window import REMEMBERED_TRADES
-from ordinal.exchange.matching.cl_ord_ids import REMEMBERED_ORDERS
-from ordinal.exchange.matching.id_aging import REMEMBERED_ORDER_DAYS
+from exchange.decoding.trade_window import REMEMBERED_TRADES
+from exchange.matching.cl_ord_ids import REMEMBERED_ORDERS
+from exchange.matching.id_aging import REMEMBERED_ORDER_DAYS
 
 
 @dataclass(frozen=True, slots=True)

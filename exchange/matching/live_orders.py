@@ -10,15 +10,15 @@ from collections.abc import Sequence
 
 from msgspec import structs
 
-from ordinal.exchange.matching.instrument import TradedInstrument
-from ordinal.exchange.matching.market import Market
-from ordinal.exchange.matching.order_book import Order, OrderQueue
-from ordinal.exchange.matching.order_types import AT_THE_CLOSE, MARKET, OVERNIGHT, STOP_TYPES
-from ordinal.exchange.matching.tape_writer import TapeWriter
-from ordinal.exchange.records.trading.order_entry import NewOrder, OrderAttributes, OrdStatus
-from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.records.trading.trade_tape import CancelReason, Requester
-from ordinal.runtime.times import UtcNs
+from exchange.matching.instrument import TradedInstrument
+from exchange.matching.market import Market
+from exchange.matching.order_book import Order, OrderQueue
+from exchange.matching.order_types import AT_THE_CLOSE, MARKET, OVERNIGHT, STOP_TYPES
+from exchange.matching.tape_writer import TapeWriter
+from exchange.records.trading.order_entry import NewOrder, OrderAttributes, OrdStatus
+from exchange.records.trading.phases import TradingPhase
+from exchange.records.trading.trade_tape import CancelReason, Requester
+from exchange.runtime.times import UtcNs
 
 
 class LiveOrders:

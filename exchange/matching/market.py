@@ -9,27 +9,27 @@ from typing import NamedTuple
 
 import msgspec
 
-from ordinal.exchange.matching.cl_ord_ids import REMEMBERED_ORDERS, ClOrdIds
-from ordinal.exchange.matching.connection_tracker import ConnectionTracker
-from ordinal.exchange.matching.fee_rates import FeeRates
-from ordinal.exchange.matching.funds import Funds
-from ordinal.exchange.matching.id_aging import IdAging
-from ordinal.exchange.matching.instrument import TradedInstrument
-from ordinal.exchange.matching.open_lots import OpenLots
-from ordinal.exchange.matching.order_book import BookLevel, Order, OrderQueue
-from ordinal.exchange.matching.positions import Positions
-from ordinal.exchange.matching.quotas import Quotas
-from ordinal.exchange.matching.shared_values import create_sharer
-from ordinal.exchange.matching.trade_history import TradeHistory
-from ordinal.exchange.matching.trading_day import TradingDay
-from ordinal.exchange.records.codec import MAX_INT
-from ordinal.exchange.records.trading import reference_data
-from ordinal.exchange.records.trading.clock import TICK_INTERVALS_MS
-from ordinal.exchange.records.trading.entities import Participant, ParticipantLimits
-from ordinal.exchange.records.trading.operator_commands import KillSwitchSet
-from ordinal.exchange.records.trading.order_entry import NO_ORDER, OrderAttributes, SelfTradeMode
-from ordinal.exchange.records.trading.phases import Schedule, TradingPhase
-from ordinal.exchange.records.trading.reference_data import (
+from exchange.matching.cl_ord_ids import REMEMBERED_ORDERS, ClOrdIds
+from exchange.matching.connection_tracker import ConnectionTracker
+from exchange.matching.fee_rates import FeeRates
+from exchange.matching.funds import Funds
+from exchange.matching.id_aging import IdAging
+from exchange.matching.instrument import TradedInstrument
+from exchange.matching.open_lots import OpenLots
+from exchange.matching.order_book import BookLevel, Order, OrderQueue
+from exchange.matching.positions import Positions
+from exchange.matching.quotas import Quotas
+from exchange.matching.shared_values import create_sharer
+from exchange.matching.trade_history import TradeHistory
+from exchange.matching.trading_day import TradingDay
+from exchange.records.codec import MAX_INT
+from exchange.records.trading import reference_data
+from exchange.records.trading.clock import TICK_INTERVALS_MS
+from exchange.records.trading.entities import Participant, ParticipantLimits
+from exchange.records.trading.operator_commands import KillSwitchSet
+from exchange.records.trading.order_entry import NO_ORDER, OrderAttributes, SelfTradeMode
+from exchange.records.trading.phases import Schedule, TradingPhase
+from exchange.records.trading.reference_data import (
     AccountSet,
     CalendarSet,
     LimitSet,
@@ -37,11 +37,11 @@ from ordinal.exchange.records.trading.reference_data import (
     RefdataRecord,
     ResultAnnounced,
 )
-from ordinal.exchange.records.trading.reject_reasons import Reject
-from ordinal.exchange.records.trading.rules import RULES, Rules
-from ordinal.exchange.records.trading.trade_tape import CancelReason
-from ordinal.exchange.reference.trading_calendar import ScheduledPhase
-from ordinal.runtime.times import MILLISECOND_NS, UtcNs
+from exchange.records.trading.reject_reasons import Reject
+from exchange.records.trading.rules import RULES, Rules
+from exchange.records.trading.trade_tape import CancelReason
+from exchange.reference.trading_calendar import ScheduledPhase
+from exchange.runtime.times import MILLISECOND_NS, UtcNs
 
 _MIN_CAPACITY = 1_024
 

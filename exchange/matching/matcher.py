@@ -8,33 +8,33 @@ from collections.abc import Iterator, Mapping
 
 from msgspec import structs
 
-from ordinal.exchange.decoding.decoder import Part
-from ordinal.exchange.matching.auctions import indicate
-from ordinal.exchange.matching.cl_ord_ids import ResolvedOrder, list_cl_ord_ids, resolve_order
-from ordinal.exchange.matching.executor import Executor
-from ordinal.exchange.matching.handlers.close_outs import CloseOutHandler
-from ordinal.exchange.matching.handlers.connections import ConnectionStateHandler
-from ordinal.exchange.matching.handlers.credit import CreditHandler
-from ordinal.exchange.matching.handlers.listings import ListingHandler
-from ordinal.exchange.matching.handlers.mass_requests import MassRequestHandler
-from ordinal.exchange.matching.handlers.operator_commands import AmendmentHandler, OperatorHandler
-from ordinal.exchange.matching.handlers.orders import OrderHandler, OrdersInScope
-from ordinal.exchange.matching.handlers.phases import PhaseHandler
-from ordinal.exchange.matching.handlers.scripts import ScriptHandler
-from ordinal.exchange.matching.handlers.stops import StopHandler
-from ordinal.exchange.matching.instrument import TradedInstrument
-from ordinal.exchange.matching.invariants import find_violation
-from ordinal.exchange.matching.live_orders import LiveOrders
-from ordinal.exchange.matching.market import Market, OrderSource
-from ordinal.exchange.matching.shared_values import LARGE_ORDERS
-from ordinal.exchange.matching.snapshot import restore_market, snapshot_market
-from ordinal.exchange.matching.tape_writer import Activity, TapeWriter
-from ordinal.exchange.matching.volatility import restart_extensions
-from ordinal.exchange.records.amounts import pack_amount
-from ordinal.exchange.records.codec import encode, try_decode
-from ordinal.exchange.records.platform import epochs, projection, venue_time
-from ordinal.exchange.records.positions import Destination, Outputs
-from ordinal.exchange.records.trading import (
+from exchange.decoding.decoder import Part
+from exchange.matching.auctions import indicate
+from exchange.matching.cl_ord_ids import ResolvedOrder, list_cl_ord_ids, resolve_order
+from exchange.matching.executor import Executor
+from exchange.matching.handlers.close_outs import CloseOutHandler
+from exchange.matching.handlers.connections import ConnectionStateHandler
+from exchange.matching.handlers.credit import CreditHandler
+from exchange.matching.handlers.listings import ListingHandler
+from exchange.matching.handlers.mass_requests import MassRequestHandler
+from exchange.matching.handlers.operator_commands import AmendmentHandler, OperatorHandler
+from exchange.matching.handlers.orders import OrderHandler, OrdersInScope
+from exchange.matching.handlers.phases import PhaseHandler
+from exchange.matching.handlers.scripts import ScriptHandler
+from exchange.matching.handlers.stops import StopHandler
+from exchange.matching.instrument import TradedInstrument
+from exchange.matching.invariants import find_violation
+from exchange.matching.live_orders import LiveOrders
+from exchange.matching.market import Market, OrderSource
+from exchange.matching.shared_values import LARGE_ORDERS
+from exchange.matching.snapshot import restore_market, snapshot_market
+from exchange.matching.tape_writer import Activity, TapeWriter
+from exchange.matching.volatility import restart_extensions
+from exchange.records.amounts import pack_amount
+from exchange.records.codec import encode, try_decode
+from exchange.records.platform import epochs, projection, venue_time
+from exchange.records.positions import Destination, Outputs
+from exchange.records.trading import (
     clock,
     market_data,
     moved_orders,
@@ -43,10 +43,10 @@ from ordinal.exchange.records.trading import (
     scripts,
     trade_tape,
 )
-from ordinal.exchange.records.trading.credit import CREDIT, BlockOrders
-from ordinal.exchange.records.trading.entities import Participant
-from ordinal.exchange.records.trading.moved_orders import ClOrdIdsMoved, PositionsMoved
-from ordinal.exchange.records.trading.operator_commands import (
+from exchange.records.trading.credit import CREDIT, BlockOrders
+from exchange.records.trading.entities import Participant
+from exchange.records.trading.moved_orders import ClOrdIdsMoved, PositionsMoved
+from exchange.records.trading.operator_commands import (
     AmendTrade,
     CloseOut,
     KillSwitchSet,
@@ -54,7 +54,7 @@ from ordinal.exchange.records.trading.operator_commands import (
     SuspendBudgets,
     decode_operator_command,
 )
-from ordinal.exchange.records.trading.order_entry import (
+from exchange.records.trading.order_entry import (
     GATEWAY_STREAMS,
     CancelOrder,
     ChangeRequest,
@@ -77,7 +77,7 @@ from ordinal.exchange.records.trading.order_entry import (
     decode_order_stream,
     unwrap,
 )
-from ordinal.exchange.records.trading.reference_data import (
+from exchange.records.trading.reference_data import (
     CalendarSet,
     InstrumentDelisted,
     InstrumentSet,
@@ -88,9 +88,9 @@ from ordinal.exchange.records.trading.reference_data import (
     SafeModeSet,
     decode_reference_data,
 )
-from ordinal.exchange.records.trading.reject_reasons import Reject, RejectReason
-from ordinal.exchange.records.trading.rules import Rules
-from ordinal.runtime.times import UtcNs
+from exchange.records.trading.reject_reasons import Reject, RejectReason
+from exchange.records.trading.rules import Rules
+from exchange.runtime.times import UtcNs
 
 VERSION = 17
 """Increment when the output or snapshot bytes of the matcher change (docs/internals/decoder-versions.md)."""
@@ -107,7 +107,7 @@ _RareRecord = _RareRequest | HeldRequest | SessionConnected | SessionDisconnecte
 
 
 class Matcher:
-    """The decoder of kind `matcher` for one symbol partition; see ordinal.exchange.decoding.decoder.Decoder."""
+    """The decoder of kind `matcher` for one symbol partition; see exchange.decoding.decoder.Decoder."""
 
     kind = "matcher"
     version = str(VERSION)
@@ -224,7 +224,7 @@ class Matcher:
     def reject_quarantined(
         self, position: int, stream: str, stream_position: int, event_time: UtcNs, now: UtcNs, payload: bytes
     ) -> Outputs:
-        """Return the reject for a quarantined record; see ordinal.exchange.decoding.decoder.Decoder."""
+        """Return the reject for a quarantined record; see exchange.decoding.decoder.Decoder."""
         outputs = self._tape.begin(position, now)
         _write_quarantine_reject(self._market, self._tape, stream, payload)
         if stream == CREDIT and self._market.rules >= Rules.RELEASE_1_1:

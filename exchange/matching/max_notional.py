@@ -21,20 +21,20 @@ its stop price. Otherwise a sale whose price and quantity were swapped by mistak
 from collections import Counter
 from collections.abc import Iterable
 
-from ordinal.exchange.matching.instrument import TradedInstrument, find_market_limit, find_price_bound
-from ordinal.exchange.matching.market import Market
-from ordinal.exchange.matching.open_lots import Pair
-from ordinal.exchange.matching.order_book import Order
-from ordinal.exchange.matching.order_types import AT_THE_CLOSE, LIMIT, MARKET, STOP_TYPES
-from ordinal.exchange.matching.order_validation import describe_amounts, find_likely_price, find_value
-from ordinal.exchange.matching.quotas import VISITS_PER_RECORD, Work
-from ordinal.exchange.matching.self_trade import find_prevention
-from ordinal.exchange.records.amounts import EXACT_UNITS, to_exact
-from ordinal.exchange.records.trading.order_entry import OrderAttributes, SelfTradeMode, Side
-from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.records.trading.reject_reasons import Reject, RejectReason
-from ordinal.exchange.records.trading.rules import Rules
-from ordinal.runtime.times import UtcNs
+from exchange.matching.instrument import TradedInstrument, find_market_limit, find_price_bound
+from exchange.matching.market import Market
+from exchange.matching.open_lots import Pair
+from exchange.matching.order_book import Order
+from exchange.matching.order_types import AT_THE_CLOSE, LIMIT, MARKET, STOP_TYPES
+from exchange.matching.order_validation import describe_amounts, find_likely_price, find_value
+from exchange.matching.quotas import VISITS_PER_RECORD, Work
+from exchange.matching.self_trade import find_prevention
+from exchange.records.amounts import EXACT_UNITS, to_exact
+from exchange.records.trading.order_entry import OrderAttributes, SelfTradeMode, Side
+from exchange.records.trading.phases import TradingPhase
+from exchange.records.trading.reject_reasons import Reject, RejectReason
+from exchange.records.trading.rules import Rules
+from exchange.runtime.times import UtcNs
 
 MAX_LEVELS = 100
 """The most price levels that are read to find how far a market order reaches. A deeper one may reach any."""

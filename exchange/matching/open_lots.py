@@ -6,8 +6,8 @@ checks them all, such as an uncross, would take quadratic time.
 
 from collections.abc import Callable, Iterable
 
-from ordinal.exchange.matching.order_book import Order
-from ordinal.exchange.records.trading.order_entry import Side
+from exchange.matching.order_book import Order
+from exchange.records.trading.order_entry import Side
 
 Pair = tuple[int, int]
 

@@ -19,8 +19,8 @@ from itertools import chain, islice
 
 from msgspec import structs
 
-from ordinal.exchange.records.codec import MAX_INT
-from ordinal.exchange.records.trading.order_entry import (
+from exchange.records.codec import MAX_INT
+from exchange.records.trading.order_entry import (
     OrderAttributes,
     OrderOptions,
     OrderType,

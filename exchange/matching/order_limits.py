@@ -9,13 +9,13 @@ Two limits have another place in that precedence, and are shared in the same way
 
 from msgspec import structs
 
-from ordinal.exchange.matching.budgets import ParkedRequest
-from ordinal.exchange.matching.instrument import TradedInstrument
-from ordinal.exchange.matching.market import Market, OrderSource
-from ordinal.exchange.matching.max_notional import check_max_notional
-from ordinal.exchange.matching.order_book import Order
-from ordinal.exchange.matching.order_types import LIMIT, MARKET, MARKET_TO_LIMIT
-from ordinal.exchange.matching.order_validation import (
+from exchange.matching.budgets import ParkedRequest
+from exchange.matching.instrument import TradedInstrument
+from exchange.matching.market import Market, OrderSource
+from exchange.matching.max_notional import check_max_notional
+from exchange.matching.order_book import Order
+from exchange.matching.order_types import LIMIT, MARKET, MARKET_TO_LIMIT
+from exchange.matching.order_validation import (
     NO_OPTIONS,
     build_reject,
     can_stay_open,
@@ -27,11 +27,11 @@ from ordinal.exchange.matching.order_validation import (
     validate_band,
     validate_options,
 )
-from ordinal.exchange.matching.positions import check_max_position
-from ordinal.exchange.matching.tape_writer import TapeWriter
-from ordinal.exchange.records.trading.order_entry import NewOrder, OrderAttributes, ReplaceOrder, Side
-from ordinal.exchange.records.trading.reject_reasons import Reject, RejectReason
-from ordinal.exchange.records.trading.rules import Rules
+from exchange.matching.positions import check_max_position
+from exchange.matching.tape_writer import TapeWriter
+from exchange.records.trading.order_entry import NewOrder, OrderAttributes, ReplaceOrder, Side
+from exchange.records.trading.reject_reasons import Reject, RejectReason
+from exchange.records.trading.rules import Rules
 
 
 class OrderLimits:

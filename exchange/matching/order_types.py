@@ -2,12 +2,12 @@
 
 from collections.abc import Mapping
 
-from ordinal.exchange.records.trading.order_entry import (
+from exchange.records.trading.order_entry import (
     OrderAttributes,
     OrderType,
     TimeInForce,
 )
-from ordinal.exchange.records.trading.phases import TradingPhase
+from exchange.records.trading.phases import TradingPhase
 
 # Module globals, because looking up an enum member on its class is slow.
 MARKET = int(OrderType.MARKET)

@@ -6,8 +6,8 @@ They change no state. order_limits.py applies them in turn, after handlers/order
 A gateway checks only syntax and units. Every rule of an order belongs here, so that no writer of records can avoid it.
 """
 
-from ordinal.exchange.matching.instrument import TradedInstrument
-from ordinal.exchange.matching.order_types import (
+from exchange.matching.instrument import TradedInstrument
+from exchange.matching.order_types import (
     ACCEPTED,
     AT_THE_CLOSE,
     AT_THE_OPENING,
@@ -23,18 +23,18 @@ from ordinal.exchange.matching.order_types import (
     STOP_TYPES,
     TIMES_IN_FORCE,
 )
-from ordinal.exchange.records.amounts import to_exact
-from ordinal.exchange.records.codec import MAX_INT, decimal_text
-from ordinal.exchange.records.trading.order_entry import (
+from exchange.records.amounts import to_exact
+from exchange.records.codec import MAX_INT, decimal_text
+from exchange.records.trading.order_entry import (
     NewOrder,
     OrderAttributes,
     OrderOptions,
     ReplaceOrder,
     Side,
 )
-from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.records.trading.reject_reasons import Reject, RejectReason
-from ordinal.runtime.times import UtcNs
+from exchange.records.trading.phases import TradingPhase
+from exchange.records.trading.reject_reasons import Reject, RejectReason
+from exchange.runtime.times import UtcNs
 
 _AUCTION_ONLY = (AT_THE_OPENING, AT_THE_CLOSE)
 _BUY = Side.BUY  # looking up an enum member is slow

@@ -13,11 +13,11 @@ from collections.abc import Iterable, Mapping
 
 import msgspec
 
-from ordinal.exchange.matching.instrument import TradedInstrument
-from ordinal.exchange.records.amounts import EXACT_DECIMALS, Amount, pack_amount, round_up, to_exact
-from ordinal.exchange.records.codec import decimal_text
-from ordinal.exchange.records.trading.order_entry import OrderAttributes, Side
-from ordinal.exchange.records.trading.reject_reasons import Reject, RejectReason
+from exchange.matching.instrument import TradedInstrument
+from exchange.records.amounts import EXACT_DECIMALS, Amount, pack_amount, round_up, to_exact
+from exchange.records.codec import decimal_text
+from exchange.records.trading.order_entry import OrderAttributes, Side
+from exchange.records.trading.reject_reasons import Reject, RejectReason
 
 
 class PositionsSnapshot(msgspec.Struct, array_like=True, forbid_unknown_fields=True):

@@ -9,8 +9,8 @@ from enum import IntEnum
 
 import msgspec
 
-from ordinal.exchange.records.trading.reject_reasons import Reject, RejectReason
-from ordinal.runtime.times import MILLISECOND_NS, SECOND_NS, UtcNs
+from exchange.records.trading.reject_reasons import Reject, RejectReason
+from exchange.runtime.times import MILLISECOND_NS, SECOND_NS, UtcNs
 
 
 class Work(IntEnum):

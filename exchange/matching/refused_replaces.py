@@ -10,13 +10,13 @@ the order is canceled instead, as in Nasdaq's OUCH. A replace that only adds ris
 A stop is different, because it protects its owner. Until it executes it is only reduced, and keeps its prices.
 """
 
-from ordinal.exchange.matching.order_book import Order
-from ordinal.exchange.matching.order_types import OVERNIGHT, STOP_TYPES
-from ordinal.exchange.matching.order_validation import NO_OPTIONS
-from ordinal.exchange.matching.trading_day import TradingDay
-from ordinal.exchange.records.codec import MAX_INT
-from ordinal.exchange.records.trading.order_entry import OrderAttributes, Side
-from ordinal.runtime.times import UtcNs
+from exchange.matching.order_book import Order
+from exchange.matching.order_types import OVERNIGHT, STOP_TYPES
+from exchange.matching.order_validation import NO_OPTIONS
+from exchange.matching.trading_day import TradingDay
+from exchange.records.codec import MAX_INT
+from exchange.records.trading.order_entry import OrderAttributes, Side
+from exchange.runtime.times import UtcNs
 
 
 def count_allowed_lots(order: Order, wanted: OrderAttributes | None, day: TradingDay, now: UtcNs) -> int:

@@ -10,8 +10,8 @@ from itertools import islice
 
 import msgspec
 
-from ordinal.exchange.matching.order_book import BookSide, Order
-from ordinal.exchange.records.trading.order_entry import OrderAttributes, SelfTradeMode
+from exchange.matching.order_book import BookSide, Order
+from exchange.records.trading.order_entry import OrderAttributes, SelfTradeMode
 
 FILL_OR_KILL_LEVELS = 1_000
 """The maximum number of price levels checked for a fill-or-kill order. Bounds the cost of a killed order."""

@@ -5,30 +5,30 @@ from functools import partial
 
 import msgspec
 
-from ordinal.exchange.decoding.decoder import Part
-from ordinal.exchange.matching.budgets import Credit, CreditSnapshot
-from ordinal.exchange.matching.cl_ord_ids import AmendedTotals, ClOrdIds, GenerationSnapshot
-from ordinal.exchange.matching.connection_tracker import ConnectionTracker
-from ordinal.exchange.matching.fee_rates import FeeRatesSnapshot
-from ordinal.exchange.matching.id_aging import AgingState
-from ordinal.exchange.matching.instrument import Auction, AuctionPrice, Starter, TradedInstrument
-from ordinal.exchange.matching.market import AppliedSchedule, Market
-from ordinal.exchange.matching.order_book import Order
-from ordinal.exchange.matching.positions import PositionsSnapshot
-from ordinal.exchange.matching.quotas import Quotas
-from ordinal.exchange.matching.shared_values import create_sharer
-from ordinal.exchange.matching.trade_history import TradeHistorySnapshot
-from ordinal.exchange.matching.trading_day import TradingDay
-from ordinal.exchange.records.codec import DECODE_ERRORS
-from ordinal.exchange.records.trading.entities import ParticipantLimits, Units
-from ordinal.exchange.records.trading.operator_commands import KillSwitchSet
-from ordinal.exchange.records.trading.order_entry import NO_ORDER, OrderAttributes, Route, SelfTradeMode
-from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.records.trading.reference_data import PaymentHeld, ResultAnnounced
-from ordinal.exchange.records.trading.rules import Rules
-from ordinal.exchange.records.trading.terms import NO_TERMS, Terms
-from ordinal.exchange.records.trading.trade_tape import Notional, pack_notional
-from ordinal.runtime.times import UtcNs
+from exchange.decoding.decoder import Part
+from exchange.matching.budgets import Credit, CreditSnapshot
+from exchange.matching.cl_ord_ids import AmendedTotals, ClOrdIds, GenerationSnapshot
+from exchange.matching.connection_tracker import ConnectionTracker
+from exchange.matching.fee_rates import FeeRatesSnapshot
+from exchange.matching.id_aging import AgingState
+from exchange.matching.instrument import Auction, AuctionPrice, Starter, TradedInstrument
+from exchange.matching.market import AppliedSchedule, Market
+from exchange.matching.order_book import Order
+from exchange.matching.positions import PositionsSnapshot
+from exchange.matching.quotas import Quotas
+from exchange.matching.shared_values import create_sharer
+from exchange.matching.trade_history import TradeHistorySnapshot
+from exchange.matching.trading_day import TradingDay
+from exchange.records.codec import DECODE_ERRORS
+from exchange.records.trading.entities import ParticipantLimits, Units
+from exchange.records.trading.operator_commands import KillSwitchSet
+from exchange.records.trading.order_entry import NO_ORDER, OrderAttributes, Route, SelfTradeMode
+from exchange.records.trading.phases import TradingPhase
+from exchange.records.trading.reference_data import PaymentHeld, ResultAnnounced
+from exchange.records.trading.rules import Rules
+from exchange.records.trading.terms import NO_TERMS, Terms
+from exchange.records.trading.trade_tape import Notional, pack_notional
+from exchange.runtime.times import UtcNs
 
 _STATE = "state"
 _CONNECTIONS = "connections"

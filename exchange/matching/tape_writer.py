@@ -7,20 +7,20 @@ from decimal import Decimal
 import msgspec
 from msgspec import structs
 
-from ordinal.exchange.decoding.trade_window import TradeWindow
-from ordinal.exchange.matching.cl_ord_ids import ResolvedOrder
-from ordinal.exchange.matching.connection_tracker import ConnectionState
-from ordinal.exchange.matching.fee_rates import Fees
-from ordinal.exchange.matching.instrument import AuctionPrice, TradedInstrument
-from ordinal.exchange.matching.market import OrderSource
-from ordinal.exchange.matching.order_book import MakerFill, Order, OrderQueue
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.positions import Destination
-from ordinal.exchange.records.trading import trade_tape
-from ordinal.exchange.records.trading.credit import BudgetReport, PositionConverted
-from ordinal.exchange.records.trading.entities import Instrument, Units
-from ordinal.exchange.records.trading.operator_commands import KillSwitchSet
-from ordinal.exchange.records.trading.order_entry import (
+from exchange.decoding.trade_window import TradeWindow
+from exchange.matching.cl_ord_ids import ResolvedOrder
+from exchange.matching.connection_tracker import ConnectionState
+from exchange.matching.fee_rates import Fees
+from exchange.matching.instrument import AuctionPrice, TradedInstrument
+from exchange.matching.market import OrderSource
+from exchange.matching.order_book import MakerFill, Order, OrderQueue
+from exchange.records.codec import encode
+from exchange.records.positions import Destination
+from exchange.records.trading import trade_tape
+from exchange.records.trading.credit import BudgetReport, PositionConverted
+from exchange.records.trading.entities import Instrument, Units
+from exchange.records.trading.operator_commands import KillSwitchSet
+from exchange.records.trading.order_entry import (
     CancelOrder,
     ChangeRequest,
     InvalidCancel,
@@ -36,9 +36,9 @@ from ordinal.exchange.records.trading.order_entry import (
     Side,
     StatusRequest,
 )
-from ordinal.exchange.records.trading.reject_reasons import Reject, RejectReason
-from ordinal.exchange.records.trading.scripts import SendMessage
-from ordinal.exchange.records.trading.trade_tape import (
+from exchange.records.trading.reject_reasons import Reject, RejectReason
+from exchange.records.trading.scripts import SendMessage
+from exchange.records.trading.trade_tape import (
     AuctionIndicated,
     BudgetReported,
     CancelReason,
@@ -81,7 +81,7 @@ from ordinal.exchange.records.trading.trade_tape import (
     TradeHalf,
     pack_notional,
 )
-from ordinal.runtime.times import UtcNs
+from exchange.runtime.times import UtcNs
 
 _encode_into = msgspec.msgpack.Encoder().encode_into
 

@@ -7,8 +7,8 @@ from typing import NamedTuple
 
 import msgspec
 
-from ordinal.exchange.decoding.trade_window import TradeKey, TradePage, TradeWindow, WindowSnapshot
-from ordinal.exchange.records.trading.trade_tape import Trade, TradeAmended
+from exchange.decoding.trade_window import TradeKey, TradePage, TradeWindow, WindowSnapshot
+from exchange.records.trading.trade_tape import Trade, TradeAmended
 
 _decode_trade = msgspec.msgpack.Decoder(Trade).decode
 

@@ -2,10 +2,10 @@
 
 import msgspec
 
-from ordinal.exchange.records.trading.phases import UTC, ZoneOffsets
-from ordinal.exchange.records.trading.reference_data import CalendarSet
-from ordinal.exchange.reference.trading_calendar import DayRule, to_date_number
-from ordinal.runtime.times import UtcNs
+from exchange.records.trading.phases import UTC, ZoneOffsets
+from exchange.records.trading.reference_data import CalendarSet
+from exchange.reference.trading_calendar import DayRule, to_date_number
+from exchange.runtime.times import UtcNs
 
 
 class TradingDay(msgspec.Struct, forbid_unknown_fields=True):

@@ -9,14 +9,14 @@ a mistake, and only the members know which. The auction is therefore extended fo
 that a real move gets through and no member can keep the market from opening.
 """
 
-from ordinal.exchange.matching.instrument import Auction, Starter, TradedInstrument
-from ordinal.exchange.matching.market import Market
-from ordinal.exchange.matching.order_book import ABOVE_ALL_PRICES, BELOW_ALL_PRICES, BookSide, Order
-from ordinal.exchange.matching.order_types import OVERNIGHT
-from ordinal.exchange.matching.tape_writer import TapeWriter
-from ordinal.exchange.records.codec import MAX_INT
-from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.runtime.times import MILLISECOND_NS, SECOND_NS, UtcNs
+from exchange.matching.instrument import Auction, Starter, TradedInstrument
+from exchange.matching.market import Market
+from exchange.matching.order_book import ABOVE_ALL_PRICES, BELOW_ALL_PRICES, BookSide, Order
+from exchange.matching.order_types import OVERNIGHT
+from exchange.matching.tape_writer import TapeWriter
+from exchange.records.codec import MAX_INT
+from exchange.records.trading.phases import TradingPhase
+from exchange.runtime.times import MILLISECOND_NS, SECOND_NS, UtcNs
 
 
 def restrict_to_band(instrument: TradedInstrument, opposite: BookSide, limit: int | None) -> int:

@@ -7,11 +7,11 @@ from collections.abc import Iterator, Mapping
 
 import msgspec
 
-from ordinal.exchange.decoding.decoder import Part
-from ordinal.exchange.records.amounts import pack_amount
-from ordinal.exchange.records.codec import DECODE_ERRORS, encode, encode_prefix, try_decode
-from ordinal.exchange.records.ledger.names import trades_stream
-from ordinal.exchange.records.ledger.trades import (
+from exchange.decoding.decoder import Part
+from exchange.records.amounts import pack_amount
+from exchange.records.codec import DECODE_ERRORS, encode, encode_prefix, try_decode
+from exchange.records.ledger.names import trades_stream
+from exchange.records.ledger.trades import (
     InstrumentListed,
     MarketRecord,
     SettleContract,
@@ -21,13 +21,13 @@ from ordinal.exchange.records.ledger.trades import (
     TradeNotCleared,
     decode_market_record,
 )
-from ordinal.exchange.records.partitions import CLEARING
-from ordinal.exchange.records.positions import Outputs
-from ordinal.exchange.records.trading import reference_data, trade_tape
-from ordinal.exchange.records.trading.entities import Instrument
-from ordinal.exchange.records.trading.order_entry import Side
-from ordinal.exchange.records.trading.reference_data import InstrumentSet, decode_reference_data
-from ordinal.exchange.records.trading.trade_tape import (
+from exchange.records.partitions import CLEARING
+from exchange.records.positions import Outputs
+from exchange.records.trading import reference_data, trade_tape
+from exchange.records.trading.entities import Instrument
+from exchange.records.trading.order_entry import Side
+from exchange.records.trading.reference_data import InstrumentSet, decode_reference_data
+from exchange.records.trading.trade_tape import (
     BudgetReported,
     ContractSettled,
     ListingChanged,
@@ -38,7 +38,7 @@ from ordinal.exchange.records.trading.trade_tape import (
     TradeAmended,
     decode_tape,
 )
-from ordinal.runtime.times import UtcNs
+from exchange.runtime.times import UtcNs
 
 VERSION = 7
 """Increment when the output or snapshot bytes of the partitioner change (docs/internals/decoder-versions.md)."""
@@ -52,7 +52,7 @@ _decode_state = msgspec.msgpack.Decoder(list[tuple[str, str, str, int]]).decode
 
 
 class ClearingPartitioner:
-    """The decoder of kind `clearer` for one symbol partition; see ordinal.exchange.decoding.decoder.Decoder."""
+    """The decoder of kind `clearer` for one symbol partition; see exchange.decoding.decoder.Decoder."""
 
     kind = "clearer"
     version = str(VERSION)
@@ -74,7 +74,7 @@ class ClearingPartitioner:
         sequencing_time: UtcNs,
         payload: bytes,
     ) -> Outputs:
-        """Return the output of one record; see ordinal.exchange.decoding.decoder.Decoder."""
+        """Return the output of one record; see exchange.decoding.decoder.Decoder."""
         output = None
         if stream == trade_tape.STREAM:
             if payload.startswith(_NOT_TRADES):

@@ -14,10 +14,10 @@ from hashlib import sha256
 
 import msgspec
 
-from ordinal.exchange.decoding.decoder import Part
-from ordinal.exchange.records.codec import Payload, encode, try_decode
-from ordinal.exchange.records.kinds import Kind
-from ordinal.exchange.records.platform.projection import (
+from exchange.decoding.decoder import Part
+from exchange.records.codec import Payload, encode, try_decode
+from exchange.records.kinds import Kind
+from exchange.records.platform.projection import (
     STREAMS,
     FilterChanged,
     InstrumentMoved,
@@ -27,10 +27,10 @@ from ordinal.exchange.records.platform.projection import (
     kind_of_projection,
     projection_stream,
 )
-from ordinal.exchange.records.positions import Outputs
-from ordinal.exchange.records.registry import SCHEMAS, decode_record
-from ordinal.exchange.records.trading import clock, market_data, reference_data, user_feed
-from ordinal.exchange.records.trading.order_entry import (
+from exchange.records.positions import Outputs
+from exchange.records.registry import SCHEMAS, decode_record
+from exchange.records.trading import clock, market_data, reference_data, user_feed
+from exchange.records.trading.order_entry import (
     ChangeRequest,
     InvalidOrder,
     MassRequest,
@@ -40,9 +40,9 @@ from ordinal.exchange.records.trading.order_entry import (
     ReplaceOrder,
     StatusRequest,
 )
-from ordinal.exchange.records.trading.reference_data import InstrumentDelisted, LimitSet
-from ordinal.exchange.records.trading.rules import RULES, Rules
-from ordinal.exchange.records.trading.trade_tape import (
+from exchange.records.trading.reference_data import InstrumentDelisted, LimitSet
+from exchange.records.trading.rules import RULES, Rules
+from exchange.records.trading.trade_tape import (
     AuctionIndicated,
     ContractSettled,
     InstrumentStateChanged,
@@ -58,7 +58,7 @@ from ordinal.exchange.records.trading.trade_tape import (
     Trade,
     TradeAmended,
 )
-from ordinal.runtime.times import UtcNs
+from exchange.runtime.times import UtcNs
 
 VERSION = 5
 """Increment when the output or snapshot bytes of any projection change (docs/internals/decoder-versions.md)."""
@@ -77,7 +77,7 @@ class _State(msgspec.Struct, array_like=True):
 
 
 class Projection:
-    """The decoder of one projection; see ordinal.exchange.decoding.decoder.Decoder."""
+    """The decoder of one projection; see exchange.decoding.decoder.Decoder."""
 
     def __init__(self, name: str, entry: ProjectionEntry) -> None:
         self.kind = kind_of_projection(name)
@@ -100,7 +100,7 @@ class Projection:
         sequencing_time: UtcNs,
         payload: bytes,
     ) -> Outputs:
-        """Return the output of one record; see ordinal.exchange.decoding.decoder.Decoder."""
+        """Return the output of one record; see exchange.decoding.decoder.Decoder."""
         outputs = self._announce_filter()
         record = try_decode(decode_record, payload)
         if record is not None and self._matches(record):
@@ -133,7 +133,7 @@ class Projection:
         sequencing_time: UtcNs,
         payload: bytes,
     ) -> Outputs:
-        """Publish a NotProjected marker; see ordinal.exchange.decoding.decoder.Decoder."""
+        """Publish a NotProjected marker; see exchange.decoding.decoder.Decoder."""
         outputs = [*self._announce_filter(), NotProjected(self._entry.partition, stream, stream_position)]
         return [(self._destination, encode(output)) for output in outputs]
 

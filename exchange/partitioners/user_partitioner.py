@@ -9,15 +9,15 @@ from collections.abc import Iterable, Iterator, Mapping
 
 import msgspec
 
-from ordinal.exchange.decoding.decoder import Part
-from ordinal.exchange.records.codec import DECODE_ERRORS, encode, try_decode
-from ordinal.exchange.records.partitions import ALL_PARTICIPANTS, PartitionKind
-from ordinal.exchange.records.positions import Destination, Outputs
-from ordinal.exchange.records.trading import clock, news, reference_data, trade_tape
-from ordinal.exchange.records.trading.news import NewsDelivered, news_stream
-from ordinal.exchange.records.trading.order_entry import OrdStatus
-from ordinal.exchange.records.trading.reference_data import ParticipantSet, decode_reference_data
-from ordinal.exchange.records.trading.trade_tape import (
+from exchange.decoding.decoder import Part
+from exchange.records.codec import DECODE_ERRORS, encode, try_decode
+from exchange.records.partitions import ALL_PARTICIPANTS, PartitionKind
+from exchange.records.positions import Destination, Outputs
+from exchange.records.trading import clock, news, reference_data, trade_tape
+from exchange.records.trading.news import NewsDelivered, news_stream
+from exchange.records.trading.order_entry import OrdStatus
+from exchange.records.trading.reference_data import ParticipantSet, decode_reference_data
+from exchange.records.trading.trade_tape import (
     ContractSettled,
     OrderAccepted,
     PositionSettled,
@@ -28,7 +28,7 @@ from ordinal.exchange.records.trading.trade_tape import (
     TradeHalf,
     decode_tape,
 )
-from ordinal.exchange.records.trading.user_feed import (
+from exchange.records.trading.user_feed import (
     FeedHeartbeat,
     Fill,
     FillAmended,
@@ -36,7 +36,7 @@ from ordinal.exchange.records.trading.user_feed import (
     NotDelivered,
     user_stream,
 )
-from ordinal.runtime.times import UtcNs
+from exchange.runtime.times import UtcNs
 
 VERSION = 9
 """Increment when the output or snapshot bytes of the partitioner change (docs/internals/decoder-versions.md)."""
@@ -52,7 +52,7 @@ _decode_state = msgspec.msgpack.Decoder(list[tuple[str, str]]).decode
 
 
 class UserPartitioner:
-    """The decoder of kind `partitioner` for one symbol partition; see ordinal.exchange.decoding.decoder.Decoder."""
+    """The decoder of kind `partitioner` for one symbol partition; see exchange.decoding.decoder.Decoder."""
 
     kind = "partitioner"
     version = str(VERSION)
@@ -75,7 +75,7 @@ class UserPartitioner:
         sequencing_time: UtcNs,
         payload: bytes,
     ) -> Outputs:
-        """Return the output of one record; see ordinal.exchange.decoding.decoder.Decoder."""
+        """Return the output of one record; see exchange.decoding.decoder.Decoder."""
         if stream == _TAPE:
             try:
                 record = decode_tape(payload)
@@ -106,7 +106,7 @@ class UserPartitioner:
         sequencing_time: UtcNs,
         payload: bytes,
     ) -> Outputs:
-        """Send NotDelivered to every participant; see ordinal.exchange.decoding.decoder.Decoder."""
+        """Send NotDelivered to every participant; see exchange.decoding.decoder.Decoder."""
         output = encode(NotDelivered(position))
         return [(destination, output) for destination in self._destinations.values()]
 

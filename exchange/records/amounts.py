@@ -5,7 +5,7 @@ from typing import Annotated
 
 import msgspec
 
-from ordinal.exchange.records.codec import MAX_INT, MAX_SCALE
+from exchange.records.codec import MAX_INT, MAX_SCALE
 
 MAX_AMOUNT = 2**127 - 1
 """The largest magnitude: the signed 128-bit range without -2**127, so that every amount can be negated."""

@@ -8,7 +8,7 @@ from typing import TypeVar
 
 import msgspec
 
-from ordinal.exchange.records.kinds import Kind
+from exchange.records.kinds import Kind
 
 MAX_INT = 2**63 - 1
 """The largest int in a record, except for a Notional, so that readers can use signed 64-bit integers."""

@@ -7,7 +7,7 @@ integer type, so that mypy rejects one used in place of another.
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple, NewType
 
-from ordinal.runtime.times import LogTimeNs
+from exchange.runtime.times import LogTimeNs
 
 Position = NewType("Position", int)
 """A record's index in its partition: from 0, assigned once, and dense except for lost ranges."""

@@ -8,27 +8,27 @@ from typing import get_args
 
 import msgspec
 
-from ordinal.exchange.records.codec import Payload
-from ordinal.exchange.records.kinds import Kind
-from ordinal.exchange.records.ledger.operations import Submission, SubmissionWithOptions
-from ordinal.exchange.records.ledger.transactions import AnyOperation, Effect, Transaction
-from ordinal.exchange.records.platform.bindings import Binding
-from ordinal.exchange.records.platform.checkpoints import Checkpoint, SnapshotPart
-from ordinal.exchange.records.platform.decoder_commands import Decision
-from ordinal.exchange.records.platform.epochs import DamageAccepted, EpochRecord
-from ordinal.exchange.records.platform.passwords import PasswordSet
-from ordinal.exchange.records.platform.projection import ProjectionRecord
-from ordinal.exchange.records.platform.session_journal import JournalRecord
-from ordinal.exchange.records.trading.clock import MatcherHeartbeat
-from ordinal.exchange.records.trading.market_data import MarketDataRecord
-from ordinal.exchange.records.trading.moved_orders import MovedRecord
-from ordinal.exchange.records.trading.news import NewsPublished
-from ordinal.exchange.records.trading.operator_commands import OperatorCommand
-from ordinal.exchange.records.trading.order_entry import GatewayAlive, OrderStreamPayload
-from ordinal.exchange.records.trading.plans import PlanRecord, RequestRecord
-from ordinal.exchange.records.trading.scripts import ScriptStep
-from ordinal.exchange.records.trading.trade_tape import TapePayload
-from ordinal.exchange.records.trading.user_feed import UserFeedPayload
+from exchange.records.codec import Payload
+from exchange.records.kinds import Kind
+from exchange.records.ledger.operations import Submission, SubmissionWithOptions
+from exchange.records.ledger.transactions import AnyOperation, Effect, Transaction
+from exchange.records.platform.bindings import Binding
+from exchange.records.platform.checkpoints import Checkpoint, SnapshotPart
+from exchange.records.platform.decoder_commands import Decision
+from exchange.records.platform.epochs import DamageAccepted, EpochRecord
+from exchange.records.platform.passwords import PasswordSet
+from exchange.records.platform.projection import ProjectionRecord
+from exchange.records.platform.session_journal import JournalRecord
+from exchange.records.trading.clock import MatcherHeartbeat
+from exchange.records.trading.market_data import MarketDataRecord
+from exchange.records.trading.moved_orders import MovedRecord
+from exchange.records.trading.news import NewsPublished
+from exchange.records.trading.operator_commands import OperatorCommand
+from exchange.records.trading.order_entry import GatewayAlive, OrderStreamPayload
+from exchange.records.trading.plans import PlanRecord, RequestRecord
+from exchange.records.trading.scripts import ScriptStep
+from exchange.records.trading.trade_tape import TapePayload
+from exchange.records.trading.user_feed import UserFeedPayload
 
 _PlatformRecord = (
     Binding | Checkpoint | SnapshotPart | DamageAccepted | Decision | EpochRecord | JournalRecord | PasswordSet

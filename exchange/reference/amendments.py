@@ -7,9 +7,9 @@ a command leads to its outcome by a binary search. A command that the matcher ha
 
 from bisect import insort
 
-from ordinal.exchange.records.codec import try_decode
-from ordinal.exchange.records.trading import operator_commands, scripts
-from ordinal.exchange.streams.api import History
+from exchange.records.codec import try_decode
+from exchange.records.trading import operator_commands, scripts
+from exchange.streams.api import History
 
 COMMAND_STREAMS = operator_commands.STREAM, scripts.STREAM
 """The streams of a symbol partition that hold commands to amend a trade."""

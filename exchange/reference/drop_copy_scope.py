@@ -4,10 +4,10 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import NamedTuple, TypeGuard, get_args
 
-from ordinal.exchange.records.trading.entities import find_recipient
-from ordinal.exchange.records.trading.reference_data import SessionSet
-from ordinal.exchange.records.trading.reject_reasons import ADMISSION_REJECTS
-from ordinal.exchange.records.trading.trade_tape import (
+from exchange.records.trading.entities import find_recipient
+from exchange.records.trading.reference_data import SessionSet
+from exchange.records.trading.reject_reasons import ADMISSION_REJECTS
+from exchange.records.trading.trade_tape import (
     CancelReason,
     CancelRejected,
     ContractSettled,
@@ -25,8 +25,8 @@ from ordinal.exchange.records.trading.trade_tape import (
     ReplaceRejected,
     ScriptedMessage,
 )
-from ordinal.exchange.records.trading.user_feed import Fill, FillAmended, UserFeedPayload
-from ordinal.runtime.times import UtcNs
+from exchange.records.trading.user_feed import Fill, FillAmended, UserFeedPayload
+from exchange.runtime.times import UtcNs
 
 OrderEvent = (
     Fill

@@ -5,13 +5,13 @@ from datetime import date, timedelta
 
 import msgspec
 
-from ordinal.exchange.records.partitions import PartitionKind
-from ordinal.exchange.records.platform import venue_time
-from ordinal.exchange.records.trading import reference_data
-from ordinal.exchange.records.trading.reference_data import CalendarSet, decode_reference_data
-from ordinal.exchange.reference.trading_calendar import TradingCalendar
-from ordinal.exchange.streams.api import History
-from ordinal.runtime.times import UtcNs
+from exchange.records.partitions import PartitionKind
+from exchange.records.platform import venue_time
+from exchange.records.trading import reference_data
+from exchange.records.trading.reference_data import CalendarSet, decode_reference_data
+from exchange.reference.trading_calendar import TradingCalendar
+from exchange.runtime.times import UtcNs
+from exchange.streams.api import History
 
 _EPOCH = date(1970, 1, 1)
 

@@ -10,9 +10,9 @@ from typing import NamedTuple
 
 import msgspec
 
-from ordinal.exchange.records.trading.phases import UTC, Schedule, TradingPhase, ZoneOffsets
-from ordinal.exchange.records.trading.reference_data import CalendarSet
-from ordinal.runtime.times import DAY_NS, DAY_S, SECOND_NS, UtcNs
+from exchange.records.trading.phases import UTC, Schedule, TradingPhase, ZoneOffsets
+from exchange.records.trading.reference_data import CalendarSet
+from exchange.runtime.times import DAY_NS, DAY_S, SECOND_NS, UtcNs
 
 _FIRST_WEEKDAY = 3
 """1970-01-01 was a Thursday."""

@@ -2,8 +2,8 @@
 
 from collections.abc import Iterable
 
-from ordinal.exchange.records.ledger.operations import DefineAsset
-from ordinal.exchange.records.trading.entities import (
+from exchange.records.ledger.operations import DefineAsset
+from exchange.records.trading.entities import (
     NO_INSTRUMENT_DEFAULTS,
     Asset,
     Calendar,
@@ -11,9 +11,9 @@ from ordinal.exchange.records.trading.entities import (
     Session,
     Token,
 )
-from ordinal.exchange.records.trading.phases import UTC
-from ordinal.exchange.records.trading.plans import NoticesSent, PlanCommitted, PlanRecord
-from ordinal.exchange.records.trading.reference_data import (
+from exchange.records.trading.phases import UTC
+from exchange.records.trading.plans import NoticesSent, PlanCommitted, PlanRecord
+from exchange.records.trading.reference_data import (
     AccountSet,
     AssetSet,
     CalendarSet,
@@ -37,7 +37,7 @@ from ordinal.exchange.records.trading.reference_data import (
     TokenRevoked,
     TokenSet,
 )
-from ordinal.exchange.records.trading.rules import RULES, Rules
+from exchange.records.trading.rules import RULES, Rules
 
 DEFAULT_CALENDAR = CalendarSet(Calendar(), UTC)
 """What applies until a calendar is set."""

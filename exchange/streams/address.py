@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 
-from ordinal.exchange.streams.tls import TlsEntry
+from exchange.streams.tls import TlsEntry
 
 
 @dataclass(frozen=True, slots=True)

@@ -15,8 +15,8 @@ from typing import NamedTuple, Protocol, TypeVar
 
 import msgspec
 
-from ordinal.exchange.records.positions import End, Epoch, Position, Record, StreamEnd, StreamPosition, skip_lost
-from ordinal.runtime.times import LogTimeNs
+from exchange.records.positions import End, Epoch, Position, Record, StreamEnd, StreamPosition, skip_lost
+from exchange.runtime.times import LogTimeNs
 
 NEXT_TOKEN = 0
 """Passed to `StreamClient.claim` instead of a fencing token, to have the engine issue the next one."""

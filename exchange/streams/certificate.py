@@ -12,11 +12,11 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
-from ordinal.exchange.streams.tls import TlsEntry, read_validity, server_context
-from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.problems import Code
-from ordinal.runtime.reasons import reason_of
-from ordinal.runtime.tasks import log_failure, spawn
+from exchange.runtime.reasons import reason_of
+from exchange.runtime.tasks import log_failure, spawn
+from exchange.streams.tls import TlsEntry, read_validity, server_context
+from exchange.telemetry.log import logger
+from exchange.telemetry.problems import Code
 
 log = logger()
 

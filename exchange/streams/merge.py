@@ -11,9 +11,9 @@ from collections import deque
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from ordinal.exchange.records.positions import End
-from ordinal.exchange.streams.api import ReadRun
-from ordinal.runtime.times import LogTimeNs
+from exchange.records.positions import End
+from exchange.runtime.times import LogTimeNs
+from exchange.streams.api import ReadRun
 
 
 @dataclass(slots=True)

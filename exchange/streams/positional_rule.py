@@ -4,7 +4,7 @@ The outcome depends only on stream position, never on content. The appender appl
 apply it to skip duplicates.
 """
 
-from ordinal.exchange.records.positions import Count, StreamEnd, StreamPosition
+from exchange.records.positions import Count, StreamEnd, StreamPosition
 
 _NONE_ABSORBED = Count(0)
 

@@ -4,7 +4,7 @@ A status is built several times a second, on an event loop that may carry orders
 streams that exist once for each member or session. Those share the counts of their group, such as `orders/*`.
 """
 
-from ordinal.exchange.records.partitions import SESSION, PartitionKind
+from exchange.records.partitions import SESSION, PartitionKind
 
 
 class StreamCounts:

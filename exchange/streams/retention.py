@@ -7,9 +7,9 @@ from dataclasses import dataclass
 from functools import cache
 from typing import NamedTuple
 
-from ordinal.exchange.records.platform.checkpoints import STREAMS, decode_checkpoint
-from ordinal.exchange.records.platform.session_journal import STATE_EVERY
-from ordinal.exchange.records.positions import Position, StreamPosition
+from exchange.records.platform.checkpoints import STREAMS, decode_checkpoint
+from exchange.records.platform.session_journal import STATE_EVERY
+from exchange.records.positions import Position, StreamPosition
 
 KEEP, ARCHIVE, REMOVE = "keep", "archive", "remove"
 

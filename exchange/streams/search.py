@@ -2,8 +2,8 @@
 
 from collections.abc import Callable, Iterator
 
-from ordinal.exchange.records.positions import Record, StreamPosition
-from ordinal.exchange.streams.api import History, HistoryRemovedError
+from exchange.records.positions import Record, StreamPosition
+from exchange.streams.api import History, HistoryRemovedError
 
 
 class LogSearch:

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
-from ordinal.runtime.reasons import reason_of
+from exchange.runtime.reasons import reason_of
 
 CERTIFICATE_WARNING_DAYS = 14
 """How long before its expiry a certificate is reported, but at most for the last tenth of its validity."""

@@ -4,13 +4,13 @@ from datetime import UTC, datetime, timedelta
 
 import msgspec
 
-from ordinal.exchange.records.platform import venue_time
-from ordinal.exchange.records.platform.venue_time import MAX_CLOCK_STEP_DAYS, MAX_CLOCK_STEP_NS
-from ordinal.exchange.records.positions import End, Position
-from ordinal.exchange.streams.api import History
-from ordinal.exchange.streams.search import find_first
-from ordinal.runtime.remedies import format_command
-from ordinal.runtime.times import SECOND_NS, LogTimeNs, UtcNs
+from exchange.records.platform import venue_time
+from exchange.records.platform.venue_time import MAX_CLOCK_STEP_DAYS, MAX_CLOCK_STEP_NS
+from exchange.records.positions import End, Position
+from exchange.runtime.remedies import format_command
+from exchange.runtime.times import SECOND_NS, LogTimeNs, UtcNs
+from exchange.streams.api import History
+from exchange.streams.search import find_first
 
 TOLERANCE_NS = 2 * SECOND_NS
 """The largest difference at which venue time and the system clock agree."""

@@ -4,7 +4,7 @@ from bisect import bisect_left
 
 from msgspec import Struct, field
 
-from ordinal.runtime.times import MICROSECOND_NS
+from exchange.runtime.times import MICROSECOND_NS
 
 _BOUNDS_US = (
     50,

@@ -12,7 +12,7 @@ import sys
 from collections.abc import MutableMapping
 from typing import Any, Protocol, cast
 
-from ordinal.runtime.output import queue_output, write_stderr
+from exchange.runtime.output import queue_output, write_stderr
 
 _STDERR = 2
 _ROUTINE_EVENTS = frozenset(

@@ -4,7 +4,7 @@ from enum import Flag, StrEnum, auto
 
 from msgspec import Struct
 
-from ordinal.exchange.telemetry.status import Check
+from exchange.telemetry.status import Check
 
 
 class Code(StrEnum):

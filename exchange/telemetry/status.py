@@ -14,9 +14,9 @@ from typing import TypeVar
 
 from msgspec import Struct
 
-from ordinal.exchange.telemetry.histogram import Histogram
-from ordinal.runtime.remedies import format_command
-from ordinal.runtime.times import UtcNs
+from exchange.runtime.remedies import format_command
+from exchange.runtime.times import UtcNs
+from exchange.telemetry.histogram import Histogram
 
 OK, DEGRADED, FAILED = "ok", "degraded", "failed"
 

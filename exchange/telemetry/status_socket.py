@@ -16,11 +16,11 @@ from typing import cast
 
 import msgspec
 
-from ordinal.exchange.operating_system import connect_unix, listen_unix, read_resident_bytes
-from ordinal.exchange.telemetry.status import ProcessStatus, RecordInProgress, StatusDocument
-from ordinal.runtime.installation import INSTALLATION
-from ordinal.runtime.output import count_dropped_lines
-from ordinal.runtime.tasks import limit_time
+from exchange.runtime.installation import INSTALLATION
+from exchange.runtime.operating_system import connect_unix, listen_unix, read_resident_bytes
+from exchange.runtime.output import count_dropped_lines
+from exchange.runtime.tasks import limit_time
+from exchange.telemetry.status import ProcessStatus, RecordInProgress, StatusDocument
 
 RECORD_TIMEOUT_S = 0.5
 _READ_BYTES = 65_536

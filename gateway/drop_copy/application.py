@@ -7,9 +7,9 @@ from typing import NamedTuple
 
 from msgspec import structs
 
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.trading.entities import Session
-from ordinal.exchange.records.trading.order_entry import (
+from exchange.records.codec import encode
+from exchange.records.trading.entities import Session
+from exchange.records.trading.order_entry import (
     MassRequest,
     MassStatusRequest,
     StatusRequest,
@@ -17,20 +17,21 @@ from ordinal.exchange.records.trading.order_entry import (
     order_stream,
     unwrap,
 )
-from ordinal.exchange.reference.drop_copy_scope import ScopeHistory
-from ordinal.exchange.streams.api import ClaimRejectedError, ExclusivePublication, LogError, StreamClient
-from ordinal.gateway.clock import instant
-from ordinal.gateway.drop_copy.encoder import (
+from exchange.reference.drop_copy_scope import ScopeHistory
+from exchange.runtime.times import SECOND_NS, DeadlineNs, Instant, LogTimeNs
+from exchange.streams.api import ClaimRejectedError, ExclusivePublication, LogError, StreamClient
+from gateway.clock import instant
+from gateway.drop_copy.encoder import (
     DROP_COPY_REQUEST_TYPES,
     build_business_reject,
     resolve_participant,
     restrict_to_scope,
 )
-from ordinal.gateway.drop_copy.feed_state import DropCopyFeedState
-from ordinal.gateway.drop_copy.renderer import DropCopyRenderer
-from ordinal.gateway.drop_copy.trade_replay import Amendments
-from ordinal.gateway.fix.codec.messages import ApplicationMessage
-from ordinal.gateway.fix.dictionary.tags import (
+from gateway.drop_copy.feed_state import DropCopyFeedState
+from gateway.drop_copy.renderer import DropCopyRenderer
+from gateway.drop_copy.trade_replay import Amendments
+from gateway.fix.codec.messages import ApplicationMessage
+from gateway.fix.dictionary.tags import (
     APPLICATION_MESSAGE_REQUEST,
     APPLICATION_MSG_TYPES,
     BUSINESS_MESSAGE_REJECT,
@@ -39,22 +40,21 @@ from ordinal.gateway.fix.dictionary.tags import (
     Tag,
     Version,
 )
-from ordinal.gateway.fix.reject_reasons import SessionRejectReason
-from ordinal.gateway.fix.session.events import LoggedOn
-from ordinal.gateway.messages.dictionary.wire_format import Dialect
-from ordinal.gateway.messages.rejects import GatewayRejectReason
-from ordinal.gateway.order_entry.converter import IDENTIFIER_BYTES, RequestConverter, SessionReject
-from ordinal.gateway.sessions.acquirer import SessionProfile
-from ordinal.gateway.sessions.context import SessionContext
-from ordinal.gateway.sessions.delivery.dispatcher import ReportDispatcher
-from ordinal.gateway.sessions.delivery.feed_reader import CommitLevels, FeedReader
-from ordinal.gateway.sessions.delivery.report_delivery import ReportDelivery
-from ordinal.gateway.sessions.handler import ConnectionEnd, SessionHandler
-from ordinal.gateway.sessions.journal_reader import read_records
-from ordinal.gateway.sessions.owned_session import OwnedSession
-from ordinal.gateway.transport.allowance import BULK_COST
-from ordinal.gateway.transport.held_input import PauseReason
-from ordinal.runtime.times import SECOND_NS, DeadlineNs, Instant, LogTimeNs
+from gateway.fix.reject_reasons import SessionRejectReason
+from gateway.fix.session.events import LoggedOn
+from gateway.messages.dictionary.wire_format import Dialect
+from gateway.messages.rejects import GatewayRejectReason
+from gateway.order_entry.converter import IDENTIFIER_BYTES, RequestConverter, SessionReject
+from gateway.sessions.acquirer import SessionProfile
+from gateway.sessions.context import SessionContext
+from gateway.sessions.delivery.dispatcher import ReportDispatcher
+from gateway.sessions.delivery.feed_reader import CommitLevels, FeedReader
+from gateway.sessions.delivery.report_delivery import ReportDelivery
+from gateway.sessions.handler import ConnectionEnd, SessionHandler
+from gateway.sessions.journal_reader import read_records
+from gateway.sessions.owned_session import OwnedSession
+from gateway.transport.allowance import BULK_COST
+from gateway.transport.held_input import PauseReason
 
 RECEIVED_TYPES = APPLICATION_MSG_TYPES[Version.FIX_4_4] - {BUSINESS_MESSAGE_REJECT}
 """Types passed up by the session layer. Most then get a drop-copy reject instead of a generic "unsupported"."""

@@ -1,6 +1,6 @@
 """Replays drop copies by ApplSeqNum, however long ago they were sent. Sans-I/O.
 
-The caller drives it like a trade replay (ordinal.gateway.drop_copy.trade_replay). A session has one replay at a time.
+The caller drives it like a trade replay (gateway.drop_copy.trade_replay). A session has one replay at a time.
 
 Mass cancel reports are not replayed: each is built from records of several streams, and only the session's journal
 records which came last. The canceled orders have their own drop copies.
@@ -9,22 +9,22 @@ records which came last. The canceled orders have their own drop copies.
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
-from ordinal.exchange.records.positions import StreamEnd, StreamPosition
-from ordinal.exchange.records.trading.trade_tape import ContractSettled
-from ordinal.exchange.records.trading.user_feed import UserFeedPayload, decode_user_feed
-from ordinal.exchange.reference.drop_copy_scope import OrderEvent, ScopeHistory
-from ordinal.exchange.streams.search import LogSearch
-from ordinal.gateway.drop_copy.encoder import DropCopyEncoder
-from ordinal.gateway.drop_copy.trade_replay import (
+from exchange.records.positions import StreamEnd, StreamPosition
+from exchange.records.trading.trade_tape import ContractSettled
+from exchange.records.trading.user_feed import UserFeedPayload, decode_user_feed
+from exchange.reference.drop_copy_scope import OrderEvent, ScopeHistory
+from exchange.streams.search import LogSearch
+from gateway.drop_copy.encoder import DropCopyEncoder
+from gateway.drop_copy.trade_replay import (
     HistoryReplay,
     MatchedRange,
     ReadRequest,
     RemovedDuringReplayError,
     Steps,
 )
-from ordinal.gateway.fix.codec.messages import ApplicationMessage, Message
-from ordinal.gateway.fix.dictionary.tags import POSS_RESEND
-from ordinal.gateway.messages.application_sequencing import (
+from gateway.fix.codec.messages import ApplicationMessage, Message
+from gateway.fix.dictionary.tags import POSS_RESEND
+from gateway.messages.application_sequencing import (
     RETRANSMISSION,
     ApplicationRejectReason,
     ApplicationRequest,
@@ -37,9 +37,9 @@ from ordinal.gateway.messages.application_sequencing import (
     build_resend_completed,
     parse_application_request,
 )
-from ordinal.gateway.messages.dictionary.wire_format import Dialect
-from ordinal.gateway.messages.news import LostRange, format_lost_range, settlement_news
-from ordinal.gateway.messages.value_texts import UTC_DATES, TradeDates
+from gateway.messages.dictionary.wire_format import Dialect
+from gateway.messages.news import LostRange, format_lost_range, settlement_news
+from gateway.messages.value_texts import UTC_DATES, TradeDates
 
 _RESEND_FLAG: Final = b"1352=Y\x01"
 """ApplResendFlag, which follows ApplSeqNum(1181)."""

@@ -11,18 +11,19 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from ordinal.exchange.records.trading.order_entry import (
+from exchange.records.trading.order_entry import (
     MassScope,
     MassStatusRequest,
     OrderStreamPayload,
     ScopedStatusRequest,
     StatusRequest,
 )
-from ordinal.exchange.records.trading.trade_tape import MassCanceled, Report
-from ordinal.exchange.reference.drop_copy_scope import Scope
-from ordinal.gateway.fix.codec.fields import Fields
-from ordinal.gateway.fix.codec.messages import ApplicationMessage, Message
-from ordinal.gateway.fix.dictionary.tags import (
+from exchange.records.trading.trade_tape import MassCanceled, Report
+from exchange.reference.drop_copy_scope import Scope
+from exchange.runtime.times import MonotonicNs
+from gateway.fix.codec.fields import Fields
+from gateway.fix.codec.messages import ApplicationMessage, Message
+from gateway.fix.dictionary.tags import (
     APPLICATION_MESSAGE_REQUEST,
     BUSINESS_MESSAGE_REJECT,
     EXECUTION_REPORT,
@@ -34,14 +35,13 @@ from ordinal.gateway.fix.dictionary.tags import (
     TRADE_CAPTURE_REPORT_REQUEST,
     Tag,
 )
-from ordinal.gateway.fix.session.writer import encode_business_reject, encode_text
-from ordinal.gateway.messages.dictionary.echo import restrict_to_fix_4_4
-from ordinal.gateway.messages.dictionary.wire_format import Dialect
-from ordinal.gateway.messages.execution_report import TRANSLATED_MESSAGE, VERBATIM_MESSAGE, render
-from ordinal.gateway.messages.rejects import GatewayRejectReason
-from ordinal.gateway.messages.value_texts import UTC_DATES, TradeDates
-from ordinal.gateway.sessions.delivery.mass_requests import MAX_STATE_BYTES, MassRequests
-from ordinal.runtime.times import MonotonicNs
+from gateway.fix.session.writer import encode_business_reject, encode_text
+from gateway.messages.dictionary.echo import restrict_to_fix_4_4
+from gateway.messages.dictionary.wire_format import Dialect
+from gateway.messages.execution_report import TRANSLATED_MESSAGE, VERBATIM_MESSAGE, render
+from gateway.messages.rejects import GatewayRejectReason
+from gateway.messages.value_texts import UTC_DATES, TradeDates
+from gateway.sessions.delivery.mass_requests import MAX_STATE_BYTES, MassRequests
 
 DROP_COPY_REQUEST_TYPES: Final = frozenset(
     (TRADE_CAPTURE_REPORT_REQUEST, APPLICATION_MESSAGE_REQUEST, ORDER_STATUS_REQUEST, ORDER_MASS_STATUS_REQUEST)

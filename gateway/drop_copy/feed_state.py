@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 import msgspec
 from msgspec.structs import replace
 
-from ordinal.exchange.records.trading.trade_tape import (
+from exchange.records.trading.trade_tape import (
     ContractSettled,
     MassCanceled,
     MassResponse,
@@ -19,24 +19,24 @@ from ordinal.exchange.records.trading.trade_tape import (
     StatusUnknown,
     TapeRecord,
 )
-from ordinal.exchange.records.trading.user_feed import NotDelivered, UserFeedPayload, cause_of
-from ordinal.exchange.reference.drop_copy_scope import OrderEvent, Scope, ScopeHistory
-from ordinal.gateway.drop_copy.application_replay import replayed_copy, replayed_settlement
-from ordinal.gateway.drop_copy.encoder import DropCopyEncoder, MassCancelCopies
-from ordinal.gateway.drop_copy.trade_subscriptions import TradeSubscriptions
-from ordinal.gateway.fix.codec.messages import Message
-from ordinal.gateway.fix.dictionary.tags import POSS_RESEND
-from ordinal.gateway.messages.news import (
+from exchange.records.trading.user_feed import NotDelivered, UserFeedPayload, cause_of
+from exchange.reference.drop_copy_scope import OrderEvent, Scope, ScopeHistory
+from exchange.runtime.times import MonotonicNs, UtcNs
+from gateway.drop_copy.application_replay import replayed_copy, replayed_settlement
+from gateway.drop_copy.encoder import DropCopyEncoder, MassCancelCopies
+from gateway.drop_copy.trade_subscriptions import TradeSubscriptions
+from gateway.fix.codec.messages import Message
+from gateway.fix.dictionary.tags import POSS_RESEND
+from gateway.messages.news import (
     FEED_HEARTBEAT_BUILDERS,
     RunningTotals,
     TotalsState,
     not_delivered_news,
     settlement_news,
 )
-from ordinal.gateway.messages.value_texts import UTC_DATES, TradeDates
-from ordinal.gateway.sessions.delivery.dispatcher import ReportBatch
-from ordinal.gateway.sessions.delivery.mass_requests import MassRequests
-from ordinal.runtime.times import MonotonicNs, UtcNs
+from gateway.messages.value_texts import UTC_DATES, TradeDates
+from gateway.sessions.delivery.dispatcher import ReportBatch
+from gateway.sessions.delivery.mass_requests import MassRequests
 
 _StatusResponse = StatusReport | StatusUnknown
 """The records that respond to a session's own status requests."""

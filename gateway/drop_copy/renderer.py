@@ -7,29 +7,29 @@ The streams may be in several user partitions. The session's journal defines the
 from collections.abc import Sequence
 from functools import partial
 
-from ordinal.exchange.records.platform.session_journal import ReportRun
-from ordinal.exchange.records.positions import StreamEnd
-from ordinal.exchange.records.trading.user_feed import UserFeedPayload, cause_of
-from ordinal.gateway.clock import instant
-from ordinal.gateway.drop_copy.application_replay import ApplicationReplay, ReplayedCopies, create_application_replay
-from ordinal.gateway.drop_copy.feed_state import DropCopyFeedState
-from ordinal.gateway.drop_copy.trade_replay import (
+from exchange.records.platform.session_journal import ReportRun
+from exchange.records.positions import StreamEnd
+from exchange.records.trading.user_feed import UserFeedPayload, cause_of
+from exchange.runtime.times import Instant
+from gateway.clock import instant
+from gateway.drop_copy.application_replay import ApplicationReplay, ReplayedCopies, create_application_replay
+from gateway.drop_copy.feed_state import DropCopyFeedState
+from gateway.drop_copy.trade_replay import (
     Amendments,
     HistoryReplay,
     ReadRequest,
     TradeReplay,
     create_trade_replay,
 )
-from ordinal.gateway.drop_copy.trade_subscriptions import TradeSubscription
-from ordinal.gateway.fix.codec.messages import ApplicationMessage, Message
-from ordinal.gateway.fix.dictionary.tags import APPLICATION_MESSAGE_REQUEST, TRADE_CAPTURE_REPORT_REQUEST
-from ordinal.gateway.messages.news import RunningTotals, build_feed_heartbeat_news
-from ordinal.gateway.sessions.context import SessionContext
-from ordinal.gateway.sessions.delivery.dispatcher import Feed, Records, ReportBatch, ReportDispatcher
-from ordinal.gateway.sessions.delivery.feed_reader import FeedReader
-from ordinal.gateway.sessions.delivery.report_delivery import ReportDelivery
-from ordinal.gateway.sessions.owned_session import OwnedSession
-from ordinal.runtime.times import Instant
+from gateway.drop_copy.trade_subscriptions import TradeSubscription
+from gateway.fix.codec.messages import ApplicationMessage, Message
+from gateway.fix.dictionary.tags import APPLICATION_MESSAGE_REQUEST, TRADE_CAPTURE_REPORT_REQUEST
+from gateway.messages.news import RunningTotals, build_feed_heartbeat_news
+from gateway.sessions.context import SessionContext
+from gateway.sessions.delivery.dispatcher import Feed, Records, ReportBatch, ReportDispatcher
+from gateway.sessions.delivery.feed_reader import FeedReader
+from gateway.sessions.delivery.report_delivery import ReportDelivery
+from gateway.sessions.owned_session import OwnedSession
 
 AnyReplay = TradeReplay | ApplicationReplay
 

@@ -20,19 +20,19 @@ from collections.abc import Generator, Mapping, Sequence
 from types import MappingProxyType
 from typing import Generic, NamedTuple, TypeVar
 
-from ordinal.exchange.records.positions import StreamEnd, StreamPosition
-from ordinal.exchange.records.trading.trade_tape import TapeRecord
-from ordinal.exchange.records.trading.user_feed import Fill, FillAmended, UserFeedPayload, cause_of, decode_user_feed
-from ordinal.exchange.reference.amendments import AmendmentIndex
-from ordinal.exchange.reference.drop_copy_scope import ScopeHistory
-from ordinal.exchange.streams.search import LogSearch
-from ordinal.gateway.drop_copy.encoder import DropCopyEncoder
-from ordinal.gateway.fix.codec.fields import Fields
-from ordinal.gateway.fix.codec.messages import Message
-from ordinal.gateway.fix.dictionary.tags import POSS_RESEND
-from ordinal.gateway.messages.dictionary.wire_format import Dialect
-from ordinal.gateway.messages.news import settlement_news
-from ordinal.gateway.messages.trade_capture import (
+from exchange.records.positions import StreamEnd, StreamPosition
+from exchange.records.trading.trade_tape import TapeRecord
+from exchange.records.trading.user_feed import Fill, FillAmended, UserFeedPayload, cause_of, decode_user_feed
+from exchange.reference.amendments import AmendmentIndex
+from exchange.reference.drop_copy_scope import ScopeHistory
+from exchange.streams.search import LogSearch
+from gateway.drop_copy.encoder import DropCopyEncoder
+from gateway.fix.codec.fields import Fields
+from gateway.fix.codec.messages import Message
+from gateway.fix.dictionary.tags import POSS_RESEND
+from gateway.messages.dictionary.wire_format import Dialect
+from gateway.messages.news import settlement_news
+from gateway.messages.trade_capture import (
     FOREVER,
     TradeRejectReason,
     TradeRequest,
@@ -42,7 +42,7 @@ from ordinal.gateway.messages.trade_capture import (
     parse_trade_request,
     trade_capture_report,
 )
-from ordinal.gateway.messages.value_texts import UTC_DATES, TradeDates
+from gateway.messages.value_texts import UTC_DATES, TradeDates
 
 RECORDS_PER_READ = 500
 """Maximum records per read, so that a replay does not starve other sessions."""

@@ -15,14 +15,14 @@ journalled, so that any gateway can tell the client.
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
-from ordinal.exchange.records.positions import StreamEnd, StreamPosition
-from ordinal.exchange.records.trading.user_feed import Fill, FillAmended, UserFeedPayload, decode_user_feed
-from ordinal.exchange.reference.drop_copy_scope import ScopeHistory
-from ordinal.gateway.drop_copy.encoder import DropCopyEncoder
-from ordinal.gateway.drop_copy.trade_replay import NO_INDEXES, Amendments, ReadRequest, TradeReplay
-from ordinal.gateway.fix.codec.fields import Fields
-from ordinal.gateway.fix.codec.messages import Message
-from ordinal.gateway.messages.trade_capture import (
+from exchange.records.positions import StreamEnd, StreamPosition
+from exchange.records.trading.user_feed import Fill, FillAmended, UserFeedPayload, decode_user_feed
+from exchange.reference.drop_copy_scope import ScopeHistory
+from gateway.drop_copy.encoder import DropCopyEncoder
+from gateway.drop_copy.trade_replay import NO_INDEXES, Amendments, ReadRequest, TradeReplay
+from gateway.fix.codec.fields import Fields
+from gateway.fix.codec.messages import Message
+from gateway.messages.trade_capture import (
     FOREVER,
     SNAPSHOT,
     UNSUBSCRIBE,
@@ -36,7 +36,7 @@ from ordinal.gateway.messages.trade_capture import (
     subscription_ended_news,
     trade_capture_update,
 )
-from ordinal.gateway.messages.value_texts import TradeDates
+from gateway.messages.value_texts import TradeDates
 
 MAX_SUBSCRIPTIONS: Final = 10
 """Maximum subscriptions of a session. Each can add a message, which the journal stores whole, to every fill."""

@@ -20,26 +20,26 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
 
-from ordinal.exchange.pacer import Pacer
-from ordinal.exchange.records.partitions import SESSION
-from ordinal.exchange.records.trading.entities import Session
-from ordinal.exchange.records.trading.phases import Schedule, TradingPhase
-from ordinal.exchange.records.trading.trade_tape import TapeRecord
-from ordinal.exchange.records.trading.user_feed import decode_user_feed
-from ordinal.exchange.reference.drop_copy_scope import ScopeHistory
-from ordinal.exchange.reference.trading_calendar import ScheduledPhase, find_period
-from ordinal.exchange.streams.api import HistoryRemovedError, LogError, StreamClient
-from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.status import UnreadReports
-from ordinal.gateway.clock import instant
-from ordinal.gateway.drop_copy.feed_state import ClientHistory, read_client_history
-from ordinal.gateway.sessions.context import SessionContext
-from ordinal.gateway.sessions.delivery.dispatcher import Feed
-from ordinal.gateway.sessions.delivery.feed_reader import FeedReader
-from ordinal.gateway.sessions.journal import Receipts
-from ordinal.gateway.sessions.journal_reader import read_state
-from ordinal.runtime.reasons import reason_of
-from ordinal.runtime.times import MILLISECOND_NS, SECOND_NS, MonotonicNs, UtcNs
+from exchange.records.partitions import SESSION
+from exchange.records.trading.entities import Session
+from exchange.records.trading.phases import Schedule, TradingPhase
+from exchange.records.trading.trade_tape import TapeRecord
+from exchange.records.trading.user_feed import decode_user_feed
+from exchange.reference.drop_copy_scope import ScopeHistory
+from exchange.reference.trading_calendar import ScheduledPhase, find_period
+from exchange.runtime.pacer import Pacer
+from exchange.runtime.reasons import reason_of
+from exchange.runtime.times import MILLISECOND_NS, SECOND_NS, MonotonicNs, UtcNs
+from exchange.streams.api import HistoryRemovedError, LogError, StreamClient
+from exchange.telemetry.log import logger
+from exchange.telemetry.status import UnreadReports
+from gateway.clock import instant
+from gateway.drop_copy.feed_state import ClientHistory, read_client_history
+from gateway.sessions.context import SessionContext
+from gateway.sessions.delivery.dispatcher import Feed
+from gateway.sessions.delivery.feed_reader import FeedReader
+from gateway.sessions.journal import Receipts
+from gateway.sessions.journal_reader import read_state
 
 MEASURE_INTERVAL_S = 2
 SEARCH_LOOP_PERCENT = 10

@@ -7,7 +7,7 @@ in parentheses.
 from enum import Enum, unique
 from typing import Final, NamedTuple
 
-from ordinal.gateway.fix.dictionary.tags import BUSINESS_MESSAGE_REJECT, LOGOUT, REJECT
+from gateway.fix.dictionary.tags import BUSINESS_MESSAGE_REJECT, LOGOUT, REJECT
 
 OTHER: Final = 99
 """The value "Other" of tags 102, 103 and 373."""

@@ -3,30 +3,30 @@
 import asyncio
 from collections.abc import Iterable, Mapping, Sequence
 
-from ordinal.exchange.market_data.backlog import SharedOutput
-from ordinal.exchange.market_data.feed import MarketDataFeed
-from ordinal.exchange.market_data.updates import InstrumentUpdate
-from ordinal.exchange.records.platform.session_journal import ReportRun
-from ordinal.exchange.telemetry.log import logger
-from ordinal.gateway.clock import instant
-from ordinal.gateway.fix.codec.messages import ROUTING_TAGS, ApplicationMessage, Message
-from ordinal.gateway.fix.reject_reasons import SessionRejectReason
-from ordinal.gateway.fix.session.events import LoggedOn
-from ordinal.gateway.limits import GatewayLimits
-from ordinal.gateway.market_data.encoder import MarketDataEncoder
-from ordinal.gateway.market_data.requests import REQUEST_ID_TAGS, RequestRejectedError
-from ordinal.gateway.market_data.subscriber import FixSubscriber, SharedMarket, render_reject
-from ordinal.gateway.messages.dictionary.wire_format import WireFormat
-from ordinal.gateway.messages.venue_session import wire_format_of
-from ordinal.gateway.operator_reader import OperatorReader
-from ordinal.gateway.order_entry.converter import IDENTIFIER_BYTES
-from ordinal.gateway.sessions.acquirer import SessionProfile
-from ordinal.gateway.sessions.context import SessionContext
-from ordinal.gateway.sessions.handler import ConnectionEnd, SessionHandler
-from ordinal.gateway.sessions.owned_session import OwnedSession
-from ordinal.gateway.transport.allowance import BYTES_PER_MESSAGE
-from ordinal.runtime.tasks import spawn
-from ordinal.runtime.times import MILLISECOND_NS, SECOND_NS, Instant
+from exchange.market_data.backlog import SharedOutput
+from exchange.market_data.feed import MarketDataFeed
+from exchange.market_data.updates import InstrumentUpdate
+from exchange.records.platform.session_journal import ReportRun
+from exchange.runtime.tasks import spawn
+from exchange.runtime.times import MILLISECOND_NS, SECOND_NS, Instant
+from exchange.telemetry.log import logger
+from gateway.clock import instant
+from gateway.fix.codec.messages import ROUTING_TAGS, ApplicationMessage, Message
+from gateway.fix.reject_reasons import SessionRejectReason
+from gateway.fix.session.events import LoggedOn
+from gateway.limits import GatewayLimits
+from gateway.market_data.encoder import MarketDataEncoder
+from gateway.market_data.requests import REQUEST_ID_TAGS, RequestRejectedError
+from gateway.market_data.subscriber import FixSubscriber, SharedMarket, render_reject
+from gateway.messages.dictionary.wire_format import WireFormat
+from gateway.messages.venue_session import wire_format_of
+from gateway.operator_reader import OperatorReader
+from gateway.order_entry.converter import IDENTIFIER_BYTES
+from gateway.sessions.acquirer import SessionProfile
+from gateway.sessions.context import SessionContext
+from gateway.sessions.handler import ConnectionEnd, SessionHandler
+from gateway.sessions.owned_session import OwnedSession
+from gateway.transport.allowance import BYTES_PER_MESSAGE
 
 MARKET_DATA_BEHIND_S = 5
 """Time for which a session whose socket is full may lose ground. If it is late, it then gets snapshots instead."""

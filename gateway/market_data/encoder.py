@@ -9,18 +9,19 @@ from enum import IntEnum
 from itertools import compress, islice
 from typing import Final, NamedTuple
 
-from ordinal.exchange.market_data.backlog import TRADE_BYTES, TRADES_PER_MESSAGE, SharedOutput
-from ordinal.exchange.market_data.state import DisplayedLevel, InstrumentState
-from ordinal.exchange.market_data.updates import InstrumentUpdate, UpdateAction
-from ordinal.exchange.records.codec import decimal_text
-from ordinal.exchange.records.trading.entities import Identifiers
-from ordinal.exchange.records.trading.market_data import PublicTrade
-from ordinal.exchange.records.trading.order_entry import Side
-from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.records.trading.terms import Terms
-from ordinal.gateway.fix.codec.fields import MICROSECOND_DECIMALS, timestamp_text
-from ordinal.gateway.fix.codec.messages import Message
-from ordinal.gateway.fix.dictionary.tags import (
+from exchange.market_data.backlog import TRADE_BYTES, TRADES_PER_MESSAGE, SharedOutput
+from exchange.market_data.state import DisplayedLevel, InstrumentState
+from exchange.market_data.updates import InstrumentUpdate, UpdateAction
+from exchange.records.codec import decimal_text
+from exchange.records.trading.entities import Identifiers
+from exchange.records.trading.market_data import PublicTrade
+from exchange.records.trading.order_entry import Side
+from exchange.records.trading.phases import TradingPhase
+from exchange.records.trading.terms import Terms
+from exchange.runtime.times import UtcNs
+from gateway.fix.codec.fields import MICROSECOND_DECIMALS, timestamp_text
+from gateway.fix.codec.messages import Message
+from gateway.fix.dictionary.tags import (
     BY_BEGIN_STRING,
     INCREMENTAL_REFRESH,
     SECURITY_LIST,
@@ -29,12 +30,11 @@ from ordinal.gateway.fix.dictionary.tags import (
     TRADING_SESSION_STATUS,
     Tag,
 )
-from ordinal.gateway.market_data.requests import TRADING_SESSION_ID, EntryType, View
-from ordinal.gateway.messages.dictionary.message_table import fields, messages, walk_tags
-from ordinal.gateway.messages.dictionary.wire_format import Dialect, WireFormat
-from ordinal.gateway.messages.news import halt_news
-from ordinal.gateway.messages.value_texts import SECURITY_ID_SOURCES, UNIT_TEXTS, UnitTexts
-from ordinal.runtime.times import UtcNs
+from gateway.market_data.requests import TRADING_SESSION_ID, EntryType, View
+from gateway.messages.dictionary.message_table import fields, messages, walk_tags
+from gateway.messages.dictionary.wire_format import Dialect, WireFormat
+from gateway.messages.news import halt_news
+from gateway.messages.value_texts import SECURITY_ID_SOURCES, UNIT_TEXTS, UnitTexts
 
 _ENTRY_TYPE_OF_SIDE: Final = {Side.BUY: EntryType.BID, Side.SELL: EntryType.OFFER}
 _STATISTICS: Final = (EntryType.OPEN, EntryType.HIGH, EntryType.LOW, EntryType.VOLUME)

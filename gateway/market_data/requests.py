@@ -4,17 +4,17 @@ from collections.abc import Collection, Mapping
 from enum import StrEnum
 from typing import Final, NamedTuple
 
-from ordinal.gateway.fix.codec.fields import Fields, group_entries, parse_unsigned, printable_value
-from ordinal.gateway.fix.dictionary.tags import (
+from gateway.fix.codec.fields import Fields, group_entries, parse_unsigned, printable_value
+from gateway.fix.dictionary.tags import (
     MARKET_DATA_REQUEST,
     SECURITY_LIST_REQUEST,
     SECURITY_STATUS_REQUEST,
     TRADING_SESSION_STATUS_REQUEST,
     Tag,
 )
-from ordinal.gateway.fix.reject_reasons import Reason
-from ordinal.gateway.messages.dictionary.inbound import ZERO
-from ordinal.gateway.messages.rejects import GatewayRejectReason
+from gateway.fix.reject_reasons import Reason
+from gateway.messages.dictionary.inbound import ZERO
+from gateway.messages.rejects import GatewayRejectReason
 
 REQUEST_ID_TAGS: Final = {
     MARKET_DATA_REQUEST: Tag.MD_REQ_ID,

@@ -9,13 +9,14 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
-from ordinal.exchange.market_data.backlog import Backlog
-from ordinal.exchange.market_data.state import InstrumentState
-from ordinal.exchange.market_data.updates import InstrumentUpdate
-from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.gateway.fix.codec.fields import Fields, encode_fields, printable_value
-from ordinal.gateway.fix.codec.messages import ApplicationMessage, Message, encode_reply_routing
-from ordinal.gateway.fix.dictionary.tags import (
+from exchange.market_data.backlog import Backlog
+from exchange.market_data.state import InstrumentState
+from exchange.market_data.updates import InstrumentUpdate
+from exchange.records.trading.phases import TradingPhase
+from exchange.runtime.times import UtcNs
+from gateway.fix.codec.fields import Fields, encode_fields, printable_value
+from gateway.fix.codec.messages import ApplicationMessage, Message, encode_reply_routing
+from gateway.fix.dictionary.tags import (
     BUSINESS_MESSAGE_REJECT,
     MARKET_DATA_REQUEST,
     MARKET_DATA_REQUEST_REJECT,
@@ -23,10 +24,10 @@ from ordinal.gateway.fix.dictionary.tags import (
     TRADING_SESSION_STATUS_REQUEST,
     Tag,
 )
-from ordinal.gateway.fix.reject_reasons import NO_REASON, Reason
-from ordinal.gateway.fix.session.writer import encode_business_reject, encode_text
-from ordinal.gateway.limits import GatewayLimits
-from ordinal.gateway.market_data.encoder import (
+from gateway.fix.reject_reasons import NO_REASON, Reason
+from gateway.fix.session.writer import encode_business_reject, encode_text
+from gateway.limits import GatewayLimits
+from gateway.market_data.encoder import (
     Increments,
     ListResult,
     MarketDataEncoder,
@@ -37,7 +38,7 @@ from ordinal.gateway.market_data.encoder import (
     render_session_status,
     split_by_size,
 )
-from ordinal.gateway.market_data.requests import (
+from gateway.market_data.requests import (
     REQUEST_ID_TAGS,
     MarketDataRequest,
     RequestRejectedError,
@@ -48,10 +49,9 @@ from ordinal.gateway.market_data.requests import (
     validate_instrument,
     validate_session_request,
 )
-from ordinal.gateway.messages.news import news
-from ordinal.gateway.messages.rejects import GatewayRejectReason
-from ordinal.gateway.messages.value_texts import join_symbols
-from ordinal.runtime.times import UtcNs
+from gateway.messages.news import news
+from gateway.messages.rejects import GatewayRejectReason
+from gateway.messages.value_texts import join_symbols
 
 _ALL_SYMBOLS: Final = ""
 """Stands for the symbol in a request for the whole security list or the trading session's status."""

@@ -17,8 +17,8 @@ from operator import attrgetter
 from pathlib import Path
 from typing import NamedTuple
 
-from ordinal.gateway.fix.codec.framing import TRAILERS, checksum
-from ordinal.runtime.times import UtcNs
+from exchange.runtime.times import UtcNs
+from gateway.fix.codec.framing import TRAILERS, checksum
 
 HEADER = struct.Struct("<BqQI")
 """The ChunkKind, the time in nanoseconds since 1970 UTC, the connection's identifier and the length of the data."""

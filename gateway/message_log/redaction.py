@@ -2,7 +2,7 @@
 
 import re
 
-from ordinal.gateway.fix.dictionary.tags import CREDENTIAL_TAGS, DATA_TAGS, Tag
+from gateway.fix.dictionary.tags import CREDENTIAL_TAGS, DATA_TAGS, Tag
 
 _MASK = b"*"
 _LENGTH_TAGS = {data: length for length, data in DATA_TAGS.items() if data in CREDENTIAL_TAGS}

@@ -8,9 +8,12 @@ from dataclasses import dataclass
 from itertools import count, islice
 from pathlib import Path
 
-from ordinal.exchange.telemetry.log import logger
-from ordinal.gateway.clock import instant, wall_time
-from ordinal.gateway.message_log.files import (
+from exchange.runtime.reasons import kind_and_reason, reason_of
+from exchange.runtime.tasks import log_failure, spawn
+from exchange.runtime.times import DeadlineNs, UtcNs
+from exchange.telemetry.log import logger
+from gateway.clock import instant, wall_time
+from gateway.message_log.files import (
     HEADER,
     UNIDENTIFIED,
     ChunkKind,
@@ -18,10 +21,7 @@ from ordinal.gateway.message_log.files import (
     log_directory,
     logs_directory,
 )
-from ordinal.gateway.message_log.redaction import Redactor
-from ordinal.runtime.reasons import kind_and_reason, reason_of
-from ordinal.runtime.tasks import log_failure, spawn
-from ordinal.runtime.times import DeadlineNs, UtcNs
+from gateway.message_log.redaction import Redactor
 
 _WRITE_INTERVAL_S = 0.1
 _LOGS_PER_WRITE, _WRITES_PER_ROUND = 16, 10

@@ -7,9 +7,9 @@ from collections.abc import Iterable
 from enum import Enum, IntEnum, unique
 from typing import Final, NamedTuple
 
-from ordinal.gateway.fix.codec.fields import Fields, encode_fields, group_entries, parse_unsigned
-from ordinal.gateway.fix.codec.messages import ApplicationMessage, Message
-from ordinal.gateway.fix.dictionary.tags import (
+from gateway.fix.codec.fields import Fields, encode_fields, group_entries, parse_unsigned
+from gateway.fix.codec.messages import ApplicationMessage, Message
+from gateway.fix.dictionary.tags import (
     APPLICATION_MESSAGE_REPORT,
     APPLICATION_MESSAGE_REQUEST_ACK,
     HEADER_TAGS,

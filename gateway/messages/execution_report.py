@@ -9,11 +9,11 @@ bytes that the member sent.
 
 from typing import Final
 
-from ordinal.exchange.records.trading.entities import CLOSE_OUT_SESSIONS
-from ordinal.exchange.records.trading.ids import format_exec_id, format_order_id, format_trade_id
-from ordinal.exchange.records.trading.order_entry import SIDE_CODES, OrderAttributes, OrderOptions
-from ordinal.exchange.records.trading.reject_reasons import ADMISSION_REJECTS, RejectReason
-from ordinal.exchange.records.trading.trade_tape import (
+from exchange.records.trading.entities import CLOSE_OUT_SESSIONS
+from exchange.records.trading.ids import format_exec_id, format_order_id, format_trade_id
+from exchange.records.trading.order_entry import SIDE_CODES, OrderAttributes, OrderOptions
+from exchange.records.trading.reject_reasons import ADMISSION_REJECTS, RejectReason
+from exchange.records.trading.trade_tape import (
     CancelReason,
     CancelRejected,
     OrderAccepted,
@@ -36,9 +36,9 @@ from ordinal.exchange.records.trading.trade_tape import (
     StatusReport,
     StatusUnknown,
 )
-from ordinal.exchange.records.trading.user_feed import Fill, FillAmended, Liquidity
-from ordinal.gateway.fix.codec.messages import Message
-from ordinal.gateway.fix.dictionary.tags import (
+from exchange.records.trading.user_feed import Fill, FillAmended, Liquidity
+from gateway.fix.codec.messages import Message
+from gateway.fix.dictionary.tags import (
     BUSINESS_MESSAGE_REJECT,
     EXECUTION_REPORT,
     NEW_ORDER_SINGLE,
@@ -47,9 +47,9 @@ from ordinal.gateway.fix.dictionary.tags import (
     ORDER_CANCEL_REQUEST,
     Tag,
 )
-from ordinal.gateway.fix.reject_reasons import OTHER
-from ordinal.gateway.messages.rejects import REJECT_MAPPINGS, UNKNOWN_ORDER, format_request_reject
-from ordinal.gateway.messages.value_texts import (
+from gateway.fix.reject_reasons import OTHER
+from gateway.messages.rejects import REJECT_MAPPINGS, UNKNOWN_ORDER, format_request_reject
+from gateway.messages.value_texts import (
     TIME_TEXTS,
     UNIT_TEXTS,
     UTC_DATES,

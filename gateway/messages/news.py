@@ -9,18 +9,18 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import NamedTuple
 from zlib import crc32
 
-from ordinal.exchange.records.codec import decimal_text
-from ordinal.exchange.records.platform.epochs import RecordsLost
-from ordinal.exchange.records.trading.ids import format_exec_id
-from ordinal.exchange.records.trading.news import NewsDelivered
-from ordinal.exchange.records.trading.trade_tape import CancelRejected, ContractSettled, ReplaceRejected, TapeRecord
-from ordinal.exchange.records.trading.user_feed import Fill
-from ordinal.gateway.fix.codec.fields import timestamp_text
-from ordinal.gateway.fix.codec.messages import Message
-from ordinal.gateway.fix.dictionary.tags import NEWS
-from ordinal.gateway.messages.application_sequencing import build_heartbeat_report
-from ordinal.gateway.messages.dictionary.wire_format import Dialect
-from ordinal.runtime.times import DAY_NS, MILLISECOND_NS, SECOND_NS, UtcNs, UtcSeconds
+from exchange.records.codec import decimal_text
+from exchange.records.platform.epochs import RecordsLost
+from exchange.records.trading.ids import format_exec_id
+from exchange.records.trading.news import NewsDelivered
+from exchange.records.trading.trade_tape import CancelRejected, ContractSettled, ReplaceRejected, TapeRecord
+from exchange.records.trading.user_feed import Fill
+from exchange.runtime.times import DAY_NS, MILLISECOND_NS, SECOND_NS, UtcNs, UtcSeconds
+from gateway.fix.codec.fields import timestamp_text
+from gateway.fix.codec.messages import Message
+from gateway.fix.dictionary.tags import NEWS
+from gateway.messages.application_sequencing import build_heartbeat_report
+from gateway.messages.dictionary.wire_format import Dialect
 
 _WITHOUT_EXEC_ID = (CancelRejected, ReplaceRejected)
 

@@ -3,9 +3,9 @@
 from enum import unique
 from typing import Final, NamedTuple
 
-from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.gateway.fix.dictionary.tags import BUSINESS_MESSAGE_REJECT, LOGOUT, MARKET_DATA_REQUEST_REJECT
-from ordinal.gateway.fix.reject_reasons import (
+from exchange.records.trading.reject_reasons import RejectReason
+from gateway.fix.dictionary.tags import BUSINESS_MESSAGE_REJECT, LOGOUT, MARKET_DATA_REQUEST_REJECT
+from gateway.fix.reject_reasons import (
     NO_REASON,
     NO_REPLY,
     OTHER,

@@ -4,22 +4,23 @@ from collections.abc import Sequence
 from enum import Enum, unique
 from typing import Final, NamedTuple
 
-from ordinal.exchange.records.trading.ids import (
+from exchange.records.trading.ids import (
     format_exec_id,
     format_order_id,
     format_trade_id,
     split_exec_id,
     split_trade_id,
 )
-from ordinal.exchange.records.trading.trade_tape import ContractSettled
-from ordinal.exchange.records.trading.user_feed import Fill, FillAmended
-from ordinal.gateway.fix.codec.fields import TIMESTAMP_UNITS, Fields, encode_fields, group_entries, parse_timestamp
-from ordinal.gateway.fix.codec.messages import Message
-from ordinal.gateway.fix.dictionary.tags import HEADER_TAGS, TRADE_CAPTURE_REPORT, TRADE_CAPTURE_REPORT_REQUEST_ACK, Tag
-from ordinal.gateway.fix.reject_reasons import OTHER
-from ordinal.gateway.messages.execution_report import derive_ord_status
-from ordinal.gateway.messages.news import news
-from ordinal.gateway.messages.value_texts import (
+from exchange.records.trading.trade_tape import ContractSettled
+from exchange.records.trading.user_feed import Fill, FillAmended
+from exchange.runtime.times import UtcNs
+from gateway.fix.codec.fields import TIMESTAMP_UNITS, Fields, encode_fields, group_entries, parse_timestamp
+from gateway.fix.codec.messages import Message
+from gateway.fix.dictionary.tags import HEADER_TAGS, TRADE_CAPTURE_REPORT, TRADE_CAPTURE_REPORT_REQUEST_ACK, Tag
+from gateway.fix.reject_reasons import OTHER
+from gateway.messages.execution_report import derive_ord_status
+from gateway.messages.news import news
+from gateway.messages.value_texts import (
     ORDER_TYPE_CODES,
     TIME_TEXTS,
     UNIT_TEXTS,
@@ -29,7 +30,6 @@ from ordinal.gateway.messages.value_texts import (
     format_fee,
     format_optional,
 )
-from ordinal.runtime.times import UtcNs
 
 FOREVER: Final = 2**63
 """A time later than that of any record."""

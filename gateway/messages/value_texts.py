@@ -4,16 +4,16 @@ import re
 from collections.abc import Callable, Iterable
 from typing import Final, TypeVar
 
-from ordinal.exchange.record_text import fee_text, find_fee_currency, price_text, quantity_text, shortest_text
-from ordinal.exchange.records.trading.entities import Units
-from ordinal.exchange.records.trading.order_entry import OrderOptions, OrderType
-from ordinal.exchange.records.trading.reference_data import CalendarSet
-from ordinal.exchange.records.trading.trade_tape import Fee, Notional
-from ordinal.exchange.reference.trading_calendar import TradingCalendar
-from ordinal.gateway.fix.codec.fields import timestamp_text
-from ordinal.gateway.fix.dictionary.tags import Tag
-from ordinal.gateway.messages.dictionary.echo import ECHOED_TERMS
-from ordinal.runtime.times import DAY_NS, UtcNs
+from exchange.record_text import fee_text, find_fee_currency, price_text, quantity_text, shortest_text
+from exchange.records.trading.entities import Units
+from exchange.records.trading.order_entry import OrderOptions, OrderType
+from exchange.records.trading.reference_data import CalendarSet
+from exchange.records.trading.trade_tape import Fee, Notional
+from exchange.reference.trading_calendar import TradingCalendar
+from exchange.runtime.times import DAY_NS, UtcNs
+from gateway.fix.codec.fields import timestamp_text
+from gateway.fix.dictionary.tags import Tag
+from gateway.messages.dictionary.echo import ECHOED_TERMS
 
 AVG_PX_DECIMALS: Final = 8
 """AvgPx(6) is rounded once, half up, to this many decimals, or to those of the tick size if it has more."""

@@ -3,23 +3,23 @@
 from collections.abc import Iterable
 from functools import partial
 
-from ordinal.gateway.fix.codec.fields import Fields, encode_tags
-from ordinal.gateway.fix.dictionary.data_dictionary import DataDictionary
-from ordinal.gateway.fix.dictionary.tags import Tag
-from ordinal.gateway.fix.reject_reasons import Reason, SessionRejectReason
-from ordinal.gateway.fix.session.handshake import describe_invalid_option
-from ordinal.gateway.fix.session.session import Session
-from ordinal.gateway.fix.session.settings import DEFAULT_LIMITS, Limits, SessionSettings
-from ordinal.gateway.fix.session.state import SequenceState
-from ordinal.gateway.messages.dictionary.inbound import (
+from gateway.fix.codec.fields import Fields, encode_tags
+from gateway.fix.dictionary.data_dictionary import DataDictionary
+from gateway.fix.dictionary.tags import Tag
+from gateway.fix.reject_reasons import Reason, SessionRejectReason
+from gateway.fix.session.handshake import describe_invalid_option
+from gateway.fix.session.session import Session
+from gateway.fix.session.settings import DEFAULT_LIMITS, Limits, SessionSettings
+from gateway.fix.session.state import SequenceState
+from gateway.messages.dictionary.inbound import (
     VALUE_DEPENDENT_TAGS,
     VENUE_DICTIONARIES,
     application_message,
     validate_extra_tag,
 )
-from ordinal.gateway.messages.dictionary.translation import translation_to
-from ordinal.gateway.messages.dictionary.wire_format import CANONICAL, Dialect, WireFormat
-from ordinal.gateway.messages.rejects import GatewayRejectReason
+from gateway.messages.dictionary.translation import translation_to
+from gateway.messages.dictionary.wire_format import CANONICAL, Dialect, WireFormat
+from gateway.messages.rejects import GatewayRejectReason
 
 
 def create_session(

@@ -8,17 +8,17 @@ from collections.abc import Collection
 from enum import Enum, auto
 from typing import NamedTuple
 
-from ordinal.exchange.records.trading.entities import Session
-from ordinal.exchange.records.trading.order_entry import OrderStreamPayload
-from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.gateway.fix.codec.fields import parse_timestamp
-from ordinal.gateway.fix.codec.messages import ApplicationMessage, Message, encode_reply_routing
-from ordinal.gateway.fix.dictionary.tags import NEW_ORDER_SINGLE, ORDER_CANCEL_REPLACE_REQUEST, Tag
-from ordinal.gateway.limits import DEFAULT_GATEWAY_LIMITS, GatewayLimits
-from ordinal.gateway.order_entry.converter import MASS_REQUEST_TYPES, RequestConverter, SessionReject
-from ordinal.gateway.sessions.delivery.stall_detector import StallDetector
-from ordinal.gateway.transport.allowance import Allowance
-from ordinal.runtime.times import MILLISECOND_NS, SECOND_NS, DeadlineNs, MonotonicNs
+from exchange.records.trading.entities import Session
+from exchange.records.trading.order_entry import OrderStreamPayload
+from exchange.records.trading.reject_reasons import RejectReason
+from exchange.runtime.times import MILLISECOND_NS, SECOND_NS, DeadlineNs, MonotonicNs
+from gateway.fix.codec.fields import parse_timestamp
+from gateway.fix.codec.messages import ApplicationMessage, Message, encode_reply_routing
+from gateway.fix.dictionary.tags import NEW_ORDER_SINGLE, ORDER_CANCEL_REPLACE_REQUEST, Tag
+from gateway.limits import DEFAULT_GATEWAY_LIMITS, GatewayLimits
+from gateway.order_entry.converter import MASS_REQUEST_TYPES, RequestConverter, SessionReject
+from gateway.sessions.delivery.stall_detector import StallDetector
+from gateway.transport.allowance import Allowance
 
 _ORDERS = (NEW_ORDER_SINGLE, ORDER_CANCEL_REPLACE_REQUEST)
 ELECTION_TIMEOUT_S = 15

@@ -5,26 +5,27 @@ from weakref import WeakKeyDictionary
 
 import msgspec
 
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.trading.order_entry import (
+from exchange.records.codec import encode
+from exchange.records.trading.order_entry import (
     HeldRequest,
     MassCancel,
     MassStatusRequest,
     MemberRequest,
     OrderStreamPayload,
 )
-from ordinal.exchange.streams.api import StreamClient
-from ordinal.exchange.telemetry.histogram import Histogram
-from ordinal.exchange.telemetry.log import logger
-from ordinal.gateway.fix.codec.fields import encode_tags
-from ordinal.gateway.fix.codec.messages import ApplicationMessage
-from ordinal.gateway.fix.dictionary.tags import NEW_ORDER_SINGLE, ORDER_MASS_STATUS_REQUEST, ORDER_STATUS_REQUEST, Tag
-from ordinal.gateway.fix.reject_reasons import Reason
-from ordinal.gateway.fix.session.events import LoggedOn, LogonReceived
-from ordinal.gateway.limits import GatewayLimits
-from ordinal.gateway.messages.dictionary.echo import STANDARD_ECHO_TAGS
-from ordinal.gateway.messages.rejects import GatewayRejectReason
-from ordinal.gateway.order_entry.admission import (
+from exchange.runtime.times import SECOND_NS, DeadlineNs, Instant, LogTimeNs, MonotonicNs
+from exchange.streams.api import StreamClient
+from exchange.telemetry.histogram import Histogram
+from exchange.telemetry.log import logger
+from gateway.fix.codec.fields import encode_tags
+from gateway.fix.codec.messages import ApplicationMessage
+from gateway.fix.dictionary.tags import NEW_ORDER_SINGLE, ORDER_MASS_STATUS_REQUEST, ORDER_STATUS_REQUEST, Tag
+from gateway.fix.reject_reasons import Reason
+from gateway.fix.session.events import LoggedOn, LogonReceived
+from gateway.limits import GatewayLimits
+from gateway.messages.dictionary.echo import STANDARD_ECHO_TAGS
+from gateway.messages.rejects import GatewayRejectReason
+from gateway.order_entry.admission import (
     CutOffDetector,
     Delay,
     RoutedRequest,
@@ -33,28 +34,27 @@ from ordinal.gateway.order_entry.admission import (
     admit,
     find_resend_age,
 )
-from ordinal.gateway.order_entry.cancel_on_disconnect import CancelOnDisconnect
-from ordinal.gateway.order_entry.converter import (
+from gateway.order_entry.cancel_on_disconnect import CancelOnDisconnect
+from gateway.order_entry.converter import (
     MASS_REQUEST_TYPES,
     SINGLE_REQUEST_TYPES,
     RequestConverter,
     SessionReject,
     add_echo,
 )
-from ordinal.gateway.order_entry.field_parsers import list_default_fields
-from ordinal.gateway.order_entry.order_reports import OrderReports, list_recipients
-from ordinal.gateway.order_entry.order_streams import OrderStreams
-from ordinal.gateway.sessions.acquirer import SessionProfile
-from ordinal.gateway.sessions.context import SessionContext
-from ordinal.gateway.sessions.delivery.dispatcher import ReportDispatcher
-from ordinal.gateway.sessions.delivery.feed_reader import CommitLevels, FeedReader
-from ordinal.gateway.sessions.delivery.report_delivery import ReportDelivery
-from ordinal.gateway.sessions.handler import ConnectionEnd, SessionHandler
-from ordinal.gateway.sessions.order_latency import LatencyTracker
-from ordinal.gateway.sessions.owned_session import LONGEST_QUEUE_S, OwnedSession
-from ordinal.gateway.transport.allowance import BULK_COST
-from ordinal.gateway.transport.held_input import PauseReason
-from ordinal.runtime.times import SECOND_NS, DeadlineNs, Instant, LogTimeNs, MonotonicNs
+from gateway.order_entry.field_parsers import list_default_fields
+from gateway.order_entry.order_reports import OrderReports, list_recipients
+from gateway.order_entry.order_streams import OrderStreams
+from gateway.sessions.acquirer import SessionProfile
+from gateway.sessions.context import SessionContext
+from gateway.sessions.delivery.dispatcher import ReportDispatcher
+from gateway.sessions.delivery.feed_reader import CommitLevels, FeedReader
+from gateway.sessions.delivery.report_delivery import ReportDelivery
+from gateway.sessions.handler import ConnectionEnd, SessionHandler
+from gateway.sessions.order_latency import LatencyTracker
+from gateway.sessions.owned_session import LONGEST_QUEUE_S, OwnedSession
+from gateway.transport.allowance import BULK_COST
+from gateway.transport.held_input import PauseReason
 
 log = logger()
 

@@ -1,27 +1,27 @@
 """The gateway's part of cancel on disconnect: publishes connects and disconnects to every symbol partition.
 
-Matchers decide which orders to cancel (ordinal.exchange.matching.connection_tracker). All partitions must
-agree before a Logon is answered (ordinal.gateway.order_entry.connection_state).
+Matchers decide which orders to cancel (exchange.matching.connection_tracker). All partitions must
+agree before a Logon is answered (gateway.order_entry.connection_state).
 """
 
 import asyncio
 import time
 from collections.abc import Iterable, Mapping
 
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.trading.clock import BASE_TICKS_PER_SECOND
-from ordinal.exchange.records.trading.entities import find_token_name
-from ordinal.exchange.records.trading.order_entry import GatewayAlive, gateway_stream
-from ordinal.exchange.streams.api import StreamClient
-from ordinal.exchange.telemetry.log import logger
-from ordinal.gateway.fix.codec.fields import Fields
-from ordinal.gateway.order_entry.connection_state import DisconnectSettings, SessionConnectionState
-from ordinal.gateway.order_entry.order_streams import OrderStreams
-from ordinal.gateway.sessions.context import SessionContext
-from ordinal.gateway.sessions.delivery.dispatcher import ReportDispatcher
-from ordinal.gateway.sessions.handler import ConnectionEnd
-from ordinal.runtime.tasks import spawn
-from ordinal.runtime.times import MILLISECOND_NS
+from exchange.records.codec import encode
+from exchange.records.trading.clock import BASE_TICKS_PER_SECOND
+from exchange.records.trading.entities import find_token_name
+from exchange.records.trading.order_entry import GatewayAlive, gateway_stream
+from exchange.runtime.tasks import spawn
+from exchange.runtime.times import MILLISECOND_NS
+from exchange.streams.api import StreamClient
+from exchange.telemetry.log import logger
+from gateway.fix.codec.fields import Fields
+from gateway.order_entry.connection_state import DisconnectSettings, SessionConnectionState
+from gateway.order_entry.order_streams import OrderStreams
+from gateway.sessions.context import SessionContext
+from gateway.sessions.delivery.dispatcher import ReportDispatcher
+from gateway.sessions.handler import ConnectionEnd
 
 _HEARTBEAT_INTERVAL_S = 1.0
 """Gateway heartbeat interval. After GATEWAY_TIMEOUT_TICKS without one, its sessions count as disconnected."""

@@ -1,7 +1,7 @@
 """Builds a session's connect and disconnect records, and reconciles the matchers' responses. Sans-I/O.
 
 Each matcher decides cancel on disconnect from its own partition
-(ordinal.exchange.matching.connection_tracker). One may cancel while another sees the next logon in time and
+(exchange.matching.connection_tracker). One may cancel while another sees the next logon in time and
 does not. The session's owner detects this before it answers the Logon and completes the cancel, so that a disconnect
 takes effect in every partition or in none.
 """
@@ -9,12 +9,12 @@ takes effect in every partition or in none.
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
 
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.trading.order_entry import DisconnectCompleted, SessionConnected, SessionDisconnected
-from ordinal.exchange.records.trading.trade_tape import ConnectionStateReported
-from ordinal.gateway.fix.codec.fields import Fields
-from ordinal.gateway.fix.dictionary.tags import Tag
-from ordinal.gateway.sessions.handler import ConnectionEnd
+from exchange.records.codec import encode
+from exchange.records.trading.order_entry import DisconnectCompleted, SessionConnected, SessionDisconnected
+from exchange.records.trading.trade_tape import ConnectionStateReported
+from gateway.fix.codec.fields import Fields
+from gateway.fix.dictionary.tags import Tag
+from gateway.sessions.handler import ConnectionEnd
 
 
 @dataclass(frozen=True, slots=True)

@@ -12,9 +12,9 @@ from typing import Protocol
 
 from msgspec import structs
 
-from ordinal.exchange.records.trading.entities import Units
-from ordinal.exchange.records.trading.ids import split_order_id
-from ordinal.exchange.records.trading.order_entry import (
+from exchange.records.trading.entities import Units
+from exchange.records.trading.ids import split_order_id
+from exchange.records.trading.order_entry import (
     NO_ORDER,
     SIDE_CODES,
     CancelOrder,
@@ -37,12 +37,13 @@ from ordinal.exchange.records.trading.order_entry import (
     TimeInForce,
     set_options,
 )
-from ordinal.exchange.records.trading.reject_reasons import ADMISSION_REJECTS, UNIT_REJECTS, RejectReason
-from ordinal.exchange.records.trading.rules import Rules
-from ordinal.exchange.reference.venue_state import VenueState
-from ordinal.gateway.fix.codec.fields import MAX_ECHO_BYTES, Fields, encode_fields, parse_timestamp
-from ordinal.gateway.fix.codec.messages import ROUTING_TAGS, ApplicationMessage, SlowPathRequest
-from ordinal.gateway.fix.dictionary.tags import (
+from exchange.records.trading.reject_reasons import ADMISSION_REJECTS, UNIT_REJECTS, RejectReason
+from exchange.records.trading.rules import Rules
+from exchange.reference.venue_state import VenueState
+from exchange.runtime.times import SECOND_NS
+from gateway.fix.codec.fields import MAX_ECHO_BYTES, Fields, encode_fields, parse_timestamp
+from gateway.fix.codec.messages import ROUTING_TAGS, ApplicationMessage, SlowPathRequest
+from gateway.fix.dictionary.tags import (
     NEW_ORDER_SINGLE,
     ORDER_CANCEL_REPLACE_REQUEST,
     ORDER_CANCEL_REQUEST,
@@ -51,11 +52,11 @@ from ordinal.gateway.fix.dictionary.tags import (
     ORDER_STATUS_REQUEST,
     Tag,
 )
-from ordinal.gateway.fix.reject_reasons import SessionRejectReason
-from ordinal.gateway.messages.dictionary.echo import ECHO_BYTES, encode_echo
-from ordinal.gateway.messages.dictionary.inbound import ZERO, describe_unsupported_field
-from ordinal.gateway.messages.value_texts import ORDER_TYPE_CODES, SECURITY_ID_SOURCES
-from ordinal.gateway.order_entry.field_parsers import (
+from gateway.fix.reject_reasons import SessionRejectReason
+from gateway.messages.dictionary.echo import ECHO_BYTES, encode_echo
+from gateway.messages.dictionary.inbound import ZERO, describe_unsupported_field
+from gateway.messages.value_texts import ORDER_TYPE_CODES, SECURITY_ID_SOURCES
+from gateway.order_entry.field_parsers import (
     PRICE_REJECTIONS,
     QUANTITY_REJECTIONS,
     InvalidTermError,
@@ -65,7 +66,6 @@ from ordinal.gateway.order_entry.field_parsers import (
     lacks_options,
     parse_instructions,
 )
-from ordinal.runtime.times import SECOND_NS
 
 SINGLE_REQUEST_TYPES = frozenset(
     (NEW_ORDER_SINGLE, ORDER_CANCEL_REQUEST, ORDER_CANCEL_REPLACE_REQUEST, ORDER_STATUS_REQUEST)

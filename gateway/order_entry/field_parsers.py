@@ -12,11 +12,12 @@ from typing import Final, NamedTuple, TypeVar
 
 from msgspec.structs import replace
 
-from ordinal.exchange.records.codec import MAX_INT, decimal_text
-from ordinal.exchange.records.trading.entities import Session, Units
-from ordinal.exchange.records.trading.order_entry import OrderOptions, SelfTradeMode
-from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.gateway.fix.codec.fields import (
+from exchange.records.codec import MAX_INT, decimal_text
+from exchange.records.trading.entities import Session, Units
+from exchange.records.trading.order_entry import OrderOptions, SelfTradeMode
+from exchange.records.trading.reject_reasons import RejectReason
+from exchange.runtime.times import UtcNs
+from gateway.fix.codec.fields import (
     DECIMAL_DIGITS,
     MAX_ECHO_BYTES,
     Fields,
@@ -25,9 +26,8 @@ from ordinal.gateway.fix.codec.fields import (
     parse_timestamp,
     parse_units,
 )
-from ordinal.gateway.fix.dictionary.tags import Tag
-from ordinal.gateway.messages.dictionary.inbound import OPTION_TAGS, ZERO
-from ordinal.runtime.times import UtcNs
+from gateway.fix.dictionary.tags import Tag
+from gateway.messages.dictionary.inbound import OPTION_TAGS, ZERO
 
 _ALLOWED_NUMBERS_TEXT = b"allowed: above 0, at most %d digits" % DECIMAL_DIGITS
 _MAX_CACHED_VALUES = 16_384

@@ -3,21 +3,22 @@
 import asyncio
 from functools import partial
 
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.platform.session_journal import ReportRun
-from ordinal.exchange.records.trading.entities import Session, find_token_name
-from ordinal.exchange.records.trading.news import NewsDelivered, name_mailbox
-from ordinal.exchange.records.trading.order_entry import MassScope, MassStatusRequest
-from ordinal.exchange.records.trading.trade_tape import ConnectionStateReported, MassStatusReported, Report
-from ordinal.exchange.records.trading.user_feed import UserFeedPayload
-from ordinal.gateway.clock import instant
-from ordinal.gateway.fix.codec.messages import Message
-from ordinal.gateway.messages.execution_report import render
-from ordinal.gateway.messages.news import operator_news
-from ordinal.gateway.messages.value_texts import TradeDates
-from ordinal.gateway.order_entry.order_streams import OrderStreams
-from ordinal.gateway.sessions.context import SessionContext
-from ordinal.gateway.sessions.delivery.dispatcher import (
+from exchange.records.codec import encode
+from exchange.records.platform.session_journal import ReportRun
+from exchange.records.trading.entities import Session, find_token_name
+from exchange.records.trading.news import NewsDelivered, name_mailbox
+from exchange.records.trading.order_entry import MassScope, MassStatusRequest
+from exchange.records.trading.trade_tape import ConnectionStateReported, MassStatusReported, Report
+from exchange.records.trading.user_feed import UserFeedPayload
+from exchange.runtime.times import SECOND_NS, Instant
+from gateway.clock import instant
+from gateway.fix.codec.messages import Message
+from gateway.messages.execution_report import render
+from gateway.messages.news import operator_news
+from gateway.messages.value_texts import TradeDates
+from gateway.order_entry.order_streams import OrderStreams
+from gateway.sessions.context import SessionContext
+from gateway.sessions.delivery.dispatcher import (
     ControlRecord,
     Feed,
     Records,
@@ -25,9 +26,8 @@ from ordinal.gateway.sessions.delivery.dispatcher import (
     ReportDispatcher,
     render_reports,
 )
-from ordinal.gateway.sessions.delivery.report_delivery import ReportDelivery
-from ordinal.gateway.sessions.owned_session import OwnedSession
-from ordinal.runtime.times import SECOND_NS, Instant
+from gateway.sessions.delivery.report_delivery import ReportDelivery
+from gateway.sessions.owned_session import OwnedSession
 
 _ORDER_LIST_INTERVAL_NS = SECOND_NS
 """The least time between the lists of two Logons. The matcher never throttles these, so this bounds their records."""

@@ -5,9 +5,9 @@ from collections.abc import Mapping, Sequence
 
 import msgspec
 
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.trading.entities import Session
-from ordinal.exchange.records.trading.order_entry import (
+from exchange.records.codec import encode
+from exchange.records.trading.entities import Session
+from exchange.records.trading.order_entry import (
     MassCancel,
     MassStatusRequest,
     SessionRecord,
@@ -16,14 +16,14 @@ from ordinal.exchange.records.trading.order_entry import (
     order_stream,
     unwrap,
 )
-from ordinal.exchange.records.trading.trade_tape import ConnectionStateReported
-from ordinal.exchange.streams.api import ExclusivePublication, HistoryRemovedError, StreamClient
-from ordinal.exchange.telemetry.log import logger
-from ordinal.gateway.clock import instant
-from ordinal.gateway.order_entry.connection_state import DisconnectSettings, SessionConnectionState
-from ordinal.gateway.sessions.delivery.mass_requests import MassRequests
-from ordinal.gateway.sessions.journal_reader import read_records
-from ordinal.gateway.sessions.owned_session import OwnedSession
+from exchange.records.trading.trade_tape import ConnectionStateReported
+from exchange.streams.api import ExclusivePublication, HistoryRemovedError, StreamClient
+from exchange.telemetry.log import logger
+from gateway.clock import instant
+from gateway.order_entry.connection_state import DisconnectSettings, SessionConnectionState
+from gateway.sessions.delivery.mass_requests import MassRequests
+from gateway.sessions.journal_reader import read_records
+from gateway.sessions.owned_session import OwnedSession
 
 log = logger()
 

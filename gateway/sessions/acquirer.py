@@ -8,31 +8,31 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
 from typing import NamedTuple
 
-from ordinal.exchange.pacer import Pacer
-from ordinal.exchange.records.partitions import SESSION
-from ordinal.exchange.records.platform.session_journal import SessionState, StateChangeReason
-from ordinal.exchange.records.positions import Epoch
-from ordinal.exchange.records.trading import entities
-from ordinal.exchange.streams.api import (
+from exchange.records.partitions import SESSION
+from exchange.records.platform.session_journal import SessionState, StateChangeReason
+from exchange.records.positions import Epoch
+from exchange.records.trading import entities
+from exchange.runtime.pacer import Pacer
+from exchange.streams.api import (
     ClaimRejectedError,
     ClaimRejectReason,
     ExclusivePublication,
     StreamClient,
     retry_until_connected,
 )
-from ordinal.exchange.telemetry.log import logger
-from ordinal.gateway.clock import instant
-from ordinal.gateway.fix.session.session import Session
-from ordinal.gateway.fix.session.state import FIRST_OLD_LOGON, SequenceState
-from ordinal.gateway.limits import GatewayLimits
-from ordinal.gateway.messages.dictionary.wire_format import WireFormat, select_wire_format
-from ordinal.gateway.messages.venue_session import create_session
-from ordinal.gateway.sessions.handler import SessionHandler
-from ordinal.gateway.sessions.journal import LOSS, JournalState, ReadCursor, Resets, SessionJournal, recover
-from ordinal.gateway.sessions.journal_reader import tail
-from ordinal.gateway.sessions.message_store import MessageStore
-from ordinal.gateway.sessions.owned_session import OwnedSession
-from ordinal.gateway.transport.fix_connection import FixConnection
+from exchange.telemetry.log import logger
+from gateway.clock import instant
+from gateway.fix.session.session import Session
+from gateway.fix.session.state import FIRST_OLD_LOGON, SequenceState
+from gateway.limits import GatewayLimits
+from gateway.messages.dictionary.wire_format import WireFormat, select_wire_format
+from gateway.messages.venue_session import create_session
+from gateway.sessions.handler import SessionHandler
+from gateway.sessions.journal import LOSS, JournalState, ReadCursor, Resets, SessionJournal, recover
+from gateway.sessions.journal_reader import tail
+from gateway.sessions.message_store import MessageStore
+from gateway.sessions.owned_session import OwnedSession
+from gateway.transport.fix_connection import FixConnection
 
 _CLAIM_RETRY_S = 0.02
 _RELEASE_WAIT_S = 0.5

@@ -5,19 +5,19 @@ from bisect import bisect_right
 from collections import Counter
 from dataclasses import dataclass, field
 
-from ordinal.exchange.records.trading.entities import Session, find_token_name
-from ordinal.exchange.records.trading.user_feed import user_stream
-from ordinal.exchange.telemetry.status import ClientEvent
-from ordinal.gateway.fix.reject_reasons import Reason
-from ordinal.gateway.messages.rejects import GatewayRejectReason
-from ordinal.gateway.sessions.handler import ConnectionEnd
-from ordinal.gateway.sessions.order_latency import MessageKey
-from ordinal.gateway.sessions.owned_session import OwnedSession
-from ordinal.gateway.transport.allowance import REJECT_COST
-from ordinal.gateway.transport.fix_connection import FixConnection
-from ordinal.gateway.transport.held_input import PauseReason
-from ordinal.gateway.transport.intake import Intake
-from ordinal.runtime.times import SECOND_NS, DeadlineNs, MonotonicNs, UtcSeconds
+from exchange.records.trading.entities import Session, find_token_name
+from exchange.records.trading.user_feed import user_stream
+from exchange.runtime.times import SECOND_NS, DeadlineNs, MonotonicNs, UtcSeconds
+from exchange.telemetry.status import ClientEvent
+from gateway.fix.reject_reasons import Reason
+from gateway.messages.rejects import GatewayRejectReason
+from gateway.sessions.handler import ConnectionEnd
+from gateway.sessions.order_latency import MessageKey
+from gateway.sessions.owned_session import OwnedSession
+from gateway.transport.allowance import REJECT_COST
+from gateway.transport.fix_connection import FixConnection
+from gateway.transport.held_input import PauseReason
+from gateway.transport.intake import Intake
 
 _REJECTED_LOGONS = 100
 _REJECTED_LOGON_NS = 15 * 60 * SECOND_NS

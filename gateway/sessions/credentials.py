@@ -15,17 +15,17 @@ from typing import TypeVar
 from argon2 import PasswordHasher
 from argon2.exceptions import InvalidHashError, VerificationError
 
-from ordinal.exchange.fair_queue import FairQueue
-from ordinal.exchange.operating_system import set_thread_niceness
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.partitions import SESSION
-from ordinal.exchange.records.platform.passwords import PasswordSet, decode_password, password_stream
-from ordinal.exchange.records.trading.entities import Session
-from ordinal.exchange.streams.api import ClaimRejectedError, ExclusivePublication, StreamClient, retry_until_connected
-from ordinal.gateway.messages.rejects import GatewayRejectReason
-from ordinal.gateway.sessions.journal_reader import read_records
-from ordinal.gateway.transport.eviction import site_of
-from ordinal.gateway.transport.failed_logons import FAILED_LOGONS_S, FailedLogons
+from exchange.records.codec import encode
+from exchange.records.partitions import SESSION
+from exchange.records.platform.passwords import PasswordSet, decode_password, password_stream
+from exchange.records.trading.entities import Session
+from exchange.runtime.fair_queue import FairQueue
+from exchange.runtime.operating_system import set_thread_niceness
+from exchange.streams.api import ClaimRejectedError, ExclusivePublication, StreamClient, retry_until_connected
+from gateway.messages.rejects import GatewayRejectReason
+from gateway.sessions.journal_reader import read_records
+from gateway.transport.eviction import site_of
+from gateway.transport.failed_logons import FAILED_LOGONS_S, FailedLogons
 
 _hasher = PasswordHasher(time_cost=2, memory_cost=19 * 1024, parallelism=1)
 """19 MiB and two passes, which a gateway can afford. Verification uses the parameters stored in each hash."""

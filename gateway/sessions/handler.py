@@ -3,10 +3,10 @@
 from collections.abc import Sequence
 from enum import Enum
 
-from ordinal.gateway.fix.codec.messages import ApplicationMessage
-from ordinal.gateway.fix.session.events import LoggedOn, LogonReceived
-from ordinal.gateway.sessions.replayer import ReportSource
-from ordinal.runtime.times import DeadlineNs, Instant, MonotonicNs
+from exchange.runtime.times import DeadlineNs, Instant, MonotonicNs
+from gateway.fix.codec.messages import ApplicationMessage
+from gateway.fix.session.events import LoggedOn, LogonReceived
+from gateway.sessions.replayer import ReportSource
 
 
 class ConnectionEnd(Enum):

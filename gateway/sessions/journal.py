@@ -1,6 +1,6 @@
 """The journalled state of an owned FIX session, and the records from which another gateway recovers it. Sans-I/O.
 
-The records are defined in ordinal.exchange.records.platform.session_journal. `feeds` maps the stream numbers that the
+The records are defined in exchange.records.platform.session_journal. `feeds` maps the stream numbers that the
 FIX session uses to user stream names.
 """
 
@@ -10,8 +10,8 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.platform.session_journal import (
+from exchange.records.codec import encode
+from exchange.records.platform.session_journal import (
     STATE_EVERY,
     AdministrativeRun,
     JournalRange,
@@ -23,10 +23,10 @@ from ordinal.exchange.records.platform.session_journal import (
     StoredRun,
     decode_journal_record,
 )
-from ordinal.gateway.fix.session.sent_messages import ReportsSent, SentEntry, SeqNumsReset, StoredMessageSent
-from ordinal.gateway.fix.session.state import FIRST_OLD_LOGON, SequenceState
-from ordinal.gateway.messages.dictionary.wire_format import CANONICAL, WireFormat
-from ordinal.runtime.times import UtcNs
+from exchange.runtime.times import UtcNs
+from gateway.fix.session.sent_messages import ReportsSent, SentEntry, SeqNumsReset, StoredMessageSent
+from gateway.fix.session.state import FIRST_OLD_LOGON, SequenceState
+from gateway.messages.dictionary.wire_format import CANONICAL, WireFormat
 
 _MAX_RUNS_BYTES = 65_536
 """Maximum bytes of runs per record. A longer run gets a record of its own."""

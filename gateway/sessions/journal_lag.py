@@ -15,7 +15,7 @@ once the output is below `find_resume_bytes`, or once the unsettled numbers are 
 
 from typing import NamedTuple
 
-from ordinal.gateway.limits import GatewayLimits
+from gateway.limits import GatewayLimits
 
 
 class Pauses(NamedTuple):

@@ -6,22 +6,22 @@ from dataclasses import dataclass
 from functools import partial
 from typing import NamedTuple
 
-from ordinal.exchange.records.partitions import SESSION
-from ordinal.exchange.records.platform.session_journal import (
+from exchange.records.partitions import SESSION
+from exchange.records.platform.session_journal import (
     STATE_EVERY,
     MessagesSent,
     Run,
     SessionState,
     decode_journal_record,
 )
-from ordinal.exchange.records.positions import StreamPosition
-from ordinal.exchange.records.trading.entities import Session
-from ordinal.exchange.streams.api import HistoryRemovedError, RecordsLostError, StreamClient, retry_until_connected
-from ordinal.exchange.streams.search import LogSearch
-from ordinal.gateway.clock import instant
-from ordinal.gateway.messages.dictionary.wire_format import CANONICAL, WireFormat
-from ordinal.gateway.sessions.journal import JournalState, recover
-from ordinal.runtime.times import UtcNs
+from exchange.records.positions import StreamPosition
+from exchange.records.trading.entities import Session
+from exchange.runtime.times import UtcNs
+from exchange.streams.api import HistoryRemovedError, RecordsLostError, StreamClient, retry_until_connected
+from exchange.streams.search import LogSearch
+from gateway.clock import instant
+from gateway.messages.dictionary.wire_format import CANONICAL, WireFormat
+from gateway.sessions.journal import JournalState, recover
 
 _RETRY_S = 0.02
 """Retry interval for records that must first be republished by their owner or recovered by the sequencer."""

@@ -4,10 +4,10 @@ import asyncio
 from collections import deque
 from collections.abc import Callable, Sequence
 
-from ordinal.exchange.records.platform.session_journal import StateChangeReason
-from ordinal.exchange.streams.api import ExclusivePublication, StreamClient
-from ordinal.gateway.fix.session.session import Session
-from ordinal.gateway.sessions.journal import SessionJournal
+from exchange.records.platform.session_journal import StateChangeReason
+from exchange.streams.api import ExclusivePublication, StreamClient
+from gateway.fix.session.session import Session
+from gateway.sessions.journal import SessionJournal
 
 
 class MessageStore:

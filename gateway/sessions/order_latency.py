@@ -4,8 +4,8 @@ from bisect import bisect_left
 from collections import deque
 from collections.abc import Sequence
 
-from ordinal.exchange.telemetry.histogram import Histogram
-from ordinal.runtime.times import MonotonicNs
+from exchange.runtime.times import MonotonicNs
+from exchange.telemetry.histogram import Histogram
 
 MessageKey = tuple[int, int]
 """The sequence index and MsgSeqNum of an inbound message."""

@@ -24,15 +24,16 @@ from collections import Counter
 from collections.abc import Callable
 from functools import partial
 
-from ordinal.exchange.pacer import Pacer
-from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.status import ClientEvent
-from ordinal.gateway.clock import instant
-from ordinal.gateway.fix.codec.fields import printable_value
-from ordinal.gateway.fix.codec.messages import ApplicationMessage, Message
-from ordinal.gateway.fix.dictionary.tags import REJECT, Tag
-from ordinal.gateway.fix.reject_reasons import Reason, SessionRejectReason
-from ordinal.gateway.fix.session.events import (
+from exchange.runtime.pacer import Pacer
+from exchange.runtime.times import SECOND_NS, DeadlineNs, Instant, MonotonicNs
+from exchange.telemetry.log import logger
+from exchange.telemetry.status import ClientEvent
+from gateway.clock import instant
+from gateway.fix.codec.fields import printable_value
+from gateway.fix.codec.messages import ApplicationMessage, Message
+from gateway.fix.dictionary.tags import REJECT, Tag
+from gateway.fix.reject_reasons import Reason, SessionRejectReason
+from gateway.fix.session.events import (
     Event,
     ExpectedSeqNumAdvanced,
     LoggedOn,
@@ -42,22 +43,21 @@ from ordinal.gateway.fix.session.events import (
     ResendRequested,
     ResetReceived,
 )
-from ordinal.gateway.fix.session.handshake import LOGOUT_TIMEOUT_S
-from ordinal.gateway.fix.session.session import Session
-from ordinal.gateway.limits import GatewayLimits
-from ordinal.gateway.messages.rejects import GatewayRejectReason
-from ordinal.gateway.messages.venue_session import wire_format_of
-from ordinal.gateway.sessions.handler import ConnectionEnd, SessionHandler
-from ordinal.gateway.sessions.journal import Receipts, Resets
-from ordinal.gateway.sessions.journal_lag import find_max_lag, find_pauses, find_resume_bytes
-from ordinal.gateway.sessions.message_store import MessageStore
-from ordinal.gateway.sessions.order_latency import LatencyTracker
-from ordinal.gateway.sessions.rejected_reports import RejectClassifier
-from ordinal.gateway.sessions.replayer import Replayer, batch_size
-from ordinal.gateway.transport.allowance import BULK_COST, REJECT_COST
-from ordinal.gateway.transport.fix_connection import SEND_WINDOW_BYTES, FixConnection
-from ordinal.gateway.transport.held_input import PauseReason
-from ordinal.runtime.times import SECOND_NS, DeadlineNs, Instant, MonotonicNs
+from gateway.fix.session.handshake import LOGOUT_TIMEOUT_S
+from gateway.fix.session.session import Session
+from gateway.limits import GatewayLimits
+from gateway.messages.rejects import GatewayRejectReason
+from gateway.messages.venue_session import wire_format_of
+from gateway.sessions.handler import ConnectionEnd, SessionHandler
+from gateway.sessions.journal import Receipts, Resets
+from gateway.sessions.journal_lag import find_max_lag, find_pauses, find_resume_bytes
+from gateway.sessions.message_store import MessageStore
+from gateway.sessions.order_latency import LatencyTracker
+from gateway.sessions.rejected_reports import RejectClassifier
+from gateway.sessions.replayer import Replayer, batch_size
+from gateway.transport.allowance import BULK_COST, REJECT_COST
+from gateway.transport.fix_connection import SEND_WINDOW_BYTES, FixConnection
+from gateway.transport.held_input import PauseReason
 
 _JOURNAL_WINDOW_BYTES = 512 * 1024
 """Output that a replay may queue ahead of the journal. Without a window, every batch would wait for a round trip."""

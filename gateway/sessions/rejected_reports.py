@@ -13,12 +13,13 @@ from collections.abc import Callable
 from contextlib import aclosing, suppress
 from typing import NamedTuple
 
-from ordinal.exchange.pacer import Pacer
-from ordinal.exchange.records.platform.session_journal import AdministrativeRun, ReportRun
-from ordinal.exchange.records.trading.news import MAILBOX_SUFFIX
-from ordinal.exchange.streams.api import LogError
-from ordinal.gateway.fix.codec.fields import Fields, parse_seq_num
-from ordinal.gateway.fix.dictionary.tags import (
+from exchange.records.platform.session_journal import AdministrativeRun, ReportRun
+from exchange.records.trading.news import MAILBOX_SUFFIX
+from exchange.runtime.pacer import Pacer
+from exchange.runtime.tasks import log_failure, spawn
+from exchange.streams.api import LogError
+from gateway.fix.codec.fields import Fields, parse_seq_num
+from gateway.fix.dictionary.tags import (
     EXECUTION_REPORT,
     NEWS,
     ORDER_CANCEL_REJECT,
@@ -26,10 +27,9 @@ from ordinal.gateway.fix.dictionary.tags import (
     TRADE_CAPTURE_REPORT,
     Tag,
 )
-from ordinal.gateway.fix.session.session import Session
-from ordinal.gateway.sessions.journal_reader import read_runs_from
-from ordinal.gateway.sessions.message_store import MessageStore
-from ordinal.runtime.tasks import log_failure, spawn
+from gateway.fix.session.session import Session
+from gateway.sessions.journal_reader import read_runs_from
+from gateway.sessions.message_store import MessageStore
 
 _REPORT_TYPES = frozenset({EXECUTION_REPORT, ORDER_CANCEL_REJECT, ORDER_MASS_CANCEL_REPORT, TRADE_CAPTURE_REPORT})
 _REMEMBERED_HEARTBEATS = 64

@@ -8,32 +8,32 @@ from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import aclosing
 from typing import Protocol
 
-from ordinal.exchange.pacer import Pacer
-from ordinal.exchange.records.platform.session_journal import (
+from exchange.records.platform.session_journal import (
     AdministrativeRun,
     JournalRange,
     ReportRun,
     StateChangeReason,
     StoredRun,
 )
-from ordinal.exchange.streams.api import LogError
-from ordinal.exchange.telemetry.log import logger
-from ordinal.gateway.clock import instant
-from ordinal.gateway.fix.codec.messages import Message
-from ordinal.gateway.fix.dictionary.tags import BUSINESS_MESSAGE_REJECT, POSS_RESEND, REJECT
-from ordinal.gateway.fix.reject_reasons import Reason
-from ordinal.gateway.fix.session.events import ResendRange
-from ordinal.gateway.fix.session.session import Session
-from ordinal.gateway.messages.application_sequencing import NOT_RESENT_AFTER_RESET
-from ordinal.gateway.messages.dictionary.translation import translate_message
-from ordinal.gateway.messages.dictionary.wire_format import WireFormat, select_resend_format
-from ordinal.gateway.messages.news import LostRange, history_removed_news, journal_lost_news
-from ordinal.gateway.messages.rejects import GatewayRejectReason
-from ordinal.gateway.messages.trade_capture import is_subscription_ack
-from ordinal.gateway.messages.venue_session import wire_format_of
-from ordinal.gateway.sessions.journal_reader import MissingRun, SentRun, read_runs_between, read_runs_from
-from ordinal.gateway.sessions.message_store import MessageStore
-from ordinal.runtime.times import Instant, UtcNs
+from exchange.runtime.pacer import Pacer
+from exchange.runtime.times import Instant, UtcNs
+from exchange.streams.api import LogError
+from exchange.telemetry.log import logger
+from gateway.clock import instant
+from gateway.fix.codec.messages import Message
+from gateway.fix.dictionary.tags import BUSINESS_MESSAGE_REJECT, POSS_RESEND, REJECT
+from gateway.fix.reject_reasons import Reason
+from gateway.fix.session.events import ResendRange
+from gateway.fix.session.session import Session
+from gateway.messages.application_sequencing import NOT_RESENT_AFTER_RESET
+from gateway.messages.dictionary.translation import translate_message
+from gateway.messages.dictionary.wire_format import WireFormat, select_resend_format
+from gateway.messages.news import LostRange, history_removed_news, journal_lost_news
+from gateway.messages.rejects import GatewayRejectReason
+from gateway.messages.trade_capture import is_subscription_ack
+from gateway.messages.venue_session import wire_format_of
+from gateway.sessions.journal_reader import MissingRun, SentRun, read_runs_between, read_runs_from
+from gateway.sessions.message_store import MessageStore
 
 log = logger()
 

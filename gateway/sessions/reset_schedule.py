@@ -8,8 +8,8 @@ from datetime import datetime, time, timedelta
 from typing import NamedTuple
 from zoneinfo import ZoneInfo, available_timezones
 
-from ordinal.exchange.records.trading.entities import RESET_SCHEDULE_TEXT
-from ordinal.runtime.times import UtcSeconds
+from exchange.records.trading.entities import RESET_SCHEDULE_TEXT
+from exchange.runtime.times import UtcSeconds
 
 _DAYS = ("monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday")
 _PATTERN = rf"(?:daily|{'|'.join(_DAYS)}) (?:[01][0-9]|2[0-3]):[0-5][0-9] [A-Za-z0-9_+/-]+"

@@ -9,20 +9,20 @@ from collections import Counter
 from collections.abc import Callable
 from typing import cast
 
-from ordinal.exchange.telemetry.status import RejectedLogon
-from ordinal.gateway.clock import instant
-from ordinal.gateway.fix.reject_reasons import Reason
-from ordinal.gateway.fix.session.events import LogonReceived
-from ordinal.gateway.limits import GatewayLimits
-from ordinal.gateway.message_log.writer import MessageLog
-from ordinal.gateway.messages.rejects import GatewayRejectReason
-from ordinal.gateway.transport.eviction import ConnectionsByAddress, lacks_descriptors, site_of
-from ordinal.gateway.transport.fix_connection import ConnectionHandler, ConnectionOwner, FixConnection
-from ordinal.gateway.transport.metered_socket import MeteredSocket
-from ordinal.gateway.transport.reject_history import RejectHistory
-from ordinal.gateway.transport.turns import Lane, get_turns
-from ordinal.runtime.reasons import reason_of
-from ordinal.runtime.times import SECOND_NS
+from exchange.runtime.reasons import reason_of
+from exchange.runtime.times import SECOND_NS
+from exchange.telemetry.status import RejectedLogon
+from gateway.clock import instant
+from gateway.fix.reject_reasons import Reason
+from gateway.fix.session.events import LogonReceived
+from gateway.limits import GatewayLimits
+from gateway.message_log.writer import MessageLog
+from gateway.messages.rejects import GatewayRejectReason
+from gateway.transport.eviction import ConnectionsByAddress, lacks_descriptors, site_of
+from gateway.transport.fix_connection import ConnectionHandler, ConnectionOwner, FixConnection
+from gateway.transport.metered_socket import MeteredSocket
+from gateway.transport.reject_history import RejectHistory
+from gateway.transport.turns import Lane, get_turns
 
 
 class RejectedLogons:

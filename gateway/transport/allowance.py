@@ -3,7 +3,7 @@
 Every message costs CPU time, and most cause records, even if they are rejected. Only slower reading bounds those.
 """
 
-from ordinal.runtime.times import SECOND_NS, DeadlineNs, MonotonicNs
+from exchange.runtime.times import SECOND_NS, DeadlineNs, MonotonicNs
 
 REJECT_COST = 10
 """The number of messages that a reject by the gateway, or a THROTTLED reject, counts as."""

@@ -2,8 +2,8 @@
 
 from collections import Counter
 
-from ordinal.gateway.transport.eviction import site_of
-from ordinal.runtime.times import MonotonicSeconds
+from exchange.runtime.times import MonotonicSeconds
+from gateway.transport.eviction import site_of
 
 FAILED_LOGONS_S = 60
 """The window for `failed_logons`, in seconds."""

@@ -27,19 +27,19 @@ from contextlib import suppress
 from enum import IntEnum, auto
 from typing import Protocol, cast
 
-from ordinal.exchange.operating_system import count_unsent_bytes, is_host_answering, limit_unsent_bytes
-from ordinal.exchange.telemetry.log import logger
-from ordinal.gateway.clock import instant
-from ordinal.gateway.limits import GatewayLimits
-from ordinal.gateway.message_log.writer import ConnectionLog, MessageLog
-from ordinal.gateway.transport.allowance import BYTES_PER_MESSAGE, Allowance
-from ordinal.gateway.transport.held_input import HeldInput, PauseReason
-from ordinal.gateway.transport.intake import FEW_REQUESTS_BYTES, Intake
-from ordinal.gateway.transport.metered_socket import MeteredSocket
-from ordinal.gateway.transport.turns import Share
-from ordinal.runtime.reasons import kind_and_reason, location_of, reason_of
-from ordinal.runtime.tasks import spawn
-from ordinal.runtime.times import SECOND_NS, DeadlineNs, Instant, MonotonicNs
+from exchange.runtime.operating_system import count_unsent_bytes, is_host_answering, limit_unsent_bytes
+from exchange.runtime.reasons import kind_and_reason, location_of, reason_of
+from exchange.runtime.tasks import spawn
+from exchange.runtime.times import SECOND_NS, DeadlineNs, Instant, MonotonicNs
+from exchange.telemetry.log import logger
+from gateway.clock import instant
+from gateway.limits import GatewayLimits
+from gateway.message_log.writer import ConnectionLog, MessageLog
+from gateway.transport.allowance import BYTES_PER_MESSAGE, Allowance
+from gateway.transport.held_input import HeldInput, PauseReason
+from gateway.transport.intake import FEW_REQUESTS_BYTES, Intake
+from gateway.transport.metered_socket import MeteredSocket
+from gateway.transport.turns import Share
 
 LINGER_S = 2.0
 """How long a peer has to read the remaining output after the connection starts to close.

@@ -12,7 +12,7 @@ on gets no such buffer: its socket is not read during a pause.
 from collections.abc import Callable
 from enum import IntEnum, auto
 
-from ordinal.runtime.times import Instant, MonotonicNs
+from exchange.runtime.times import Instant, MonotonicNs
 
 READ_AHEAD_BYTES = 262_144
 """The held input at which the socket is no longer read. One read may add as much again."""

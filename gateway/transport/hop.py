@@ -15,12 +15,12 @@ from typing import Annotated, cast
 import msgspec
 from msgspec import Meta, Struct
 
-from ordinal.exchange.hosting.engine import select_engine
-from ordinal.exchange.hosting.process_config import ProcessConfig
-from ordinal.exchange.operating_system import find_peer_pid, is_trusted_peer, listen_unix, read_activity
-from ordinal.gateway.transport.acceptor import Acceptor
-from ordinal.gateway.transport.fix_connection import FixConnection
-from ordinal.gateway.transport.tunnel import KEY_BYTES, Tunnel, Tunnels
+from exchange.hosting.engine import select_engine
+from exchange.hosting.process_config import ProcessConfig
+from exchange.runtime.operating_system import find_peer_pid, is_trusted_peer, listen_unix, read_activity
+from gateway.transport.acceptor import Acceptor
+from gateway.transport.fix_connection import FixConnection
+from gateway.transport.tunnel import KEY_BYTES, Tunnel, Tunnels
 
 HOP_INSTANCE = "hop"
 """The last part of the subject on which a gateway receives each `Hello`.

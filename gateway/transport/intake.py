@@ -23,11 +23,11 @@ from typing import Protocol
 
 from msgspec import Struct
 
-from ordinal.exchange.streams.api import StreamSample
-from ordinal.gateway.clock import instant
-from ordinal.gateway.transport.ledger_brake import LedgerBrake
-from ordinal.gateway.transport.turns import Lane, Turns
-from ordinal.runtime.times import MILLISECOND_NS, MonotonicNs
+from exchange.runtime.times import MILLISECOND_NS, MonotonicNs
+from exchange.streams.api import StreamSample
+from gateway.clock import instant
+from gateway.transport.ledger_brake import LedgerBrake
+from gateway.transport.turns import Lane, Turns
 
 MIN_WINDOW = 500
 """The window of a partition that has been idle. Even a very slow machine finishes these within a second."""

@@ -23,12 +23,12 @@ from collections import deque
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from ordinal.exchange.records.codec import encode_prefix, try_decode
-from ordinal.exchange.records.ledger.trades import TradeExecuted
-from ordinal.exchange.records.ledger.transactions import decode_transaction
-from ordinal.exchange.records.trading.user_feed import Fill, decode_user_feed
-from ordinal.exchange.streams.api import StreamSample
-from ordinal.runtime.times import MILLISECOND_NS, DeadlineNs, MonotonicNs, UtcNs
+from exchange.records.codec import encode_prefix, try_decode
+from exchange.records.ledger.trades import TradeExecuted
+from exchange.records.ledger.transactions import decode_transaction
+from exchange.records.trading.user_feed import Fill, decode_user_feed
+from exchange.runtime.times import MILLISECOND_NS, DeadlineNs, MonotonicNs, UtcNs
+from exchange.streams.api import StreamSample
 
 MIN_BRAKED_FILLS = 500
 """The fills that may always be unbooked, and that the venue may always make per horizon. A trade has two."""

@@ -4,9 +4,9 @@ from collections import Counter, deque
 
 from msgspec.structs import asdict
 
-from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.status import RejectedLogon
-from ordinal.runtime.times import SECOND_NS, MonotonicNs
+from exchange.runtime.times import SECOND_NS, MonotonicNs
+from exchange.telemetry.log import logger
+from exchange.telemetry.status import RejectedLogon
 
 REJECT_LOG_LINES = 20
 """Maximum log lines for one session and code in REJECT_LOG_WINDOW_S. Unknown sessions count as one."""

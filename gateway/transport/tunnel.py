@@ -8,8 +8,8 @@ import asyncio
 import secrets
 from typing import Any
 
-from ordinal.exchange.hosting.engine import MessageTooLargeError, Relay
-from ordinal.runtime.tasks import log_failure, spawn
+from exchange.hosting.engine import MessageTooLargeError, Relay
+from exchange.runtime.tasks import log_failure, spawn
 
 TUNNEL_CHUNK_BYTES = 65_536
 """The most bytes in one NATS message of a tunnel. Further ones wait for its acknowledgement."""

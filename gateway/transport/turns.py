@@ -21,9 +21,9 @@ from functools import partial
 from typing import Any, Generic, TypeVar, cast
 from weakref import WeakKeyDictionary, WeakValueDictionary
 
-from ordinal.exchange.telemetry.log import logger
-from ordinal.gateway.transport.allowance import Allowance
-from ordinal.runtime.times import SECOND_NS, MonotonicNs
+from exchange.runtime.times import SECOND_NS, MonotonicNs
+from exchange.telemetry.log import logger
+from gateway.transport.allowance import Allowance
 
 ANONYMOUS_PERCENT = 50
 """The share of the loop's time for the peers of one port that have not authenticated."""

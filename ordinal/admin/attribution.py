@@ -3,9 +3,9 @@
 import os
 from dataclasses import dataclass
 
+from exchange.records.codec import MAX_PAYLOAD_BYTES, Payload, encode
+from exchange.runtime.operating_system import name_unix_user
 from ordinal.errors import UsageError
-from ordinal.exchange.operating_system import name_unix_user
-from ordinal.exchange.records.codec import MAX_PAYLOAD_BYTES, Payload, encode
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,6 +7,13 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TypeVar
 
+from exchange.hosting.polling import StatusPoller, poll_statuses
+from exchange.records.partitions import COMMAND
+from exchange.records.trading.entities import Instrument, Participant, Session, Token, TokenRole
+from exchange.reference.venue_state import VenueState
+from exchange.runtime.fair_queue import FairQueue
+from exchange.runtime.remedies import format_command
+from exchange.telemetry.status import GatewayStatus, HttpServerStatus, select_parts
 from ordinal.admin.controls.emergency import PartitionNames
 from ordinal.admin.news import NewsPublisher
 from ordinal.admin.operator_peer import TIMEOUT_S, OperatorPeer, operator_peer, repeat_until_timeout
@@ -19,13 +26,6 @@ from ordinal.config.deployment import Deployment
 from ordinal.config.entity_checks import list_names
 from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError, UnknownNameError, UsageError
-from ordinal.exchange.fair_queue import FairQueue
-from ordinal.exchange.hosting.polling import StatusPoller, poll_statuses
-from ordinal.exchange.records.partitions import COMMAND
-from ordinal.exchange.records.trading.entities import Instrument, Participant, Session, Token, TokenRole
-from ordinal.exchange.reference.venue_state import VenueState
-from ordinal.exchange.telemetry.status import GatewayStatus, HttpServerStatus, select_parts
-from ordinal.runtime.remedies import format_command
 
 _Result = TypeVar("_Result")
 

@@ -10,17 +10,17 @@ from dataclasses import replace
 
 import msgspec
 
+from exchange.records.codec import encode
+from exchange.records.partitions import COMMAND
+from exchange.records.trading.plans import REQUESTS, RequestEnded, RequestStarted, decode_request
+from exchange.runtime.fair_queue import FairQueue
+from exchange.runtime.tasks import start_awaited
+from gateway.sessions.credentials import hashed_password
 from ordinal.admin.context import Context
 from ordinal.admin.operator_peer import TIMEOUT_S, OperatorPeer
 from ordinal.api.admin_messages import KEY_HEADER, AdminCall, Result
 from ordinal.api.errors import ApiError
 from ordinal.errors import CommandError, UnreachableError
-from ordinal.exchange.fair_queue import FairQueue
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.partitions import COMMAND
-from ordinal.exchange.records.trading.plans import REQUESTS, RequestEnded, RequestStarted, decode_request
-from ordinal.gateway.sessions.credentials import hashed_password
-from ordinal.runtime.tasks import start_awaited
 
 _KEY = re.compile(r"[!-~]{1,128}")
 _REMEMBERED_REQUESTS = 10_000

@@ -2,6 +2,11 @@
 
 import time
 
+from exchange.hosting.safe_mode_request import remove_request
+from exchange.record_text import time_text
+from exchange.records.trading.reference_data import SafeModeSet
+from exchange.runtime.reasons import system_reason_of
+from exchange.runtime.remedies import format_command
 from ordinal.admin.attribution import encode_checked
 from ordinal.admin.context import Context, wait_for_tokens
 from ordinal.admin.entities.entity_routes import claim_venue, publish_plan
@@ -10,11 +15,6 @@ from ordinal.admin.maintenance.safe_mode import enter_if_requested, tell_members
 from ordinal.admin.plans.result_rules import describe_payment, list_due
 from ordinal.admin.results.payments import plan_end_of_hold
 from ordinal.errors import CheckFailedError, UsageError
-from ordinal.exchange.hosting.safe_mode_request import remove_request
-from ordinal.exchange.record_text import time_text
-from ordinal.exchange.records.trading.reference_data import SafeModeSet
-from ordinal.runtime.reasons import system_reason_of
-from ordinal.runtime.remedies import format_command
 
 _REMEDY = (
     "safe mode stays on, because a restore can bring back a wrong result; replace it with `instrument settle`, or use"

@@ -12,6 +12,17 @@ from contextlib import suppress
 from functools import partial
 from typing import NamedTuple
 
+from exchange.records.codec import encode
+from exchange.records.partitions import ALL_PARTICIPANTS
+from exchange.records.positions import End, Position, StreamEnd
+from exchange.records.trading import news
+from exchange.records.trading.news import NewsPublished, news_stream, select_news_partition
+from exchange.records.trading.rules import Rules
+from exchange.reference.venue_state import VenueState
+from exchange.runtime.reasons import reason_of
+from exchange.runtime.tasks import limit_time, log_failure, spawn
+from exchange.streams.api import SEQUENCED, ReadRun
+from gateway.sessions.journal_reader import read_retained
 from ordinal.admin.operator_peer import (
     TIMEOUT_S,
     Authority,
@@ -26,17 +37,6 @@ from ordinal.api.errors import ApiError
 from ordinal.config.deployment import Deployment
 from ordinal.config.entity_checks import list_names
 from ordinal.errors import CheckFailedError, UnknownNameError, UsageError
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.partitions import ALL_PARTICIPANTS
-from ordinal.exchange.records.positions import End, Position, StreamEnd
-from ordinal.exchange.records.trading import news
-from ordinal.exchange.records.trading.news import NewsPublished, news_stream, select_news_partition
-from ordinal.exchange.records.trading.rules import Rules
-from ordinal.exchange.reference.venue_state import VenueState
-from ordinal.exchange.streams.api import SEQUENCED, ReadRun
-from ordinal.gateway.sessions.journal_reader import read_retained
-from ordinal.runtime.reasons import reason_of
-from ordinal.runtime.tasks import limit_time, log_failure, spawn
 
 REMEMBERED_NEWS = 10_000
 """The latest items, whose idempotency keys are recognized."""

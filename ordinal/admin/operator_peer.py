@@ -15,16 +15,17 @@ from contextlib import asynccontextmanager, contextmanager, suppress
 from functools import partial
 from pathlib import Path
 
-from ordinal.config.process_plan import OPERATOR, peer_config
-from ordinal.config.venue import Venue
-from ordinal.errors import CheckFailedError, UnreachableError
-from ordinal.exchange.hosting.engine import select_engine
-from ordinal.exchange.hosting.status_client import StatusClient, open_status_client
-from ordinal.exchange.records.positions import End, Epoch, Position, StreamEnd, StreamPosition
-from ordinal.exchange.records.trading import trade_tape
-from ordinal.exchange.records.trading.operator_commands import is_command_stream
-from ordinal.exchange.records.trading.trade_tape import CancelReason
-from ordinal.exchange.streams.api import (
+from exchange.hosting.engine import select_engine
+from exchange.hosting.status_client import StatusClient, open_status_client
+from exchange.records.positions import End, Epoch, Position, StreamEnd, StreamPosition
+from exchange.records.trading import trade_tape
+from exchange.records.trading.operator_commands import is_command_stream
+from exchange.records.trading.trade_tape import CancelReason
+from exchange.runtime.reasons import reason_of
+from exchange.runtime.remedies import format_command
+from exchange.runtime.tasks import limit_time
+from exchange.runtime.times import MILLISECOND_NS
+from exchange.streams.api import (
     NEXT_TOKEN,
     SETTLED,
     ClaimRejectedError,
@@ -38,11 +39,10 @@ from ordinal.exchange.streams.api import (
     StreamClientError,
     retry_until_connected,
 )
+from ordinal.config.process_plan import OPERATOR, peer_config
+from ordinal.config.venue import Venue
+from ordinal.errors import CheckFailedError, UnreachableError
 from ordinal.history.venue_log import name_venue
-from ordinal.runtime.reasons import reason_of
-from ordinal.runtime.remedies import format_command
-from ordinal.runtime.tasks import limit_time
-from ordinal.runtime.times import MILLISECOND_NS
 
 TIMEOUT_S = 10.0
 """How long a step of an operator command may make no progress. It waits for a reconnection or an election within it."""

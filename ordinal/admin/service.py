@@ -8,6 +8,18 @@ from contextlib import asynccontextmanager, contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 
+from exchange.hosting.safe_mode_request import has_request
+from exchange.records.partitions import COMMAND
+from exchange.records.tables import InvalidKeysError
+from exchange.records.trading.entities import Token
+from exchange.records.trading.reference_data import InstrumentDelisted, PaymentHeld, ResultAnnounced
+from exchange.reference.venue_state import VenueState
+from exchange.runtime.fair_queue import FairQueue
+from exchange.runtime.reasons import reason_of
+from exchange.runtime.times import SECOND_NS
+from exchange.streams.api import ForeignRecordsError, LogError
+from exchange.telemetry.log import logger
+from exchange.telemetry.status import Check
 from ordinal.admin.context import Context
 from ordinal.admin.entities.entity_routes import ENTITY_ROUTES, add_known_token, claim_venue
 from ordinal.admin.entities.joining import JOINING, JOINING_ROUTES, Applicant, admit
@@ -32,20 +44,8 @@ from ordinal.api.admin_messages import AdminCall
 from ordinal.api.errors import ApiError
 from ordinal.config.deployment import Deployment
 from ordinal.errors import CommandError, RejectedError, UnknownNameError, UnreachableError, UsageError
-from ordinal.exchange.fair_queue import FairQueue
-from ordinal.exchange.hosting.safe_mode_request import has_request
-from ordinal.exchange.records.partitions import COMMAND
-from ordinal.exchange.records.tables import InvalidKeysError
-from ordinal.exchange.records.trading.entities import Token
-from ordinal.exchange.records.trading.reference_data import InstrumentDelisted, PaymentHeld, ResultAnnounced
-from ordinal.exchange.reference.venue_state import VenueState
-from ordinal.exchange.streams.api import ForeignRecordsError, LogError
-from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.status import Check
 from ordinal.history.venue_log import name_venue
 from ordinal.monitor.monitor import Monitor
-from ordinal.runtime.reasons import reason_of
-from ordinal.runtime.times import SECOND_NS
 
 log = logger()
 

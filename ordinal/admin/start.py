@@ -7,6 +7,17 @@ from pathlib import Path
 
 from msgspec import structs
 
+from exchange.ledger.limits import LedgerLimits
+from exchange.matching.limits import MatcherLimits
+from exchange.records.authors import Author, Origin
+from exchange.records.tables import InvalidKeysError
+from exchange.records.trading.clock import BASE_TICK_MS
+from exchange.records.trading.entities import NO_INSTRUMENT_DEFAULTS, Token
+from exchange.records.trading.reference_data import RefdataRecord
+from exchange.records.trading.rules import LATEST_RULES
+from exchange.reference.venue_state import VenueState
+from exchange.runtime.remedies import format_command
+from exchange.telemetry.log import logger
 from ordinal.admin.attribution import Attribution
 from ordinal.admin.maintenance.safe_mode import enter_if_requested, enter_safe_mode, tell_members
 from ordinal.admin.operator_peer import operator_peer
@@ -20,17 +31,6 @@ from ordinal.config.instrument_defaults import complete_instruments
 from ordinal.config.loader import check_self_contained
 from ordinal.config.venue import Venue
 from ordinal.errors import ConfigError, ConfigErrors
-from ordinal.exchange.ledger.limits import LedgerLimits
-from ordinal.exchange.matching.limits import MatcherLimits
-from ordinal.exchange.records.authors import Author, Origin
-from ordinal.exchange.records.tables import InvalidKeysError
-from ordinal.exchange.records.trading.clock import BASE_TICK_MS
-from ordinal.exchange.records.trading.entities import NO_INSTRUMENT_DEFAULTS, Token
-from ordinal.exchange.records.trading.reference_data import RefdataRecord
-from ordinal.exchange.records.trading.rules import LATEST_RULES
-from ordinal.exchange.reference.venue_state import VenueState
-from ordinal.exchange.telemetry.log import logger
-from ordinal.runtime.remedies import format_command
 
 log = logger()
 

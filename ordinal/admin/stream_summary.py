@@ -4,8 +4,8 @@ import asyncio
 from collections.abc import Callable
 from typing import Generic, TypeVar
 
+from exchange.records.positions import Epoch
 from ordinal.admin.operator_peer import OperatorPeer
-from ordinal.exchange.records.positions import Epoch
 
 _SLICE_RECORDS = 1_000
 """The most records that are applied before other tasks run, because the process may carry orders (decision 176)."""

@@ -6,8 +6,7 @@ from typing import Annotated, Any, Literal, NamedTuple
 
 from msgspec import UNSET, Meta, Struct, UnsetType, field
 
-from ordinal.api.schemas import Request
-from ordinal.exchange.records.trading.entities import (
+from exchange.records.trading.entities import (
     MAX_SETTLEMENT_DELAY_S,
     Account,
     Asset,
@@ -19,9 +18,10 @@ from ordinal.exchange.records.trading.entities import (
     Session,
     Token,
 )
-from ordinal.exchange.records.trading.operator_commands import MAX_AUCTION_S
-from ordinal.runtime.patterns import matching
-from ordinal.runtime.times import UtcNs
+from exchange.records.trading.operator_commands import MAX_AUCTION_S
+from exchange.runtime.patterns import matching
+from exchange.runtime.times import UtcNs
+from ordinal.api.schemas import Request
 
 PREFIX = "/api/v1/admin"
 RANKING_PATH = "/api/v1/operator/ranking"

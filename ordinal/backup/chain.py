@@ -20,19 +20,19 @@ from typing import NamedTuple
 
 import msgspec
 
+from exchange.hosting.engine import open_backup_history
+from exchange.hosting.free_space import check_free_space
+from exchange.hosting.local_storage import BINDING_STREAM, copy_file, hash_file
+from exchange.hosting.process_config import STARTUP_STREAMS
+from exchange.records.partitions import COMMAND, STATE
+from exchange.records.positions import End, Position, Record
+from exchange.records.trading import plans
+from exchange.streams.api import History, HistoryRemovedError, LogError, Progress, ignore_progress
+from exchange.streams.retention import REMOVE, matches_any
 from ordinal.backup.manifest import find_damaged_files
 from ordinal.backup.parity import is_parity, name_parity
 from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError
-from ordinal.exchange.hosting.engine import open_backup_history
-from ordinal.exchange.hosting.free_space import check_free_space
-from ordinal.exchange.hosting.local_storage import BINDING_STREAM, copy_file, hash_file
-from ordinal.exchange.hosting.process_config import STARTUP_STREAMS
-from ordinal.exchange.records.partitions import COMMAND, STATE
-from ordinal.exchange.records.positions import End, Position, Record
-from ordinal.exchange.records.trading import plans
-from ordinal.exchange.streams.api import History, HistoryRemovedError, LogError, Progress, ignore_progress
-from ordinal.exchange.streams.retention import REMOVE, matches_any
 from ordinal.history.audit.continuation import AuditedState, PreviousAudit
 from ordinal.history.audit.digests import Digest, begin_digest, extend_digest
 from ordinal.history.audit.replay import AuditReport, audit_venue, count_progress

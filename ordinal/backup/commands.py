@@ -18,6 +18,41 @@ from typing import NamedTuple
 
 import msgspec
 
+from exchange.hosting.engine import SAVED_LOGS, has_saved_logs, open_backup_history
+from exchange.hosting.last_backup import save_backup_time
+from exchange.hosting.local_storage import (
+    LOSS_MARKERS,
+    SEQUENCERS,
+    NotApplicableError,
+    compare_logs,
+    copy_file,
+    copy_logs,
+    create_file,
+    delete_log,
+    find_log_directories,
+    find_misleading_file,
+    has_log,
+    hash_file,
+    mark_damaged_segments,
+    save_accepted_losses,
+    sync_directories,
+    verify_logs,
+)
+from exchange.hosting.safe_mode_request import SafeModeRequest, save_request
+from exchange.hosting.second_disk import accept_disk, is_same_disk, retire_disks
+from exchange.hosting.status_client import open_status_client
+from exchange.record_text import time_text
+from exchange.records.platform.epochs import LossAccepted
+from exchange.runtime.files import make_directory
+from exchange.runtime.operating_system import count_usable_cpus
+from exchange.runtime.reasons import reason_of, system_reason_of
+from exchange.runtime.remedies import format_command
+from exchange.runtime.times import LogTimeNs, UtcNs
+from exchange.streams.access import AccessTable
+from exchange.streams.address import JetStreamAddress
+from exchange.streams.api import History, LogChangedError, LogError, LogNotFoundError, Progress
+from exchange.streams.limits import StreamLimits
+from exchange.streams.venue_id import explain_other_venue
 from ordinal.admin.attribution import Attribution
 from ordinal.backup.chain import (
     BackupReport,
@@ -62,42 +97,7 @@ from ordinal.config.process_plan import (
 )
 from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError, ConfigError, ConfigErrors, UnreachableError, UsageError
-from ordinal.exchange.hosting.engine import SAVED_LOGS, has_saved_logs, open_backup_history
-from ordinal.exchange.hosting.last_backup import save_backup_time
-from ordinal.exchange.hosting.local_storage import (
-    LOSS_MARKERS,
-    SEQUENCERS,
-    NotApplicableError,
-    compare_logs,
-    copy_file,
-    copy_logs,
-    create_file,
-    delete_log,
-    find_log_directories,
-    find_misleading_file,
-    has_log,
-    hash_file,
-    mark_damaged_segments,
-    save_accepted_losses,
-    sync_directories,
-    verify_logs,
-)
-from ordinal.exchange.hosting.safe_mode_request import SafeModeRequest, save_request
-from ordinal.exchange.hosting.second_disk import accept_disk, is_same_disk, retire_disks
-from ordinal.exchange.hosting.status_client import open_status_client
-from ordinal.exchange.operating_system import count_usable_cpus
-from ordinal.exchange.record_text import time_text
-from ordinal.exchange.records.platform.epochs import LossAccepted
-from ordinal.exchange.streams.access import AccessTable
-from ordinal.exchange.streams.address import JetStreamAddress
-from ordinal.exchange.streams.api import History, LogChangedError, LogError, LogNotFoundError, Progress
-from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.exchange.streams.venue_id import explain_other_venue
 from ordinal.history.venue_log import DATA_DIR_HINT, check_own_log, fetch_partitions, observer_config, read_log
-from ordinal.runtime.files import make_directory
-from ordinal.runtime.reasons import reason_of, system_reason_of
-from ordinal.runtime.remedies import format_command
-from ordinal.runtime.times import LogTimeNs, UtcNs
 from ordinal.supervisor.data_directory import (
     BACKUP_MARKER,
     RESTORE_MARKER,
@@ -175,7 +175,7 @@ def _verify_logs(backup: Path, progress: Progress, reused: Container[Path] = ())
     """Check all but the `reused` files. Return the time of the last record, and whether all history is there."""
     if not has_saved_logs(backup):
         return verify_logs(backup, progress, reused)
-    from ordinal.exchange.hosting.cluster_storage import verify_saved_logs
+    from exchange.hosting.cluster_storage import verify_saved_logs
 
     return verify_saved_logs(backup, progress, reused)
 
@@ -262,7 +262,7 @@ def _check_data_dir(venue: Venue, data_dir: Path) -> None:
 
 
 def _check_cluster(venue: Venue, data_dir: Path) -> None:
-    from ordinal.exchange.hosting.cluster_storage import list_partitions
+    from exchange.hosting.cluster_storage import list_partitions
 
     try:
         partitions = asyncio.run(list_partitions(_find_cluster(venue, data_dir), OBSERVER))
@@ -385,7 +385,7 @@ def _compare_with_previous(
     try:
         if not has_saved_logs(backup):
             return compare_logs(backup, previous.directory, progress, reused)
-        from ordinal.exchange.hosting.cluster_storage import compare_saved_logs
+        from exchange.hosting.cluster_storage import compare_saved_logs
 
         compare_saved_logs(backup, previous.directory, previous.log, progress)
     except LogError as error:
@@ -401,7 +401,7 @@ def _locate_partition(venue: Venue, partition: str) -> str:
 def _save_cluster_logs(
     venue: Venue, data_dir: Path, backup: Path, previous: PreviousBackup | None, progress: Progress
 ) -> None:
-    from ordinal.exchange.hosting.cluster_storage import save_logs
+    from exchange.hosting.cluster_storage import save_logs
 
     @cache
     def find_input(partition: str, stream: str) -> str | None:
@@ -516,7 +516,7 @@ def _restore_cluster(
     attribution: Attribution,
     progress: Progress,
 ) -> None:
-    from ordinal.exchange.hosting.cluster_storage import restore_logs
+    from exchange.hosting.cluster_storage import restore_logs
 
     address = replace(_find_cluster(venue, data_dir), password=nats_password(venue, RESTORER))
     saved_venue = load_venue(backup / manifest.config, is_backup=True)

@@ -16,17 +16,17 @@ from pathlib import Path
 
 import msgspec
 
+from exchange.hosting.engine import SAVED_LOGS
+from exchange.hosting.free_space import check_free_space, keep_free
+from exchange.hosting.local_storage import SEQUENCERS, create_file, hash_file, sync_directories
+from exchange.runtime.files import make_directory, sync_directory, sync_file
+from exchange.runtime.reasons import is_temporary, system_reason_of
+from exchange.streams.limits import StreamLimits
 from ordinal.backup.manifest import AUDIT_FILE, CHECK_FILE, CONFIG_DIR, MANIFEST_FILE, Manifest, compute_check
 from ordinal.backup.parity import PARITY_DIR
 from ordinal.config.process_plan import list_committer_dirs, list_sequencer_dirs, nats_store_dir, run_dir
 from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError, UsageError
-from ordinal.exchange.hosting.engine import SAVED_LOGS
-from ordinal.exchange.hosting.free_space import check_free_space, keep_free
-from ordinal.exchange.hosting.local_storage import SEQUENCERS, create_file, hash_file, sync_directories
-from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.runtime.files import make_directory, sync_directory, sync_file
-from ordinal.runtime.reasons import is_temporary, system_reason_of
 from ordinal.supervisor.data_directory import BACKUP_MARKER, is_backup
 
 _DRAFT = f"{MANIFEST_FILE}.new"

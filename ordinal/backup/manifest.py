@@ -9,12 +9,12 @@ from pathlib import Path
 
 import msgspec
 
+from exchange.hosting.engine import SAVED_LOGS
+from exchange.hosting.local_storage import SEQUENCERS, hash_file
+from exchange.runtime.reasons import reason_of, system_reason_of
+from exchange.runtime.times import UtcNs
+from exchange.streams.api import Progress, ignore_progress
 from ordinal.errors import CheckFailedError, UsageError
-from ordinal.exchange.hosting.engine import SAVED_LOGS
-from ordinal.exchange.hosting.local_storage import SEQUENCERS, hash_file
-from ordinal.exchange.streams.api import Progress, ignore_progress
-from ordinal.runtime.reasons import reason_of, system_reason_of
-from ordinal.runtime.times import UtcNs
 from ordinal.supervisor.data_directory import BACKUP_MARKER, is_backup
 
 MANIFEST_FILE = "manifest.json"

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
 
-from ordinal.runtime.files import sync_file
+from exchange.runtime.files import sync_file
 
 PARITY_DIR = "parity"
 STRIPE_BYTES = 64 * 1024

@@ -14,6 +14,15 @@ from pathlib import Path
 
 import msgspec
 
+from exchange.hosting.engine import open_backup_history
+from exchange.hosting.free_space import keep_free
+from exchange.hosting.last_backup import load_backup_time
+from exchange.hosting.local_storage import has_pending_loss
+from exchange.record_text import time_text
+from exchange.records.positions import Position
+from exchange.runtime.reasons import reason_of, system_reason_of
+from exchange.runtime.times import UtcNs
+from exchange.streams.api import History, LogError, Progress
 from ordinal.backup.chain import PREVIOUS_REMEDY, BackupReport, PreviousBackup, SavedAudit, check_files, find_divergence
 from ordinal.backup.directory import choose_reserve, list_log_dirs
 from ordinal.backup.manifest import (
@@ -31,16 +40,7 @@ from ordinal.backup.repair import repair_in_place
 from ordinal.config.location import read_venue_key
 from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError, CommandError, UnreachableError, UsageError
-from ordinal.exchange.hosting.engine import open_backup_history
-from ordinal.exchange.hosting.free_space import keep_free
-from ordinal.exchange.hosting.last_backup import load_backup_time
-from ordinal.exchange.hosting.local_storage import has_pending_loss
-from ordinal.exchange.record_text import time_text
-from ordinal.exchange.records.positions import Position
-from ordinal.exchange.streams.api import History, LogError, Progress
 from ordinal.history.venue_log import observer_config, read_log
-from ordinal.runtime.reasons import reason_of, system_reason_of
-from ordinal.runtime.times import UtcNs
 from ordinal.supervisor.data_directory import BACKUP_MARKER, is_backup
 
 MAX_FULL_CHECKS = 3

@@ -13,15 +13,15 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import NamedTuple
 
+from exchange.hosting.engine import open_backup_history
+from exchange.hosting.local_storage import create_file, hash_file, salvage_log_file
+from exchange.runtime.reasons import reason_of, system_reason_of
+from exchange.streams.api import LogError, Progress
 from ordinal.backup.chain import check_startable
 from ordinal.backup.manifest import CONFIG_DIR, Manifest, find_damaged_files, is_log_file
 from ordinal.backup.parity import compute_parity, name_parity, read_stripes, repair_file
 from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError
-from ordinal.exchange.hosting.engine import open_backup_history
-from ordinal.exchange.hosting.local_storage import create_file, hash_file, salvage_log_file
-from ordinal.exchange.streams.api import LogError, Progress
-from ordinal.runtime.reasons import reason_of, system_reason_of
 
 _REMEDY = (
     "put an intact copy of the file there, or use a backup that does not share it "

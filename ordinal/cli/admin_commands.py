@@ -10,6 +10,19 @@ import msgspec
 import typer
 from msgspec import structs
 
+from exchange.records.tables import InvalidKeysError, Table, list_keys, read_table
+from exchange.records.trading.entities import (
+    DEFAULT_SYMBOL_PARTITION,
+    DEFAULT_USER_PARTITION,
+    MAX_SETTLEMENT_DELAY_S,
+    FeeBasis,
+    Instrument,
+    Participant,
+    Session,
+    Token,
+)
+from exchange.records.trading.operator_commands import MAX_AUCTION_S
+from exchange.runtime.files import make_output_private
 from ordinal.admin.attribution import build_attribution
 from ordinal.admin.maintenance.disks import fill_disks, list_shared_disks
 from ordinal.admin.maintenance.loss import accept_loss, check_local_engine
@@ -45,20 +58,7 @@ from ordinal.config.loader import load_venue
 from ordinal.config.ports import PURPOSES
 from ordinal.config.process_plan import default_data_dir
 from ordinal.errors import UsageError
-from ordinal.exchange.records.tables import InvalidKeysError, Table, list_keys, read_table
-from ordinal.exchange.records.trading.entities import (
-    DEFAULT_SYMBOL_PARTITION,
-    DEFAULT_USER_PARTITION,
-    MAX_SETTLEMENT_DELAY_S,
-    FeeBasis,
-    Instrument,
-    Participant,
-    Session,
-    Token,
-)
-from ordinal.exchange.records.trading.operator_commands import MAX_AUCTION_S
 from ordinal.http.search import Search
-from ordinal.runtime.files import make_output_private
 from ordinal.supervisor.data_directory import prepare_data_dir
 
 Symbol = Annotated[str, typer.Argument(metavar="SYMBOL", help="Such as ALFA.", autocompletion=completion.symbols)]

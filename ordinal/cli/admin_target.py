@@ -14,6 +14,12 @@ import msgspec
 import typer
 import uvloop
 
+from exchange.record_text import TIME_FIELDS, printable, value_text
+from exchange.runtime.operating_system import name_unix_user
+from exchange.runtime.reasons import system_reason_of
+from exchange.runtime.remedies import format_command
+from exchange.streams.tls import client_context
+from exchange.telemetry.log import set_up_logging
 from ordinal.admin.attribution import Attribution, build_attribution
 from ordinal.admin.controls.pending import is_pending_halt
 from ordinal.admin.service import OperatorService
@@ -38,13 +44,7 @@ from ordinal.cli.venue_user import become_venue_user
 from ordinal.client.admin import AdminClient, connect_admin
 from ordinal.config.deployment import admin_socket
 from ordinal.errors import CheckFailedError, CommandError, UnreachableError, UsageError
-from ordinal.exchange.operating_system import name_unix_user
-from ordinal.exchange.record_text import TIME_FIELDS, printable, value_text
-from ordinal.exchange.streams.tls import client_context
-from ordinal.exchange.telemetry.log import set_up_logging
 from ordinal.history.venue_log import explain_stop, name_venue
-from ordinal.runtime.reasons import system_reason_of
-from ordinal.runtime.remedies import format_command
 
 TOKEN_VARIABLE = "ORDINAL_TOKEN"
 _AUTHORITIES_VARIABLE = "ORDINAL_AUTHORITIES"

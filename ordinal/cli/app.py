@@ -15,6 +15,12 @@ import msgspec
 import typer
 import uvloop
 
+from exchange.hosting.book_socket import BookView
+from exchange.record_text import record_to_json, record_to_line, record_to_raw_json
+from exchange.records.positions import End, Record
+from exchange.runtime.files import make_output_private
+from exchange.telemetry.log import set_up_logging
+from gateway.sessions.credentials import hashed_password
 from ordinal.admin.maintenance.activation import activate_installed
 from ordinal.admin.maintenance.safe_mode import fetch_safe_mode
 from ordinal.admin.start import publish_reference_data
@@ -58,12 +64,7 @@ from ordinal.config.process_plan import OPERATOR, default_data_dir, plan_process
 from ordinal.config.proxy import warn_of_untrusted_proxy
 from ordinal.config.venue import BOTS
 from ordinal.errors import UsageError
-from ordinal.exchange.hosting.book_socket import BookView
-from ordinal.exchange.record_text import record_to_json, record_to_line, record_to_raw_json
-from ordinal.exchange.records.positions import End, Record
-from ordinal.exchange.telemetry.log import set_up_logging
 from ordinal.fix_tools.bots.plan import BOTS_MODULE, plan_bots, write_plan
-from ordinal.gateway.sessions.credentials import hashed_password
 from ordinal.history.book import ask_matchers, print_book, view_book
 from ordinal.history.order_search import SEARCH_S, Reach, find_orders, parse_until, start_timer
 from ordinal.history.tail import TailQuery, tail_partition
@@ -71,7 +72,6 @@ from ordinal.history.trace import print_trace, trace_order
 from ordinal.history.venue_log import read_settled_log
 from ordinal.monitor.safe_mode import describe_safe_mode
 from ordinal.monitor.status import print_status, venue_status
-from ordinal.runtime.files import make_output_private
 from ordinal.supervisor.child_process import HOST_MODULE, command_line
 from ordinal.supervisor.data_directory import make_run_dir, prepare_start, write_deployment
 from ordinal.supervisor.node import write_process_config

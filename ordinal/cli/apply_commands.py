@@ -13,6 +13,11 @@ from typing import Annotated, Any
 import msgspec
 import typer
 
+from exchange.records.tables import InvalidKeysError, Table, list_keys, read_row
+from exchange.records.trading.entities import Account, Instrument, Participant, Session
+from exchange.runtime.files import make_output_private, warn_if_readable
+from exchange.runtime.reasons import reason_of
+from exchange.streams.venue_id import explain_other_venue
 from ordinal.admin.attribution import build_attribution
 from ordinal.api.admin_messages import Apply, Keys
 from ordinal.cli.admin_target import AdminTarget, AllowOverdraft, By, Confirm, Url, Why, print_response
@@ -32,12 +37,7 @@ from ordinal.config.proxy import ProxySettings
 from ordinal.config.tables import TlsTable, VenueTable
 from ordinal.config.venue import Venue
 from ordinal.errors import ConfigError, ConfigErrors, UsageError
-from ordinal.exchange.records.tables import InvalidKeysError, Table, list_keys, read_row
-from ordinal.exchange.records.trading.entities import Account, Instrument, Participant, Session
-from ordinal.exchange.streams.venue_id import explain_other_venue
 from ordinal.history.venue_log import check_own_log
-from ordinal.runtime.files import make_output_private, warn_if_readable
-from ordinal.runtime.reasons import reason_of
 
 _ENTITY_TABLES = ("asset", "instrument_defaults", "instrument", "participant", "account", "session")
 _CALENDAR_KEYS = ("day_end", "time_zone", "session_reset")

@@ -7,6 +7,11 @@ from typing import Annotated
 
 import typer
 
+from exchange.hosting.local_storage import find_misleading_file
+from exchange.records.positions import End
+from exchange.runtime.operating_system import count_usable_cpus
+from exchange.runtime.reasons import reason_of
+from exchange.streams.api import HistoryRemovedError, LogError, LogNotFoundError, Progress
 from ordinal.backup.commands import load_backup
 from ordinal.cli import completion
 from ordinal.cli.invocation import invoke_alone
@@ -15,10 +20,6 @@ from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import default_data_dir
 from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError, NotProvedError, UsageError
-from ordinal.exchange.hosting.local_storage import find_misleading_file
-from ordinal.exchange.operating_system import count_usable_cpus
-from ordinal.exchange.records.positions import End
-from ordinal.exchange.streams.api import HistoryRemovedError, LogError, LogNotFoundError, Progress
 from ordinal.history.audit.continuous_audit import follow_audit
 from ordinal.history.audit.digests import DigestReport, DigestRequest, load_digests
 from ordinal.history.audit.replay import (
@@ -29,7 +30,6 @@ from ordinal.history.audit.replay import (
     audit_venue,
     format_audit_result,
 )
-from ordinal.runtime.reasons import reason_of
 from ordinal.supervisor.data_directory import is_backup
 
 

@@ -7,6 +7,8 @@ from typing import Annotated
 
 import typer
 
+from exchange.record_text import time_text
+from exchange.runtime.remedies import format_command
 from ordinal.admin.attribution import build_attribution
 from ordinal.admin.maintenance.disks import list_shared_disks
 from ordinal.backup.commands import create_backup, list_changed_files, restore_backup
@@ -17,9 +19,7 @@ from ordinal.cli.venue_user import become_owner_of_backups, become_venue_user, c
 from ordinal.config.loader import check_tls_files, load_venue
 from ordinal.config.process_plan import default_data_dir
 from ordinal.errors import ConfigError, NotProvedError, UsageError
-from ordinal.exchange.record_text import time_text
 from ordinal.history.venue_log import name_venue
-from ordinal.runtime.remedies import format_command
 
 
 def backup(

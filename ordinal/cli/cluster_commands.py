@@ -5,6 +5,10 @@ from dataclasses import replace
 
 import uvloop
 
+from exchange.runtime.remedies import set_command_target
+from exchange.streams.venue_time import VenueClock
+from exchange.telemetry.log import hide_routine_events, set_up_server_logging
+from exchange.telemetry.status import SafeModeStatus
 from ordinal.cli.parameters import AllowDemoCredentials, Bots, Config, Data, Host, Node, PlainTcp, PortBase, SafeMode
 from ordinal.cli.venue_command import describe_data, list_endpoints, offer_sign_in, print_banner
 from ordinal.cli.venue_user import become_venue_user
@@ -12,11 +16,7 @@ from ordinal.config.demo_credentials import check_demo_credentials
 from ordinal.config.loader import check_tls_files, load_venue
 from ordinal.config.process_plan import build_command_target, join_address, nats_store_dir
 from ordinal.errors import UsageError
-from ordinal.exchange.streams.venue_time import VenueClock
-from ordinal.exchange.telemetry.log import hide_routine_events, set_up_server_logging
-from ordinal.exchange.telemetry.status import SafeModeStatus
 from ordinal.fix_tools.bots.plan import plan_bots
-from ordinal.runtime.remedies import set_command_target
 from ordinal.supervisor.data_directory import prepare_data_dir
 from ordinal.supervisor.local_cluster import (
     RESTART_DELAY_S,

@@ -6,16 +6,16 @@ from pathlib import Path
 
 import typer
 
+from exchange.records.ledger.names import TRANSACTIONS, trades_stream
+from exchange.records.partitions import CLEARING
+from exchange.records.trading import clock, operator_commands, reference_data, trade_tape
+from exchange.records.trading.credit import CREDIT
+from exchange.records.trading.order_entry import order_stream
+from exchange.records.trading.user_feed import user_stream
 from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import OPERATOR, default_data_dir
 from ordinal.config.venue import Venue
 from ordinal.errors import UsageError
-from ordinal.exchange.records.ledger.names import TRANSACTIONS, trades_stream
-from ordinal.exchange.records.partitions import CLEARING
-from ordinal.exchange.records.trading import clock, operator_commands, reference_data, trade_tape
-from ordinal.exchange.records.trading.credit import CREDIT
-from ordinal.exchange.records.trading.order_entry import order_stream
-from ordinal.exchange.records.trading.user_feed import user_stream
 from ordinal.history.venue_log import find_entities
 
 Complete = Callable[[typer.Context, str], list[str]]

@@ -12,8 +12,8 @@ def main() -> None:
     """
     _reopen_standard_streams()
     gc.disable()
-    from ordinal.exchange.operating_system import raise_descriptor_limit
-    from ordinal.exchange.telemetry.log import set_up_logging
+    from exchange.runtime.operating_system import raise_descriptor_limit
+    from exchange.telemetry.log import set_up_logging
 
     raise_descriptor_limit()
     set_up_logging("ordinal", "critical")  # by default, the log would be mixed into a command's output

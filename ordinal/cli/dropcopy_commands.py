@@ -18,6 +18,11 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 import uvloop
 
+from exchange.record_text import printable
+from exchange.runtime.files import warn_if_readable
+from exchange.runtime.output import queue_output
+from exchange.runtime.remedies import CommandTarget, format_command, set_command_target
+from exchange.runtime.times import DAY_NS, SECOND_NS, UtcNs
 from ordinal.cli.dropcopy_output import (
     LogFormatter,
     format_time,
@@ -30,11 +35,6 @@ from ordinal.cli.parameters import Json, progress_bars
 from ordinal.dropcopy.errors import DatabaseUnavailableError, IngestionError, InvalidInputError
 from ordinal.dropcopy.remedies import format_accept_loss
 from ordinal.errors import CheckFailedError, UnreachableError, UsageError
-from ordinal.exchange.record_text import printable
-from ordinal.runtime.files import warn_if_readable
-from ordinal.runtime.output import queue_output
-from ordinal.runtime.remedies import CommandTarget, format_command, set_command_target
-from ordinal.runtime.times import DAY_NS, SECOND_NS, UtcNs
 
 if TYPE_CHECKING:
     from sqlalchemy import Connection

@@ -6,9 +6,9 @@ from dataclasses import asdict
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any
 
+from exchange.record_text import printable, time_text
+from exchange.runtime.times import SECOND_NS, UtcNs
 from ordinal.cli.ledger_output import print_rows
-from ordinal.exchange.record_text import printable, time_text
-from ordinal.runtime.times import SECOND_NS, UtcNs
 
 if TYPE_CHECKING:
     from ordinal.dropcopy.consumers.rebuild import Rebuild

@@ -11,14 +11,18 @@ import typer
 import uvloop
 from rich.console import RenderableType
 
+from exchange.record_text import printable
+from exchange.runtime.reasons import system_reason_of
+from exchange.streams.tls import client_context
+from gateway.fix.dictionary.tags import Version
+from gateway.messages.dictionary.message_table import Port
+from gateway.messages.dictionary.wire_format import Dialect
 from ordinal.cli.parameters import console, progress_bars
 from ordinal.config.checks import is_loopback
 from ordinal.config.loader import load_venue
 from ordinal.config.location import find_config
 from ordinal.config.process_plan import join_address
 from ordinal.errors import CheckFailedError, ConfigError, UsageError
-from ordinal.exchange.record_text import printable
-from ordinal.exchange.streams.tls import client_context
 from ordinal.fix_tools.certify import Certification, TranscriptResult, play_all, render_record
 from ordinal.fix_tools.fix_terminal import run_terminal
 from ordinal.fix_tools.quickfix_dictionary import quickfix_dictionaries
@@ -27,10 +31,6 @@ from ordinal.fix_tools.replay.playback import Playback
 from ordinal.fix_tools.replay.player import Player
 from ordinal.fix_tools.replay.recording import open_recording
 from ordinal.fix_tools.session import LogonSettings
-from ordinal.gateway.fix.dictionary.tags import Version
-from ordinal.gateway.messages.dictionary.message_table import Port
-from ordinal.gateway.messages.dictionary.wire_format import Dialect
-from ordinal.runtime.reasons import system_reason_of
 
 Authorities = Annotated[
     Path | None, typer.Option("--tls", metavar="FILE", help="Connect by TLS, trusting the certificates in this file.")

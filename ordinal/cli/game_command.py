@@ -11,6 +11,12 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 import uvloop
 
+from exchange.hosting.status_client import NODE
+from exchange.runtime.files import make_output_private
+from exchange.runtime.remedies import set_command_target
+from exchange.streams.venue_time import VenueClock
+from exchange.telemetry.log import hide_routine_events, set_up_server_logging
+from exchange.telemetry.status import SafeModeStatus
 from ordinal.cli.parameters import PortBase, PublicUrl, TrustedProxies
 from ordinal.cli.venue_command import print_banner
 from ordinal.config.deployment import deployment_path, load_deployment
@@ -20,12 +26,6 @@ from ordinal.config.proxy import ProxySettings, read_proxy_options, warn_of_untr
 from ordinal.config.venue import Venue
 from ordinal.config_paths import link_data_dir
 from ordinal.errors import UsageError
-from ordinal.exchange.hosting.status_client import NODE
-from ordinal.exchange.streams.venue_time import VenueClock
-from ordinal.exchange.telemetry.log import hide_routine_events, set_up_server_logging
-from ordinal.exchange.telemetry.status import SafeModeStatus
-from ordinal.runtime.files import make_output_private
-from ordinal.runtime.remedies import set_command_target
 from ordinal.supervisor.data_directory import check_outside_backups, explain_unwritable
 from ordinal.supervisor.node import lock_data_dir, run_venue
 

@@ -7,9 +7,8 @@ from typing import Annotated
 import msgspec
 import typer
 
-from ordinal.cli.invocation import invoke_alone
-from ordinal.errors import CheckFailedError, UnreachableError
-from ordinal.exchange.telemetry.status import (
+from exchange.runtime.reasons import reason_of
+from exchange.telemetry.status import (
     DEGRADED,
     FAILED,
     OK,
@@ -19,8 +18,9 @@ from ordinal.exchange.telemetry.status import (
     ServiceFailure,
     describe_disk_stall,
 )
-from ordinal.exchange.telemetry.status_socket import fetch_record, read_status
-from ordinal.runtime.reasons import reason_of
+from exchange.telemetry.status_socket import fetch_record, read_status
+from ordinal.cli.invocation import invoke_alone
+from ordinal.errors import CheckFailedError, UnreachableError
 
 _TIMEOUT_S = 5.0
 

@@ -13,6 +13,9 @@ from typing import Annotated, Literal, NamedTuple
 
 import typer
 
+from exchange.runtime.files import make_directory, sync_directory, sync_file
+from exchange.runtime.reasons import system_reason_of
+from gateway.sessions.credentials import hashed_password
 from ordinal.admin.maintenance.disks import list_shared_disks
 from ordinal.cli.parameters import AllowDemoCredentials, Config, Data, Host, PlainTcp, PortBase, print_notice
 from ordinal.cli.venue_command import serve_venue, show_errors_on_terminal
@@ -22,10 +25,7 @@ from ordinal.config.location import CONFIG_VARIABLE, DEFAULT_CONFIG
 from ordinal.config.tables import DEFAULT_PORT_BASE
 from ordinal.config_paths import place_data_dir
 from ordinal.errors import CommandError, PortsInUseError, UsageError
-from ordinal.gateway.sessions.credentials import hashed_password
 from ordinal.http.tokens import generate_token, hash_token
-from ordinal.runtime.files import make_directory, sync_directory, sync_file
-from ordinal.runtime.reasons import system_reason_of
 from ordinal.supervisor.data_directory import create_default_venue, create_venue
 
 _SPOT_CONFIG = """\

@@ -12,12 +12,12 @@ from typing import Any
 import typer
 from typer.core import TyperGroup, TyperOption
 
+from exchange.record_text import printable
+from exchange.runtime.reasons import system_reason_of
+from exchange.runtime.remedies import CommandTarget, find_program, set_command_target
+from exchange.streams.api import HistoryRemovedError, LogError
 from ordinal.config.location import find_config
 from ordinal.errors import CommandError, PortsInUseError, UnreachableError
-from ordinal.exchange.record_text import printable
-from ordinal.exchange.streams.api import HistoryRemovedError, LogError
-from ordinal.runtime.reasons import system_reason_of
-from ordinal.runtime.remedies import CommandTarget, find_program, set_command_target
 
 _VALIDATOR_PREFIX = "Value error, "
 """What typer's validator puts before the reason for an invalid value."""

@@ -16,6 +16,9 @@ import msgspec
 import typer
 from msgspec.structs import replace
 
+from exchange.ledger.service.queries import LEDGER_PAGE_SIZE
+from exchange.records.codec import MAX_SCALE
+from exchange.runtime.reasons import system_reason_of
 from ordinal.api.errors import ApiError
 from ordinal.api.ledger import operations as api
 from ordinal.api.ledger import responses
@@ -23,10 +26,7 @@ from ordinal.api.ledger.responses import Page
 from ordinal.cli import ledger_output as output
 from ordinal.cli.parameters import All, Config, Data, Json, PortBase, print_notice
 from ordinal.errors import CheckFailedError, UsageError
-from ordinal.exchange.ledger.service.queries import LEDGER_PAGE_SIZE
-from ordinal.exchange.records.codec import MAX_SCALE
 from ordinal.http.schemas import explain_error
-from ordinal.runtime.reasons import system_reason_of
 
 if TYPE_CHECKING:
     from ordinal.cli.ledger_target import LedgerTarget

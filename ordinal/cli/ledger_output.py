@@ -8,8 +8,8 @@ from decimal import Decimal
 import msgspec
 from msgspec.structs import asdict
 
+from exchange.record_text import printable
 from ordinal.api.ledger.responses import Balances, Entry, Outcome, OverdrawnAccount, Page, Status, Transaction
-from ordinal.exchange.record_text import printable
 
 _NUMBERS = {
     "id",

@@ -7,14 +7,14 @@ from datetime import datetime
 
 import msgspec
 
+from exchange.records.trading.entities import Token
+from exchange.records.trading.rules import LATEST_RULES
 from ordinal.api.errors import ApiError
 from ordinal.api.ledger.operations import Submission, Wait, add_references, add_time
 from ordinal.api.ledger.presenter import Presenter, explain_conflict
 from ordinal.api.ledger.responses import Outcome, Transaction
 from ordinal.client.ledger import LedgerClient
 from ordinal.errors import CheckFailedError
-from ordinal.exchange.records.trading.entities import Token
-from ordinal.exchange.records.trading.rules import LATEST_RULES
 from ordinal.web.ledger_api.converter import convert_batch
 
 _SAMPLE = 20

@@ -10,6 +10,13 @@ from typing import TypeVar
 
 import uvloop
 
+from exchange.hosting.engine import select_engine
+from exchange.ledger.service.limits import LedgerServiceLimits
+from exchange.ledger.service.queries import open_stored_queries
+from exchange.records.partitions import CLEARING
+from exchange.records.trading.entities import Token
+from exchange.reference.published_calendar import read_calendar
+from exchange.runtime.remedies import format_command
 from ordinal.api.errors import TEMPORARY_CODES, ApiError
 from ordinal.api.ledger.operations import Submission, Wait, add_references
 from ordinal.api.ledger.responses import Outcome
@@ -20,12 +27,6 @@ from ordinal.client.ledger_operator import call_ledger
 from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import OPERATOR, default_data_dir, peer_config, run_dir
 from ordinal.errors import CheckFailedError, UnreachableError, UsageError
-from ordinal.exchange.hosting.engine import select_engine
-from ordinal.exchange.ledger.service.limits import LedgerServiceLimits
-from ordinal.exchange.ledger.service.queries import open_stored_queries
-from ordinal.exchange.records.partitions import CLEARING
-from ordinal.exchange.records.trading.entities import Token
-from ordinal.exchange.reference.published_calendar import read_calendar
 from ordinal.history.venue_log import (
     DATA_DIR_HINT,
     fetch_partitions,
@@ -33,7 +34,6 @@ from ordinal.history.venue_log import (
     read_log,
     read_settled_log,
 )
-from ordinal.runtime.remedies import format_command
 from ordinal.web.ledger_api.routes import Context, answer_call, convert_ledger_errors
 from ordinal.web.ledger_api.statements import has_entries_before, write_statement, write_statements_until
 

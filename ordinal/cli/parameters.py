@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from exchange.runtime.remedies import get_command_target, set_command_target
 from ordinal.config.location import CONFIG_VARIABLE, DEFAULT_CONFIG, find_config
 from ordinal.errors import UsageError
-from ordinal.runtime.remedies import get_command_target, set_command_target
 
 if TYPE_CHECKING:  # the functions import rich themselves, because the supervisor does not need it
     from rich.console import Console

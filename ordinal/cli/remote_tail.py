@@ -5,12 +5,12 @@ from collections import deque
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import aclosing
 
+from exchange.records.positions import skip_lost
+from exchange.streams.search import LogSearch
 from ordinal.api.admin_messages import PartitionEntry
 from ordinal.api.errors import ApiError
 from ordinal.client.admin import AdminClient
 from ordinal.errors import UsageError
-from ordinal.exchange.records.positions import skip_lost
-from ordinal.exchange.streams.search import LogSearch
 from ordinal.history.tail import LOOKBACK_FACTOR, TailQuery, describe_loss, describe_shortfall
 from ordinal.history.venue_log import Notify
 

@@ -13,24 +13,24 @@ import msgspec
 import typer
 import uvloop
 
+from exchange.hosting.engine import select_engine
+from exchange.hosting.status_client import NODE
+from exchange.records.positions import End
+from exchange.runtime.reasons import system_reason_of
+from exchange.runtime.remedies import format_command
+from exchange.streams.api import HistoryRemovedError, LogError
+from gateway.message_log.files import MessageLogEntry, read_session
 from ordinal.cli import completion
 from ordinal.cli.parameters import Config, Data, Json, PortBase, console, print_notice, progress_bars
 from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import default_data_dir, run_dir
 from ordinal.errors import CheckFailedError, UnreachableError, UsageError
-from ordinal.exchange.hosting.engine import select_engine
-from ordinal.exchange.hosting.status_client import NODE
-from ordinal.exchange.records.positions import End
-from ordinal.exchange.streams.api import HistoryRemovedError, LogError
-from ordinal.gateway.message_log.files import MessageLogEntry, read_session
 from ordinal.history.messages import entry_to_json, find_gateway_logs, format_entry, search_messages
 from ordinal.history.reporting.export import FileFormat, check_format, export_events, export_member_trades
 from ordinal.history.reporting.member_trades import MemberTrades
 from ordinal.history.reporting.merged_tape import Coverage, MergedTape, parse_cut
 from ordinal.history.reporting.surveillance import analyze_events, print_findings
 from ordinal.history.venue_log import fetch_partitions, observer_config, read_log_with_ends
-from ordinal.runtime.reasons import system_reason_of
-from ordinal.runtime.remedies import format_command
 from ordinal.supervisor.supervision import pid_of
 
 Day = Annotated[

@@ -14,6 +14,10 @@ from urllib.parse import quote
 import typer
 import uvloop
 
+from exchange.record_text import printable
+from exchange.runtime.reasons import system_reason_of
+from exchange.runtime.remedies import CommandTarget, set_command_target
+from gateway.messages.dictionary.wire_format import Dialect
 from ordinal.api.errors import ApiError
 from ordinal.cli.invocation import RootGroup, invoke
 from ordinal.cli.parameters import All, Json, console, print_notice
@@ -21,10 +25,6 @@ from ordinal.client.sandbox import call_sandbox
 from ordinal.config.layouts import PORT_OFFSETS
 from ordinal.config.tables import DEFAULT_PORT_BASE
 from ordinal.errors import CheckFailedError, UnreachableError, UsageError
-from ordinal.exchange.record_text import printable
-from ordinal.gateway.messages.dictionary.wire_format import Dialect
-from ordinal.runtime.reasons import system_reason_of
-from ordinal.runtime.remedies import CommandTarget, set_command_target
 
 _FOLLOW_S = 0.2
 _LOOPBACK = "127.0.0.1"
@@ -78,9 +78,9 @@ def _run(
     port_base: int, rules_file: Path | None, data: Path | None, host: str, dialect: Dialect, has_tls: bool
 ) -> None:
     # Imported here, so that the other commands do not load the whole venue.
+    from exchange.hosting.termination import exit_with_supervisor
+    from exchange.telemetry.log import hide_routine_events, set_up_server_logging
     from ordinal.cli.venue_command import print_banner
-    from ordinal.exchange.hosting.termination import exit_with_supervisor
-    from ordinal.exchange.telemetry.log import hide_routine_events, set_up_server_logging
     from ordinal.sandbox.proxy.tls import AUTHORITY_NAME
     from ordinal.sandbox.rules.rules import InvalidRulesError, Rules, load_example
     from ordinal.sandbox.server import Sandbox

@@ -9,6 +9,12 @@ from pathlib import Path
 
 import uvloop
 
+from exchange.hosting.status_client import NODE
+from exchange.record_text import printable
+from exchange.runtime.remedies import set_command_target
+from exchange.streams.venue_time import VenueClock
+from exchange.telemetry.log import hide_routine_events, set_up_server_logging
+from exchange.telemetry.status import SafeModeStatus
 from ordinal.admin.attribution import Attribution, build_attribution
 from ordinal.admin.maintenance.disks import list_shared_disks
 from ordinal.cli.invocation import invoke_alone
@@ -33,15 +39,9 @@ from ordinal.config.process_plan import build_command_target, join_address
 from ordinal.config.proxy import read_proxy_options, warn_of_untrusted_proxy
 from ordinal.config.venue import Venue
 from ordinal.errors import CommandError
-from ordinal.exchange.hosting.status_client import NODE
-from ordinal.exchange.record_text import printable
-from ordinal.exchange.streams.venue_time import VenueClock
-from ordinal.exchange.telemetry.log import hide_routine_events, set_up_server_logging
-from ordinal.exchange.telemetry.status import SafeModeStatus
 from ordinal.fix_tools.bots.plan import plan_bots
 from ordinal.monitor.pending_rows import PendingRow, list_pending_commands
 from ordinal.monitor.safe_mode import describe_safe_mode
-from ordinal.runtime.remedies import set_command_target
 from ordinal.supervisor.data_directory import check_node, prepare_start, replace_sign_in_code
 from ordinal.supervisor.node import run_venue
 

@@ -12,11 +12,11 @@ import sys
 from collections.abc import Iterable
 from pathlib import Path
 
+from exchange.runtime.operating_system import name_unix_user
 from ordinal.cli.parameters import print_notice
 from ordinal.config.deployment import deployment_path
 from ordinal.config.process_plan import default_data_dir
 from ordinal.errors import UsageError
-from ordinal.exchange.operating_system import name_unix_user
 from ordinal.supervisor.data_directory import is_backup
 
 _ROOT = 0

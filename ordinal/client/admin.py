@@ -13,6 +13,18 @@ from typing import Any, Literal, TypeVar
 import msgspec
 from msgspec.inspect import CollectionType, Metadata, StructType, Type, UnionType, type_info
 
+from exchange.records.tables import Table
+from exchange.records.trading.entities import (
+    DEFAULT_SYMBOL_PARTITION,
+    Account,
+    Instrument,
+    Participant,
+    Session,
+    Token,
+)
+from exchange.runtime.reasons import reason_of
+from exchange.runtime.tasks import limit_time
+from exchange.runtime.times import UtcNs
 from ordinal.api.admin_messages import (
     DEFAULT_MAX_JOINED,
     KEY_HEADER,
@@ -66,18 +78,6 @@ from ordinal.api.errors import TEMPORARY_CODES, ApiError, Error
 from ordinal.api.time_limits import PAGE_TIMEOUT_S, QUERY_TIMEOUT_S
 from ordinal.client.http import HttpRequest, MisconfiguredError, NotSentError, format_target
 from ordinal.client.operator_http import open_http
-from ordinal.exchange.records.tables import Table
-from ordinal.exchange.records.trading.entities import (
-    DEFAULT_SYMBOL_PARTITION,
-    Account,
-    Instrument,
-    Participant,
-    Session,
-    Token,
-)
-from ordinal.runtime.reasons import reason_of
-from ordinal.runtime.tasks import limit_time
-from ordinal.runtime.times import UtcNs
 
 _ORDERS_PER_PAGE = 10_000
 _WAIT_S = 10

@@ -14,8 +14,8 @@ from http import HTTPStatus
 from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import quote, urlencode
 
-from ordinal.runtime.reasons import reason_of
-from ordinal.runtime.tasks import limit_time, start_awaited
+from exchange.runtime.reasons import reason_of
+from exchange.runtime.tasks import limit_time, start_awaited
 
 if TYPE_CHECKING:
     import aiohttp  # every command loads this package, and importing aiohttp would slow them all

@@ -12,6 +12,9 @@ from typing import Literal, TypeVar
 
 import msgspec
 
+from exchange.ledger.service.limits import LedgerServiceLimits
+from exchange.runtime.reasons import reason_of
+from exchange.runtime.tasks import limit_time
 from ordinal.api.errors import TEMPORARY_CODES, ApiError
 from ordinal.api.ledger.calls import LedgerCall
 from ordinal.api.ledger.operations import (
@@ -40,9 +43,6 @@ from ordinal.api.ledger.responses import (
 from ordinal.api.time_limits import QUERY_TIMEOUT_S
 from ordinal.client.http import REPEAT_AFTER_S, HttpClient, HttpRequest, NotSentError, format_target
 from ordinal.client.operator_http import open_http
-from ordinal.exchange.ledger.service.limits import LedgerServiceLimits
-from ordinal.runtime.reasons import reason_of
-from ordinal.runtime.tasks import limit_time
 
 Transport = Callable[[LedgerCall], Awaitable[bytes]]
 """Returns the response to a call, or raises ApiError."""

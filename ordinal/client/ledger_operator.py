@@ -9,16 +9,16 @@ from typing import TypeVar
 
 import msgspec
 
+from exchange.hosting.engine import MessageTooLargeError, Relay, select_engine
+from exchange.hosting.process_config import ProcessConfig
+from exchange.runtime.operating_system import name_unix_user
+from exchange.runtime.reasons import reason_of
 from ordinal.api.errors import ApiError
 from ordinal.api.ledger.calls import LedgerCall, RelayedReply
 from ordinal.api.ledger.responses import Balances
 from ordinal.client.http import HttpClient
 from ordinal.client.ledger import HttpTransport, LedgerClient, RetryingTransport
 from ordinal.client.operator_http import open_http
-from ordinal.exchange.hosting.engine import MessageTooLargeError, Relay, select_engine
-from ordinal.exchange.hosting.process_config import ProcessConfig
-from ordinal.exchange.operating_system import name_unix_user
-from ordinal.runtime.reasons import reason_of
 
 _Result = TypeVar("_Result")
 _PROBE_TIMEOUT_S = 2

@@ -25,6 +25,8 @@ from typing import Any, Concatenate, ParamSpec, Self, TypedDict, TypeVar, Unpack
 import aiohttp
 import msgspec
 
+from exchange.runtime.reasons import reason_of
+from exchange.runtime.tasks import limit_time
 from ordinal.api import member_messages as messages
 from ordinal.api.errors import REJECTED, TEMPORARY_CODES, ApiError, Error
 from ordinal.api.member_messages import (
@@ -48,8 +50,6 @@ from ordinal.client.http import REPEAT_AFTER_S, HttpClient, HttpRequest, NotSent
 from ordinal.client.local_book import RECONNECT_S, Book, BookFeed, Level
 from ordinal.client.market_data import Candle, Instrument, Moment, Number, Trade, format_bound, read_number
 from ordinal.client.timed_streams import TimedStream
-from ordinal.runtime.reasons import reason_of
-from ordinal.runtime.tasks import limit_time
 
 __all__ = [
     "ApiError",

@@ -5,10 +5,10 @@ from collections.abc import AsyncIterator
 from contextlib import ExitStack, asynccontextmanager
 from pathlib import Path
 
+from exchange.runtime.operating_system import unix_address
+from exchange.runtime.reasons import reason_of
 from ordinal.api.errors import ApiError
 from ordinal.client.http import HttpClient, open_client
-from ordinal.exchange.operating_system import unix_address
-from ordinal.runtime.reasons import reason_of
 
 
 @asynccontextmanager

@@ -1,5 +1,6 @@
 """The names that the package `ordinal.client` exports."""
 
+from exchange.records.trading.entities import Account, Instrument, Participant, Session, Token
 from ordinal.api.admin_messages import Activate, Apply, CloseOutOrder, CorrectTrade, Quarantine, Result, SetPhase
 from ordinal.api.errors import ApiError
 from ordinal.api.ledger.operations import (
@@ -37,7 +38,6 @@ from ordinal.api.ledger.responses import (
 )
 from ordinal.client.admin import AdminClient, connect_admin
 from ordinal.client.ledger import LedgerClient, connect
-from ordinal.exchange.records.trading.entities import Account, Instrument, Participant, Session, Token
 
 __all__ = [
     "Account",

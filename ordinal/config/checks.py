@@ -7,20 +7,20 @@ from collections.abc import Iterable, Iterator, Mapping
 from decimal import Decimal
 from ipaddress import ip_address
 
+from exchange.decoding.decoder import DecoderSpec
+from exchange.hosting.decoders import DECODERS
+from exchange.hosting.process_config import AUDITOR, CLOCK, INDEXER
+from exchange.records.kinds import Kind
+from exchange.records.partitions import PartitionKind, Ticks, select_by_ticks
+from exchange.records.platform.projection import kind_of_projection
+from exchange.records.tables import Problem, format_value
+from exchange.records.trading import market_data
+from exchange.streams.tls import check_streams_certificate
 from ordinal.config.entity_checks import Entities, check_one_of
 from ordinal.config.ports import FIX_PORTS, PORTS
 from ordinal.config.tables import BotInstrumentTable, BotsTable, ProjectionTable
 from ordinal.config.venue import REPLICA_TAGS, SERVICE_KINDS, Process, Venue
 from ordinal.errors import ConfigErrors
-from ordinal.exchange.decoding.decoder import DecoderSpec
-from ordinal.exchange.hosting.decoders import DECODERS
-from ordinal.exchange.hosting.process_config import AUDITOR, CLOCK, INDEXER
-from ordinal.exchange.records.kinds import Kind
-from ordinal.exchange.records.partitions import PartitionKind, Ticks, select_by_ticks
-from ordinal.exchange.records.platform.projection import kind_of_projection
-from ordinal.exchange.records.tables import Problem, format_value
-from ordinal.exchange.records.trading import market_data
-from ordinal.exchange.streams.tls import check_streams_certificate
 
 _MIN_PRICE_TICKS = 20
 _MAX_SIZE_LOTS = 10**9

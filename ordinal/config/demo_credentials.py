@@ -10,13 +10,13 @@ from pathlib import Path
 
 import argon2
 
+from exchange.reference.venue_state import VenueState
+from exchange.runtime.files import warn_if_readable
 from ordinal.config.checks import is_loopback
 from ordinal.config.entity_checks import list_names
 from ordinal.config.venue import Venue
 from ordinal.errors import ConfigError, ConfigErrors
-from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.http.tokens import DEMO, DEMO_MEMBERS, hash_token
-from ordinal.runtime.files import warn_if_readable
 
 _CLUSTER_SECRET = "public-secret-of-the-local-trial-only"
 _PUBLISHED_SALTS = frozenset(

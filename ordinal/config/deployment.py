@@ -11,10 +11,10 @@ from pathlib import Path
 
 import msgspec
 
+from exchange.hosting.process_config import ProcessConfig
+from exchange.streams.address import JETSTREAM
 from ordinal.config.process_plan import OBSERVER, OPERATOR, nats_password, peer_config, run_dir
 from ordinal.config.venue import Venue
-from ordinal.exchange.hosting.process_config import ProcessConfig
-from ordinal.exchange.streams.address import JETSTREAM
 from ordinal.http.tokens import hash_token
 
 

@@ -1,7 +1,7 @@
 """Checks entities against each other, against those that the venue has, and against its deployment.
 
 The planner applies these checks to every change, and the loader to a config file, which may be partial. Their cost
-depends on the entities given. The rules within one entity are in ordinal.exchange.records.trading.entities.
+depends on the entities given. The rules within one entity are in exchange.records.trading.entities.
 """
 
 from collections import ChainMap, Counter
@@ -9,9 +9,9 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from itertools import islice
 
-from ordinal.exchange.records.codec import MAX_PAYLOAD_BYTES, encode
-from ordinal.exchange.records.tables import Problem, format_value, not_allowed
-from ordinal.exchange.records.trading.entities import (
+from exchange.records.codec import MAX_PAYLOAD_BYTES, encode
+from exchange.records.tables import Problem, format_value, not_allowed
+from exchange.records.trading.entities import (
     ALL_SYMBOLS,
     DEFAULT_QUOTE_SCALE,
     Account,
@@ -26,12 +26,12 @@ from ordinal.exchange.records.trading.entities import (
     parse_decimal,
     parse_rate,
 )
-from ordinal.exchange.records.trading.reference_data import SessionSet
-from ordinal.exchange.records.trading.user_feed import user_stream
-from ordinal.exchange.reference.drop_copy_scope import Scope
-from ordinal.exchange.reference.venue_state import VenueState
-from ordinal.gateway.sessions.reset_schedule import ResetSchedule, load_zone
-from ordinal.runtime.reasons import reason_of
+from exchange.records.trading.reference_data import SessionSet
+from exchange.records.trading.user_feed import user_stream
+from exchange.reference.drop_copy_scope import Scope
+from exchange.reference.venue_state import VenueState
+from exchange.runtime.reasons import reason_of
+from gateway.sessions.reset_schedule import ResetSchedule, load_zone
 
 _MAX_SESSION_BYTES = MAX_PAYLOAD_BYTES * 3 // 4
 """Maximum encoded size of a session. A larger scope would make its status requests unreadable."""

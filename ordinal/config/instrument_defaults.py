@@ -9,8 +9,8 @@ from collections.abc import Collection, Iterable, Mapping
 
 import msgspec
 
-from ordinal.exchange.records.tables import InvalidKeysError, Problem, read_table
-from ordinal.exchange.records.trading.entities import Instrument, InstrumentDefaults
+from exchange.records.tables import InvalidKeysError, Problem, read_table
+from exchange.records.trading.entities import Instrument, InstrumentDefaults
 
 
 def select_defaults(

@@ -4,18 +4,18 @@ Each component defines its limits next to the code that enforces them (architect
 operator has a reason to change are keys (decision 117).
 """
 
+from exchange.decoding.runner import CheckpointLimits
+from exchange.hosting.process_config import LimitTable, SupervisionLimits
+from exchange.ledger.limits import LedgerLimits
+from exchange.ledger.service.limits import LedgerServiceLimits
+from exchange.market_data.feed import MarketDataLimits
+from exchange.matching.limits import MatcherLimits
+from exchange.records.tables import format_value
+from exchange.records.trading.clock import BASE_TICK_MS, TICK_INTERVALS_MS
+from exchange.streams.limits import StreamLimits
+from gateway.limits import GatewayLimits
+from gateway.message_log.writer import MessageLogLimits
 from ordinal.errors import ConfigErrors
-from ordinal.exchange.decoding.runner import CheckpointLimits
-from ordinal.exchange.hosting.process_config import LimitTable, SupervisionLimits
-from ordinal.exchange.ledger.limits import LedgerLimits
-from ordinal.exchange.ledger.service.limits import LedgerServiceLimits
-from ordinal.exchange.market_data.feed import MarketDataLimits
-from ordinal.exchange.matching.limits import MatcherLimits
-from ordinal.exchange.records.tables import format_value
-from ordinal.exchange.records.trading.clock import BASE_TICK_MS, TICK_INTERVALS_MS
-from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.gateway.limits import GatewayLimits
-from ordinal.gateway.message_log.writer import MessageLogLimits
 from ordinal.http.limits import HttpLimits
 
 KEYS: dict[type, tuple[str, ...]] = {

@@ -18,6 +18,28 @@ from typing import Any, TypeVar
 
 from msgspec import structs
 
+from exchange.hosting.decoders import DECODERS
+from exchange.hosting.process_config import AUDITOR, CLOCK, INDEXER, Role, list_services, name_indexer
+from exchange.records.partitions import VENUE_PARTITIONS
+from exchange.records.platform.projection import kind_of_projection
+from exchange.records.tables import InvalidKeysError, Table, format_value, list_keys, read_table
+from exchange.records.trading.entities import (
+    Account,
+    Asset,
+    Calendar,
+    Instrument,
+    InstrumentDefaults,
+    Participant,
+    Session,
+    Token,
+    TradingHours,
+)
+from exchange.reference.venue_state import VenueState
+from exchange.runtime.files import advise_private_mode
+from exchange.runtime.reasons import reason_of, system_reason_of
+from exchange.streams.address import JETSTREAM
+from exchange.streams.tls import TlsEntry, server_context
+from gateway.sessions.credentials import find_hash_problem
 from ordinal.config.checks import (
     check_bot_names,
     check_bots,
@@ -54,29 +76,7 @@ from ordinal.config.tables import (
 from ordinal.config.venue import BOTS, PROJECTION, REPLICA_TAGS, SERVICE_KINDS, Process, Venue
 from ordinal.config_paths import AmbiguousPathError, Placement, locate, place_relative
 from ordinal.errors import ConfigError, ConfigErrors
-from ordinal.exchange.hosting.decoders import DECODERS
-from ordinal.exchange.hosting.process_config import AUDITOR, CLOCK, INDEXER, Role, list_services, name_indexer
-from ordinal.exchange.records.partitions import VENUE_PARTITIONS
-from ordinal.exchange.records.platform.projection import kind_of_projection
-from ordinal.exchange.records.tables import InvalidKeysError, Table, format_value, list_keys, read_table
-from ordinal.exchange.records.trading.entities import (
-    Account,
-    Asset,
-    Calendar,
-    Instrument,
-    InstrumentDefaults,
-    Participant,
-    Session,
-    Token,
-    TradingHours,
-)
-from ordinal.exchange.reference.venue_state import VenueState
-from ordinal.exchange.streams.address import JETSTREAM
-from ordinal.exchange.streams.tls import TlsEntry, server_context
-from ordinal.gateway.sessions.credentials import find_hash_problem
 from ordinal.http.tokens import Tokens
-from ordinal.runtime.files import advise_private_mode
-from ordinal.runtime.reasons import reason_of, system_reason_of
 
 RESERVED_PROCESS_NAMES = ("node", "observer", "operator", BOTS)
 JETSTREAM_FILES = ("authorities", "certificate", "key")

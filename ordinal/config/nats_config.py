@@ -4,6 +4,13 @@ import json
 from collections.abc import Mapping
 from pathlib import Path
 
+from exchange.hosting.process_config import AUDITOR, INDEXER
+from exchange.streams.jetstream.subjects import (
+    SubjectPermissions,
+    Subjects,
+    restore_permissions,
+    subject_permissions,
+)
 from ordinal.config.process_plan import (
     OBSERVER,
     OPERATOR,
@@ -14,13 +21,6 @@ from ordinal.config.process_plan import (
     nats_password,
 )
 from ordinal.config.venue import Venue
-from ordinal.exchange.hosting.process_config import AUDITOR, INDEXER
-from ordinal.exchange.streams.jetstream.subjects import (
-    SubjectPermissions,
-    Subjects,
-    restore_permissions,
-    subject_permissions,
-)
 
 _ROUTE_USER = "ROUTE"
 """The user as which servers connect to each other. No process can have this name, or derive its password."""

@@ -8,14 +8,8 @@ from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 
-from ordinal.config.demo_credentials import find_demo_password
-from ordinal.config.location import read_venue_key
-from ordinal.config.ports import PURPOSES
-from ordinal.config.venue import Process, Venue
-from ordinal.config_paths import AmbiguousPathError, locate, place_data_dir, place_relative
-from ordinal.errors import UsageError
-from ordinal.exchange.hosting.local_storage import locate_sequencer, read_stored_id
-from ordinal.exchange.hosting.process_config import (
+from exchange.hosting.local_storage import locate_sequencer, read_stored_id
+from exchange.hosting.process_config import (
     AUDITOR,
     CLOCK,
     INDEXER,
@@ -29,12 +23,12 @@ from ordinal.exchange.hosting.process_config import (
     ProcessConfig,
     Role,
 )
-from ordinal.exchange.record_text import printable
-from ordinal.exchange.records.ledger.names import TRANSACTIONS, TRANSACTOR, operations_stream
-from ordinal.exchange.records.partitions import CLEARING, COMMAND, SESSION, STATE
-from ordinal.exchange.records.platform import decoder_commands, epochs, venue_time
-from ordinal.exchange.records.platform.checkpoints import checkpoint_stream, snapshot_stream
-from ordinal.exchange.records.trading import (
+from exchange.record_text import printable
+from exchange.records.ledger.names import TRANSACTIONS, TRANSACTOR, operations_stream
+from exchange.records.partitions import CLEARING, COMMAND, SESSION, STATE
+from exchange.records.platform import decoder_commands, epochs, venue_time
+from exchange.records.platform.checkpoints import checkpoint_stream, snapshot_stream
+from exchange.records.trading import (
     clock,
     market_data,
     moved_orders,
@@ -42,10 +36,16 @@ from ordinal.exchange.records.trading import (
     plans,
     reference_data,
 )
-from ordinal.exchange.streams.access import Access
-from ordinal.exchange.streams.address import JETSTREAM, JetStreamAddress, SequencerAddress
-from ordinal.exchange.streams.venue_id import explain_other_venue
-from ordinal.runtime.remedies import CommandTarget
+from exchange.runtime.remedies import CommandTarget
+from exchange.streams.access import Access
+from exchange.streams.address import JETSTREAM, JetStreamAddress, SequencerAddress
+from exchange.streams.venue_id import explain_other_venue
+from ordinal.config.demo_credentials import find_demo_password
+from ordinal.config.location import read_venue_key
+from ordinal.config.ports import PURPOSES
+from ordinal.config.venue import Process, Venue
+from ordinal.config_paths import AmbiguousPathError, locate, place_data_dir, place_relative
+from ordinal.errors import UsageError
 
 OPERATOR = "operator"
 """The peer name under which `run`, `admin` and `process CONFIG operator` write reference data and commands."""

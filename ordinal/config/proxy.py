@@ -7,9 +7,9 @@ from ipaddress import IPv6Address, IPv6Network, ip_network
 from typing import NamedTuple
 from urllib.parse import urlsplit
 
+from exchange.records.tables import format_value
+from exchange.runtime.reasons import reason_of
 from ordinal.errors import ConfigErrors, UsageError
-from ordinal.exchange.records.tables import format_value
-from ordinal.runtime.reasons import reason_of
 
 _DEFAULT_PORTS = {"http": 80, "https": 443}
 _HOST_NAME = re.compile(r"[a-z0-9_-]+(\.[a-z0-9_-]+)*")

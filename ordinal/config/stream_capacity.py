@@ -8,12 +8,12 @@ participant or a session is added, which is the last moment at which a refusal d
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 
-from ordinal.exchange.records.partitions import SESSION
-from ordinal.exchange.records.tables import Problem
-from ordinal.exchange.records.trading.entities import Participant, find_token_name
-from ordinal.exchange.records.trading.reference_data import ParticipantSet, RefdataRecord, SessionSet
-from ordinal.exchange.reference.venue_state import VenueState
-from ordinal.exchange.streams.limits import MEMBER_STREAMS
+from exchange.records.partitions import SESSION
+from exchange.records.tables import Problem
+from exchange.records.trading.entities import Participant, find_token_name
+from exchange.records.trading.reference_data import ParticipantSet, RefdataRecord, SessionSet
+from exchange.reference.venue_state import VenueState
+from exchange.streams.limits import MEMBER_STREAMS
 
 
 def count_streams(state: VenueState, symbol_partitions: int) -> Counter[str]:

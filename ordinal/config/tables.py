@@ -1,14 +1,13 @@
-"""The config tables that describe a deployment. The entities are in ordinal.exchange.records.trading.entities."""
+"""The config tables that describe a deployment. The entities are in exchange.records.trading.entities."""
 
 from typing import TYPE_CHECKING, Annotated, Literal
 
 import msgspec
 from msgspec import Meta
 
-from ordinal.config.ports import NODE_PORTS, PORTS
-from ordinal.exchange.records.platform.projection import ProjectionEntry
-from ordinal.exchange.records.tables import Table
-from ordinal.exchange.records.trading.entities import (
+from exchange.records.platform.projection import ProjectionEntry
+from exchange.records.tables import Table
+from exchange.records.trading.entities import (
     DecimalText,
     Name,
     Quantity,
@@ -19,7 +18,8 @@ from ordinal.exchange.records.trading.entities import (
     TimeZone,
     Token,
 )
-from ordinal.runtime.patterns import matching
+from exchange.runtime.patterns import matching
+from ordinal.config.ports import NODE_PORTS, PORTS
 
 DEFAULT_PORT_BASE = 9000
 MAX_PORT_BASE = 65000

@@ -3,9 +3,9 @@
 from bisect import bisect_left
 from datetime import datetime
 
-from ordinal.exchange.records.trading.phases import UTC, ZoneOffsets
-from ordinal.gateway.sessions.reset_schedule import load_zone
-from ordinal.runtime.times import DAY_S, UtcSeconds
+from exchange.records.trading.phases import UTC, ZoneOffsets
+from exchange.runtime.times import DAY_S, UtcSeconds
+from gateway.sessions.reset_schedule import load_zone
 
 _PUBLISHED_S = 20 * 365 * DAY_S
 """How far ahead a record holds offsets."""

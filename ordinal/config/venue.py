@@ -6,19 +6,15 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from urllib.parse import urlsplit
 
-from ordinal.config.entity_checks import Entities, VenueFacts
-from ordinal.config.instrument_defaults import complete_instruments
-from ordinal.config.ports import PURPOSES
-from ordinal.config.tables import BotInstrumentTable, BotsTable, JetStreamTable, NodeTable, PartitionTable
-from ordinal.exchange.decoding.decoder import DecoderSpec
-from ordinal.exchange.hosting.decoders import decoder_specs
-from ordinal.exchange.hosting.process_config import LimitTable, Role, list_services
-from ordinal.exchange.ledger.limits import LedgerLimits
-from ordinal.exchange.ledger.risk import RiskDecoder
-from ordinal.exchange.records.partitions import CLEARING, PartitionKind
-from ordinal.exchange.records.platform.projection import ProjectionEntry
-from ordinal.exchange.records.trading import market_data
-from ordinal.exchange.records.trading.entities import (
+from exchange.decoding.decoder import DecoderSpec
+from exchange.hosting.decoders import decoder_specs
+from exchange.hosting.process_config import LimitTable, Role, list_services
+from exchange.ledger.limits import LedgerLimits
+from exchange.ledger.risk import RiskDecoder
+from exchange.records.partitions import CLEARING, PartitionKind
+from exchange.records.platform.projection import ProjectionEntry
+from exchange.records.trading import market_data
+from exchange.records.trading.entities import (
     NO_INSTRUMENT_DEFAULTS,
     Account,
     Asset,
@@ -28,8 +24,12 @@ from ordinal.exchange.records.trading.entities import (
     Participant,
     Session,
 )
-from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.exchange.streams.tls import TlsEntry
+from exchange.streams.limits import StreamLimits
+from exchange.streams.tls import TlsEntry
+from ordinal.config.entity_checks import Entities, VenueFacts
+from ordinal.config.instrument_defaults import complete_instruments
+from ordinal.config.ports import PURPOSES
+from ordinal.config.tables import BotInstrumentTable, BotsTable, JetStreamTable, NodeTable, PartitionTable
 from ordinal.http.tokens import Tokens
 
 SERVICE_KINDS = ("sequencer", "committer", "gateway", "ledger", "monitor")

@@ -28,6 +28,9 @@ from pydantic import (
     model_validator,
 )
 
+from exchange.runtime.times import DAY_NS, MICROSECOND_NS, SECOND_NS, UtcNs
+from gateway.fix.codec.messages import ROUTING_TAGS
+from gateway.fix.dictionary.tags import Tag
 from ordinal.config_paths import (
     AmbiguousPathError,
     Placement,
@@ -37,9 +40,6 @@ from ordinal.config_paths import (
     warn_if_beside_target,
 )
 from ordinal.dropcopy.errors import InvalidInputError, reason_of
-from ordinal.gateway.fix.codec.messages import ROUTING_TAGS
-from ordinal.gateway.fix.dictionary.tags import Tag
-from ordinal.runtime.times import DAY_NS, MICROSECOND_NS, SECOND_NS, UtcNs
 
 Weekday = Literal["monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday"]
 _WEEKDAYS: tuple[Weekday, ...] = get_args(Weekday)

@@ -14,6 +14,9 @@ from ipaddress import ip_address
 from aiohttp import web
 from prometheus_client import CONTENT_TYPE_LATEST, CollectorRegistry, Gauge, generate_latest
 
+from exchange.runtime.installation import INSTALLATION
+from exchange.runtime.output import count_dropped_lines
+from exchange.runtime.reasons import is_temporary, suggest_listen_remedy
 from ordinal.api.errors import ApiError
 from ordinal.dropcopy.config import Address, DropCopyConfig, Monitoring
 from ordinal.dropcopy.database.store import Database
@@ -31,9 +34,6 @@ from ordinal.http.connections import error_response
 from ordinal.http.limits import ListenerLimits
 from ordinal.http.listener import HttpListener, bind_tcp
 from ordinal.http.sites import ANY_HOST, Site, check_fetch_site, list_hosts, protect_site
-from ordinal.runtime.installation import INSTALLATION
-from ordinal.runtime.output import count_dropped_lines
-from ordinal.runtime.reasons import is_temporary, suggest_listen_remedy
 
 READ_TIMEOUT_S = 2
 _LIMITS = ListenerLimits(

@@ -8,6 +8,8 @@ from typing import Any, Literal, TypeVar
 
 from sqlalchemy import Connection, insert, select
 
+from exchange.runtime.remedies import format_command
+from exchange.runtime.times import SECOND_NS, UtcNs
 from ordinal.dropcopy.booking.queries import describe_pending_amendment, read_order_mismatches
 from ordinal.dropcopy.booking.settings import CONFIG_CHANGED
 from ordinal.dropcopy.config import DropCopyConfig, VenueProfile
@@ -18,8 +20,6 @@ from ordinal.dropcopy.database.schema import confirmations, consumer_watermarks,
 from ordinal.dropcopy.database.store import Database
 from ordinal.dropcopy.errors import USE_NEW_DATABASE, IngestionError
 from ordinal.dropcopy.remedies import format_accept_loss, format_reconcile
-from ordinal.runtime.remedies import format_command
-from ordinal.runtime.times import SECOND_NS, UtcNs
 
 MAX_HOLES = 100
 

@@ -13,6 +13,9 @@ from typing import BinaryIO, NamedTuple
 
 from sqlalchemy import insert, update
 
+from exchange.runtime.times import DAY_NS, UtcNs
+from gateway.fix.codec.fields import parse_timestamp
+from gateway.fix.dictionary.tags import DATA_TAGS, Tag
 from ordinal.dropcopy.booking.queries import PositionRow, read_positions
 from ordinal.dropcopy.config import DropCopyConfig
 from ordinal.dropcopy.consumers.loop import PAGE_ROWS, UNREADABLE_MESSAGE, ConsumerStopError
@@ -23,9 +26,6 @@ from ordinal.dropcopy.database.schema import consumer_watermarks, source
 from ordinal.dropcopy.database.store import ScratchDatabase
 from ordinal.dropcopy.errors import InvalidInputError, reason_of
 from ordinal.dropcopy.health import assess_health, read_facts
-from ordinal.gateway.fix.codec.fields import parse_timestamp
-from ordinal.gateway.fix.dictionary.tags import DATA_TAGS, Tag
-from ordinal.runtime.times import DAY_NS, UtcNs
 
 MAX_MESSAGE_BYTES = 1 << 20
 _BEGIN_STRING = rb"8=FIXT?\.\d\.\d(?:SP\d)?"

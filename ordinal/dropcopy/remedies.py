@@ -1,6 +1,6 @@
 """Formats the commands that resolve the ingester's problems. The operator replaces the words in capitals."""
 
-from ordinal.runtime.remedies import format_command
+from exchange.runtime.remedies import format_command
 
 
 def format_accept_loss(subject: str) -> str:

@@ -10,6 +10,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from contextlib import AsyncExitStack, ExitStack, closing
 from functools import partial
 
+from exchange.runtime.tasks import report_long_wait, start_awaited, watch_process
 from ordinal.dropcopy.config import DropCopyConfig
 from ordinal.dropcopy.consumers.loop import Consumer, ConsumerLoop
 from ordinal.dropcopy.consumers.reporting import ReportingConsumer
@@ -20,7 +21,6 @@ from ordinal.dropcopy.errors import IngestionError, InvalidInputError, RoleLockE
 from ordinal.dropcopy.health import PROCESS_TIMEOUT_S
 from ordinal.dropcopy.recorder.logon import LogonBuilder
 from ordinal.dropcopy.recorder.recorder import run_recorder, wait_for_stop
-from ordinal.runtime.tasks import report_long_wait, start_awaited, watch_process
 
 TRADES_POLL_S = 0.05
 REPORTING_POLL_S = 1.0  # each page rewrites a file

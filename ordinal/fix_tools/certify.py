@@ -12,6 +12,12 @@ from importlib.metadata import version
 from pathlib import Path
 from typing import NamedTuple
 
+from exchange.runtime.reasons import reason_of, system_reason_of
+from exchange.runtime.times import MICROSECOND_NS, UtcNs
+from gateway.fix.codec.fields import parse_unsigned, timestamp_text
+from gateway.fix.codec.framing import Framing, OtherBeginString
+from gateway.fix.dictionary.tags import Tag
+from gateway.fix.session.settings import DEFAULT_LIMITS
 from ordinal.errors import CheckFailedError, UnreachableError, UsageError, connection_error
 from ordinal.fix_tools.skipped_requests import SkippedRequests
 from ordinal.fix_tools.transcript import (
@@ -25,12 +31,6 @@ from ordinal.fix_tools.transcript import (
     read_transcript,
     values_by_tag,
 )
-from ordinal.gateway.fix.codec.fields import parse_unsigned, timestamp_text
-from ordinal.gateway.fix.codec.framing import Framing, OtherBeginString
-from ordinal.gateway.fix.dictionary.tags import Tag
-from ordinal.gateway.fix.session.settings import DEFAULT_LIMITS
-from ordinal.runtime.reasons import reason_of, system_reason_of
-from ordinal.runtime.times import MICROSECOND_NS, UtcNs
 
 TRANSCRIPTS = "*.fix", "*.def"
 """File name patterns. The public acceptance suites use `*.def`."""

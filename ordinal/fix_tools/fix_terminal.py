@@ -11,16 +11,16 @@ from typing import Any
 from rich.console import RenderableType
 from rich.text import Text
 
+from exchange.record_text import printable
+from exchange.runtime.reasons import reason_of
+from exchange.runtime.tasks import start_awaited
+from exchange.runtime.times import MILLISECOND_NS
+from gateway.fix.codec.fields import Fields
+from gateway.fix.dictionary.tags import Tag
 from ordinal.errors import CheckFailedError, CommandError
-from ordinal.exchange.record_text import printable
 from ordinal.fix_tools.session import ClientSession, LogonSettings
 from ordinal.fix_tools.terminal_language import InvalidCommandError, Terminal, describe_reject
 from ordinal.fix_tools.terminal_market import GROUPS, BookCommand, BookUnavailableError, MarketView, fetch_book
-from ordinal.gateway.fix.codec.fields import Fields
-from ordinal.gateway.fix.dictionary.tags import Tag
-from ordinal.runtime.reasons import reason_of
-from ordinal.runtime.tasks import start_awaited
-from ordinal.runtime.times import MILLISECOND_NS
 
 _HEART_BT_INT_S = 30
 _APPLICATION_TYPES = frozenset((b"8", b"9", b"j", b"r", b"B", b"W", b"X", b"Y", b"f"))

@@ -4,8 +4,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 from xml.etree import ElementTree
 
-from ordinal.gateway.fix.dictionary.tags import Version
-from ordinal.gateway.messages.dictionary.message_table import (
+from gateway.fix.dictionary.tags import Version
+from gateway.messages.dictionary.message_table import (
     APPLICATION_MESSAGES,
     HEADER,
     TRAILER,
@@ -16,7 +16,7 @@ from ordinal.gateway.messages.dictionary.message_table import (
     messages,
     parts,
 )
-from ordinal.gateway.messages.dictionary.wire_format import Dialect
+from gateway.messages.dictionary.wire_format import Dialect
 
 _NAMES: Final = {
     Version.FIX_4_2: ("FIX42", {"type": "FIX", "major": "4", "minor": "2", "servicepack": "0"}),

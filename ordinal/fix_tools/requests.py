@@ -4,9 +4,10 @@ from enum import Enum
 
 from msgspec import Struct
 
-from ordinal.gateway.fix.codec.fields import Fields, timestamp_text
-from ordinal.gateway.fix.codec.messages import Message
-from ordinal.gateway.fix.dictionary.tags import (
+from exchange.runtime.times import UtcNs
+from gateway.fix.codec.fields import Fields, timestamp_text
+from gateway.fix.codec.messages import Message
+from gateway.fix.dictionary.tags import (
     NEW_ORDER_SINGLE,
     ORDER_CANCEL_REPLACE_REQUEST,
     ORDER_CANCEL_REQUEST,
@@ -14,7 +15,6 @@ from ordinal.gateway.fix.dictionary.tags import (
     ORDER_STATUS_REQUEST,
     Tag,
 )
-from ordinal.runtime.times import UtcNs
 
 TERMINAL_STATUSES = (b"2", b"4", b"8", b"C")
 """The values of OrdStatus(39) for a filled, canceled, rejected and expired order."""

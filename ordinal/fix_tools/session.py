@@ -7,17 +7,17 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mappin
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 
+from exchange.record_text import printable
+from exchange.runtime.tasks import start_awaited
+from gateway.fix.codec.fields import MICROSECOND_DECIMALS, Fields
+from gateway.fix.codec.messages import ApplicationMessage
+from gateway.fix.dictionary.data_dictionary import DataDictionary, GroupDefinition
+from gateway.fix.session.events import Event, LoggedOn, LoggedOut, RejectReceived
+from gateway.fix.session.settings import SessionSettings
+from gateway.fix.session.state import SequenceState
+from gateway.initiator import Initiator
 from ordinal.errors import CheckFailedError, UnreachableError, connection_error
-from ordinal.exchange.record_text import printable
 from ordinal.fix_tools.requests import Request, encode_request
-from ordinal.gateway.fix.codec.fields import MICROSECOND_DECIMALS, Fields
-from ordinal.gateway.fix.codec.messages import ApplicationMessage
-from ordinal.gateway.fix.dictionary.data_dictionary import DataDictionary, GroupDefinition
-from ordinal.gateway.fix.session.events import Event, LoggedOn, LoggedOut, RejectReceived
-from ordinal.gateway.fix.session.settings import SessionSettings
-from ordinal.gateway.fix.session.state import SequenceState
-from ordinal.gateway.initiator import Initiator
-from ordinal.runtime.tasks import start_awaited
 
 _LOGOUT_TIMEOUT_S = 2
 _STORED_MESSAGES = 1_000

@@ -9,9 +9,9 @@ import re
 from bisect import bisect_left
 from collections.abc import Callable
 
+from gateway.fix.dictionary.tags import Tag
+from gateway.fix.session.acknowledgements import ACK_REQUEST_PREFIX
 from ordinal.fix_tools.transcript import values_by_tag
-from ordinal.gateway.fix.dictionary.tags import Tag
-from ordinal.gateway.fix.session.acknowledgements import ACK_REQUEST_PREFIX
 
 _RECEIVED_NUMBER = re.compile(r"\|(34|36)=([0-9]{1,18})(?=\|)")
 """MsgSeqNum and NewSeqNo."""

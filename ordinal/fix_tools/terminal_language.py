@@ -9,16 +9,16 @@ import simplefix
 from rich.table import Table
 from rich.text import Text
 
-from ordinal.exchange.record_text import printable
-from ordinal.gateway.fix.codec.fields import Fields, timestamp_text
-from ordinal.gateway.fix.dictionary.tags import (
+from exchange.record_text import printable
+from exchange.runtime.times import UtcNs
+from gateway.fix.codec.fields import Fields, timestamp_text
+from gateway.fix.dictionary.tags import (
     NEW_ORDER_SINGLE,
     ORDER_CANCEL_REPLACE_REQUEST,
     ORDER_CANCEL_REQUEST,
     ORDER_STATUS_REQUEST,
     Tag,
 )
-from ordinal.runtime.times import UtcNs
 
 TIMES_IN_FORCE: Final = {"day": "0", "gtc": "1", "open": "2", "ioc": "3", "fok": "4", "gtd": "6", "close": "7"}
 _REDUCTIONS: Final = {

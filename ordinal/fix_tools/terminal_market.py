@@ -16,16 +16,16 @@ from rich.console import RenderableType
 from rich.table import Table
 from rich.text import Text
 
+from exchange.hosting.book_socket import PriceLevel
+from exchange.record_text import printable
+from exchange.runtime.reasons import reason_of
+from gateway.fix.codec.fields import Fields, group_entries
+from gateway.fix.dictionary.data_dictionary import GroupDefinition
+from gateway.fix.dictionary.tags import Tag
 from ordinal.api.errors import Error
 from ordinal.api.public_messages import Book
-from ordinal.exchange.hosting.book_socket import PriceLevel
-from ordinal.exchange.record_text import printable
 from ordinal.fix_tools.terminal_language import SYMBOL, Command, InvalidCommandError, describe_reject, encode_body
-from ordinal.gateway.fix.codec.fields import Fields, group_entries
-from ordinal.gateway.fix.dictionary.data_dictionary import GroupDefinition
-from ordinal.gateway.fix.dictionary.tags import Tag
 from ordinal.history.book import build_book_table
-from ordinal.runtime.reasons import reason_of
 
 _ENTRY_TAGS = frozenset(
     (

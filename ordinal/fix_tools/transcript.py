@@ -21,10 +21,10 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from enum import StrEnum
 from typing import NamedTuple
 
-from ordinal.gateway.fix.codec.fields import SOH, timestamp_text
-from ordinal.gateway.fix.codec.framing import checksum
-from ordinal.gateway.fix.dictionary.tags import Tag
-from ordinal.runtime.times import SECOND_NS, UtcNs
+from exchange.runtime.times import SECOND_NS, UtcNs
+from gateway.fix.codec.fields import SOH, timestamp_text
+from gateway.fix.codec.framing import checksum
+from gateway.fix.dictionary.tags import Tag
 
 _LINE = re.compile(r"([IEWie])(?:(\d),)?(.+)")
 _PLACEHOLDER = re.compile(r"<([A-Z]+)(?:([+-]\d+))?>")

@@ -8,10 +8,10 @@ from typing import Annotated, Any, Literal, TypeVar
 
 from msgspec import Meta
 
+from exchange.records.tables import InvalidKeysError, Problem, Table, not_allowed, read_table
+from exchange.runtime.patterns import matching
+from exchange.runtime.reasons import reason_of
 from ordinal.errors import ConfigErrors, UsageError
-from ordinal.exchange.records.tables import InvalidKeysError, Problem, Table, not_allowed, read_table
-from ordinal.runtime.patterns import matching
-from ordinal.runtime.reasons import reason_of
 
 CURRENCY = "USD"
 CENT = Decimal("0.01")

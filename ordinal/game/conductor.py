@@ -15,9 +15,11 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 
+from exchange.runtime.reasons import reason_of
+from exchange.runtime.times import MonotonicSeconds
+from exchange.telemetry.log import logger
 from ordinal.api.errors import ApiError
 from ordinal.client.member import AsyncClient
-from ordinal.exchange.telemetry.log import logger
 from ordinal.game.case import MAX_BOTS, Case, Contract, parse_case
 from ordinal.game.directory import GameDirectory
 from ordinal.game.draws import Draws, estimate_result
@@ -28,8 +30,6 @@ from ordinal.game.observer import Observer
 from ordinal.game.results import compute_results
 from ordinal.game.sharing import ADDRESSES_PER_PLAYER, group_address
 from ordinal.game.state import GameRecord, Round, Stage
-from ordinal.runtime.reasons import reason_of
-from ordinal.runtime.times import MonotonicSeconds
 
 log = logger()
 

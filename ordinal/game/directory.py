@@ -5,6 +5,7 @@ from typing import TypeVar
 
 import msgspec
 
+from exchange.runtime.files import write_private_file
 from ordinal.admin.entities.joining import generate_code
 from ordinal.config.loader import default_credentials_file
 from ordinal.game.case import CURRENCY, Case, parse_case
@@ -12,7 +13,6 @@ from ordinal.game.messages import Results
 from ordinal.game.results import format_csv
 from ordinal.game.state import GameRecord
 from ordinal.http.tokens import generate_token, hash_token
-from ordinal.runtime.files import write_private_file
 
 TEACHER = "teacher"
 """The name of the teacher's token."""

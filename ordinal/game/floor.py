@@ -9,13 +9,13 @@ from collections.abc import Awaitable, Collection, Mapping
 from datetime import UTC, datetime
 from decimal import Decimal
 
+from exchange.records.trading.entities import Instrument
 from ordinal.api.admin_messages import Apply, Keys
 from ordinal.api.errors import ApiError
 from ordinal.api.ledger.operations import Deposit, Operation, Submission, Withdrawal
 from ordinal.client.admin import AdminClient
 from ordinal.client.ledger import LedgerClient
 from ordinal.client.ledger_operator import LedgerConnections
-from ordinal.exchange.records.trading.entities import Instrument
 from ordinal.game.case import CURRENCY, Contract
 from ordinal.web.valuation import read_member_balances
 

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Mapping
 from decimal import Decimal
 from itertools import product
 
-from ordinal.exchange.record_text import escape_formulas
+from exchange.record_text import escape_formulas
 from ordinal.game.blotter import Blotter
 from ordinal.game.case import CENT, CURRENCY, SIGNAL, Case, Contract
 from ordinal.game.draws import Draws

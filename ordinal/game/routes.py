@@ -6,6 +6,7 @@ from typing import Annotated, NamedTuple
 
 from msgspec import Meta
 
+from exchange.runtime.patterns import matching
 from ordinal.api.errors import ApiError
 from ordinal.api.schemas import Request
 from ordinal.game.addresses import create_invitation
@@ -17,7 +18,6 @@ from ordinal.game.observer import Observer
 from ordinal.game.presenter import GamePresenter
 from ordinal.game.results import format_csv
 from ordinal.http.routes import ANYONE, CsvFile, Route
-from ordinal.runtime.patterns import matching
 
 _PREFIX = "/api/v1/game"
 

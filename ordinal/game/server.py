@@ -14,6 +14,12 @@ from pathlib import Path
 from aiohttp import web
 from aiohttp.typedefs import Handler, Middleware
 
+from exchange.hosting.process_config import ProcessConfig
+from exchange.hosting.service import Service
+from exchange.records.trading.entities import Token
+from exchange.runtime.reasons import reason_of
+from exchange.runtime.tasks import start_awaited
+from exchange.telemetry.log import logger
 from ordinal.admin.entities.joining import normalize_code
 from ordinal.admin.service import OperatorService
 from ordinal.api.errors import ApiError
@@ -23,10 +29,6 @@ from ordinal.client.ledger_operator import LedgerConnections
 from ordinal.client.member import AsyncClient
 from ordinal.config.checks import is_loopback
 from ordinal.config.deployment import admin_socket
-from ordinal.exchange.hosting.process_config import ProcessConfig
-from ordinal.exchange.hosting.service import Service
-from ordinal.exchange.records.trading.entities import Token
-from ordinal.exchange.telemetry.log import logger
 from ordinal.game import addresses
 from ordinal.game.conductor import Conductor, create_record
 from ordinal.game.directory import GameDirectory
@@ -42,8 +44,6 @@ from ordinal.http.routes import Route
 from ordinal.http.sites import SITE, parse_host
 from ordinal.http.tokens import authenticate, check_account, read_secret
 from ordinal.monitor.monitor import Monitor
-from ordinal.runtime.reasons import reason_of
-from ordinal.runtime.tasks import start_awaited
 from ordinal.supervisor import host
 from ordinal.web.application import CONSOLE_PAGE, list_static_routes, serve_file
 from ordinal.web.console.operator_routes import PIPELINE_ROUTE

@@ -7,8 +7,8 @@ from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from ipaddress import IPv6Address
 
+from gateway.transport.eviction import site_of
 from ordinal.game.messages import SharedAddress
-from ordinal.gateway.transport.eviction import site_of
 
 ADDRESSES_PER_PLAYER = 8
 """A further address of a player is not remembered."""

@@ -15,18 +15,18 @@ from rich.console import Console
 from rich.table import Table
 from rich.text import Text
 
+from exchange.hosting.book_socket import BookView, PresentBook, PriceLevel, build_view
+from exchange.hosting.engine import select_engine
+from exchange.hosting.polling import PartitionPoller
+from exchange.hosting.process_config import ProcessConfig
+from exchange.matching.matcher import Matcher
+from exchange.record_text import printable
+from exchange.records.positions import End, Position
+from exchange.streams.api import History
 from ordinal.api.public_messages import Level
 from ordinal.config.entity_checks import list_names
 from ordinal.config.venue import Venue
 from ordinal.errors import UsageError
-from ordinal.exchange.hosting.book_socket import BookView, PresentBook, PriceLevel, build_view
-from ordinal.exchange.hosting.engine import select_engine
-from ordinal.exchange.hosting.polling import PartitionPoller
-from ordinal.exchange.hosting.process_config import ProcessConfig
-from ordinal.exchange.matching.matcher import Matcher
-from ordinal.exchange.record_text import printable
-from ordinal.exchange.records.positions import End, Position
-from ordinal.exchange.streams.api import History
 from ordinal.history.audit.matcher_replay import replay_matcher
 from ordinal.history.audit.workers import Progress
 from ordinal.history.venue_log import VenueLayout, connect_status, find_partitions, observer_config, read_state

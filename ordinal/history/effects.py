@@ -6,18 +6,18 @@ therefore finds an effect, however late its decoder wrote it, and the first effe
 
 from collections.abc import Collection, Iterable, Iterator
 
-from ordinal.exchange.records.codec import encode, try_decode
-from ordinal.exchange.records.ledger.names import TRANSACTIONS, trades_stream
-from ordinal.exchange.records.ledger.trades import TradeExecuted, decode_market_record
-from ordinal.exchange.records.ledger.transactions import Transaction, decode_transaction
-from ordinal.exchange.records.partitions import CLEARING
-from ordinal.exchange.records.positions import End, Position, Record, StreamPosition
-from ordinal.exchange.records.registry import decode_record
-from ordinal.exchange.records.trading import trade_tape
-from ordinal.exchange.records.trading.trade_tape import TapeRecord
-from ordinal.exchange.streams.api import History, RecordsLostError
-from ordinal.exchange.streams.search import find_first
-from ordinal.runtime.times import SECOND_NS
+from exchange.records.codec import encode, try_decode
+from exchange.records.ledger.names import TRANSACTIONS, trades_stream
+from exchange.records.ledger.trades import TradeExecuted, decode_market_record
+from exchange.records.ledger.transactions import Transaction, decode_transaction
+from exchange.records.partitions import CLEARING
+from exchange.records.positions import End, Position, Record, StreamPosition
+from exchange.records.registry import decode_record
+from exchange.records.trading import trade_tape
+from exchange.records.trading.trade_tape import TapeRecord
+from exchange.runtime.times import SECOND_NS
+from exchange.streams.api import History, RecordsLostError
+from exchange.streams.search import find_first
 
 NEAR_POSITIONS = 16_000
 """Up to this distance, it is cheaper to read on than to search again."""

@@ -1,7 +1,7 @@
 """The names with which message logs show FIX fields."""
 
-from ordinal.gateway.fix.dictionary.tags import Tag
-from ordinal.gateway.messages.dictionary.field_table import FIELDS
+from gateway.fix.dictionary.tags import Tag
+from gateway.messages.dictionary.field_table import FIELDS
 
 _OTHER_FIELDS = """
 15:Currency 23:IOIID 29:LastCapacity 30:LastMkt 53:Quantity 62:ValidUntilTime 66:ListID 67:ListSeqNo 68:TotNoOrders

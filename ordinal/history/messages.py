@@ -7,14 +7,10 @@ from contextlib import suppress
 from functools import cache
 from pathlib import Path
 
-from ordinal.config.entity_checks import list_names
-from ordinal.config.process_plan import run_dir
-from ordinal.config.venue import Venue
-from ordinal.errors import UnreachableError, UsageError
-from ordinal.exchange.record_text import time_text
-from ordinal.exchange.telemetry.status import GatewayStatus, find_part
-from ordinal.exchange.telemetry.status_socket import fetch_status
-from ordinal.gateway.fix.dictionary.tags import (
+from exchange.record_text import time_text
+from exchange.telemetry.status import GatewayStatus, find_part
+from exchange.telemetry.status_socket import fetch_status
+from gateway.fix.dictionary.tags import (
     BUSINESS_MESSAGE_REJECT,
     CREDENTIAL_TAGS,
     DATA_TAGS,
@@ -23,7 +19,7 @@ from ordinal.gateway.fix.dictionary.tags import (
     Tag,
     Version,
 )
-from ordinal.gateway.message_log.files import (
+from gateway.message_log.files import (
     UNIDENTIFIED,
     ChunkKind,
     MessageLogEntry,
@@ -31,8 +27,12 @@ from ordinal.gateway.message_log.files import (
     list_sessions,
     logs_directory,
 )
-from ordinal.gateway.messages.dictionary import message_table
-from ordinal.gateway.messages.dictionary.wire_format import Dialect
+from gateway.messages.dictionary import message_table
+from gateway.messages.dictionary.wire_format import Dialect
+from ordinal.config.entity_checks import list_names
+from ordinal.config.process_plan import run_dir
+from ordinal.config.venue import Venue
+from ordinal.errors import UnreachableError, UsageError
 from ordinal.history.field_names import FIELD_NAMES
 from ordinal.history.venue_log import DATA_DIR_HINT, find_entities
 

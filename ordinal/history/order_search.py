@@ -14,18 +14,17 @@ from typing import Annotated, NamedTuple
 
 import msgspec
 
-from ordinal.errors import CheckFailedError, UsageError
-from ordinal.exchange.partitioners.user_partitioner import split_tape_record
-from ordinal.exchange.record_text import time_text, to_nanoseconds
-from ordinal.exchange.records.codec import MAX_INT, Payload, try_decode
-from ordinal.exchange.records.positions import End, Position, Record, skip_lost
-from ordinal.exchange.records.registry import decode_record
-from ordinal.exchange.records.trading import trade_tape
-from ordinal.exchange.records.trading.ids import format_order_id, remove_run_suffix
-from ordinal.exchange.records.trading.operator_commands import CloseOut
-from ordinal.exchange.records.trading.order_entry import InvalidOrder, NewOrder, PossDupRequest, unwrap
-from ordinal.exchange.records.trading.scripts import ReleaseRequest
-from ordinal.exchange.records.trading.trade_tape import (
+from exchange.partitioners.user_partitioner import split_tape_record
+from exchange.record_text import time_text, to_nanoseconds
+from exchange.records.codec import MAX_INT, Payload, try_decode
+from exchange.records.positions import End, Position, Record, skip_lost
+from exchange.records.registry import decode_record
+from exchange.records.trading import trade_tape
+from exchange.records.trading.ids import format_order_id, remove_run_suffix
+from exchange.records.trading.operator_commands import CloseOut
+from exchange.records.trading.order_entry import InvalidOrder, NewOrder, PossDupRequest, unwrap
+from exchange.records.trading.scripts import ReleaseRequest
+from exchange.records.trading.trade_tape import (
     OrderCanceled,
     OrderRejected,
     OrderReport,
@@ -33,13 +32,14 @@ from ordinal.exchange.records.trading.trade_tape import (
     TapeRecord,
     decode_tape,
 )
-from ordinal.exchange.records.trading.user_feed import Fill
-from ordinal.exchange.streams.api import History, HistoryRemovedError
-from ordinal.exchange.streams.venue_time import Timeline, find_by_time
+from exchange.records.trading.user_feed import Fill
+from exchange.runtime.times import DAY_NS, MICROSECOND_NS, UtcNs
+from exchange.streams.api import History, HistoryRemovedError
+from exchange.streams.venue_time import Timeline, find_by_time
+from ordinal.errors import CheckFailedError, UsageError
 from ordinal.history.audit.workers import Progress
 from ordinal.history.effects import MIN_WINDOW, NEAR_POSITIONS, encode_needle, read_effects
 from ordinal.history.venue_log import Notify, VenueLayout, ignore_notice
-from ordinal.runtime.times import DAY_NS, MICROSECOND_NS, UtcNs
 
 _VENUE_ID = re.compile(r"-(?P<position>0|[1-9][0-9]{0,18})(?:-(?P<trade>T?)(?P<number>0|[1-9][0-9]{0,18}))?")
 """What follows the partition in an OrderID, an ExecID or a trade ID."""

@@ -20,15 +20,15 @@ from itertools import takewhile
 import msgspec
 from msgspec import Raw, Struct
 
+from exchange.hosting.engine import select_engine
+from exchange.hosting.process_config import ProcessConfig
+from exchange.record_text import HIDDEN, RecordJson, json_to_line, record_to_json
+from exchange.records.positions import End, Epoch, Position, Record, skip_lost
+from exchange.runtime.reasons import reason_of
+from exchange.runtime.times import UtcNs
+from exchange.streams.api import History, HistoryRemovedError, LogError, StoredPartition
+from exchange.streams.search import seek_stream
 from ordinal.api.errors import ApiError
-from ordinal.exchange.hosting.engine import select_engine
-from ordinal.exchange.hosting.process_config import ProcessConfig
-from ordinal.exchange.record_text import HIDDEN, RecordJson, json_to_line, record_to_json
-from ordinal.exchange.records.positions import End, Epoch, Position, Record, skip_lost
-from ordinal.exchange.streams.api import History, HistoryRemovedError, LogError, StoredPartition
-from ordinal.exchange.streams.search import seek_stream
-from ordinal.runtime.reasons import reason_of
-from ordinal.runtime.times import UtcNs
 
 PAGE_BYTES = 256 * 1024
 """A page ends with the record that reaches this size in JSON."""

@@ -9,15 +9,15 @@ from bisect import bisect_left
 from datetime import timedelta
 from functools import cache
 
-from ordinal.exchange.records.codec import try_decode
-from ordinal.exchange.records.positions import End
-from ordinal.exchange.records.trading import trade_tape
-from ordinal.exchange.records.trading.trade_tape import OrderReport, OrderRestated
-from ordinal.exchange.reference.published_calendar import PublishedCalendar
-from ordinal.exchange.streams.api import History, HistoryRemovedError
-from ordinal.exchange.streams.venue_time import find_by_time
+from exchange.records.codec import try_decode
+from exchange.records.positions import End
+from exchange.records.trading import trade_tape
+from exchange.records.trading.trade_tape import OrderReport, OrderRestated
+from exchange.reference.published_calendar import PublishedCalendar
+from exchange.runtime.times import SECOND_NS, UtcNs
+from exchange.streams.api import History, HistoryRemovedError
+from exchange.streams.venue_time import find_by_time
 from ordinal.history.effects import encode_needle
-from ordinal.runtime.times import SECOND_NS, UtcNs
 
 _RESTATED_WITHIN_NS = 60 * SECOND_NS
 """After a day's first record. If a matcher was later than that, the day is read in full."""

@@ -11,23 +11,23 @@ from functools import cache, partial
 from itertools import islice
 from typing import NamedTuple
 
-from ordinal.exchange.records.codec import try_decode
-from ordinal.exchange.records.partitions import SESSION
-from ordinal.exchange.records.platform.session_journal import (
+from exchange.records.codec import try_decode
+from exchange.records.partitions import SESSION
+from exchange.records.platform.session_journal import (
     STATE_EVERY,
     MessagesSent,
     ReportRun,
     SessionState,
     decode_journal_record,
 )
-from ordinal.exchange.records.positions import End, Position, Record, StreamPosition, skip_lost
-from ordinal.exchange.records.trading import reference_data
-from ordinal.exchange.reference.drop_copy_scope import Scope
-from ordinal.exchange.streams.api import History, HistoryRemovedError
-from ordinal.exchange.streams.search import find_first
-from ordinal.exchange.streams.venue_time import find_by_time
+from exchange.records.positions import End, Position, Record, StreamPosition, skip_lost
+from exchange.records.trading import reference_data
+from exchange.reference.drop_copy_scope import Scope
+from exchange.runtime.times import UtcNs
+from exchange.streams.api import History, HistoryRemovedError
+from exchange.streams.search import find_first
+from exchange.streams.venue_time import find_by_time
 from ordinal.history.effects import MIN_WINDOW, encode_needle, find_window_end
-from ordinal.runtime.times import UtcNs
 
 
 class SentReport(NamedTuple):

@@ -8,11 +8,10 @@ from dataclasses import dataclass, replace
 from itertools import takewhile
 from pathlib import Path
 
-from ordinal.config.venue import Venue
-from ordinal.errors import CheckFailedError, UnreachableError, UsageError
-from ordinal.exchange.hosting.engine import select_engine
-from ordinal.exchange.records.positions import End, Position, Record, StreamEnd
-from ordinal.exchange.streams.api import (
+from exchange.hosting.engine import select_engine
+from exchange.records.positions import End, Position, Record, StreamEnd
+from exchange.runtime.tasks import start_awaited
+from exchange.streams.api import (
     SEQUENCED,
     History,
     HistoryRemovedError,
@@ -21,7 +20,9 @@ from ordinal.exchange.streams.api import (
     level_name,
     parse_level,
 )
-from ordinal.exchange.streams.search import find_first, read_last, seek_stream
+from exchange.streams.search import find_first, read_last, seek_stream
+from ordinal.config.venue import Venue
+from ordinal.errors import CheckFailedError, UnreachableError, UsageError
 from ordinal.history.venue_log import (
     Notify,
     check_partition,
@@ -32,7 +33,6 @@ from ordinal.history.venue_log import (
     observer_config,
     read_log,
 )
-from ordinal.runtime.tasks import start_awaited
 
 LOOKBACK_FACTOR = 8
 

@@ -21,10 +21,9 @@ from rich.console import Console
 from rich.table import Table
 from rich.text import Text
 
-from ordinal.errors import CheckFailedError
-from ordinal.exchange.matching.order_types import OVERNIGHT
-from ordinal.exchange.partitioners.user_partitioner import split_tape_record
-from ordinal.exchange.record_text import (
+from exchange.matching.order_types import OVERNIGHT
+from exchange.partitioners.user_partitioner import split_tape_record
+from exchange.record_text import (
     RecordJson,
     fee_text,
     price_text,
@@ -33,14 +32,14 @@ from ordinal.exchange.record_text import (
     time_text,
     value_text,
 )
-from ordinal.exchange.records.codec import Payload, try_decode
-from ordinal.exchange.records.partitions import CLEARING, SESSION, PartitionKind
-from ordinal.exchange.records.positions import End, Position, Record, skip_lost
-from ordinal.exchange.records.registry import decode_record
-from ordinal.exchange.records.trading import operator_commands, scripts, trade_tape
-from ordinal.exchange.records.trading.entities import Units, find_recipient
-from ordinal.exchange.records.trading.ids import format_exec_id, format_order_id, format_trade_id
-from ordinal.exchange.records.trading.order_entry import (
+from exchange.records.codec import Payload, try_decode
+from exchange.records.partitions import CLEARING, SESSION, PartitionKind
+from exchange.records.positions import End, Position, Record, skip_lost
+from exchange.records.registry import decode_record
+from exchange.records.trading import operator_commands, scripts, trade_tape
+from exchange.records.trading.entities import Units, find_recipient
+from exchange.records.trading.ids import format_exec_id, format_order_id, format_trade_id
+from exchange.records.trading.order_entry import (
     CancelOrder,
     ChangeRequest,
     InvalidOrder,
@@ -54,7 +53,7 @@ from ordinal.exchange.records.trading.order_entry import (
     StatusRequest,
     order_stream,
 )
-from ordinal.exchange.records.trading.trade_tape import (
+from exchange.records.trading.trade_tape import (
     Fee,
     OrderAccepted,
     OrderRejected,
@@ -65,11 +64,13 @@ from ordinal.exchange.records.trading.trade_tape import (
     Trade,
     TradeAmended,
 )
-from ordinal.exchange.records.trading.user_feed import Fill, FillAmended, user_stream
-from ordinal.exchange.reference.amendments import read_amendment_index
-from ordinal.exchange.reference.published_calendar import PublishedCalendar, read_calendar
-from ordinal.exchange.streams.api import History, HistoryRemovedError
-from ordinal.exchange.streams.venue_time import Timeline
+from exchange.records.trading.user_feed import Fill, FillAmended, user_stream
+from exchange.reference.amendments import read_amendment_index
+from exchange.reference.published_calendar import PublishedCalendar, read_calendar
+from exchange.runtime.times import UtcNs
+from exchange.streams.api import History, HistoryRemovedError
+from exchange.streams.venue_time import Timeline
+from ordinal.errors import CheckFailedError
 from ordinal.history.audit.workers import Progress
 from ordinal.history.effects import (
     MIN_WINDOW,
@@ -83,7 +84,6 @@ from ordinal.history.order_search import USUAL_REACH, Reach, find_sender, unwrap
 from ordinal.history.resting_days import find_last_unchanged
 from ordinal.history.sent_reports import JournalSearch, SentReport, list_drop_copies
 from ordinal.history.venue_log import Notify, VenueLayout, ignore_notice, parse_order_id
-from ordinal.runtime.times import UtcNs
 
 _AboutOrder = OrderReport | OrderRejected | RequestRejected
 

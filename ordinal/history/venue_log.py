@@ -7,27 +7,27 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Protocol
 
+from exchange.hosting.engine import select_engine
+from exchange.hosting.local_storage import explain_other_log
+from exchange.hosting.polling import NO_INDEXER, PartitionPoller, list_supervisors, poll_statuses
+from exchange.hosting.process_config import ProcessConfig
+from exchange.hosting.status_client import NODE, StatusClient, open_status_client
+from exchange.records.partitions import PartitionKind
+from exchange.records.positions import End, Position
+from exchange.records.trading import reference_data
+from exchange.records.trading.ids import remove_run_suffix, split_order_id, split_trade_id
+from exchange.records.trading.order_entry import NO_ORDER
+from exchange.records.trading.reference_data import InstrumentSet, decode_reference_data
+from exchange.reference.venue_state import VenueState
+from exchange.runtime.reasons import reason_of
+from exchange.runtime.remedies import format_command
+from exchange.runtime.tasks import start_awaited
+from exchange.streams.api import History, LogError, LogNotFoundError
+from exchange.telemetry.status import PartitionStatus, ProcessStatus
 from ordinal.config.entity_checks import Entities
 from ordinal.config.process_plan import OBSERVER, peer_config
 from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError, CommandError, ConfigError, UnreachableError, UsageError
-from ordinal.exchange.hosting.engine import select_engine
-from ordinal.exchange.hosting.local_storage import explain_other_log
-from ordinal.exchange.hosting.polling import NO_INDEXER, PartitionPoller, list_supervisors, poll_statuses
-from ordinal.exchange.hosting.process_config import ProcessConfig
-from ordinal.exchange.hosting.status_client import NODE, StatusClient, open_status_client
-from ordinal.exchange.records.partitions import PartitionKind
-from ordinal.exchange.records.positions import End, Position
-from ordinal.exchange.records.trading import reference_data
-from ordinal.exchange.records.trading.ids import remove_run_suffix, split_order_id, split_trade_id
-from ordinal.exchange.records.trading.order_entry import NO_ORDER
-from ordinal.exchange.records.trading.reference_data import InstrumentSet, decode_reference_data
-from ordinal.exchange.reference.venue_state import VenueState
-from ordinal.exchange.streams.api import History, LogError, LogNotFoundError
-from ordinal.exchange.telemetry.status import PartitionStatus, ProcessStatus
-from ordinal.runtime.reasons import reason_of
-from ordinal.runtime.remedies import format_command
-from ordinal.runtime.tasks import start_awaited
 
 DATA_DIR_HINT = "use --data to select another data directory"
 """The remedy in errors about a data directory that lacks what a command needs."""

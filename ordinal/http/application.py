@@ -11,10 +11,11 @@ from aiohttp import HttpVersion11, web
 from aiohttp.http import HttpProcessingError
 from aiohttp.typedefs import Handler
 
+from exchange.records.trading.entities import Token
+from exchange.runtime.operating_system import find_peer_uid, name_unix_user
+from exchange.runtime.tasks import limit_time
+from exchange.telemetry.log import logger
 from ordinal.api.errors import ApiError
-from ordinal.exchange.operating_system import find_peer_uid, name_unix_user
-from ordinal.exchange.records.trading.entities import Token
-from ordinal.exchange.telemetry.log import logger
 from ordinal.http.connections import error_response, get_connection, renew_connection
 from ordinal.http.limits import HTTP_PROGRESS_BYTES, RequestLimits
 from ordinal.http.listener import PROXIES
@@ -23,7 +24,6 @@ from ordinal.http.routes import ANYONE, CsvFile, Route
 from ordinal.http.sites import Site, check_fetch_site, protect_site
 from ordinal.http.tokens import check_account, check_role, read_secret
 from ordinal.http.wrong_tokens import WrongTokens
-from ordinal.runtime.tasks import limit_time
 
 log = logger()
 

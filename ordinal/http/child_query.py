@@ -23,15 +23,15 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TypeVar
 
+from exchange.hosting.process_config import ProcessConfig, load_process_config
+from exchange.hosting.termination import SUPERVISOR_PID, exit_with_supervisor
+from exchange.runtime.fair_queue import FairQueue
+from exchange.runtime.operating_system import read_resident_bytes
+from exchange.runtime.tasks import spawn
+from exchange.runtime.times import MonotonicSeconds
+from exchange.streams.api import LogError
+from exchange.telemetry.log import logger, set_up_logging
 from ordinal.api.errors import ApiError
-from ordinal.exchange.fair_queue import FairQueue
-from ordinal.exchange.hosting.process_config import ProcessConfig, load_process_config
-from ordinal.exchange.hosting.termination import SUPERVISOR_PID, exit_with_supervisor
-from ordinal.exchange.operating_system import read_resident_bytes
-from ordinal.exchange.streams.api import LogError
-from ordinal.exchange.telemetry.log import logger, set_up_logging
-from ordinal.runtime.tasks import spawn
-from ordinal.runtime.times import MonotonicSeconds
 
 log = logger()
 

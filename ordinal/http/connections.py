@@ -13,18 +13,18 @@ from typing import Any
 from aiohttp import web
 from aiohttp.log import ws_logger
 
+from exchange.records.trading.entities import Token
+from exchange.runtime.operating_system import limit_unsent_bytes
+from exchange.runtime.times import MonotonicSeconds
+from gateway.transport.eviction import ConnectionsByAddress, lacks_descriptors, site_of
+from gateway.transport.metered_socket import MeteredSocket
+from gateway.transport.turns import Lane, Peer, Share, get_turns
 from ordinal.api.errors import ApiError
-from ordinal.exchange.operating_system import limit_unsent_bytes
-from ordinal.exchange.records.trading.entities import Token
-from ordinal.gateway.transport.eviction import ConnectionsByAddress, lacks_descriptors, site_of
-from ordinal.gateway.transport.metered_socket import MeteredSocket
-from ordinal.gateway.transport.turns import Lane, Peer, Share, get_turns
 from ordinal.http.disconnects import Disconnect, Disconnects
 from ordinal.http.limits import ListenerLimits
 from ordinal.http.proxies import Proxies
 from ordinal.http.tokens import Tokens, hash_token, name_holder
 from ordinal.http.wrong_tokens import is_guessable
-from ordinal.runtime.times import MonotonicSeconds
 
 _HEADER_COUNT = 32
 _READ_BYTES = 64 * 1024

@@ -3,9 +3,9 @@
 import time
 from enum import Enum
 
-from ordinal.exchange.telemetry.log import logger
-from ordinal.gateway.transport.allowance import Allowance
-from ordinal.runtime.times import MonotonicNs
+from exchange.runtime.times import MonotonicNs
+from exchange.telemetry.log import logger
+from gateway.transport.allowance import Allowance
 
 _LINE_NS = 10_000_000_000
 _BURST_LINES = 5

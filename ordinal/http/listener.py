@@ -14,9 +14,12 @@ from typing import Any
 
 from aiohttp import web
 
-from ordinal.exchange.operating_system import set_send_timeout, unix_address
-from ordinal.exchange.telemetry.log import logger
-from ordinal.gateway.transport.turns import get_turns
+from exchange.runtime.operating_system import set_send_timeout, unix_address
+from exchange.runtime.reasons import reason_of
+from exchange.runtime.tasks import log_failure, spawn
+from exchange.runtime.times import MonotonicNs
+from exchange.telemetry.log import logger
+from gateway.transport.turns import get_turns
 from ordinal.http.connections import (
     IS_INVITED,
     ConnectionTable,
@@ -28,9 +31,6 @@ from ordinal.http.disconnects import Disconnects
 from ordinal.http.limits import ListenerLimits
 from ordinal.http.proxies import FORWARDED_FOR, NO_PROXIES, Mistake, Proxies
 from ordinal.http.tokens import Tokens, read_secret
-from ordinal.runtime.reasons import reason_of
-from ordinal.runtime.tasks import log_failure, spawn
-from ordinal.runtime.times import MonotonicNs
 
 _RETRY_S = 0.02
 _SHUTDOWN_S = 1.0

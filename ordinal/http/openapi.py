@@ -14,7 +14,7 @@ Json = dict[str, Any]
 
 TOKEN_SECURITY: list[Json] = [{"token": []}]
 _REFERENCE = "#/components/schemas/{name}"
-_PREFERRED_NAMES = {"ordinal.exchange.records.trading.entities.Instrument": "InstrumentSettings"}
+_PREFERRED_NAMES = {"exchange.records.trading.entities.Instrument": "InstrumentSettings"}
 
 
 def describe_codes(codes: Sequence[str]) -> dict[int, str]:

@@ -16,9 +16,9 @@ from typing import IO, Any, Final, Literal, NamedTuple, TypeVar, cast
 
 import msgspec
 
+from exchange.records.trading.entities import TokenRole
 from ordinal.api.errors import ApiError
 from ordinal.api.schemas import Request
-from ordinal.exchange.records.trading.entities import TokenRole
 from ordinal.http.schemas import Remedies, decode_body, decode_parameters
 
 ANYONE: Final = "anyone"

@@ -8,8 +8,8 @@ from typing import Any, TypeVar, cast
 
 import msgspec
 
+from exchange.runtime.reasons import reason_of
 from ordinal.api.errors import ApiError
-from ordinal.runtime.reasons import reason_of
 
 Remedies = Mapping[str, str]
 """Remedies for common mistakes, by a pattern in msgspec's message, which gives only the problem and its place."""

@@ -2,8 +2,8 @@
 
 from collections.abc import Set
 
+from exchange.reference.venue_state import VenueState
 from ordinal.api.public_messages import RECENT_SETTLEMENTS, Settled
-from ordinal.exchange.reference.venue_state import VenueState
 
 
 def select_omitted(venue: VenueState | None, settled: Settled) -> Set[str]:

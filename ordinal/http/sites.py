@@ -13,8 +13,8 @@ from typing import NamedTuple
 from aiohttp import web
 from aiohttp.typedefs import Handler
 
+from exchange.streams.tls import TlsEntry, list_certificate_names
 from ordinal.api.errors import ApiError
-from ordinal.exchange.streams.tls import TlsEntry, list_certificate_names
 from ordinal.http.connections import error_response
 from ordinal.http.disconnects import LimitedLog
 

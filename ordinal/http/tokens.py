@@ -9,8 +9,8 @@ import secrets
 from collections.abc import Mapping
 from contextlib import suppress
 
+from exchange.records.trading.entities import Token, TokenRole
 from ordinal.api.errors import ApiError
-from ordinal.exchange.records.trading.entities import Token, TokenRole
 
 DEMO = "demo"
 """The published token and password of the example configs."""

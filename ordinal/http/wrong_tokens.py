@@ -8,12 +8,12 @@ from contextlib import asynccontextmanager
 from typing import NamedTuple
 from weakref import WeakValueDictionary
 
+from exchange.runtime.times import MonotonicSeconds
+from gateway.transport.eviction import site_of
+from gateway.transport.failed_logons import FAILED_LOGONS_S, FailedLogons
 from ordinal.api.errors import ApiError
-from ordinal.gateway.transport.eviction import site_of
-from ordinal.gateway.transport.failed_logons import FAILED_LOGONS_S, FailedLogons
 from ordinal.http.disconnects import LimitedLog
 from ordinal.http.tokens import DEMO, DEMO_MEMBERS, hash_token
-from ordinal.runtime.times import MonotonicSeconds
 
 WRONG_TOKEN_DELAY_MS = 1_000
 """How long an address that has exceeded `failed_logons` waits for the response to a wrong token."""

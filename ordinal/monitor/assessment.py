@@ -9,8 +9,8 @@ from enum import IntEnum, auto
 from msgspec import Struct
 from msgspec.structs import replace
 
-from ordinal.exchange.telemetry.problems import Code, Finding
-from ordinal.exchange.telemetry.status import DEGRADED, FAILED, OK, Cause, Health, StateDifference
+from exchange.telemetry.problems import Code, Finding
+from exchange.telemetry.status import DEGRADED, FAILED, OK, Cause, Health, StateDifference
 
 
 class Stage(IntEnum):

@@ -2,12 +2,12 @@
 
 from collections.abc import Iterator, Mapping, Sequence
 
+from exchange.ledger.limits import LedgerLimits
+from exchange.records.ledger.names import SYSTEM_ACCOUNTS
+from exchange.streams.limits import MEMBER_STREAMS
+from exchange.telemetry.problems import Code, Finding
+from exchange.telemetry.status import LedgerStatus
 from ordinal.config.stream_capacity import describe_remedy
-from ordinal.exchange.ledger.limits import LedgerLimits
-from ordinal.exchange.records.ledger.names import SYSTEM_ACCOUNTS
-from ordinal.exchange.streams.limits import MEMBER_STREAMS
-from ordinal.exchange.telemetry.problems import Code, Finding
-from ordinal.exchange.telemetry.status import LedgerStatus
 
 WARNING_PERCENT = 90
 MEMORY_WARNING_PERCENT = 75

@@ -14,10 +14,10 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from ordinal.exchange.hosting.decoders import DECODERS
-from ordinal.exchange.hosting.engine import select_engine
-from ordinal.exchange.hosting.local_storage import locate_sequencer
-from ordinal.exchange.hosting.polling import (
+from exchange.hosting.decoders import DECODERS
+from exchange.hosting.engine import select_engine
+from exchange.hosting.local_storage import locate_sequencer
+from exchange.hosting.polling import (
     NO_INDEXER,
     NOT_POLLED,
     PollResult,
@@ -28,18 +28,20 @@ from ordinal.exchange.hosting.polling import (
     select_indexer,
     select_statuses,
 )
-from ordinal.exchange.hosting.process_config import AUDITOR, INDEXER, ProcessConfig, Role, SupervisionLimits
-from ordinal.exchange.hosting.releases import explain_downgrades, explain_old_processes
-from ordinal.exchange.hosting.status_client import NODE, name_supervisor
-from ordinal.exchange.ledger.limits import LedgerLimits
-from ordinal.exchange.operating_system import read_host_memory_bytes
-from ordinal.exchange.records.ledger.names import TRANSACTOR
-from ordinal.exchange.records.partitions import CLEARING, COMMAND, PartitionKind, Ticks, select_by_ticks
-from ordinal.exchange.records.trading.rules import Rules
-from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.exchange.streams.venue_time import TOLERANCE_NS, VenueClock
-from ordinal.exchange.telemetry.problems import Code, Condition, Finding, Problem
-from ordinal.exchange.telemetry.status import (
+from exchange.hosting.process_config import AUDITOR, INDEXER, ProcessConfig, Role, SupervisionLimits
+from exchange.hosting.releases import explain_downgrades, explain_old_processes
+from exchange.hosting.status_client import NODE, name_supervisor
+from exchange.ledger.limits import LedgerLimits
+from exchange.records.ledger.names import TRANSACTOR
+from exchange.records.partitions import CLEARING, COMMAND, PartitionKind, Ticks, select_by_ticks
+from exchange.records.trading.rules import Rules
+from exchange.runtime.operating_system import read_host_memory_bytes
+from exchange.runtime.remedies import format_command
+from exchange.runtime.times import SECOND_NS, LogTimeNs, MonotonicSeconds
+from exchange.streams.limits import StreamLimits
+from exchange.streams.venue_time import TOLERANCE_NS, VenueClock
+from exchange.telemetry.problems import Code, Condition, Finding, Problem
+from exchange.telemetry.status import (
     CommitterStatus,
     DecoderHostStatus,
     DecoderStatus,
@@ -58,8 +60,6 @@ from ordinal.exchange.telemetry.status import (
 )
 from ordinal.monitor.assessment import Assessment, Stage
 from ordinal.monitor.capacity import check_capacity, check_memory
-from ordinal.runtime.remedies import format_command
-from ordinal.runtime.times import SECOND_NS, LogTimeNs, MonotonicSeconds
 
 CLOCK_CHECK = "venue time"
 """The name of the check that exists while venue time disagrees with a system clock."""

@@ -2,8 +2,8 @@
 
 from collections.abc import Iterable
 
-from ordinal.exchange.records.trading.entities import Session, find_token_name
-from ordinal.exchange.telemetry.status import GatewayStatus, SessionStatus
+from exchange.records.trading.entities import Session, find_token_name
+from exchange.telemetry.status import GatewayStatus, SessionStatus
 
 
 def list_all_sessions(gateway: GatewayStatus, sessions: Iterable[Session]) -> list[SessionStatus]:

@@ -7,7 +7,7 @@ has long been lifted. Its report therefore counts only while no replica of its p
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from ordinal.exchange.telemetry.status import DecoderHostStatus, HaltedInstrument, KillSwitchStatus, TradingStatus
+from exchange.telemetry.status import DecoderHostStatus, HaltedInstrument, KillSwitchStatus, TradingStatus
 
 
 class MarketState(NamedTuple):

@@ -13,10 +13,10 @@ from msgspec.structs import asdict
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
 from prometheus_client.registry import Collector
 
-from ordinal.exchange.decoding.decoder import DecoderSpec
-from ordinal.exchange.hosting.decoders import decoder_specs
-from ordinal.exchange.hosting.engine import select_engine
-from ordinal.exchange.hosting.polling import (
+from exchange.decoding.decoder import DecoderSpec
+from exchange.hosting.decoders import decoder_specs
+from exchange.hosting.engine import select_engine
+from exchange.hosting.polling import (
     PollResult,
     list_damage,
     list_indexers,
@@ -28,12 +28,13 @@ from ordinal.exchange.hosting.polling import (
     select_indexer,
     select_statuses,
 )
-from ordinal.exchange.hosting.process_config import AUDITOR, ProcessConfig
-from ordinal.exchange.records.trading.operator_commands import KillScope, is_command_stream
-from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.streams.address import JETSTREAM
-from ordinal.exchange.telemetry.histogram import BOUNDS_NS, Histogram
-from ordinal.exchange.telemetry.status import (
+from exchange.hosting.process_config import AUDITOR, ProcessConfig
+from exchange.records.trading.operator_commands import KillScope, is_command_stream
+from exchange.records.trading.phases import TradingPhase
+from exchange.runtime.times import MICROSECOND_NS, SECOND_NS, UtcNs
+from exchange.streams.address import JETSTREAM
+from exchange.telemetry.histogram import BOUNDS_NS, Histogram
+from exchange.telemetry.status import (
     DEGRADED,
     FAILED,
     OK,
@@ -55,10 +56,9 @@ from ordinal.exchange.telemetry.status import (
     UnreadReports,
     select_unread,
 )
-from ordinal.gateway.messages.rejects import CODES
+from gateway.messages.rejects import CODES
 from ordinal.monitor.market_state import select_markets
 from ordinal.monitor.trading import PartitionTotals, update_totals
-from ordinal.runtime.times import MICROSECOND_NS, SECOND_NS, UtcNs
 
 _FREE_BYTES = "Free bytes on the log's disk."
 _REPLICA_DIFFERENCES = "Streams whose replicas wrote different bytes at one position."

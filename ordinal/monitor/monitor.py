@@ -11,9 +11,8 @@ from pathlib import Path
 
 from prometheus_client import CollectorRegistry, generate_latest
 
-from ordinal.config.stream_capacity import count_streams
-from ordinal.exchange.hosting.last_backup import load_backup_time
-from ordinal.exchange.hosting.polling import (
+from exchange.hosting.last_backup import load_backup_time
+from exchange.hosting.polling import (
     INTERVAL_S,
     PollResult,
     StatusPoller,
@@ -21,18 +20,20 @@ from ordinal.exchange.hosting.polling import (
     list_supervisors,
     select_statuses,
 )
-from ordinal.exchange.hosting.process_config import ProcessConfig
-from ordinal.exchange.hosting.safe_mode_request import has_request
-from ordinal.exchange.hosting.status_client import StatusClient
-from ordinal.exchange.record_text import time_text
-from ordinal.exchange.records.partitions import COMMAND, PartitionKind
-from ordinal.exchange.records.trading.rules import LATEST_RULES
-from ordinal.exchange.reference.venue_state import VenueState
-from ordinal.exchange.streams.api import StreamClient, is_unexpected
-from ordinal.exchange.streams.certificate import Certificate
-from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.problems import Code, Condition, Finding, Problem
-from ordinal.exchange.telemetry.status import (
+from exchange.hosting.process_config import ProcessConfig
+from exchange.hosting.safe_mode_request import has_request
+from exchange.hosting.status_client import StatusClient
+from exchange.record_text import time_text
+from exchange.records.partitions import COMMAND, PartitionKind
+from exchange.records.trading.rules import LATEST_RULES
+from exchange.reference.venue_state import VenueState
+from exchange.runtime.reasons import kind_and_reason
+from exchange.runtime.times import SECOND_NS, MonotonicSeconds, UtcNs
+from exchange.streams.api import StreamClient, is_unexpected
+from exchange.streams.certificate import Certificate
+from exchange.telemetry.log import logger
+from exchange.telemetry.problems import Code, Condition, Finding, Problem
+from exchange.telemetry.status import (
     OK,
     DecoderHostStatus,
     Health,
@@ -42,8 +43,9 @@ from ordinal.exchange.telemetry.status import (
     SafeModeStatus,
     SequencerStatus,
 )
-from ordinal.gateway.limits import GatewayLimits
-from ordinal.gateway.plan_log_reader import PlanLogReader
+from gateway.limits import GatewayLimits
+from gateway.plan_log_reader import PlanLogReader
+from ordinal.config.stream_capacity import count_streams
 from ordinal.http.disconnects import Disconnects
 from ordinal.http.tokens import Tokens
 from ordinal.http.wrong_tokens import WrongTokens
@@ -52,8 +54,6 @@ from ordinal.monitor.health import HealthEvaluator
 from ordinal.monitor.market_state import list_active_switches
 from ordinal.monitor.metrics import VenueCollector
 from ordinal.monitor.pipeline import Pipeline, PipelineObserver
-from ordinal.runtime.reasons import kind_and_reason
-from ordinal.runtime.times import SECOND_NS, MonotonicSeconds, UtcNs
 
 log = logger()
 

@@ -8,12 +8,12 @@ from typing import Literal
 
 from msgspec import Struct
 
+from exchange.hosting.pending_commands import PendingCommand, PendingCommands
+from exchange.record_text import printable
+from exchange.records.trading.operator_commands import InstrumentHalted
+from exchange.runtime.reasons import system_reason_of
+from exchange.runtime.times import UtcNs
 from ordinal.errors import CheckFailedError
-from ordinal.exchange.hosting.pending_commands import PendingCommand, PendingCommands
-from ordinal.exchange.record_text import printable
-from ordinal.exchange.records.trading.operator_commands import InstrumentHalted
-from ordinal.runtime.reasons import system_reason_of
-from ordinal.runtime.times import UtcNs
 
 
 class PendingRow(Struct):

@@ -12,8 +12,8 @@ from typing import Literal, NamedTuple
 from msgspec import Struct
 from msgspec.structs import replace
 
-from ordinal.exchange.hosting.decoders import decoder_specs
-from ordinal.exchange.hosting.polling import (
+from exchange.hosting.decoders import decoder_specs
+from exchange.hosting.polling import (
     NOT_POLLED,
     NodeRow,
     PollResult,
@@ -23,10 +23,11 @@ from ordinal.exchange.hosting.polling import (
     select_indexer,
     select_statuses,
 )
-from ordinal.exchange.hosting.process_config import CLOCK, ProcessConfig, Role
-from ordinal.exchange.hosting.status_client import NODE, name_supervisor
-from ordinal.exchange.records.partitions import PartitionKind
-from ordinal.exchange.telemetry.status import (
+from exchange.hosting.process_config import CLOCK, ProcessConfig, Role
+from exchange.hosting.status_client import NODE, name_supervisor
+from exchange.records.partitions import PartitionKind
+from exchange.runtime.times import SECOND_NS, UtcNs
+from exchange.telemetry.status import (
     FAILED,
     OK,
     DecoderHostStatus,
@@ -43,7 +44,6 @@ from ordinal.exchange.telemetry.status import (
 from ordinal.monitor import safe_mode
 from ordinal.monitor.health import find_decoder_status, read_clock
 from ordinal.monitor.market_state import list_active_switches
-from ordinal.runtime.times import SECOND_NS, UtcNs
 
 KEPT_EVENTS = 50
 Severity = Literal["info", "warning", "error"]

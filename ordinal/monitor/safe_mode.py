@@ -1,10 +1,10 @@
 """What an operator must review in safe mode: the tokens, the joining and the announced results that are in force."""
 
-from ordinal.exchange.record_text import printable, time_text
-from ordinal.exchange.records.trading.reference_data import PaymentHeld
-from ordinal.exchange.reference.venue_state import VenueState
-from ordinal.exchange.telemetry.status import AnnouncedResult, SafeModeStatus, ValidToken
-from ordinal.runtime.remedies import format_command
+from exchange.record_text import printable, time_text
+from exchange.records.trading.reference_data import PaymentHeld
+from exchange.reference.venue_state import VenueState
+from exchange.runtime.remedies import format_command
+from exchange.telemetry.status import AnnouncedResult, SafeModeStatus, ValidToken
 
 CHECK = "safe mode"
 """The name of the health check."""

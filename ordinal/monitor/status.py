@@ -10,11 +10,8 @@ from rich.console import Console
 from rich.table import Table
 from rich.text import Text
 
-from ordinal.config.deployment import Deployment
-from ordinal.config.venue import Process
-from ordinal.errors import CommandError, UnreachableError
-from ordinal.exchange.hosting.engine import select_engine
-from ordinal.exchange.hosting.polling import (
+from exchange.hosting.engine import select_engine
+from exchange.hosting.polling import (
     NOT_POLLED,
     PollResult,
     StatusPoller,
@@ -25,13 +22,13 @@ from ordinal.exchange.hosting.polling import (
     select_indexer,
     select_statuses,
 )
-from ordinal.exchange.hosting.process_config import ProcessConfig
-from ordinal.exchange.hosting.status_client import name_supervisor
-from ordinal.exchange.record_text import printable, time_text
-from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.records.trading.rules import LATEST_RULES, Rules
-from ordinal.exchange.streams.api import History
-from ordinal.exchange.telemetry.status import (
+from exchange.hosting.process_config import ProcessConfig
+from exchange.hosting.status_client import name_supervisor
+from exchange.record_text import printable, time_text
+from exchange.records.trading.phases import TradingPhase
+from exchange.records.trading.rules import LATEST_RULES, Rules
+from exchange.streams.api import History
+from exchange.telemetry.status import (
     DEGRADED,
     FAILED,
     OK,
@@ -64,6 +61,9 @@ from ordinal.exchange.telemetry.status import (
     select_latest_sessions,
     select_unread,
 )
+from ordinal.config.deployment import Deployment
+from ordinal.config.venue import Process
+from ordinal.errors import CommandError, UnreachableError
 from ordinal.history.venue_log import connect_status, read_entities, read_log
 from ordinal.monitor.idle_sessions import list_all_sessions
 from ordinal.monitor.market_state import MarketState, list_active_switches, select_markets
@@ -158,7 +158,7 @@ class PhaseRow(Struct, frozen=True, order=True):
 
 
 class VenueStatus(Struct):
-    """The output of `ordinal status --json`. Units are as in ordinal.exchange.telemetry.status."""
+    """The output of `ordinal status --json`. Units are as in exchange.telemetry.status."""
 
     processes: Sequence[ChildStatus | UnsupervisedProcess]
     partitions: list[PartitionStatus]

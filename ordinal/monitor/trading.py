@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping
 from decimal import Decimal
 from typing import NamedTuple
 
-from ordinal.exchange.telemetry.status import DecoderHostStatus, TradingStatus
+from exchange.telemetry.status import DecoderHostStatus, TradingStatus
 
 Counts = dict[tuple[str, str], Decimal | int]
 """Values by counter (`orders`, `trades` or `volume`) and symbol."""

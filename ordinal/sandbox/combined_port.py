@@ -3,18 +3,18 @@
 from collections.abc import Sequence
 from itertools import groupby
 
-from ordinal.exchange.records.platform.session_journal import ReportRun
-from ordinal.gateway.fix.codec.messages import ApplicationMessage, Message
-from ordinal.gateway.fix.reject_reasons import Reason
-from ordinal.gateway.fix.session.events import LoggedOn, LogonReceived
-from ordinal.gateway.market_data.requests import REQUEST_ID_TAGS
-from ordinal.gateway.sessions.acquirer import SessionProfile
-from ordinal.gateway.sessions.context import SessionContext
-from ordinal.gateway.sessions.handler import ConnectionEnd, SessionHandler
-from ordinal.gateway.sessions.owned_session import OwnedSession
-from ordinal.gateway.sessions.ports.registry import Application
-from ordinal.gateway.sessions.replayer import ReportSource
-from ordinal.runtime.times import DeadlineNs, Instant, MonotonicNs
+from exchange.records.platform.session_journal import ReportRun
+from exchange.runtime.times import DeadlineNs, Instant, MonotonicNs
+from gateway.fix.codec.messages import ApplicationMessage, Message
+from gateway.fix.reject_reasons import Reason
+from gateway.fix.session.events import LoggedOn, LogonReceived
+from gateway.market_data.requests import REQUEST_ID_TAGS
+from gateway.sessions.acquirer import SessionProfile
+from gateway.sessions.context import SessionContext
+from gateway.sessions.handler import ConnectionEnd, SessionHandler
+from gateway.sessions.owned_session import OwnedSession
+from gateway.sessions.ports.registry import Application
+from gateway.sessions.replayer import ReportSource
 
 
 class CombinedApplication:

@@ -3,9 +3,9 @@
 from collections.abc import Iterable, Sequence
 from functools import cache
 
-from ordinal.gateway.fix.codec.fields import parse_unsigned
-from ordinal.gateway.messages.dictionary.field_table import expand_ranges, split_rows
-from ordinal.gateway.messages.dictionary.group_table import GROUPS
+from gateway.fix.codec.fields import parse_unsigned
+from gateway.messages.dictionary.field_table import expand_ranges, split_rows
+from gateway.messages.dictionary.group_table import GROUPS
 
 Field = tuple[bytes, bytes]
 

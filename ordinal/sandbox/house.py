@@ -8,20 +8,20 @@ from typing import Annotated
 
 from msgspec import Struct
 
-from ordinal.api.errors import ApiError
-from ordinal.exchange.matching.order_types import ACCEPTED
-from ordinal.exchange.record_text import price_text
-from ordinal.exchange.records.tables import ACCEPTS_INTEGER, Problem, Table, not_allowed
-from ordinal.exchange.records.trading.entities import Units
-from ordinal.exchange.records.trading.order_entry import Side
-from ordinal.exchange.records.trading.scripts import ReleaseRequest
-from ordinal.gateway.order_entry.field_parsers import (
+from exchange.matching.order_types import ACCEPTED
+from exchange.record_text import price_text
+from exchange.records.tables import ACCEPTS_INTEGER, Problem, Table, not_allowed
+from exchange.records.trading.entities import Units
+from exchange.records.trading.order_entry import Side
+from exchange.records.trading.scripts import ReleaseRequest
+from exchange.runtime.patterns import matching
+from gateway.order_entry.field_parsers import (
     PRICE_REJECTIONS,
     QUANTITY_REJECTIONS,
     InvalidTermError,
     UnitParser,
 )
-from ordinal.runtime.patterns import matching
+from ordinal.api.errors import ApiError
 from ordinal.sandbox.orders.instruments import Description, Use, parse_name
 from ordinal.sandbox.orders.quotes import QUOTE_SIZE, build_order, build_withdrawal
 from ordinal.sandbox.venue import SandboxVenue

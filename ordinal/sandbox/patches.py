@@ -6,8 +6,8 @@ a private field, and which the proxy applies.
 
 from collections.abc import Sequence
 
-from ordinal.gateway.fix.codec.fields import parse_unsigned
-from ordinal.gateway.messages.dictionary.echo import PATCH_TAG
+from gateway.fix.codec.fields import parse_unsigned
+from gateway.messages.dictionary.echo import PATCH_TAG
 from ordinal.sandbox.groups import MEMBERS, Field, join_group, split_group
 from ordinal.sandbox.release_1_1 import read_old_field
 from ordinal.sandbox.wire import encode_all, split_fields

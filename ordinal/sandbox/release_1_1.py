@@ -8,7 +8,7 @@ from base64 import b64decode
 
 import msgspec
 
-from ordinal.gateway.messages.dictionary.echo import PATCH_TAG
+from gateway.messages.dictionary.echo import PATCH_TAG
 from ordinal.sandbox.groups import Field
 from ordinal.sandbox.wire import encode_all, split_fields
 

@@ -8,21 +8,21 @@ from typing import Annotated, Any, TypeVar
 
 from msgspec import Meta, Struct, field
 
+from exchange.records.codec import DECODE_ERRORS
+from exchange.records.tables import InvalidKeysError, Table, read_table
+from exchange.records.trading.entities import Instrument, Name, Session, Symbol
+from exchange.records.trading.order_entry import (
+    Side,
+)
+from exchange.runtime.patterns import matching
+from exchange.runtime.reasons import reason_of
+from gateway.fix.dictionary.tags import Tag
 from ordinal.api.admin_messages import Keys
 from ordinal.api.errors import ApiError
 from ordinal.api.sandbox_paths import PREFIX
 from ordinal.api.schemas import Request
 from ordinal.config.entity_checks import Entities
-from ordinal.exchange.records.codec import DECODE_ERRORS
-from ordinal.exchange.records.tables import InvalidKeysError, Table, read_table
-from ordinal.exchange.records.trading.entities import Instrument, Name, Session, Symbol
-from ordinal.exchange.records.trading.order_entry import (
-    Side,
-)
-from ordinal.gateway.fix.dictionary.tags import Tag
 from ordinal.http.routes import ANYONE, Route
-from ordinal.runtime.patterns import matching
-from ordinal.runtime.reasons import reason_of
 from ordinal.sandbox import house
 from ordinal.sandbox.orders.amounts import format_amount
 from ordinal.sandbox.orders.order import Order

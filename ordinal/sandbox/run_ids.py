@@ -12,8 +12,8 @@ import string
 import time
 from operator import itemgetter
 
-from ordinal.exchange.records.trading.entities import DEFAULT_SYMBOL_PARTITION
-from ordinal.gateway.fix.dictionary.tags import DATA_TAGS, Tag
+from exchange.records.trading.entities import DEFAULT_SYMBOL_PARTITION
+from gateway.fix.dictionary.tags import DATA_TAGS, Tag
 from ordinal.sandbox.wire import Frame
 
 _PARTITION = DEFAULT_SYMBOL_PARTITION.encode()

@@ -12,6 +12,13 @@ from pathlib import Path
 from aiohttp import web
 from aiohttp.typedefs import Handler
 
+from exchange.hosting.termination import handle_stop_signals
+from exchange.records.trading.entities import Purpose
+from exchange.runtime.operating_system import check_port_free
+from exchange.runtime.reasons import system_reason_of
+from exchange.runtime.tasks import log_failure, spawn, wait_for_first, watch_process
+from exchange.telemetry.log import logger
+from gateway.message_log.files import UNIDENTIFIED
 from ordinal.api.errors import ApiError
 from ordinal.api.sandbox_paths import PREFIX
 from ordinal.config.checks import is_loopback
@@ -20,19 +27,12 @@ from ordinal.config.layouts import PORT_OFFSETS
 from ordinal.config.loader import check_self_contained
 from ordinal.config.process_plan import default_data_dir, join_address
 from ordinal.errors import CheckFailedError, ConfigError, PortsInUseError
-from ordinal.exchange.hosting.termination import handle_stop_signals
-from ordinal.exchange.operating_system import check_port_free
-from ordinal.exchange.records.trading.entities import Purpose
-from ordinal.exchange.telemetry.log import logger
-from ordinal.gateway.message_log.files import UNIDENTIFIED
 from ordinal.http.application import add_open_routes, list_parameters, read_body, send_response
 from ordinal.http.connections import error_response
 from ordinal.http.limits import HttpLimits, ListenerLimits
 from ordinal.http.listener import HttpListener, bind_tcp
 from ordinal.http.routes import Route
 from ordinal.http.sites import check_fetch_site
-from ordinal.runtime.reasons import system_reason_of
-from ordinal.runtime.tasks import log_failure, spawn, wait_for_first, watch_process
 from ordinal.sandbox.proxy.first_use import Identity
 from ordinal.sandbox.proxy.numbers import Forecast
 from ordinal.sandbox.proxy.proxy import Handover, Proxy

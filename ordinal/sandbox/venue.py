@@ -11,6 +11,17 @@ from pathlib import Path
 
 from aiohttp import web
 
+from exchange.hosting.engine import select_engine
+from exchange.hosting.process_config import DECODER_SERVICE, ProcessConfig
+from exchange.hosting.service import Service
+from exchange.records.trading import scripts
+from exchange.records.trading.entities import DEFAULT_SYMBOL_PARTITION, Participant
+from exchange.records.trading.ids import SANDBOX_NAME, find_run_suffix
+from exchange.runtime.files import write_private_file
+from exchange.runtime.tasks import log_failure, spawn, watch
+from exchange.telemetry.log import last_error
+from gateway.run_gateway import Gateway, run_gateway
+from gateway.sessions.ports.registry import Application
 from ordinal.admin.maintenance.activation import activate_installed
 from ordinal.admin.maintenance.clock import check_clock
 from ordinal.admin.service import OperatorService
@@ -20,22 +31,11 @@ from ordinal.config.loader import default_credentials_file, load_venue
 from ordinal.config.process_plan import default_data_dir, plan_processes
 from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError
-from ordinal.exchange.hosting.engine import select_engine
-from ordinal.exchange.hosting.process_config import DECODER_SERVICE, ProcessConfig
-from ordinal.exchange.hosting.service import Service
-from ordinal.exchange.records.trading import scripts
-from ordinal.exchange.records.trading.entities import DEFAULT_SYMBOL_PARTITION, Participant
-from ordinal.exchange.records.trading.ids import SANDBOX_NAME, find_run_suffix
-from ordinal.exchange.telemetry.log import last_error
-from ordinal.gateway.run_gateway import Gateway, run_gateway
-from ordinal.gateway.sessions.ports.registry import Application
 from ordinal.http.limits import ListenerLimits
 from ordinal.http.routes import Route
 from ordinal.http.sites import ANY_HOST
 from ordinal.http.tokens import DEMO, hash_token
 from ordinal.monitor.monitor import Monitor
-from ordinal.runtime.files import write_private_file
-from ordinal.runtime.tasks import log_failure, spawn, watch
 from ordinal.sandbox.combined_port import CombinedApplication
 from ordinal.sandbox.members.api import SandboxMembers
 from ordinal.sandbox.members.balances import SandboxValuer

@@ -9,11 +9,11 @@ from functools import lru_cache
 from operator import itemgetter
 from typing import NamedTuple
 
-from ordinal.exchange.records.trading.order_entry import SIDE_CODES, Side
-from ordinal.gateway.fix.codec.fields import Fields, encode_tags, parse_unsigned
-from ordinal.gateway.fix.codec.framing import TRAILERS, checksum
-from ordinal.gateway.fix.codec.garbled import has_trailer
-from ordinal.gateway.fix.dictionary.tags import (
+from exchange.records.trading.order_entry import SIDE_CODES, Side
+from gateway.fix.codec.fields import Fields, encode_tags, parse_unsigned
+from gateway.fix.codec.framing import TRAILERS, checksum
+from gateway.fix.codec.garbled import has_trailer
+from gateway.fix.dictionary.tags import (
     ADMIN_MSG_TYPES,
     CREDENTIAL_TAGS,
     DATA_TAGS,
@@ -28,11 +28,11 @@ from ordinal.gateway.fix.dictionary.tags import (
     ORDER_STATUS_REQUEST,
     Tag,
 )
-from ordinal.gateway.fix.session.settings import Limits
-from ordinal.gateway.messages.dictionary.echo import NOT_IN_REPORTS, PATCH_TAG, REPORT_TAGS
-from ordinal.gateway.messages.dictionary.field_table import FIELDS, expand_ranges
-from ordinal.gateway.messages.dictionary.inbound import BASIC_TAGS, OPTION_TAGS, is_user_defined
-from ordinal.gateway.order_entry.converter import IDENTIFIER_BYTES
+from gateway.fix.session.settings import Limits
+from gateway.messages.dictionary.echo import NOT_IN_REPORTS, PATCH_TAG, REPORT_TAGS
+from gateway.messages.dictionary.field_table import FIELDS, expand_ranges
+from gateway.messages.dictionary.inbound import BASIC_TAGS, OPTION_TAGS, is_user_defined
+from gateway.order_entry.converter import IDENTIFIER_BYTES
 from ordinal.history.messages import split_message
 from ordinal.http.tokens import DEMO
 from ordinal.sandbox.groups import Field, add_members

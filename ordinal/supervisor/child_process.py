@@ -7,8 +7,8 @@ import sys
 from contextlib import suppress
 from pathlib import Path
 
-from ordinal.exchange.hosting.termination import STOP_GATEWAY, SUPERVISOR_PID
-from ordinal.exchange.operating_system import wait_for_exit
+from exchange.hosting.termination import STOP_GATEWAY, SUPERVISOR_PID
+from exchange.runtime.operating_system import wait_for_exit
 
 HOST_MODULE = "ordinal.supervisor.host"
 """The module that every venue process runs."""

@@ -10,6 +10,22 @@ from contextlib import contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 
+from exchange.hosting.creation import PERMIT_FILE, has_permit, remove_permit, save_permit
+from exchange.hosting.local_storage import (
+    SEQUENCERS,
+    find_log_directories,
+    has_data,
+    has_log,
+    list_further_sequencers,
+)
+from exchange.hosting.pending_commands import PendingCommands
+from exchange.record_text import printable
+from exchange.runtime.files import make_directory, sync_directory, sync_file, write_private_file
+from exchange.runtime.operating_system import unix_address
+from exchange.runtime.reasons import is_temporary, system_reason_of
+from exchange.runtime.remedies import format_command
+from exchange.streams.address import JETSTREAM
+from exchange.streams.api import LogNotFoundError
 from ordinal.config.deployment import deployment_path, encode_deployment, resolve_deployment, sign_in_path
 from ordinal.config.location import read_venue_key
 from ordinal.config.process_plan import (
@@ -23,24 +39,8 @@ from ordinal.config.process_plan import (
 from ordinal.config.venue import Venue
 from ordinal.config_paths import link_data_dir, place_data_dir
 from ordinal.errors import CheckFailedError, CommandError, ConfigError, UsageError
-from ordinal.exchange.hosting.creation import PERMIT_FILE, has_permit, remove_permit, save_permit
-from ordinal.exchange.hosting.local_storage import (
-    SEQUENCERS,
-    find_log_directories,
-    has_data,
-    has_log,
-    list_further_sequencers,
-)
-from ordinal.exchange.hosting.pending_commands import PendingCommands
-from ordinal.exchange.operating_system import unix_address
-from ordinal.exchange.record_text import printable
-from ordinal.exchange.streams.address import JETSTREAM
-from ordinal.exchange.streams.api import LogNotFoundError
 from ordinal.history.venue_log import check_own_log
 from ordinal.http.tokens import hash_token
-from ordinal.runtime.files import make_directory, sync_directory, sync_file, write_private_file
-from ordinal.runtime.reasons import is_temporary, system_reason_of
-from ordinal.runtime.remedies import format_command
 
 _MARKER = "jetstream-engine"
 """An empty file in each data directory of a JetStream venue. The local engine is recognised by its log."""

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import uvloop
 
-from ordinal.exchange.hosting.process_config import (
+from exchange.hosting.process_config import (
     AUDITOR,
     DECODER_SERVICE,
     INDEXER,
@@ -19,18 +19,18 @@ from ordinal.exchange.hosting.process_config import (
     SupervisionLimits,
     load_process_config,
 )
-from ordinal.exchange.hosting.releases import find_old_processes
-from ordinal.exchange.hosting.service import EXIT_RESTART, Body, Process, Service
-from ordinal.exchange.hosting.status_client import StatusClient
-from ordinal.exchange.hosting.termination import STOP_GATEWAY, exit_with_supervisor, handle_stop_signals
-from ordinal.exchange.operating_system import raise_descriptor_limit
-from ordinal.exchange.records.trading.rules import LATEST_RULES
-from ordinal.exchange.telemetry.log import last_error, logger, set_up_server_logging
-from ordinal.exchange.telemetry.status import HostStatus, ServiceFailure
-from ordinal.exchange.telemetry.status_socket import locate_record_socket, serve_status
-from ordinal.runtime.reasons import kind_and_reason, reason_of
-from ordinal.runtime.remedies import set_command_target
-from ordinal.runtime.tasks import spawn, watch_process
+from exchange.hosting.releases import find_old_processes
+from exchange.hosting.service import EXIT_RESTART, Body, Process, Service
+from exchange.hosting.status_client import StatusClient
+from exchange.hosting.termination import STOP_GATEWAY, exit_with_supervisor, handle_stop_signals
+from exchange.records.trading.rules import LATEST_RULES
+from exchange.runtime.operating_system import raise_descriptor_limit
+from exchange.runtime.reasons import kind_and_reason, reason_of
+from exchange.runtime.remedies import set_command_target
+from exchange.runtime.tasks import spawn, watch_process
+from exchange.telemetry.log import last_error, logger, set_up_server_logging
+from exchange.telemetry.status import HostStatus, ServiceFailure
+from exchange.telemetry.status_socket import locate_record_socket, serve_status
 from ordinal.supervisor.crash_count import CrashCount
 from ordinal.supervisor.process_memory import BurstDetector, disable_collection, keep_freed_memory, release_freed_memory
 from ordinal.supervisor.restarts import RestartPolicy
@@ -39,11 +39,11 @@ from ordinal.supervisor.start_lock import wait_for_start_lock
 log = logger()
 
 _BODIES = {
-    "committer": "ordinal.exchange.hosting.run_committer",
-    "sequencer": "ordinal.exchange.hosting.run_sequencer",
-    INDEXER: "ordinal.exchange.hosting.run_indexer",
-    DECODER_SERVICE: "ordinal.exchange.hosting.run_decoders",
-    "gateway": "ordinal.gateway.run_gateway",
+    "committer": "exchange.hosting.run_committer",
+    "sequencer": "exchange.hosting.run_sequencer",
+    INDEXER: "exchange.hosting.run_indexer",
+    DECODER_SERVICE: "exchange.hosting.run_decoders",
+    "gateway": "gateway.run_gateway",
     "ledger": "ordinal.web.ledger_api.run_ledger",
     "monitor": "ordinal.web.run_monitor",
     AUDITOR: "ordinal.history.audit.run_auditor",
@@ -121,7 +121,7 @@ class Host:
         """Open the record socket, if there are decoders. This installs a signal handler, so it suits only `main`."""
         if DECODER_SERVICE not in self._services:
             return
-        from ordinal.exchange.hosting.record_socket import RecordServer
+        from exchange.hosting.record_socket import RecordServer
 
         path = locate_record_socket(self._config.status_path)
         try:

@@ -7,21 +7,21 @@ from collections.abc import Callable, Iterable, Mapping
 from contextlib import ExitStack
 from pathlib import Path
 
+from exchange.hosting.process_config import SupervisionLimits
+from exchange.hosting.status_client import NODE
+from exchange.hosting.termination import handle_hangup
+from exchange.runtime.tasks import spawn, wait_for_first, watch_process
+from exchange.streams.venue_time import VenueClock
+from exchange.telemetry.log import logger
+from exchange.telemetry.status import NodeStatus, SafeModeStatus
+from exchange.telemetry.status_socket import fetch_status
 from ordinal.admin.maintenance.clock import check_clock
 from ordinal.admin.maintenance.safe_mode import fetch_safe_mode
 from ordinal.config.checks import is_loopback
 from ordinal.config.process_plan import run_dir
 from ordinal.config.venue import BOTS, Venue
 from ordinal.errors import CheckFailedError, ConfigErrors, UsageError
-from ordinal.exchange.hosting.process_config import SupervisionLimits
-from ordinal.exchange.hosting.status_client import NODE
-from ordinal.exchange.hosting.termination import handle_hangup
-from ordinal.exchange.streams.venue_time import VenueClock
-from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.status import NodeStatus, SafeModeStatus
-from ordinal.exchange.telemetry.status_socket import fetch_status
 from ordinal.fix_tools.bots.plan import BOTS_MODULE, BotPlan, write_plan
-from ordinal.runtime.tasks import spawn, wait_for_first, watch_process
 from ordinal.supervisor.child_process import ChildProcess, command_line, describe_exit
 from ordinal.supervisor.data_directory import prepare_data_dir, write_deployment
 from ordinal.supervisor.nats_server import ServerProgram, write_server_config

@@ -11,6 +11,26 @@ from functools import partial
 from pathlib import Path
 from typing import BinaryIO
 
+from exchange.hosting.polling import fetch_own_slowness
+from exchange.hosting.process_config import (
+    DECODER_SERVICE,
+    INDEXER,
+    SERVICES,
+    ProcessConfig,
+    SupervisionLimits,
+)
+from exchange.hosting.status_client import NODE, name_supervisor, open_status_client, relay_statuses
+from exchange.hosting.termination import handle_hangup
+from exchange.runtime.files import write_private_file
+from exchange.runtime.operating_system import check_port_free
+from exchange.runtime.reasons import is_temporary, suggest_listen_remedy, system_reason_of
+from exchange.runtime.tasks import spawn, wait_for_first, watch_process
+from exchange.streams.api import ForeignRecordsError
+from exchange.streams.limits import StreamLimits
+from exchange.streams.venue_time import VenueClock
+from exchange.telemetry.log import hide_routine_events, logger
+from exchange.telemetry.status import NodeStatus, ProcessState, SafeModeStatus
+from exchange.telemetry.status_socket import serve_status
 from ordinal.admin.attribution import Attribution
 from ordinal.admin.maintenance.activation import activate_installed
 from ordinal.admin.maintenance.clock import check_clock
@@ -28,27 +48,7 @@ from ordinal.config.process_plan import (
 from ordinal.config.tables import MAX_PORT_BASE
 from ordinal.config.venue import BOTS, Venue
 from ordinal.errors import CheckFailedError, ConfigErrors, PortsInUseError, UnreachableError, UsageError
-from ordinal.exchange.hosting.polling import fetch_own_slowness
-from ordinal.exchange.hosting.process_config import (
-    DECODER_SERVICE,
-    INDEXER,
-    SERVICES,
-    ProcessConfig,
-    SupervisionLimits,
-)
-from ordinal.exchange.hosting.status_client import NODE, name_supervisor, open_status_client, relay_statuses
-from ordinal.exchange.hosting.termination import handle_hangup
-from ordinal.exchange.operating_system import check_port_free
-from ordinal.exchange.streams.api import ForeignRecordsError
-from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.exchange.streams.venue_time import VenueClock
-from ordinal.exchange.telemetry.log import hide_routine_events, logger
-from ordinal.exchange.telemetry.status import NodeStatus, ProcessState, SafeModeStatus
-from ordinal.exchange.telemetry.status_socket import serve_status
 from ordinal.fix_tools.bots.plan import BOTS_MODULE, BotPlan, write_plan
-from ordinal.runtime.files import write_private_file
-from ordinal.runtime.reasons import is_temporary, suggest_listen_remedy, system_reason_of
-from ordinal.runtime.tasks import spawn, wait_for_first, watch_process
 from ordinal.supervisor.child_process import HOST_MODULE, command_line
 from ordinal.supervisor.data_directory import explain_unwritable, make_run_dir, write_deployment
 from ordinal.supervisor.restarts import RestartPolicy

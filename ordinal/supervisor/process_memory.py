@@ -6,7 +6,7 @@ from contextlib import suppress
 
 import msgspec
 
-from ordinal.runtime.times import MonotonicSeconds
+from exchange.runtime.times import MonotonicSeconds
 
 _libc = ctypes.CDLL(None)
 

@@ -2,7 +2,7 @@
 
 from collections import deque
 
-from ordinal.runtime.times import MonotonicSeconds
+from exchange.runtime.times import MonotonicSeconds
 
 FIRST_DELAY_S = 0.1
 MAX_DELAY_S = 5.0

@@ -3,7 +3,7 @@
 import os
 import sys
 
-from ordinal.exchange.hosting.termination import exit_with_supervisor
+from exchange.hosting.termination import exit_with_supervisor
 
 if __name__ == "__main__":
     exit_with_supervisor()  # the request survives exec

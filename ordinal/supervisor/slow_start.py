@@ -3,9 +3,9 @@
 from collections.abc import Callable
 from contextlib import AbstractContextManager
 
-from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.status import ProcessStatus
-from ordinal.runtime.tasks import report_long_wait
+from exchange.runtime.tasks import report_long_wait
+from exchange.telemetry.log import logger
+from exchange.telemetry.status import ProcessStatus
 
 log = logger()
 

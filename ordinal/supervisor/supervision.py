@@ -7,14 +7,14 @@ from pathlib import Path
 
 import msgspec
 
-from ordinal.exchange.hosting.process_config import CLOCK, DECODER_SERVICE, Role
-from ordinal.exchange.hosting.service import EXIT_NO_RESTART, EXIT_RESTART
-from ordinal.exchange.operating_system import is_waiting_for_disk, read_activity
-from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.status import ChildStatus, ProcessState, ProcessStatus, RecordInProgress, ServiceFailure
-from ordinal.exchange.telemetry.status_socket import fetch_record, read_status
-from ordinal.runtime.reasons import reason_of
-from ordinal.runtime.tasks import log_failure, spawn, start_awaited, wait_for_first
+from exchange.hosting.process_config import CLOCK, DECODER_SERVICE, Role
+from exchange.hosting.service import EXIT_NO_RESTART, EXIT_RESTART
+from exchange.runtime.operating_system import is_waiting_for_disk, read_activity
+from exchange.runtime.reasons import reason_of
+from exchange.runtime.tasks import log_failure, spawn, start_awaited, wait_for_first
+from exchange.telemetry.log import logger
+from exchange.telemetry.status import ChildStatus, ProcessState, ProcessStatus, RecordInProgress, ServiceFailure
+from exchange.telemetry.status_socket import fetch_record, read_status
 from ordinal.supervisor.child_process import ChildProcess, describe_exit
 from ordinal.supervisor.restarts import RestartPolicy
 from ordinal.supervisor.slow_start import explain_unready

@@ -8,9 +8,9 @@ import asyncio
 from collections.abc import Callable
 from pathlib import Path
 
-from ordinal.exchange.operating_system import read_activity
-from ordinal.exchange.telemetry.status_socket import fetch_record, read_progress_mark, read_status
-from ordinal.runtime.tasks import start_awaited
+from exchange.runtime.operating_system import read_activity
+from exchange.runtime.tasks import start_awaited
+from exchange.telemetry.status_socket import fetch_record, read_progress_mark, read_status
 
 _CHECKS = 5
 """Checks per timeout. Each status request costs the process a millisecond or more."""

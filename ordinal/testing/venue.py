@@ -15,10 +15,10 @@ from typing import TYPE_CHECKING, Any, Self
 from urllib.parse import quote
 from weakref import WeakSet
 
+from exchange.hosting.termination import SUPERVISOR_PID
 from ordinal.api.errors import ApiError
 from ordinal.client.sandbox import call_sandbox
 from ordinal.errors import CheckFailedError, ConfigError
-from ordinal.exchange.hosting.termination import SUPERVISOR_PID
 from ordinal.history.field_names import FIELD_NAMES
 from ordinal.testing.faults import Fault, decode_fault, encode_fault
 from ordinal.testing.messages import Key, ReceivedMessage

@@ -10,9 +10,9 @@ from aiohttp import web
 from aiohttp.typedefs import Handler, Middleware
 from prometheus_client.exposition import CONTENT_TYPE_LATEST
 
+from exchange.hosting.process_config import MonitorEntry
+from exchange.telemetry.status import FAILED
 from ordinal.api.errors import ApiError
-from ordinal.exchange.hosting.process_config import MonitorEntry
-from ordinal.exchange.telemetry.status import FAILED
 from ordinal.http.application import Defences, attempt_secret, create_application
 from ordinal.http.limits import HttpLimits
 from ordinal.http.listener import IS_FORWARDED

@@ -10,6 +10,11 @@ from typing import NamedTuple
 
 from aiohttp import web
 
+from exchange.records.tables import InvalidKeysError
+from exchange.runtime.reasons import reason_of
+from exchange.runtime.tasks import log_failure, spawn
+from exchange.streams.api import ForeignRecordsError, LogError
+from exchange.telemetry.log import logger
 from ordinal.admin.entities.joining import WRONG_CODE, Applicant, Places, check_code, find_earlier_join, normalize_code
 from ordinal.admin.operator_peer import repeat_until_timeout
 from ordinal.admin.plans.display_names import normalize_name
@@ -18,16 +23,11 @@ from ordinal.api.errors import ApiError
 from ordinal.api.member_messages import JOIN_PATH, Join, Joined
 from ordinal.api.schemas import Request
 from ordinal.errors import CommandError, UnreachableError
-from ordinal.exchange.records.tables import InvalidKeysError
-from ordinal.exchange.streams.api import ForeignRecordsError, LogError
-from ordinal.exchange.telemetry.log import logger
 from ordinal.http.application import add_open_routes, list_parameters, read_body, send_result, to_api_error
 from ordinal.http.connections import IS_INVITED, renew_connection
 from ordinal.http.routes import ANYONE, Route
 from ordinal.http.tokens import derive_token, generate_token, hash_token
 from ordinal.monitor.monitor import Monitor
-from ordinal.runtime.reasons import reason_of
-from ordinal.runtime.tasks import log_failure, spawn
 from ordinal.web.valuation import MonitorLedger
 
 log = logger()

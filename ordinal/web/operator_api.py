@@ -7,13 +7,13 @@ from typing import Any
 
 from aiohttp import web
 
+from exchange.records.trading.entities import Token
 from ordinal.admin.routes.command_routes import URGENT_HANDLERS
 from ordinal.admin.routes.news_routes import publish_news
 from ordinal.admin.routes.stream_routes import read_records
 from ordinal.admin.service import ADMIN_ROUTES, OperatorService
 from ordinal.api.admin_messages import CREATE_HEADER, KEY_HEADER, AdminCall
 from ordinal.api.errors import ApiError
-from ordinal.exchange.records.trading.entities import Token
 from ordinal.http.application import (
     Identify,
     TokenGuard,

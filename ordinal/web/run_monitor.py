@@ -11,22 +11,22 @@ from typing import Protocol
 
 from aiohttp import web
 
+from exchange.hosting.process_config import ProcessConfig
+from exchange.hosting.service import Service
+from exchange.hosting.status_client import open_status_client
+from exchange.runtime.tasks import start_awaited
+from exchange.streams.certificate import BuildContext
+from exchange.streams.tls import TlsEntry, server_context
+from exchange.telemetry.log import logger
 from ordinal.admin.maintenance.clock import follow_clock
 from ordinal.admin.service import ADMIN_ROUTES, OperatorService
 from ordinal.config.deployment import admin_socket, deployment_path, load_deployment
 from ordinal.config.venue import Venue
-from ordinal.exchange.hosting.process_config import ProcessConfig
-from ordinal.exchange.hosting.service import Service
-from ordinal.exchange.hosting.status_client import open_status_client
-from ordinal.exchange.streams.certificate import BuildContext
-from ordinal.exchange.streams.tls import TlsEntry, server_context
-from ordinal.exchange.telemetry.log import logger
 from ordinal.http.application import add_open_routes, create_application, serve_with_context
 from ordinal.http.limits import HttpLimits, ListenerLimits
 from ordinal.http.listener import HttpListener, bind_tcp, bind_unix
 from ordinal.http.routes import Route
 from ordinal.monitor.monitor import Monitor
-from ordinal.runtime.tasks import start_awaited
 from ordinal.web.application import build_application, build_public_application
 from ordinal.web.join_api import JoinApi
 from ordinal.web.member_api.members import Members

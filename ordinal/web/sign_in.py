@@ -4,14 +4,14 @@ import os
 from contextlib import suppress
 from functools import partial
 
+from exchange.records.trading.entities import Token
+from exchange.runtime.operating_system import name_unix_user
 from ordinal.admin.service import OperatorService
 from ordinal.api.admin_messages import TokenResult
 from ordinal.api.errors import ApiError
 from ordinal.api.schemas import Request
 from ordinal.client.admin import AdminClient
 from ordinal.config.deployment import sign_in_path
-from ordinal.exchange.operating_system import name_unix_user
-from ordinal.exchange.records.trading.entities import Token
 from ordinal.http.routes import ANYONE, Route
 from ordinal.http.tokens import hash_token
 

@@ -9,25 +9,25 @@ from typing import NamedTuple, TypeVar
 
 from msgspec.structs import replace
 
+from exchange.hosting.process_config import ProcessConfig
+from exchange.market_data.state import InstrumentState, MarketState
+from exchange.record_text import price_text
+from exchange.records.amounts import EXACT
+from exchange.records.trading.entities import DEFAULT_QUOTE_ASSET, DEFAULT_QUOTE_SCALE
+from exchange.records.trading.phases import TradingPhase
+from exchange.records.trading.rules import Rules
+from exchange.reference.venue_state import VenueState
+from exchange.runtime.tasks import start_awaited
+from exchange.runtime.times import MonotonicSeconds
+from gateway.messages.value_texts import AVG_PX_DECIMALS
 from ordinal.api.admin_messages import Position, Standing, Valuation
 from ordinal.api.errors import ApiError
 from ordinal.api.ledger.responses import Balance, Balances, Booked, Holding
 from ordinal.api.public_messages import Settled
 from ordinal.client.ledger import LedgerClient
 from ordinal.client.ledger_operator import LedgerConnections, find_balances
-from ordinal.exchange.hosting.process_config import ProcessConfig
-from ordinal.exchange.market_data.state import InstrumentState, MarketState
-from ordinal.exchange.record_text import price_text
-from ordinal.exchange.records.amounts import EXACT
-from ordinal.exchange.records.trading.entities import DEFAULT_QUOTE_ASSET, DEFAULT_QUOTE_SCALE
-from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.records.trading.rules import Rules
-from ordinal.exchange.reference.venue_state import VenueState
-from ordinal.gateway.messages.value_texts import AVG_PX_DECIMALS
 from ordinal.http.settled import select_omitted
 from ordinal.monitor.monitor import Monitor
-from ordinal.runtime.tasks import start_awaited
-from ordinal.runtime.times import MonotonicSeconds
 from ordinal.web.public_api.source import MarketDataSource
 
 RANKING_CACHE_S = 1.0

@@ -4,10 +4,10 @@ from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from decimal import Decimal
 
+from exchange.records.positions import Record
+from exchange.records.trading import trade_tape
+from exchange.records.trading.order_entry import Side, decode_order_stream, is_request, unwrap
 from ordinal.client.ledger import connect
-from ordinal.exchange.records.positions import Record
-from ordinal.exchange.records.trading import trade_tape
-from ordinal.exchange.records.trading.order_entry import Side, decode_order_stream, is_request, unwrap
 from tests.cluster.members import FailoverClient
 from tests.kit.cluster import until_clear
 from tests.kit.members import ReportBody

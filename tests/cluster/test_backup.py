@@ -13,11 +13,11 @@ from unittest.mock import patch
 
 import pytest
 
+from exchange.streams.api import ignore_progress
+from exchange.streams.jetstream import saved_log
 from ordinal.backup.commands import create_backup
 from ordinal.client import AdminClient, ApiError, connect_admin
 from ordinal.config.loader import load_venue
-from ordinal.exchange.streams.api import ignore_progress
-from ordinal.exchange.streams.jetstream import saved_log
 from tests.kit.configs import DISTANT_DAY_END, write_cluster
 from tests.kit.fix_client import FixClient, values
 from tests.kit.nats_cluster import TLS, write_certificates

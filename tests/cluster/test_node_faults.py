@@ -24,8 +24,8 @@ from typing import Literal
 import aiohttp
 import pytest
 
-from ordinal.exchange.hosting.engine import select_engine
-from ordinal.exchange.records.positions import Record
+from exchange.hosting.engine import select_engine
+from exchange.records.positions import Record
 from tests.cluster import checks
 from tests.cluster.emergencies import KILLED_SESSION, Operator
 from tests.cluster.member_api import add_member_token, check_member_api

@@ -5,10 +5,10 @@ from pathlib import Path
 
 import yaml
 
+from exchange.hosting.status_client import NODE
 from ordinal.cli.app import run_command
 from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import default_data_dir
-from ordinal.exchange.hosting.status_client import NODE
 from tests.tidy.sources import ROOT
 
 MANIFEST, CREATION = re.findall(r"```yaml\n(.*?)```", (ROOT / "docs/venue/containers.md").read_text(), re.DOTALL)

@@ -15,8 +15,8 @@ from random import Random
 
 import pytest
 
+from exchange.streams.limits import StreamLimits
 from ordinal.client.member import AsyncClient
-from ordinal.exchange.streams.limits import StreamLimits
 from tests.endurance.members import PRICES, HttpMember
 from tests.endurance.usage import MIB, RESTART_CPU, RESTART_TIME, Usage, read_cpu_s
 from tests.kit.configs import write_demo

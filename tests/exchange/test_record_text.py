@@ -5,16 +5,14 @@ from typing import get_args
 
 import pytest
 
-from ordinal.api.admin_messages import PastCommand, PastCommands
-from ordinal.cli.admin_target import print_response
-from ordinal.exchange.record_text import describe_payload, payload_text, record_to_json, record_to_line
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.kinds import Kind
-from ordinal.exchange.records.platform.session_journal import AdministrativeRun, MessagesSent, StoredRun
-from ordinal.exchange.records.positions import Position, Record, StreamPosition
-from ordinal.exchange.records.registry import AnyRecord
-from ordinal.exchange.records.trading.operator_commands import InstrumentHalted
-from ordinal.exchange.records.trading.order_entry import (
+from exchange.record_text import describe_payload, payload_text, record_to_json, record_to_line
+from exchange.records.codec import encode
+from exchange.records.kinds import Kind
+from exchange.records.platform.session_journal import AdministrativeRun, MessagesSent, StoredRun
+from exchange.records.positions import Position, Record, StreamPosition
+from exchange.records.registry import AnyRecord
+from exchange.records.trading.operator_commands import InstrumentHalted
+from exchange.records.trading.order_entry import (
     OrderAttributes,
     OrderOptions,
     OrderType,
@@ -23,11 +21,13 @@ from ordinal.exchange.records.trading.order_entry import (
     Side,
     TimeInForce,
 )
-from ordinal.exchange.records.trading.reference_data import ResultAnnounced
-from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.exchange.records.trading.trade_tape import OrderRejected, OrderStatus, Trade, TradeHalf
+from exchange.records.trading.reference_data import ResultAnnounced
+from exchange.records.trading.reject_reasons import RejectReason
+from exchange.records.trading.trade_tape import OrderRejected, OrderStatus, Trade, TradeHalf
+from exchange.runtime.times import LogTimeNs
+from ordinal.api.admin_messages import PastCommand, PastCommands
+from ordinal.cli.admin_target import print_response
 from ordinal.history.trace import TraceEntry
-from ordinal.runtime.times import LogTimeNs
 from tests.kit.records import amend, new_order
 
 TIME = LogTimeNs(1_700_000_000_123_456_789)

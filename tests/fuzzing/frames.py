@@ -3,7 +3,7 @@
 from random import Random
 from typing import Final
 
-from ordinal.gateway.fix.dictionary.tags import Version
+from gateway.fix.dictionary.tags import Version
 
 _ORDER: Final = "11={id}|55={symbol}|54=1|60={time}|38=10|40=2|44=9.90|"
 _TEMPLATES: Final = (

@@ -6,7 +6,7 @@ from random import Random
 import pytest
 from structlog.testing import capture_logs
 
-from ordinal.gateway.fix.dictionary.tags import Version
+from gateway.fix.dictionary.tags import Version
 from tests.fuzzing.frames import Member
 from tests.fuzzing.trial import run_trial, shrink
 from tests.kit.fix_client import numbers, utc_now, values

@@ -16,36 +16,36 @@ from traceback import format_exc
 from types import BuiltinFunctionType, FunctionType, ModuleType
 from typing import Final
 
-from ordinal.exchange.reference.drop_copy_scope import Scope
-from ordinal.gateway.drop_copy.application import RECEIVED_TYPES
-from ordinal.gateway.drop_copy.application_replay import create_application_replay
-from ordinal.gateway.drop_copy.encoder import build_business_reject
-from ordinal.gateway.drop_copy.renderer import AnyReplay
-from ordinal.gateway.drop_copy.trade_replay import HistoryReplay, create_trade_replay
-from ordinal.gateway.drop_copy.trade_subscriptions import TradeSubscriptions
-from ordinal.gateway.fix.codec.fields import FieldViolation
-from ordinal.gateway.fix.codec.messages import ApplicationMessage, Message
-from ordinal.gateway.fix.codec.parser import split_fields
-from ordinal.gateway.fix.dictionary.data_dictionary import DataDictionary
-from ordinal.gateway.fix.dictionary.tags import APPLICATION_MESSAGE_REQUEST, TRADE_CAPTURE_REPORT_REQUEST, Version
-from ordinal.gateway.fix.session.events import Event, ResetReceived
-from ordinal.gateway.fix.session.handshake import UnidentifiedConnection
-from ordinal.gateway.fix.session.state import SequenceState
-from ordinal.gateway.limits import GatewayLimits
-from ordinal.gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
-from ordinal.gateway.messages.dictionary.translation import translate_message
-from ordinal.gateway.messages.dictionary.wire_format import Dialect, select_wire_format
-from ordinal.gateway.messages.rejects import CODES, GatewayRejectReason
-from ordinal.gateway.messages.value_texts import UTC_DATES
-from ordinal.gateway.messages.venue_session import create_session, wire_format_of
-from ordinal.gateway.order_entry.admission import Throttle, admit
-from ordinal.gateway.order_entry.converter import (
+from exchange.reference.drop_copy_scope import Scope
+from exchange.runtime.times import Instant
+from gateway.drop_copy.application import RECEIVED_TYPES
+from gateway.drop_copy.application_replay import create_application_replay
+from gateway.drop_copy.encoder import build_business_reject
+from gateway.drop_copy.renderer import AnyReplay
+from gateway.drop_copy.trade_replay import HistoryReplay, create_trade_replay
+from gateway.drop_copy.trade_subscriptions import TradeSubscriptions
+from gateway.fix.codec.fields import FieldViolation
+from gateway.fix.codec.messages import ApplicationMessage, Message
+from gateway.fix.codec.parser import split_fields
+from gateway.fix.dictionary.data_dictionary import DataDictionary
+from gateway.fix.dictionary.tags import APPLICATION_MESSAGE_REQUEST, TRADE_CAPTURE_REPORT_REQUEST, Version
+from gateway.fix.session.events import Event, ResetReceived
+from gateway.fix.session.handshake import UnidentifiedConnection
+from gateway.fix.session.state import SequenceState
+from gateway.limits import GatewayLimits
+from gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
+from gateway.messages.dictionary.translation import translate_message
+from gateway.messages.dictionary.wire_format import Dialect, select_wire_format
+from gateway.messages.rejects import CODES, GatewayRejectReason
+from gateway.messages.value_texts import UTC_DATES
+from gateway.messages.venue_session import create_session, wire_format_of
+from gateway.order_entry.admission import Throttle, admit
+from gateway.order_entry.converter import (
     MASS_REQUEST_TYPES,
     SINGLE_REQUEST_TYPES,
     RequestConverter,
     SessionReject,
 )
-from ordinal.runtime.times import Instant
 from tests.fuzzing.frames import Member
 from tests.gateway.order_entry.requests import Reference
 from tests.kit.records import new_order, session_set

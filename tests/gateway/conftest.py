@@ -5,8 +5,8 @@ from collections.abc import AsyncIterator
 import pytest
 import quickfix
 
-from ordinal.gateway.fix.dictionary.tags import Version
-from ordinal.gateway.messages.dictionary.wire_format import Dialect
+from gateway.fix.dictionary.tags import Version
+from gateway.messages.dictionary.wire_format import Dialect
 from tests.kit.dictionaries import own_dictionaries, stock_dictionaries
 from tests.kit.in_process_venue import Venue, venue
 

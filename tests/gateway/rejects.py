@@ -1,7 +1,7 @@
 """Inputs that the gateway rejects, with the expected answers."""
 
-from ordinal.gateway.fix.reject_reasons import SessionRejectReason
-from ordinal.gateway.fix.session.settings import Limits
+from gateway.fix.reject_reasons import SessionRejectReason
+from gateway.fix.session.settings import Limits
 from tests.kit.wire import ORDER, Venue, at, framed, from_client, soh
 
 ORDER_TYPE_REJECTS = [

@@ -12,13 +12,13 @@ from pathlib import Path
 
 import pytest
 
-from ordinal.gateway.fix.codec.fields import timestamp_text
-from ordinal.gateway.fix.codec.messages import ApplicationMessage
-from ordinal.gateway.fix.dictionary.data_dictionary import DataDictionary
-from ordinal.gateway.fix.session.events import Event, LoggedOn, MessageReceived
-from ordinal.gateway.fix.session.settings import Limits, SessionSettings
-from ordinal.gateway.fix.session.state import SequenceState
-from ordinal.gateway.initiator import Initiator
+from gateway.fix.codec.fields import timestamp_text
+from gateway.fix.codec.messages import ApplicationMessage
+from gateway.fix.dictionary.data_dictionary import DataDictionary
+from gateway.fix.session.events import Event, LoggedOn, MessageReceived
+from gateway.fix.session.settings import Limits, SessionSettings
+from gateway.fix.session.state import SequenceState
+from gateway.initiator import Initiator
 from tests.kit.dictionaries import SPECS
 from tests.kit.ports import free_port
 from tests.kit.quickfix_binding import needs_quickfix

@@ -3,9 +3,9 @@
 import pytest
 from structlog.testing import capture_logs
 
-from ordinal.exchange.telemetry.histogram import BOUNDS_NS, Histogram
-from ordinal.exchange.telemetry.status import count_rejected_reports
-from ordinal.gateway.sessions.order_latency import LatencyTracker
+from exchange.telemetry.histogram import BOUNDS_NS, Histogram
+from exchange.telemetry.status import count_rejected_reports
+from gateway.sessions.order_latency import LatencyTracker
 from tests.kit.in_process_venue import Venue, venue
 from tests.kit.waiting import until
 

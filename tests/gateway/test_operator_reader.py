@@ -4,9 +4,9 @@ from typing import Any
 
 import argon2
 
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.trading.operator_commands import SessionReset
-from ordinal.exchange.records.trading.reference_data import SessionDisabled, SessionRemoved
+from exchange.records.codec import encode
+from exchange.records.trading.operator_commands import SessionReset
+from exchange.records.trading.reference_data import SessionDisabled, SessionRemoved
 from ordinal.monitor.idle_sessions import list_all_sessions
 from tests.kit.fix_client import values
 from tests.kit.in_process_venue import PASSWORD_HASH, SYMBOL_PARTITIONS, Venue, venue

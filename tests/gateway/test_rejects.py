@@ -5,12 +5,12 @@ from pathlib import Path
 import pytest
 
 from docs.generators.rejects_page import render_rejects_page
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.trading import reference_data
-from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.gateway.fix.dictionary.tags import BUSINESS_MESSAGE_REJECT, LOGOUT, MARKET_DATA_REQUEST_REJECT, REJECT
-from ordinal.gateway.fix.reject_reasons import NO_REPLY, SessionRejectReason
-from ordinal.gateway.messages.rejects import CODES, REJECT_MAPPINGS, GatewayRejectReason
+from exchange.records.codec import encode
+from exchange.records.trading import reference_data
+from exchange.records.trading.reject_reasons import RejectReason
+from gateway.fix.dictionary.tags import BUSINESS_MESSAGE_REJECT, LOGOUT, MARKET_DATA_REQUEST_REJECT, REJECT
+from gateway.fix.reject_reasons import NO_REPLY, SessionRejectReason
+from gateway.messages.rejects import CODES, REJECT_MAPPINGS, GatewayRejectReason
 from tests.gateway.rejects import LOGONS, LOGOUTS, ORDER_TYPE_REJECTS, REJECTS, small_venue
 from tests.kit.records import account_set
 from tests.kit.sans_io_venue import SansIoVenue

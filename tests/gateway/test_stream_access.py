@@ -2,8 +2,8 @@
 
 from collections.abc import Iterable
 
+from exchange.streams.access import Access
 from ordinal.config.process_plan import access_table
-from ordinal.exchange.streams.access import Access
 from tests.kit.configs import demo_venue
 from tests.kit.in_process_venue import Venue, access
 

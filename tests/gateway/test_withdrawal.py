@@ -7,9 +7,9 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
-from ordinal.exchange.telemetry.status import HostStatus, IndexerStatus, SlowCause, SlowServer, StallResponse
-from ordinal.exchange.telemetry.status_socket import serve_status
-from ordinal.gateway import withdrawal
+from exchange.telemetry.status import HostStatus, IndexerStatus, SlowCause, SlowServer, StallResponse
+from exchange.telemetry.status_socket import serve_status
+from gateway import withdrawal
 from tests.kit.in_process_venue import Venue, rejected_logons
 from tests.kit.waiting import until
 

@@ -3,9 +3,9 @@
 import argparse
 import sys
 
-from ordinal.exchange.matching.cl_ord_ids import PAGE
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.trading.order_entry import NewOrder, OrderAttributes
+from exchange.matching.cl_ord_ids import PAGE
+from exchange.records.codec import encode
+from exchange.records.trading.order_entry import NewOrder, OrderAttributes
 from tests.golden.recordings import CASES, Inputs, find_unversioned_change, load, load_inputs, path_of, replay, save
 from tests.kit.records import UNITS, instrument_set, participant_set
 from tests.laws.clearing_programs import clearing_program, freeze_program

@@ -9,17 +9,17 @@ from typing import Any
 
 import msgpack
 
-from ordinal.exchange.decoding.decoder import Decoder
-from ordinal.exchange.hosting.decoders import DECODERS
-from ordinal.exchange.ledger.risk import RiskDecoder
-from ordinal.exchange.ledger.transactor.transactor import Transactor
-from ordinal.exchange.market_data.decoder import MarketDataDecoder
-from ordinal.exchange.matching.matcher import Matcher
-from ordinal.exchange.partitioners.clearing_partitioner import ClearingPartitioner
-from ordinal.exchange.partitioners.projection import Projection
-from ordinal.exchange.partitioners.user_partitioner import UserPartitioner
-from ordinal.exchange.records.platform.projection import ProjectionEntry
-from ordinal.exchange.records.positions import Record
+from exchange.decoding.decoder import Decoder
+from exchange.hosting.decoders import DECODERS
+from exchange.ledger.risk import RiskDecoder
+from exchange.ledger.transactor.transactor import Transactor
+from exchange.market_data.decoder import MarketDataDecoder
+from exchange.matching.matcher import Matcher
+from exchange.partitioners.clearing_partitioner import ClearingPartitioner
+from exchange.partitioners.projection import Projection
+from exchange.partitioners.user_partitioner import UserPartitioner
+from exchange.records.platform.projection import ProjectionEntry
+from exchange.records.positions import Record
 
 DIRECTORY = Path(__file__).parent
 SNAPSHOT_INTERVAL = 400

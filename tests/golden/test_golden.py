@@ -2,9 +2,9 @@
 
 import pytest
 
-from ordinal.exchange.record_text import payload_text
-from ordinal.exchange.records.kinds import Kind
-from ordinal.exchange.records.registry import decode_record
+from exchange.record_text import payload_text
+from exchange.records.kinds import Kind
+from exchange.records.registry import decode_record
 from tests.golden.recordings import CASES, DIRECTORY, find_unversioned_change, load, load_inputs, replay
 
 

@@ -4,10 +4,10 @@ from collections import Counter
 
 from msgspec.structs import astuple, replace
 
-from ordinal.exchange.ledger.service.queries import LedgerQueries
-from ordinal.exchange.ledger.transactor.transactor import Transactor
-from ordinal.exchange.records.codec import Payload, encode
-from ordinal.exchange.records.ledger.operations import (
+from exchange.ledger.service.queries import LedgerQueries
+from exchange.ledger.transactor.transactor import Transactor
+from exchange.records.codec import Payload, encode
+from exchange.records.ledger.operations import (
     Chain,
     DefineAsset,
     Deposit,
@@ -18,12 +18,12 @@ from ordinal.exchange.records.ledger.operations import (
     Reversal,
     Submission,
 )
-from ordinal.exchange.records.ledger.trades import TradeBusted, TradeCorrected, TradeExecuted
-from ordinal.exchange.records.ledger.transactions import Status, Transaction, decode_transaction
-from ordinal.exchange.records.platform.epochs import RecordsLost
-from ordinal.exchange.records.positions import Record
-from ordinal.exchange.records.trading.reference_data import LimitSet
-from ordinal.exchange.records.trading.rules import LATEST_RULES
+from exchange.records.ledger.trades import TradeBusted, TradeCorrected, TradeExecuted
+from exchange.records.ledger.transactions import Status, Transaction, decode_transaction
+from exchange.records.platform.epochs import RecordsLost
+from exchange.records.positions import Record
+from exchange.records.trading.reference_data import LimitSet
+from exchange.records.trading.rules import LATEST_RULES
 
 SECOND = 1_000_000_000
 START_TIME = 1_767_603_600 * SECOND

@@ -11,16 +11,16 @@ from typing import Any
 
 import aiohttp
 
+from exchange.hosting.process_config import name_indexer
+from exchange.streams.api import retry_until_connected
+from exchange.streams.jetstream.connection import Connection
+from exchange.streams.jetstream.log_admin import hand_over_leadership
+from exchange.streams.jetstream.log_info import LogInfo
+from exchange.streams.jetstream.log_reader import NatsLogReader
+from exchange.telemetry.status_socket import read_status
 from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import peer_config, plan_processes
 from ordinal.config.venue import Venue
-from ordinal.exchange.hosting.process_config import name_indexer
-from ordinal.exchange.streams.api import retry_until_connected
-from ordinal.exchange.streams.jetstream.connection import Connection
-from ordinal.exchange.streams.jetstream.log_admin import hand_over_leadership
-from ordinal.exchange.streams.jetstream.log_info import LogInfo
-from ordinal.exchange.streams.jetstream.log_reader import NatsLogReader
-from ordinal.exchange.telemetry.status_socket import read_status
 from ordinal.supervisor.data_directory import prepare_data_dir
 from ordinal.supervisor.nats_server import find_server, write_server_config
 from tests.kit.configs import CLUSTER, CONFIGS, format_node, remove_accept_clock, remove_opening_balances, replace_once

@@ -22,8 +22,8 @@ _PRELOADED = (
     "aiohttp",
     "ordinal.dropcopy.booking.queries",
     "ordinal.dropcopy.config",
-    "ordinal.exchange.streams.jetstream.client",
-    "ordinal.exchange.streams.jetstream.history",
+    "exchange.streams.jetstream.client",
+    "exchange.streams.jetstream.history",
     "rich.progress",
 )
 _NUMBER_BYTES = 16

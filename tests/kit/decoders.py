@@ -5,11 +5,11 @@ from typing import NamedTuple, TypeVar
 
 import msgspec
 
-from ordinal.exchange.decoding.decoder import Decoder, Part
-from ordinal.exchange.decoding.runner import DecoderCrashedError
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.positions import Destination, Position, Record, StreamPosition
-from ordinal.exchange.records.trading.rules import LATEST_RULES
+from exchange.decoding.decoder import Decoder, Part
+from exchange.decoding.runner import DecoderCrashedError
+from exchange.records.codec import encode
+from exchange.records.positions import Destination, Position, Record, StreamPosition
+from exchange.records.trading.rules import LATEST_RULES
 from tests.kit.records import rules_set
 
 AnyDecoder = TypeVar("AnyDecoder", bound=Decoder)

@@ -8,12 +8,12 @@ from xml.etree import ElementTree
 
 import quickfix
 
+from gateway.fix.codec.framing import FrameEncoder
+from gateway.fix.dictionary.tags import Version
+from gateway.messages.dictionary.message_table import Port
+from gateway.messages.dictionary.translation import translation_to
+from gateway.messages.dictionary.wire_format import Dialect, select_wire_format
 from ordinal.fix_tools.quickfix_dictionary import quickfix_dictionaries
-from ordinal.gateway.fix.codec.framing import FrameEncoder
-from ordinal.gateway.fix.dictionary.tags import Version
-from ordinal.gateway.messages.dictionary.message_table import Port
-from ordinal.gateway.messages.dictionary.translation import translation_to
-from ordinal.gateway.messages.dictionary.wire_format import Dialect, select_wire_format
 from tests.kit.reports import TIME
 from tests.kit.wire import framed, stamp
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from ordinal.exchange.streams.local.storage.disk import Disk, Worker
+from exchange.streams.local.storage.disk import Disk, Worker
 from tests.kit.waiting import DEADLINE_S
 
 _LONGEST_STALL_S = 600

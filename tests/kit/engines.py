@@ -19,7 +19,7 @@ from fixcore.message.message import Message
 from fixcore.session.session_settings import SessionSettings
 from fixcore.transport.initiator import SocketInitiator
 
-from ordinal.gateway.fix.dictionary.tags import Version
+from gateway.fix.dictionary.tags import Version
 from tests.kit.dictionaries import SPECS
 
 Report = dict[int, str]

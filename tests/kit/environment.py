@@ -7,7 +7,7 @@ here.
 import os
 from pathlib import Path
 
-from ordinal.exchange.operating_system import raise_descriptor_limit
+from exchange.runtime.operating_system import raise_descriptor_limit
 from tests.kit.program import ORDINAL
 
 _TERMINAL_VARIABLES = {

@@ -25,10 +25,10 @@ _COMMAND_LINE = "ordinal.cli.console_script"
 _ENTRY_MODULES = (_COMMAND_LINE, "ordinal.supervisor.host", "ordinal.fix_tools.bots.run_bots", "ordinal.game.server")
 _PRELOADED = (
     "ordinal.cli.venue_command",
-    "ordinal.exchange.ledger.risk",
-    "ordinal.exchange.ledger.transactor.transactor",
-    "ordinal.exchange.market_data.decoder",
-    "ordinal.exchange.matching.matcher",
+    "exchange.ledger.risk",
+    "exchange.ledger.transactor.transactor",
+    "exchange.market_data.decoder",
+    "exchange.matching.matcher",
 )
 
 
@@ -111,7 +111,7 @@ def _run_spare(reader: int) -> None:
     if discards_stdout:
         os.dup2(os.open(os.devnull, os.O_WRONLY), 1)
     if sys.argv[0] == _COMMAND_LINE:  # a node of `run-cluster`, which is a supervisor itself
-        importlib.import_module("ordinal.exchange.hosting.termination").exit_with_supervisor()
+        importlib.import_module("exchange.hosting.termination").exit_with_supervisor()
         run_supervisor()
     sys.modules.pop(sys.argv[0], None)  # runpy warns about a module that has been imported
     runpy.run_module(sys.argv[0], run_name="__main__")

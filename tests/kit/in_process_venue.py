@@ -21,41 +21,41 @@ from typing import Any
 import trustme
 from msgspec import structs
 
+from exchange.decoding.decoder import Decoder
+from exchange.decoding.driver import DecoderDriver
+from exchange.decoding.runner import CheckpointLimits
+from exchange.hosting.process_config import GatewayEntry, LimitTable, PartitionHome, ProcessConfig
+from exchange.market_data.decoder import MarketDataDecoder
+from exchange.matching.matcher import Matcher
+from exchange.partitioners.user_partitioner import UserPartitioner
+from exchange.records.codec import Payload, encode
+from exchange.records.partitions import SESSION, VENUE_PARTITIONS
+from exchange.records.positions import Record
+from exchange.records.trading import reference_data
+from exchange.records.trading.clock import TICK_PAYLOAD
+from exchange.records.trading.entities import Calendar
+from exchange.records.trading.phases import UTC
+from exchange.records.trading.reference_data import CalendarSet
+from exchange.runtime.operating_system import listen_unix
+from exchange.streams.access import Access, AccessTable
+from exchange.streams.address import SequencerAddress
+from exchange.streams.api import COMMITTED_1, SEQUENCED, StreamClient
+from exchange.streams.limits import StreamLimits
+from exchange.streams.local.client import LocalClient
+from exchange.streams.local.replication.repair import open_own_log
+from exchange.streams.local.sequencer import Sequencer
+from exchange.streams.local.sequencer_peer import Peer
+from exchange.streams.local.storage.log_reader import log_directory
+from exchange.streams.local.storage.segment import SEGMENT_HEADER_SIZE, list_segments
+from exchange.streams.tls import TlsEntry
+from gateway.fix.session.session import Session
+from gateway.order_entry.order_streams import OrderStreams
+from gateway.run_gateway import Gateway
+from gateway.sessions.context import SessionContext
+from gateway.sessions.credentials import CREDENTIAL_CHECKS
+from gateway.sessions.ports.port import FixPort
+from gateway.transport.fix_connection import FixConnection
 from ordinal.config.limits import DEFAULTS
-from ordinal.exchange.decoding.decoder import Decoder
-from ordinal.exchange.decoding.driver import DecoderDriver
-from ordinal.exchange.decoding.runner import CheckpointLimits
-from ordinal.exchange.hosting.process_config import GatewayEntry, LimitTable, PartitionHome, ProcessConfig
-from ordinal.exchange.market_data.decoder import MarketDataDecoder
-from ordinal.exchange.matching.matcher import Matcher
-from ordinal.exchange.operating_system import listen_unix
-from ordinal.exchange.partitioners.user_partitioner import UserPartitioner
-from ordinal.exchange.records.codec import Payload, encode
-from ordinal.exchange.records.partitions import SESSION, VENUE_PARTITIONS
-from ordinal.exchange.records.positions import Record
-from ordinal.exchange.records.trading import reference_data
-from ordinal.exchange.records.trading.clock import TICK_PAYLOAD
-from ordinal.exchange.records.trading.entities import Calendar
-from ordinal.exchange.records.trading.phases import UTC
-from ordinal.exchange.records.trading.reference_data import CalendarSet
-from ordinal.exchange.streams.access import Access, AccessTable
-from ordinal.exchange.streams.address import SequencerAddress
-from ordinal.exchange.streams.api import COMMITTED_1, SEQUENCED, StreamClient
-from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.exchange.streams.local.client import LocalClient
-from ordinal.exchange.streams.local.replication.repair import open_own_log
-from ordinal.exchange.streams.local.sequencer import Sequencer
-from ordinal.exchange.streams.local.sequencer_peer import Peer
-from ordinal.exchange.streams.local.storage.log_reader import log_directory
-from ordinal.exchange.streams.local.storage.segment import SEGMENT_HEADER_SIZE, list_segments
-from ordinal.exchange.streams.tls import TlsEntry
-from ordinal.gateway.fix.session.session import Session
-from ordinal.gateway.order_entry.order_streams import OrderStreams
-from ordinal.gateway.run_gateway import Gateway
-from ordinal.gateway.sessions.context import SessionContext
-from ordinal.gateway.sessions.credentials import CREDENTIAL_CHECKS
-from ordinal.gateway.sessions.ports.port import FixPort
-from ordinal.gateway.transport.fix_connection import FixConnection
 from tests.kit.configs import PASSWORD_HASH
 from tests.kit.disks import HeldDisk
 from tests.kit.fix_client import LOGON, FixClient

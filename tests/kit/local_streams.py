@@ -7,23 +7,23 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from pathlib import Path
 from typing import TypeVar
 
-from ordinal.exchange.operating_system import listen_unix
-from ordinal.exchange.records.positions import End, Position, StreamEnd
-from ordinal.exchange.streams.access import Access, AccessTable
-from ordinal.exchange.streams.address import SequencerAddress
-from ordinal.exchange.streams.api import Publication, ReadRun, StreamClient
-from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.exchange.streams.local.client import LocalClient
-from ordinal.exchange.streams.local.memory import MemoryServer
-from ordinal.exchange.streams.local.replication.committer_link import CommitterLink
-from ordinal.exchange.streams.local.replication.log_follower import LeaderConnection, LogFollower
-from ordinal.exchange.streams.local.replication.repair import AcceptedLoss, ExpectedLog, repair
-from ordinal.exchange.streams.local.replication.settled_mark import MARK_FILE, MarkKeeper, load_mark
-from ordinal.exchange.streams.local.sequencer import Sequencer
-from ordinal.exchange.streams.local.sequencer_peer import Peer
-from ordinal.exchange.streams.local.storage.disk import DISK, Disk
-from ordinal.exchange.streams.local.storage.log_reader import LogReader, load_log, log_directory
-from ordinal.exchange.streams.local.storage.segment import SEGMENT_HEADER_SIZE
+from exchange.records.positions import End, Position, StreamEnd
+from exchange.runtime.operating_system import listen_unix
+from exchange.streams.access import Access, AccessTable
+from exchange.streams.address import SequencerAddress
+from exchange.streams.api import Publication, ReadRun, StreamClient
+from exchange.streams.limits import StreamLimits
+from exchange.streams.local.client import LocalClient
+from exchange.streams.local.memory import MemoryServer
+from exchange.streams.local.replication.committer_link import CommitterLink
+from exchange.streams.local.replication.log_follower import LeaderConnection, LogFollower
+from exchange.streams.local.replication.repair import AcceptedLoss, ExpectedLog, repair
+from exchange.streams.local.replication.settled_mark import MARK_FILE, MarkKeeper, load_mark
+from exchange.streams.local.sequencer import Sequencer
+from exchange.streams.local.sequencer_peer import Peer
+from exchange.streams.local.storage.disk import DISK, Disk
+from exchange.streams.local.storage.log_reader import LogReader, load_log, log_directory
+from exchange.streams.local.storage.segment import SEGMENT_HEADER_SIZE
 from tests.kit.waiting import DEADLINE_S, until
 
 Client = TypeVar("Client", bound=StreamClient)

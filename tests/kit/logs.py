@@ -4,10 +4,10 @@ from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 
-from ordinal.exchange.matching.matcher import Matcher
-from ordinal.exchange.partitioners.user_partitioner import UserPartitioner
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.streams.access import Access
+from exchange.matching.matcher import Matcher
+from exchange.partitioners.user_partitioner import UserPartitioner
+from exchange.records.codec import encode
+from exchange.streams.access import Access
 from tests.kit.configs import demo_venue
 from tests.kit.decoders import rederive
 from tests.kit.local_streams import client, open_log, sequencer

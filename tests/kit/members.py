@@ -11,12 +11,12 @@ import struct
 from collections.abc import Mapping, Sequence
 from typing import cast
 
-from ordinal.gateway.clock import instant
-from ordinal.gateway.fix.codec.fields import timestamp_text
-from ordinal.gateway.fix.codec.messages import ApplicationMessage
-from ordinal.gateway.fix.session.events import Event, LoggedOn, LoggedOut, RejectReceived, ResendRequested
-from ordinal.gateway.fix.session.memory_store import MemoryStore
-from ordinal.gateway.fix.session.session import Session
+from gateway.clock import instant
+from gateway.fix.codec.fields import timestamp_text
+from gateway.fix.codec.messages import ApplicationMessage
+from gateway.fix.session.events import Event, LoggedOn, LoggedOut, RejectReceived, ResendRequested
+from gateway.fix.session.memory_store import MemoryStore
+from gateway.fix.session.session import Session
 from tests.kit.load.fix_text import PASSWORD, VENUE
 from tests.kit.wire import member_settings
 

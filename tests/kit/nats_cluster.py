@@ -10,10 +10,10 @@ from pathlib import Path
 
 import trustme
 
-from ordinal.exchange.streams.address import JetStreamAddress
-from ordinal.exchange.streams.jetstream.connection import Connection
-from ordinal.exchange.streams.jetstream.log_admin import build_log_config
-from ordinal.exchange.streams.jetstream.log_reader import NatsLogReader
+from exchange.streams.address import JetStreamAddress
+from exchange.streams.jetstream.connection import Connection
+from exchange.streams.jetstream.log_admin import build_log_config
+from exchange.streams.jetstream.log_reader import NatsLogReader
 from ordinal.supervisor.nats_server import find_server
 from tests.kit.ports import free_ports
 from tests.kit.servers import check_server_allowed

@@ -10,7 +10,7 @@ from pathlib import Path
 from subprocess import CompletedProcess
 from typing import Any
 
-from ordinal.exchange.operating_system import name_unix_user
+from exchange.runtime.operating_system import name_unix_user
 from tests.kit.configs import replace_once
 from tests.kit.running_venue import RunningVenue
 

@@ -8,8 +8,8 @@ import secrets
 import shutil
 from pathlib import Path
 
-from ordinal.exchange.hosting.engine import open_local_history
-from ordinal.exchange.record_text import describe_payload
+from exchange.hosting.engine import open_local_history
+from exchange.record_text import describe_payload
 from tests.kit.configs import PASSWORD_HASH
 from tests.kit.fix_client import values
 from tests.kit.program import ordinal

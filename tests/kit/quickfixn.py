@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import NamedTuple
 from xml.etree.ElementTree import Element
 
-from ordinal.gateway.fix.dictionary.tags import ADMIN_MSG_TYPES, Version
+from gateway.fix.dictionary.tags import ADMIN_MSG_TYPES, Version
 from tests.kit.dictionaries import Members, Stock
 
 _TIME = r"\d\d:\d\d:\d\d(\.\d{1,9})?"

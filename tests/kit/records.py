@@ -4,10 +4,10 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from ordinal.exchange.record_text import price_text, quantity_text
-from ordinal.exchange.records.codec import decimal_text
-from ordinal.exchange.records.tables import read_table
-from ordinal.exchange.records.trading.entities import (
+from exchange.record_text import price_text, quantity_text
+from exchange.records.codec import decimal_text
+from exchange.records.tables import read_table
+from exchange.records.trading.entities import (
     WEEKDAYS,
     Account,
     Calendar,
@@ -16,7 +16,7 @@ from ordinal.exchange.records.trading.entities import (
     Session,
     Units,
 )
-from ordinal.exchange.records.trading.order_entry import (
+from exchange.records.trading.order_entry import (
     ChangeRequest,
     NewOrder,
     OrderAttributes,
@@ -24,8 +24,8 @@ from ordinal.exchange.records.trading.order_entry import (
     ReplaceOrder,
     Side,
 )
-from ordinal.exchange.records.trading.phases import UTC, Schedule, ZoneOffsets
-from ordinal.exchange.records.trading.reference_data import (
+from exchange.records.trading.phases import UTC, Schedule, ZoneOffsets
+from exchange.records.trading.reference_data import (
     AccountSet,
     CalendarSet,
     InstrumentSet,
@@ -34,9 +34,9 @@ from ordinal.exchange.records.trading.reference_data import (
     RefdataRecord,
     SessionSet,
 )
-from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.exchange.records.trading.rules import LATEST_RULES, RULES
-from ordinal.exchange.records.trading.trade_tape import Trade, TradeHalf
+from exchange.records.trading.reject_reasons import RejectReason
+from exchange.records.trading.rules import LATEST_RULES, RULES
+from exchange.records.trading.trade_tape import Trade, TradeHalf
 
 UNITS: Units = (1, 2, 1, 0)
 """A tick of 0.01 and a lot of 1."""

@@ -2,9 +2,9 @@
 
 from msgspec.structs import astuple
 
-from ordinal.exchange.records.trading.order_entry import OrderAttributes, OrdStatus, Side
-from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.exchange.records.trading.trade_tape import (
+from exchange.records.trading.order_entry import OrderAttributes, OrdStatus, Side
+from exchange.records.trading.reject_reasons import RejectReason
+from exchange.records.trading.trade_tape import (
     CancelReason,
     CancelRejected,
     Fee,
@@ -24,7 +24,7 @@ from ordinal.exchange.records.trading.trade_tape import (
     Requester,
     StatusUnknown,
 )
-from ordinal.exchange.records.trading.user_feed import Fill, Liquidity
+from exchange.records.trading.user_feed import Fill, Liquidity
 from tests.kit.records import amend
 from tests.kit.wire import NINE_O_CLOCK
 

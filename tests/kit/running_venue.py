@@ -17,11 +17,11 @@ from typing import Any, Self
 
 import msgspec
 
-from ordinal.exchange.hosting.engine import open_local_history
-from ordinal.exchange.record_text import describe_payload
-from ordinal.exchange.records.ledger.transactions import Transaction, decode_transaction
-from ordinal.exchange.telemetry.status import ChildStatus, HostStatus, NodeStatus
-from ordinal.exchange.telemetry.status_socket import fetch_status, read_status
+from exchange.hosting.engine import open_local_history
+from exchange.record_text import describe_payload
+from exchange.records.ledger.transactions import Transaction, decode_transaction
+from exchange.telemetry.status import ChildStatus, HostStatus, NodeStatus
+from exchange.telemetry.status_socket import fetch_status, read_status
 from tests.kit.configs import DEMO
 from tests.kit.fix_client import FixClient
 from tests.kit.ports import (

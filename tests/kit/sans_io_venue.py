@@ -8,33 +8,33 @@ import re
 from collections.abc import Collection
 from typing import NamedTuple
 
-from ordinal.exchange.decoding.runner import under_quarantine
-from ordinal.exchange.matching.matcher import Matcher
-from ordinal.exchange.partitioners.user_partitioner import UserPartitioner
-from ordinal.exchange.records.codec import Payload, encode
-from ordinal.exchange.records.trading import clock, moved_orders, operator_commands, reference_data
-from ordinal.exchange.records.trading.entities import Units
-from ordinal.exchange.records.trading.operator_commands import CancelOnBehalf, InstrumentHalted, InstrumentResumed
-from ordinal.exchange.records.trading.reference_data import InstrumentDelisted, decode_reference_data
-from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.exchange.records.trading.trade_tape import MassResponse
-from ordinal.exchange.records.trading.user_feed import decode_user_feed
-from ordinal.exchange.reference.venue_state import VenueState
-from ordinal.gateway.fix.codec.messages import ApplicationMessage
-from ordinal.gateway.fix.session.handshake import UnidentifiedConnection
-from ordinal.gateway.fix.session.session import Session
-from ordinal.gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
-from ordinal.gateway.messages.dictionary.wire_format import WireFormat
-from ordinal.gateway.messages.execution_report import render
-from ordinal.gateway.messages.venue_session import create_session
-from ordinal.gateway.order_entry.converter import (
+from exchange.decoding.runner import under_quarantine
+from exchange.matching.matcher import Matcher
+from exchange.partitioners.user_partitioner import UserPartitioner
+from exchange.records.codec import Payload, encode
+from exchange.records.trading import clock, moved_orders, operator_commands, reference_data
+from exchange.records.trading.entities import Units
+from exchange.records.trading.operator_commands import CancelOnBehalf, InstrumentHalted, InstrumentResumed
+from exchange.records.trading.reference_data import InstrumentDelisted, decode_reference_data
+from exchange.records.trading.reject_reasons import RejectReason
+from exchange.records.trading.trade_tape import MassResponse
+from exchange.records.trading.user_feed import decode_user_feed
+from exchange.reference.venue_state import VenueState
+from gateway.fix.codec.messages import ApplicationMessage
+from gateway.fix.session.handshake import UnidentifiedConnection
+from gateway.fix.session.session import Session
+from gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
+from gateway.messages.dictionary.wire_format import WireFormat
+from gateway.messages.execution_report import render
+from gateway.messages.venue_session import create_session
+from gateway.order_entry.converter import (
     MASS_REQUEST_TYPES,
     SINGLE_REQUEST_TYPES,
     RequestConverter,
     SessionReject,
 )
-from ordinal.gateway.sessions.delivery.dispatcher import recipients
-from ordinal.gateway.sessions.delivery.mass_requests import MassRequests
+from gateway.sessions.delivery.dispatcher import recipients
+from gateway.sessions.delivery.mass_requests import MassRequests
 from tests.kit.decoders import with_rules
 from tests.kit.records import day_end_at, instrument_set, participant_set, rules_set
 from tests.kit.wire import NINE_O_CLOCK, at, framed, frames, stamp

@@ -8,7 +8,7 @@ from time import monotonic
 
 import quickfix
 
-from ordinal.gateway.fix.dictionary.tags import Version
+from gateway.fix.dictionary.tags import Version
 from tests.kit.dictionaries import SPECS, stock_dictionaries
 from tests.kit.wire import framed
 

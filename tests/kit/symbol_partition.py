@@ -5,15 +5,15 @@ from collections.abc import Sequence
 from fractions import Fraction
 from typing import Any
 
-from ordinal.exchange.matching.matcher import Matcher
-from ordinal.exchange.matching.order_book import Order
-from ordinal.exchange.records.amounts import pack_amount, to_exact
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.positions import Outputs, Record
-from ordinal.exchange.records.trading.credit import GrantBudget, RevokeBudget
-from ordinal.exchange.records.trading.entities import Units
-from ordinal.exchange.records.trading.operator_commands import CancelOnBehalf, InstrumentHalted, InstrumentResumed
-from ordinal.exchange.records.trading.order_entry import (
+from exchange.matching.matcher import Matcher
+from exchange.matching.order_book import Order
+from exchange.records.amounts import pack_amount, to_exact
+from exchange.records.codec import encode
+from exchange.records.positions import Outputs, Record
+from exchange.records.trading.credit import GrantBudget, RevokeBudget
+from exchange.records.trading.entities import Units
+from exchange.records.trading.operator_commands import CancelOnBehalf, InstrumentHalted, InstrumentResumed
+from exchange.records.trading.order_entry import (
     CancelOrder,
     MassCancel,
     NewOrder,
@@ -22,10 +22,10 @@ from ordinal.exchange.records.trading.order_entry import (
     StatusRequest,
     order_stream,
 )
-from ordinal.exchange.records.trading.reference_data import LimitSet
-from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.exchange.records.trading.rules import LATEST_RULES, RULES
-from ordinal.exchange.records.trading.trade_tape import BudgetReported, Trade, decode_tape
+from exchange.records.trading.reference_data import LimitSet
+from exchange.records.trading.reject_reasons import RejectReason
+from exchange.records.trading.rules import LATEST_RULES, RULES
+from exchange.records.trading.trade_tape import BudgetReported, Trade, decode_tape
 from tests.kit.decoders import decode_snapshot, encode_snapshot
 from tests.kit.records import UNITS, instrument_set, participant_set
 

@@ -3,17 +3,17 @@
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from ordinal.gateway.fix.codec.fields import MICROSECOND_DECIMALS
-from ordinal.gateway.fix.reject_reasons import Reason
-from ordinal.gateway.fix.session.events import Event, LoggedOn, ResetReceived
-from ordinal.gateway.fix.session.handshake import UnidentifiedConnection
-from ordinal.gateway.fix.session.memory_store import MemoryStore
-from ordinal.gateway.fix.session.settings import DEFAULT_LIMITS, Limits, SessionSettings
-from ordinal.gateway.fix.session.state import FIRST_OLD_LOGON, SequenceState
-from ordinal.gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
-from ordinal.gateway.messages.rejects import GatewayRejectReason
-from ordinal.gateway.messages.venue_session import create_session
-from ordinal.runtime.times import Instant
+from exchange.runtime.times import Instant
+from gateway.fix.codec.fields import MICROSECOND_DECIMALS
+from gateway.fix.reject_reasons import Reason
+from gateway.fix.session.events import Event, LoggedOn, ResetReceived
+from gateway.fix.session.handshake import UnidentifiedConnection
+from gateway.fix.session.memory_store import MemoryStore
+from gateway.fix.session.settings import DEFAULT_LIMITS, Limits, SessionSettings
+from gateway.fix.session.state import FIRST_OLD_LOGON, SequenceState
+from gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
+from gateway.messages.rejects import GatewayRejectReason
+from gateway.messages.venue_session import create_session
 
 NINE_O_CLOCK = 1_767_603_600_000_000_000
 """2026-01-05 09:00:00 UTC in nanoseconds."""

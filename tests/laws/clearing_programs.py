@@ -4,9 +4,9 @@ import random
 
 from msgspec.structs import replace
 
-from ordinal.exchange.records.amounts import MAX_AMOUNT, pack_amount
-from ordinal.exchange.records.codec import Payload
-from ordinal.exchange.records.ledger.operations import (
+from exchange.records.amounts import MAX_AMOUNT, pack_amount
+from exchange.records.codec import Payload
+from exchange.records.ledger.operations import (
     Chain,
     DefineAsset,
     Deposit,
@@ -23,9 +23,9 @@ from ordinal.exchange.records.ledger.operations import (
     Transfer,
     Withdrawal,
 )
-from ordinal.exchange.records.ledger.trades import InstrumentListed, SettleContract, TradeNotCleared
-from ordinal.exchange.records.positions import Record
-from ordinal.exchange.records.trading.rules import LATEST_RULES, RULES, Rules
+from exchange.records.ledger.trades import InstrumentListed, SettleContract, TradeNotCleared
+from exchange.records.positions import Record
+from exchange.records.trading.rules import LATEST_RULES, RULES, Rules
 from tests.kit.clearing_partition import OPERATIONS, SECOND, TRADE, TRADES, funded
 
 ACCOUNTS = ("ACME", "BOLT") * 4 + ("CRUX", "@fees", "@external")

@@ -3,10 +3,10 @@
 import random
 from functools import cache
 
-from ordinal.exchange.record_text import time_text
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.ledger.names import EXTERNAL
-from ordinal.exchange.records.ledger.operations import (
+from exchange.record_text import time_text
+from exchange.records.codec import encode
+from exchange.records.ledger.names import EXTERNAL
+from exchange.records.ledger.operations import (
     Deposit,
     Forced,
     FreezeAccount,
@@ -15,17 +15,17 @@ from ordinal.exchange.records.ledger.operations import (
     UnfreezeAccount,
     Withdrawal,
 )
-from ordinal.exchange.records.positions import Record
-from ordinal.exchange.records.trading.operator_commands import CloseOut, InstrumentResumed, ResetBudgets
-from ordinal.exchange.records.trading.order_entry import NewOrder, OrderAttributes, Side
-from ordinal.exchange.records.trading.reference_data import (
+from exchange.records.positions import Record
+from exchange.records.trading.operator_commands import CloseOut, InstrumentResumed, ResetBudgets
+from exchange.records.trading.order_entry import NewOrder, OrderAttributes, Side
+from exchange.records.trading.reference_data import (
     InstrumentDelisted,
     LimitSet,
     PaymentHeld,
     ResultAnnounced,
     ResultWithdrawn,
 )
-from ordinal.exchange.records.trading.rules import RULES, Rules
+from exchange.records.trading.rules import RULES, Rules
 from tests.exchange.ledger.risk.contract_venue import (
     CONTRACTS,
     MEMBERS,

@@ -3,11 +3,11 @@
 import random
 from functools import cache
 
-from ordinal.exchange.records.ledger.names import EXTERNAL
-from ordinal.exchange.records.ledger.operations import Deposit, Forced, Leg, Reversal, Withdrawal
-from ordinal.exchange.records.positions import Record
-from ordinal.exchange.records.trading.operator_commands import ResetBudgets, SuspendBudgets
-from ordinal.exchange.records.trading.reference_data import InstrumentDelisted
+from exchange.records.ledger.names import EXTERNAL
+from exchange.records.ledger.operations import Deposit, Forced, Leg, Reversal, Withdrawal
+from exchange.records.positions import Record
+from exchange.records.trading.operator_commands import ResetBudgets, SuspendBudgets
+from exchange.records.trading.reference_data import InstrumentDelisted
 from tests.exchange.ledger.risk.credit_venue import CreditVenue, put_random_input
 from tests.kit.records import instrument_set
 

@@ -2,8 +2,8 @@
 
 import random
 
-from ordinal.exchange.records.ledger.operations import CallFunction, Chain, RegisterFunction, RemoveFunction
-from ordinal.exchange.records.positions import Record
+from exchange.records.ledger.operations import CallFunction, Chain, RegisterFunction, RemoveFunction
+from exchange.records.positions import Record
 from tests.exchange.ledger.functions.modules import build_module, call, load_example
 from tests.kit.clearing_partition import funded
 

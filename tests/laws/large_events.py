@@ -8,15 +8,15 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, nullcontext
 from typing import Any
 
-from ordinal.exchange.hosting.decoders import DECODERS
-from ordinal.exchange.market_data.state import FULL_DEPTH, MarketState
-from ordinal.exchange.market_data.updates import apply_records
-from ordinal.exchange.matching.order_types import AT_THE_CLOSE, DAY, GOOD_TILL_DATE, LIMIT, MARKET, STOP_LIMIT
-from ordinal.exchange.records.codec import encode, encode_prefix
-from ordinal.exchange.records.ledger.operations import DefineAsset, Deposit, FreezeAccount, Submission
-from ordinal.exchange.records.trading.market_data import decode_market_data
-from ordinal.exchange.records.trading.operator_commands import InstrumentHalted, KillScope, KillSwitchSet, PhaseSet
-from ordinal.exchange.records.trading.order_entry import (
+from exchange.hosting.decoders import DECODERS
+from exchange.market_data.state import FULL_DEPTH, MarketState
+from exchange.market_data.updates import apply_records
+from exchange.matching.order_types import AT_THE_CLOSE, DAY, GOOD_TILL_DATE, LIMIT, MARKET, STOP_LIMIT
+from exchange.records.codec import encode, encode_prefix
+from exchange.records.ledger.operations import DefineAsset, Deposit, FreezeAccount, Submission
+from exchange.records.trading.market_data import decode_market_data
+from exchange.records.trading.operator_commands import InstrumentHalted, KillScope, KillSwitchSet, PhaseSet
+from exchange.records.trading.order_entry import (
     MassCancel,
     MassStatusRequest,
     OrderOptions,
@@ -25,10 +25,10 @@ from ordinal.exchange.records.trading.order_entry import (
     SessionDisconnected,
     Side,
 )
-from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.records.trading.reference_data import InstrumentDelisted, LimitSet
-from ordinal.exchange.records.trading.trade_tape import CommandRejected, InputRejected, OrderRejected
-from ordinal.runtime.times import SECOND_NS
+from exchange.records.trading.phases import TradingPhase
+from exchange.records.trading.reference_data import InstrumentDelisted, LimitSet
+from exchange.records.trading.trade_tape import CommandRejected, InputRejected, OrderRejected
+from exchange.runtime.times import SECOND_NS
 from tests.kit.clearing_partition import START_TIME
 from tests.kit.records import day_end_at, instrument_set, new_order, participant_set, rules_set
 

@@ -2,20 +2,20 @@
 
 import random
 
-from ordinal.exchange.matching.matcher import Matcher
-from ordinal.exchange.records.codec import Payload, encode
-from ordinal.exchange.records.positions import Position, Record, StreamPosition
-from ordinal.exchange.records.trading.order_entry import (
+from exchange.matching.matcher import Matcher
+from exchange.records.codec import Payload, encode
+from exchange.records.positions import Position, Record, StreamPosition
+from exchange.records.trading.order_entry import (
     CancelOrder,
     InvalidCancel,
     InvalidReplace,
     ReplaceOrder,
     StatusRequest,
 )
-from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.exchange.records.trading.rules import LATEST_RULES, Rules
-from ordinal.exchange.records.trading.trade_tape import OrderAccepted, Trade, decode_tape
-from ordinal.runtime.times import LogTimeNs
+from exchange.records.trading.reject_reasons import RejectReason
+from exchange.records.trading.rules import LATEST_RULES, Rules
+from exchange.records.trading.trade_tape import OrderAccepted, Trade, decode_tape
+from exchange.runtime.times import LogTimeNs
 from tests.kit.records import rules_set
 
 FIVE_MINUTES = 300_000_000_000

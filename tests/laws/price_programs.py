@@ -2,18 +2,18 @@
 
 import random
 
-from ordinal.exchange.records.codec import Payload, encode
-from ordinal.exchange.records.positions import Record
-from ordinal.exchange.records.trading.operator_commands import PhaseSet
-from ordinal.exchange.records.trading.order_entry import (
+from exchange.records.codec import Payload, encode
+from exchange.records.positions import Record
+from exchange.records.trading.operator_commands import PhaseSet
+from exchange.records.trading.order_entry import (
     CancelOrder,
     OrderOptions,
     OrderType,
     PossDupRequest,
     ReplaceOrder,
 )
-from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.records.trading.rules import Rules
+from exchange.records.trading.phases import TradingPhase
+from exchange.records.trading.rules import Rules
 from tests.kit.records import UNITS, instrument_set, new_order, participant_set, rules_set
 from tests.kit.symbol_partition import BUY, DAY, LIMIT, SELL
 from tests.laws.partitions import SequencedPartition

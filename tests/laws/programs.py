@@ -10,23 +10,23 @@ from unittest.mock import patch
 
 from msgspec import structs
 
-from ordinal.exchange.decoding.decoder import Decoder
-from ordinal.exchange.ledger.risk import RiskDecoder
-from ordinal.exchange.ledger.transactor.transactor import Transactor
-from ordinal.exchange.market_data.decoder import MarketDataDecoder
-from ordinal.exchange.matching import cl_ord_ids
-from ordinal.exchange.matching.matcher import Matcher
-from ordinal.exchange.partitioners.clearing_partitioner import ClearingPartitioner
-from ordinal.exchange.partitioners.projection import Projection
-from ordinal.exchange.partitioners.user_partitioner import UserPartitioner
-from ordinal.exchange.records.codec import Payload, encode
-from ordinal.exchange.records.platform.epochs import EpochBegan
-from ordinal.exchange.records.platform.projection import ProjectionEntry
-from ordinal.exchange.records.positions import Outputs, Position, Record, StreamPosition
-from ordinal.exchange.records.registry import decode_record
-from ordinal.exchange.records.trading.moved_orders import ClOrdIdsMoved
-from ordinal.exchange.records.trading.news import NewsPublished
-from ordinal.exchange.records.trading.operator_commands import (
+from exchange.decoding.decoder import Decoder
+from exchange.ledger.risk import RiskDecoder
+from exchange.ledger.transactor.transactor import Transactor
+from exchange.market_data.decoder import MarketDataDecoder
+from exchange.matching import cl_ord_ids
+from exchange.matching.matcher import Matcher
+from exchange.partitioners.clearing_partitioner import ClearingPartitioner
+from exchange.partitioners.projection import Projection
+from exchange.partitioners.user_partitioner import UserPartitioner
+from exchange.records.codec import Payload, encode
+from exchange.records.platform.epochs import EpochBegan
+from exchange.records.platform.projection import ProjectionEntry
+from exchange.records.positions import Outputs, Position, Record, StreamPosition
+from exchange.records.registry import decode_record
+from exchange.records.trading.moved_orders import ClOrdIdsMoved
+from exchange.records.trading.news import NewsPublished
+from exchange.records.trading.operator_commands import (
     AmendTrade,
     CancelOnBehalf,
     InstrumentHalted,
@@ -35,7 +35,7 @@ from ordinal.exchange.records.trading.operator_commands import (
     KillSwitchSet,
     PhaseSet,
 )
-from ordinal.exchange.records.trading.order_entry import (
+from exchange.records.trading.order_entry import (
     DisconnectCompleted,
     GatewayAlive,
     InvalidOrder,
@@ -52,11 +52,11 @@ from ordinal.exchange.records.trading.order_entry import (
     SessionDisconnected,
     StatusRequest,
 )
-from ordinal.exchange.records.trading.phases import Schedule, TradingPhase, ZoneOffsets
-from ordinal.exchange.records.trading.reference_data import InstrumentDelisted, LimitSet, SafeModeSet
-from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.exchange.records.trading.rules import LATEST_RULES, RULES, Rules
-from ordinal.runtime.times import DAY_NS
+from exchange.records.trading.phases import Schedule, TradingPhase, ZoneOffsets
+from exchange.records.trading.reference_data import InstrumentDelisted, LimitSet, SafeModeSet
+from exchange.records.trading.reject_reasons import RejectReason
+from exchange.records.trading.rules import LATEST_RULES, RULES, Rules
+from exchange.runtime.times import DAY_NS
 from tests.kit.clearing_partition import TRADES, funded
 from tests.kit.records import UNITS, amend, calendar_set, day_end_at, instrument_set, participant_set, session_set
 from tests.laws.clearing_programs import clearing_program

@@ -2,19 +2,19 @@
 
 import random
 
-from ordinal.exchange.records.codec import Payload, encode
-from ordinal.exchange.records.positions import Record
-from ordinal.exchange.records.trading import scripts
-from ordinal.exchange.records.trading.operator_commands import AmendTrade, KillScope, KillSwitchSet, PhaseSet
-from ordinal.exchange.records.trading.order_entry import (
+from exchange.records.codec import Payload, encode
+from exchange.records.positions import Record
+from exchange.records.trading import scripts
+from exchange.records.trading.operator_commands import AmendTrade, KillScope, KillSwitchSet, PhaseSet
+from exchange.records.trading.order_entry import (
     HeldRequest,
     NewOrder,
     OrderAttributes,
     OrderOptions,
     OrdStatus,
 )
-from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.records.trading.reference_data import LimitSet
+from exchange.records.trading.phases import TradingPhase
+from exchange.records.trading.reference_data import LimitSet
 from tests.kit.records import UNITS, day_end_at, instrument_set, participant_set
 from tests.laws.partitions import SequencedPartition, corrupt, request_on
 

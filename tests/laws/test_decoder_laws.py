@@ -16,20 +16,20 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from ordinal.exchange.matching.matcher import Matcher
-from ordinal.exchange.partitioners.user_partitioner import UserPartitioner
-from ordinal.exchange.records.codec import encode, try_decode
-from ordinal.exchange.records.kinds import Kind
-from ordinal.exchange.records.positions import Position, Record, StreamPosition
-from ordinal.exchange.records.registry import decode_record
-from ordinal.exchange.records.trading.operator_commands import is_command_stream
-from ordinal.exchange.records.trading.order_entry import NewOrder, OrderAttributes
-from ordinal.exchange.records.trading.trade_tape import MassResponse, decode_tape
-from ordinal.exchange.records.trading.user_feed import decode_user_feed
-from ordinal.gateway.messages.execution_report import render
-from ordinal.gateway.sessions.delivery.dispatcher import recipients
-from ordinal.gateway.sessions.delivery.mass_requests import MassRequests
-from ordinal.runtime.times import LogTimeNs
+from exchange.matching.matcher import Matcher
+from exchange.partitioners.user_partitioner import UserPartitioner
+from exchange.records.codec import encode, try_decode
+from exchange.records.kinds import Kind
+from exchange.records.positions import Position, Record, StreamPosition
+from exchange.records.registry import decode_record
+from exchange.records.trading.operator_commands import is_command_stream
+from exchange.records.trading.order_entry import NewOrder, OrderAttributes
+from exchange.records.trading.trade_tape import MassResponse, decode_tape
+from exchange.records.trading.user_feed import decode_user_feed
+from exchange.runtime.times import LogTimeNs
+from gateway.messages.execution_report import render
+from gateway.sessions.delivery.dispatcher import recipients
+from gateway.sessions.delivery.mass_requests import MassRequests
 from tests.kit.clearing_partition import funded
 from tests.kit.decoders import decode_snapshot, encode_snapshot
 from tests.kit.records import UNITS

@@ -7,18 +7,18 @@ from typing import Any
 
 import pytest
 
-from ordinal.exchange.decoding.checkpoints.compression import compress_base, compress_changes
-from ordinal.exchange.decoding.checkpoints.stored_snapshot import encode_part
+from exchange.decoding.checkpoints.compression import compress_base, compress_changes
+from exchange.decoding.checkpoints.stored_snapshot import encode_part
 from tests.laws.programs import CASES, Case, apply_all, small_pages
 from tests.tidy.sources import modules, within
 
 ALLOWED = (
-    "ordinal.exchange", "builtins", "array", "collections", "enum", "itertools", "functools", "_bisect", "_heapq",
+    "exchange", "builtins", "array", "collections", "enum", "itertools", "functools", "_bisect", "_heapq",
     "_operator", "_struct", "decimal", "_decimal", "msgspec", "_hashlib", "zlib", "zstandard",
     "zstd",  # the module that older versions of zstandard give for their classes
 )  # fmt: skip
 """The modules whose functions the child may call. Before adding one, check that it takes no lock and does no I/O."""
-FORBIDDEN = ("ordinal.exchange.telemetry", "ordinal.exchange.ledger.functions.sandbox")
+FORBIDDEN = ("exchange.telemetry", "exchange.ledger.functions.sandbox")
 
 
 @pytest.mark.long
@@ -51,4 +51,4 @@ def test_only_the_encoding_of_a_snapshot_forks() -> None:
     """Other children must be new programs, and no Python code may run between their fork and exec."""
     pattern = re.compile(r"os\.fork|import .*\bfork|register_at_fork|multiprocessing|ProcessPool|preexec_fn")
     forking = [name for name, path in modules().items() if pattern.search(path.read_text())]
-    assert forking == ["ordinal.exchange.decoding.checkpoints.forked_encoding"]
+    assert forking == ["exchange.decoding.checkpoints.forked_encoding"]

@@ -13,24 +13,24 @@ import pytest
 from msgspec.structs import replace
 from pyarrow import parquet
 
-from ordinal.api import member_messages as api
-from ordinal.client import member as client
-from ordinal.exchange.records.positions import Record
-from ordinal.exchange.records.trading.order_entry import (
+from exchange.records.positions import Record
+from exchange.records.trading.order_entry import (
     NewOrder,
     OrderAttributes,
     OrderOptions,
     ReplaceOrder,
     SelfTradeMode,
 )
-from ordinal.exchange.records.trading.trade_tape import OrderAccepted
+from exchange.records.trading.trade_tape import OrderAccepted
+from gateway.fix.codec.messages import ApplicationMessage, Message
+from gateway.messages.dictionary.echo import STANDARD_ECHO_TAGS
+from gateway.messages.dictionary.field_table import FIELDS
+from gateway.messages.dictionary.inbound import OPTION_TAGS
+from gateway.messages.execution_report import render
+from gateway.order_entry.converter import RequestConverter, add_echo
+from ordinal.api import member_messages as api
+from ordinal.client import member as client
 from ordinal.fix_tools.terminal_language import parse_options
-from ordinal.gateway.fix.codec.messages import ApplicationMessage, Message
-from ordinal.gateway.messages.dictionary.echo import STANDARD_ECHO_TAGS
-from ordinal.gateway.messages.dictionary.field_table import FIELDS
-from ordinal.gateway.messages.dictionary.inbound import OPTION_TAGS
-from ordinal.gateway.messages.execution_report import render
-from ordinal.gateway.order_entry.converter import RequestConverter, add_echo
 from ordinal.history.reporting.export import FileFormat, export_events
 from ordinal.history.reporting.merged_tape import TapeEvent
 from ordinal.history.reporting.rows import OrderEventRow

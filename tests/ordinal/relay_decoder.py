@@ -2,8 +2,8 @@
 
 from collections.abc import Iterator, Mapping
 
-from ordinal.exchange.decoding.decoder import Part
-from ordinal.exchange.records.positions import Destination, Outputs
+from exchange.decoding.decoder import Part
+from exchange.records.positions import Destination, Outputs
 
 
 class Relay:

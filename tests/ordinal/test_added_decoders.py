@@ -14,7 +14,7 @@ from tests.ordinal import relay_decoder
 pytestmark = pytest.mark.long
 
 SPECS = """
-from ordinal.exchange.matching.relay_decoder import Relay
+from exchange.matching.relay_decoder import Relay
 
 DECODERS = (
     DecoderSpec(

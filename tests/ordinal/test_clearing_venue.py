@@ -5,12 +5,12 @@ from pathlib import Path
 
 import pytest
 
+from exchange.records.ledger.transactions import AlertReason
+from exchange.streams.retention import REMOVE
 from ordinal.admin.maintenance.activation import check_input_retained
 from ordinal.api.ledger.operations import CallFunction, Chain, RegisterFunction
 from ordinal.client.ledger import connect
 from ordinal.errors import CheckFailedError
-from ordinal.exchange.records.ledger.transactions import AlertReason
-from ordinal.exchange.streams.retention import REMOVE
 from tests.exchange.ledger.functions.modules import OK, build_module, call
 from tests.exchange.streams.local.storage import sealed_log
 from tests.kit.configs import LEDGER, demo_venue, write_demo

@@ -5,12 +5,12 @@ from pathlib import Path
 
 import pytest
 
+from exchange.hosting import pending_commands
+from exchange.hosting.pending_commands import PendingCommand, PendingCommands
+from exchange.hosting.safe_mode_request import SafeModeRequest, remove_request, save_request
+from exchange.records.trading.operator_commands import KillScope, KillSwitchSet
+from exchange.runtime.files import write_private_file
 from ordinal.cli.app import run_command
-from ordinal.exchange.hosting import pending_commands
-from ordinal.exchange.hosting.pending_commands import PendingCommand, PendingCommands
-from ordinal.exchange.hosting.safe_mode_request import SafeModeRequest, remove_request, save_request
-from ordinal.exchange.records.trading.operator_commands import KillScope, KillSwitchSet
-from ordinal.runtime.files import write_private_file
 from ordinal.supervisor.data_directory import BACKUP_MARKER, RESTORE_MARKER
 from tests.kit.configs import write_demo
 from tests.kit.drive import list_lost, read_files, watched_drive, write_files

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from ordinal.gateway.sessions.credentials import hashed_password
+from gateway.sessions.credentials import hashed_password
 from tests.kit.configs import write_demo
 from tests.kit.fix_client import FixClient, framed, utc_now
 from tests.kit.program import ordinal

@@ -16,13 +16,13 @@ from pathlib import Path
 import pytest
 import trustme
 
+from exchange.records.trading.rules import LATEST_RULES
+from exchange.streams.tls import client_context
+from exchange.telemetry.status_socket import fetch_status
 from ordinal import ApiError, Client
 from ordinal.cli.venue_command import serve_venue
 from ordinal.config.loader import check_tls_files, load_venue
 from ordinal.errors import ConfigError
-from ordinal.exchange.records.trading.rules import LATEST_RULES
-from ordinal.exchange.streams.tls import client_context
-from ordinal.exchange.telemetry.status_socket import fetch_status
 from tests.kit.configs import SCENARIOS, write_demo
 from tests.kit.fix_client import FixClient
 from tests.kit.operations import add_credentials, admin

@@ -16,15 +16,15 @@ from enum import Enum, auto
 from pathlib import Path
 from unittest.mock import patch
 
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.trading.operator_commands import SessionReset
-from ordinal.exchange.records.trading.reference_data import SessionDisabled
-from ordinal.gateway.fix.dictionary.tags import Version
-from ordinal.gateway.limits import DEFAULT_GATEWAY_LIMITS
-from ordinal.gateway.messages.dictionary.message_table import Port
-from ordinal.gateway.messages.dictionary.wire_format import Dialect
-from ordinal.gateway.run_gateway import Gateway
-from ordinal.gateway.sessions.context import SessionContext
+from exchange.records.codec import encode
+from exchange.records.trading.operator_commands import SessionReset
+from exchange.records.trading.reference_data import SessionDisabled
+from gateway.fix.dictionary.tags import Version
+from gateway.limits import DEFAULT_GATEWAY_LIMITS
+from gateway.messages.dictionary.message_table import Port
+from gateway.messages.dictionary.wire_format import Dialect
+from gateway.run_gateway import Gateway
+from gateway.sessions.context import SessionContext
 from tests.kit.dictionaries import SPECS, own_dictionaries
 from tests.kit.fix_client import FixClient
 from tests.kit.in_process_venue import COPIES, OTHER_GATEWAYS, Venue, venue
@@ -270,9 +270,9 @@ class Trial:
         await self.check()
         repeats, earlier = engine.repeats, len(engine.session_messages)
         with (
-            patch("ordinal.gateway.fix.session.handshake.LOGOUT_TIMEOUT_S", _BUSY_LOGOUT_S),
-            patch("ordinal.gateway.sessions.owned_session.LOGOUT_TIMEOUT_S", _BUSY_LOGOUT_S),
-            patch("ordinal.gateway.sessions.ports.port._LOGOUT_S", _BUSY_LOGOUT_S),
+            patch("gateway.fix.session.handshake.LOGOUT_TIMEOUT_S", _BUSY_LOGOUT_S),
+            patch("gateway.sessions.owned_session.LOGOUT_TIMEOUT_S", _BUSY_LOGOUT_S),
+            patch("gateway.sessions.ports.port._LOGOUT_S", _BUSY_LOGOUT_S),
         ):
             session = self._session(engine)
             connection = session.connection

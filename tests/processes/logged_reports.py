@@ -4,12 +4,12 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from ordinal.exchange.records.positions import Record
-from ordinal.exchange.records.trading.trade_tape import MassResponse
-from ordinal.exchange.records.trading.user_feed import decode_user_feed
-from ordinal.gateway.messages.execution_report import render
-from ordinal.gateway.sessions.delivery.dispatcher import ControlReport, recipients
-from ordinal.gateway.sessions.delivery.mass_requests import MassRequests
+from exchange.records.positions import Record
+from exchange.records.trading.trade_tape import MassResponse
+from exchange.records.trading.user_feed import decode_user_feed
+from gateway.messages.execution_report import render
+from gateway.sessions.delivery.dispatcher import ControlReport, recipients
+from gateway.sessions.delivery.mass_requests import MassRequests
 from tests.kit.local_streams import open_log
 from tests.kit.members import HEADER, ReportBody
 

@@ -4,7 +4,7 @@ import re
 from collections import Counter
 from pathlib import Path
 
-from ordinal.exchange.records.trading.trade_tape import STREAM, OrderAccepted, decode_tape
+from exchange.records.trading.trade_tape import STREAM, OrderAccepted, decode_tape
 from tests.kit.load.client import LoadClient, LoadSession
 from tests.kit.load.order_program import OrderProgram
 from tests.kit.local_streams import open_log

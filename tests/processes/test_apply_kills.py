@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
+from exchange.hosting.engine import open_local_history
 from ordinal.admin.operator_peer import operator_peer
 from ordinal.client import ApiError, Apply, connect_admin
 from ordinal.config.loader import load_venue
-from ordinal.exchange.hosting.engine import open_local_history
 from ordinal.history.venue_log import read_state
 from tests.kit.configs import ALL_LAYOUTS, DISTANT_DAY_END, PASSWORD_HASH, write_demo
 from tests.kit.fix_client import summarize_reports

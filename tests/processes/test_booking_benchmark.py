@@ -6,8 +6,8 @@ import pytest
 
 from bench import booking
 from bench.options import Options
-from ordinal.exchange.hosting.engine import open_local_history
-from ordinal.exchange.records.ledger.transactions import decode_transaction
+from exchange.hosting.engine import open_local_history
+from exchange.records.ledger.transactions import decode_transaction
 
 
 @pytest.mark.long

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from ordinal.exchange.records.platform import epochs
-from ordinal.exchange.records.positions import Record
+from exchange.records.platform import epochs
+from exchange.records.positions import Record
 from tests.kit.fix_client import FixClient, values
 from tests.kit.load.client import LoadClient
 from tests.kit.load.config import COMP_IDS, CONFIG

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from ordinal.gateway.fix.dictionary.tags import Version
+from gateway.fix.dictionary.tags import Version
 from tests.kit.engines import AsyncFix, Engine, FixCore, QuickFix, Report
 from tests.kit.load.fix_text import PASSWORD
 from tests.kit.load.layout import VenueLayout

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from ordinal.gateway.fix.dictionary.tags import Version
+from gateway.fix.dictionary.tags import Version
 from tests.kit.quickfix_binding import needs_quickfix
 from tests.kit.waiting import POLL_S, until
 from tests.processes.interruptions import INTERRUPTIONS, ORDERLY_ENDS, Moment, Trial, open_trial

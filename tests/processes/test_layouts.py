@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
+from exchange.decoding.trade_window import PAGE
 from ordinal import AsyncClient
-from ordinal.exchange.decoding.trade_window import PAGE
 from tests.kit.configs import set_layout, write_demo
 from tests.kit.load.client import LoadClient
 from tests.kit.load.config import COMP_IDS, config_with, read_clearing_section

@@ -14,15 +14,15 @@ from pathlib import Path
 
 import pytest
 
+from exchange.records.ledger.names import SYSTEM_ACCOUNTS
+from exchange.telemetry.status import DecoderHostStatus, select_parts
+from exchange.telemetry.status_socket import fetch_status
 from ordinal import AsyncClient
 from ordinal.api.admin_messages import MAX_JOINED
 from ordinal.api.ledger.operations import OpenAccount, Operation, PlaceHold
 from ordinal.client import AdminClient, ApiError, Apply, connect_admin
 from ordinal.client.ledger import connect
 from ordinal.config.limits import DEFAULTS
-from ordinal.exchange.records.ledger.names import SYSTEM_ACCOUNTS
-from ordinal.exchange.telemetry.status import DecoderHostStatus, select_parts
-from ordinal.exchange.telemetry.status_socket import fetch_status
 from tests.kit.configs import PASSWORD_HASH, write_demo
 from tests.kit.fix_client import FixClient
 from tests.kit.joining import CODE, PLAYER, format_url, join

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 import quickfix
 
-from ordinal.gateway.fix.dictionary.tags import Version
+from gateway.fix.dictionary.tags import Version
 from tests.gateway.market_data.books import BID, OFFER, RebuiltBook, parse_refresh
 from tests.kit.configs import ALL_LAYOUTS, write_demo
 from tests.kit.fix_client import FixClient

@@ -21,9 +21,9 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
+from exchange.telemetry.status_socket import fetch_status
 from ordinal import ApiError, AsyncClient, RejectError
 from ordinal.client.member import OrderEvent
-from ordinal.exchange.telemetry.status_socket import fetch_status
 from tests.kit.configs import CLUSTER, DISTANT_DAY_END, write_demo
 from tests.kit.fix_client import values
 from tests.kit.member_client import MemberClient, build_order, open_member

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from exchange.hosting.engine import open_local_history
 from ordinal.config.loader import load_venue
-from ordinal.exchange.hosting.engine import open_local_history
 from tests.kit.fix_client import summarize_reports, values
 from tests.kit.operations import admin, administer, edit_config
 from tests.kit.own_data import copy_folder, create_venue, list_fills, read_refusal, start_venue, trade, write_venue

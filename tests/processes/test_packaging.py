@@ -25,7 +25,7 @@ WRITE_DEMO = """
 from ordinal.cli import init_command
 init_command.serve_venue = lambda *arguments, **options: None
 init_command.demo()
-import ordinal.exchange.added.nested, ordinal.gateway.added.nested
+import exchange.added.nested, gateway.added.nested
 """
 
 

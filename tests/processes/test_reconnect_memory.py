@@ -12,8 +12,8 @@ from urllib.request import Request, urlopen
 import pytest
 import trustme
 
-from ordinal.exchange.operating_system import unix_address
-from ordinal.exchange.streams.tls import client_context
+from exchange.runtime.operating_system import unix_address
+from exchange.streams.tls import client_context
 from tests.kit import waiting
 from tests.kit.configs import write_demo
 from tests.kit.fix_client import framed, utc_now

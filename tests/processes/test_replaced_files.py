@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from ordinal.exchange.operating_system import read_activity
+from exchange.runtime.operating_system import read_activity
 from tests.kit.own_data import copy_folder, create_venue, list_fills, start_venue, trade
 from tests.kit.waiting import wait_until
 from tests.soak import soak_except

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from ordinal.exchange.matching.cl_ord_ids import PAGE
+from exchange.matching.cl_ord_ids import PAGE
 from tests.kit.configs import write_demo
 from tests.kit.running_venue import RunningVenue, running_venue
 from tests.kit.waiting import wait_for

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from ordinal.exchange.operating_system import open_pidfd
+from exchange.runtime.operating_system import open_pidfd
 from tests.kit.configs import write_demo
 from tests.kit.fix_client import FixClient, framed, values
 from tests.kit.macos import needs_linux

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from ordinal.gateway.clock import instant
-from ordinal.gateway.fix.codec.fields import timestamp_text
+from gateway.clock import instant
+from gateway.fix.codec.fields import timestamp_text
 from tests.kit.load.layout import VenueLayout
 from tests.kit.members import Member
 from tests.kit.running_venue import RunningVenue, running_venue

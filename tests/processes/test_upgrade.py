@@ -18,7 +18,7 @@ from pathlib import Path
 import psutil
 import pytest
 
-from ordinal.exchange.matching.matcher import VERSION
+from exchange.matching.matcher import VERSION
 from tests.kit.configs import CLEARING_DEMO, CLUSTER, DISTANT_DAY_END, remove_accept_clock, replace_once
 from tests.kit.fix_client import FixClient, values
 from tests.kit.guide import Guide
@@ -65,7 +65,7 @@ TOO_OLD = "release 1.5 cannot run beside release 1.3, which runs in "
 
 def provide_release(commit: str, matcher_version: int, directory: Path) -> Iterator[Path]:
     extract_release(commit, directory)
-    probe = [sys.executable, "-P", "-c", "from ordinal.exchange.matching import matcher; print(matcher.VERSION)"]
+    probe = [sys.executable, "-P", "-c", "from exchange.matching import matcher; print(matcher.VERSION)"]
     assert subprocess.check_output(probe, env=environment(directory), text=True) == f"{matcher_version}\n"
     with forked_commands(directory):
         yield directory

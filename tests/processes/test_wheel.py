@@ -41,13 +41,13 @@ def test_own_packages():
 
 
 def test_fixture(ordinal_venue):
-    import ordinal.exchange, ordinal.gateway
+    import exchange, gateway
     from ordinal.client import Transfer, connect
     from ordinal.testing import TemporaryVenue
 
     assert isinstance(ordinal_venue, TemporaryVenue)
     assert "59990" in ordinal_venue.run_command("book", "BTC/USD")
-    assert all(package.__file__.startswith(sys.prefix) for package in (ordinal, ordinal.exchange, ordinal.gateway))
+    assert all(package.__file__.startswith(sys.prefix) for package in (ordinal, exchange, gateway))
 """
 
 

@@ -7,18 +7,18 @@ import asyncio
 import sys
 from contextlib import closing, suppress
 
-from ordinal.gateway.clock import instant
-from ordinal.gateway.fix.codec.fields import SOH, Fields, Group
-from ordinal.gateway.fix.codec.messages import ApplicationMessage
-from ordinal.gateway.fix.dictionary.tags import HEADER_TAGS, NEW_ORDER_SINGLE, POSS_RESEND
-from ordinal.gateway.fix.session.events import LogonReceived
-from ordinal.gateway.fix.session.handshake import UnidentifiedConnection
-from ordinal.gateway.fix.session.memory_store import MemoryStore
-from ordinal.gateway.fix.session.settings import DEFAULT_LIMITS
-from ordinal.gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
-from ordinal.gateway.messages.dictionary.wire_format import Dialect, select_wire_format
-from ordinal.gateway.messages.venue_session import create_session
-from ordinal.runtime.times import SECOND_NS
+from exchange.runtime.times import SECOND_NS
+from gateway.clock import instant
+from gateway.fix.codec.fields import SOH, Fields, Group
+from gateway.fix.codec.messages import ApplicationMessage
+from gateway.fix.dictionary.tags import HEADER_TAGS, NEW_ORDER_SINGLE, POSS_RESEND
+from gateway.fix.session.events import LogonReceived
+from gateway.fix.session.handshake import UnidentifiedConnection
+from gateway.fix.session.memory_store import MemoryStore
+from gateway.fix.session.settings import DEFAULT_LIMITS
+from gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
+from gateway.messages.dictionary.wire_format import Dialect, select_wire_format
+from gateway.messages.venue_session import create_session
 
 COMP_ID = b"ISLD"
 KEPT_SESSIONS = (b"FIRM-1", b"FIRM-2")

@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
+from gateway.fix.codec.messages import ApplicationMessage
+from gateway.fix.codec.parser import split_fields
 from ordinal.fix_tools.certify import Certification, play_all
-from ordinal.gateway.fix.codec.messages import ApplicationMessage
-from ordinal.gateway.fix.codec.parser import split_fields
 from tests.kit.wire import FIX44
 from tests.scenarios.echo_server import REMEMBERED_ORDERS, EchoServer, SeenOrders, echo_reply
 

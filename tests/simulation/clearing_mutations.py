@@ -5,23 +5,23 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from exchange.decoding.driver import DecoderDriver
+from exchange.ledger.service import view
+from exchange.ledger.service.pipeline import SubmissionPipeline, WaitLevel
+from exchange.ledger.state import LedgerState
+from exchange.ledger.transactor import operations, settlement, trades, transactor
+from exchange.ledger.transactor.allocator import Allocator
+from exchange.ledger.transactor.builder import TransactionBuilder
+from exchange.ledger.transactor.deduplication import DeduplicationWindow
+from exchange.matching import funds, order_limits
+from exchange.matching.budgets import Exposure
+from exchange.matching.fee_rates import FeeRates
+from exchange.matching.handlers.credit import CreditHandler
+from exchange.matching.open_lots import OpenLots
+from exchange.partitioners.clearing_partitioner import ClearingPartitioner
+from exchange.records.ledger.trades import TradeExecuted
+from exchange.streams.api import SEQUENCED
 from ordinal.admin.results import payments
-from ordinal.exchange.decoding.driver import DecoderDriver
-from ordinal.exchange.ledger.service import view
-from ordinal.exchange.ledger.service.pipeline import SubmissionPipeline, WaitLevel
-from ordinal.exchange.ledger.state import LedgerState
-from ordinal.exchange.ledger.transactor import operations, settlement, trades, transactor
-from ordinal.exchange.ledger.transactor.allocator import Allocator
-from ordinal.exchange.ledger.transactor.builder import TransactionBuilder
-from ordinal.exchange.ledger.transactor.deduplication import DeduplicationWindow
-from ordinal.exchange.matching import funds, order_limits
-from ordinal.exchange.matching.budgets import Exposure
-from ordinal.exchange.matching.fee_rates import FeeRates
-from ordinal.exchange.matching.handlers.credit import CreditHandler
-from ordinal.exchange.matching.open_lots import OpenLots
-from ordinal.exchange.partitioners.clearing_partitioner import ClearingPartitioner
-from ordinal.exchange.records.ledger.trades import TradeExecuted
-from ordinal.exchange.streams.api import SEQUENCED
 from tests.simulation.hosting import Replacement
 from tests.simulation.world import World
 

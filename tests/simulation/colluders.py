@@ -11,10 +11,10 @@ from dataclasses import replace
 
 from msgspec import structs
 
+from exchange.ledger.service.pipeline import WaitLevel
+from exchange.records.ledger import operations as op
+from exchange.records.trading.entities import Instrument
 from ordinal.config.venue import Venue
-from ordinal.exchange.ledger.service.pipeline import WaitLevel
-from ordinal.exchange.records.ledger import operations as op
-from ordinal.exchange.records.trading.entities import Instrument
 from tests.simulation.hosting import CREDIT_CHECKED, FRACTIONAL, QUOTE
 from tests.simulation.ledger_clients import LedgerUser, Reading
 from tests.simulation.members import Member

@@ -13,7 +13,7 @@ from fnmatch import fnmatchcase
 from pathlib import Path
 from random import Random
 
-from ordinal.exchange.streams.local.storage.disk import Disk, Worker
+from exchange.streams.local.storage.disk import Disk, Worker
 from tests.simulation.world import MILLISECOND, KilledError, SimulatedProcess
 
 AMPLE_BYTES = 1 << 40

@@ -4,7 +4,7 @@ import asyncio
 from typing import NamedTuple
 from zlib import crc32
 
-from ordinal.gateway.fix.codec.fields import Fields
+from gateway.fix.codec.fields import Fields
 from tests.simulation.fix_client import FixClient, ReportBody, body_of
 
 _PAUSE_MS = 60

@@ -2,8 +2,8 @@
 
 from collections.abc import Iterator
 
-from ordinal.exchange.records.ledger.operations import Deposit, Withdrawal
-from ordinal.exchange.records.ledger.trades import (
+from exchange.records.ledger.operations import Deposit, Withdrawal
+from exchange.records.ledger.trades import (
     ConvertPositions,
     Remainder,
     SettleContract,
@@ -11,20 +11,20 @@ from ordinal.exchange.records.ledger.trades import (
     TradeCorrected,
     TradeExecuted,
 )
-from ordinal.exchange.records.ledger.transactions import FreezeChanged, Status
-from ordinal.exchange.records.partitions import CLEARING
-from ordinal.exchange.records.platform import epochs
-from ordinal.exchange.records.trading import trade_tape as tape
-from ordinal.exchange.records.trading.credit import RevokeBudget
-from ordinal.exchange.records.trading.order_entry import Side
-from ordinal.exchange.records.trading.reference_data import (
+from exchange.records.ledger.transactions import FreezeChanged, Status
+from exchange.records.partitions import CLEARING
+from exchange.records.platform import epochs
+from exchange.records.trading import trade_tape as tape
+from exchange.records.trading.credit import RevokeBudget
+from exchange.records.trading.order_entry import Side
+from exchange.records.trading.reference_data import (
     CONFIG,
     InstrumentDelisted,
     PaymentHeld,
     ResultAnnounced,
     ResultWithdrawn,
 )
-from ordinal.exchange.records.trading.reject_reasons import RejectReason
+from exchange.records.trading.reject_reasons import RejectReason
 from tests.simulation.checkers.close_outs import is_close_out
 from tests.simulation.checkers.credit_lines import CheckedFill, list_checked_fills
 from tests.simulation.checkers.evidence import Evidence

@@ -8,8 +8,8 @@ import re
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 
-from ordinal.exchange.matching.matcher import Matcher
-from ordinal.exchange.streams.local.storage.log import RESTORING_MARKER
+from exchange.matching.matcher import Matcher
+from exchange.streams.local.storage.log import RESTORING_MARKER
 from tests.simulation.disk import AMPLE_BYTES, SYNC_RANGE_NS, Storage
 from tests.simulation.flipped_bits import FlippedBits
 from tests.simulation.hosting import read_sequencer_status

@@ -14,14 +14,14 @@ from dataclasses import replace
 from random import Random
 from typing import cast
 
-from ordinal.gateway.fix.codec.fields import Fields
-from ordinal.gateway.fix.codec.messages import ApplicationMessage, Message
-from ordinal.gateway.fix.dictionary.tags import HEARTBEAT, LOGON, LOGOUT, REJECT, RESEND_REQUEST
-from ordinal.gateway.fix.session.events import Event, LoggedOn, LoggedOut, MessageQueued, ResendRequested
-from ordinal.gateway.fix.session.memory_store import MemoryStore
-from ordinal.gateway.fix.session.session import Session
-from ordinal.gateway.fix.session.settings import Limits
-from ordinal.runtime.times import Instant
+from exchange.runtime.times import Instant
+from gateway.fix.codec.fields import Fields
+from gateway.fix.codec.messages import ApplicationMessage, Message
+from gateway.fix.dictionary.tags import HEARTBEAT, LOGON, LOGOUT, REJECT, RESEND_REQUEST
+from gateway.fix.session.events import Event, LoggedOn, LoggedOut, MessageQueued, ResendRequested
+from gateway.fix.session.memory_store import MemoryStore
+from gateway.fix.session.session import Session
+from gateway.fix.session.settings import Limits
 from tests.kit.wire import member_settings
 from tests.simulation.hosting import PASSWORD
 from tests.simulation.world import SimulatedProcess

@@ -8,9 +8,9 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from ordinal.exchange.streams.local.appender import Appender, RejectedRun, Stream
-from ordinal.exchange.streams.local.protocol.block import Run
-from ordinal.exchange.telemetry.status import ReplicaDifference
+from exchange.streams.local.appender import Appender, RejectedRun, Stream
+from exchange.streams.local.protocol.block import Run
+from exchange.telemetry.status import ReplicaDifference
 from tests.simulation.hosting import Replacement, read_sequencer_status
 from tests.simulation.world import World
 

@@ -16,27 +16,20 @@ from typing import Any, cast
 
 from msgspec import structs
 
-import ordinal.gateway.clock
-import ordinal.gateway.drop_copy.application
-import ordinal.gateway.order_entry.cancel_on_disconnect
-import ordinal.gateway.run_gateway
-import ordinal.gateway.sessions.credentials
-import ordinal.gateway.sessions.delivery.dispatcher
-import ordinal.gateway.transport.fix_connection
-from ordinal.admin import operator_peer
-from ordinal.admin.controls import halts
-from ordinal.admin.maintenance import clock
-from ordinal.admin.plans import result_rules
-from ordinal.admin.results import result_routes
-from ordinal.config.process_plan import OBSERVER, peer_config, plan_processes
-from ordinal.config.venue import Process, Venue
-from ordinal.exchange.decoding import driver
-from ordinal.exchange.decoding.checkpoints import checkpointer, stored_snapshot
-from ordinal.exchange.decoding.checkpoints.forked_encoding import ChildFailedError, encode_in_child
-from ordinal.exchange.decoding.checkpoints.stored_snapshot import EncodedPart, Reusable, encode_part
-from ordinal.exchange.decoding.decoder import Part
-from ordinal.exchange.decoding.driver import DecoderDriver
-from ordinal.exchange.hosting import (
+import gateway.clock
+import gateway.drop_copy.application
+import gateway.order_entry.cancel_on_disconnect
+import gateway.run_gateway
+import gateway.sessions.credentials
+import gateway.sessions.delivery.dispatcher
+import gateway.transport.fix_connection
+from exchange.decoding import driver
+from exchange.decoding.checkpoints import checkpointer, stored_snapshot
+from exchange.decoding.checkpoints.forked_encoding import ChildFailedError, encode_in_child
+from exchange.decoding.checkpoints.stored_snapshot import EncodedPart, Reusable, encode_part
+from exchange.decoding.decoder import Part
+from exchange.decoding.driver import DecoderDriver
+from exchange.hosting import (
     clock_driver,
     engine,
     pending_commands,
@@ -46,21 +39,28 @@ from ordinal.exchange.hosting import (
     service,
     status_client,
 )
-from ordinal.exchange.hosting.process_config import AUDITOR, DECODER_SERVICE, LimitTable, ProcessConfig, Role
-from ordinal.exchange.hosting.service import EXIT_NO_RESTART, Body, Service
-from ordinal.exchange.ledger.functions import sandbox
-from ordinal.exchange.ledger.service.service import LedgerService
-from ordinal.exchange.ledger.transactor import deduplication, transactor
-from ordinal.exchange.market_data import feed
-from ordinal.exchange.matching import connection_tracker
-from ordinal.exchange.records.trading.entities import Account
-from ordinal.exchange.streams.address import SequencerAddress
-from ordinal.exchange.streams.api import StreamClient
-from ordinal.exchange.streams.certificate import Certificate
-from ordinal.exchange.streams.local.client import LocalClient
-from ordinal.exchange.telemetry.status import SequencerStatus
-from ordinal.exchange.telemetry.status_socket import StatusProtocol
-from ordinal.gateway.transport import intake, ledger_brake, turns
+from exchange.hosting.process_config import AUDITOR, DECODER_SERVICE, LimitTable, ProcessConfig, Role
+from exchange.hosting.service import EXIT_NO_RESTART, Body, Service
+from exchange.ledger.functions import sandbox
+from exchange.ledger.service.service import LedgerService
+from exchange.ledger.transactor import deduplication, transactor
+from exchange.market_data import feed
+from exchange.matching import connection_tracker
+from exchange.records.trading.entities import Account
+from exchange.streams.address import SequencerAddress
+from exchange.streams.api import StreamClient
+from exchange.streams.certificate import Certificate
+from exchange.streams.local.client import LocalClient
+from exchange.telemetry.status import SequencerStatus
+from exchange.telemetry.status_socket import StatusProtocol
+from gateway.transport import intake, ledger_brake, turns
+from ordinal.admin import operator_peer
+from ordinal.admin.controls import halts
+from ordinal.admin.maintenance import clock
+from ordinal.admin.plans import result_rules
+from ordinal.admin.results import result_routes
+from ordinal.config.process_plan import OBSERVER, peer_config, plan_processes
+from ordinal.config.venue import Process, Venue
 from ordinal.supervisor import host
 from ordinal.web.ledger_api import run_ledger
 from tests.exchange.matching import oracle
@@ -207,7 +207,7 @@ _BODIES: Mapping[str, Body] = {
     "sequencer": _run_sequencer,
     "committer": _run_committer,
     DECODER_SERVICE: run_decoders.run_decoders,
-    "gateway": ordinal.gateway.run_gateway.run_gateway,
+    "gateway": gateway.run_gateway.run_gateway,
     "ledger": run_ledger.run_ledger,
 }
 
@@ -302,7 +302,7 @@ def _host_replacements(world: World) -> list[tuple[ModuleType, str, Any]]:
                 await asyncio.sleep(0.1)
             await super()._tick()
 
-    class SimulatedGateway(ordinal.gateway.run_gateway.Gateway):
+    class SimulatedGateway(gateway.run_gateway.Gateway):
         def __init__(self, *arguments: Any) -> None:
             super().__init__(*arguments)
             running().gateway = self
@@ -317,14 +317,14 @@ def _host_replacements(world: World) -> list[tuple[ModuleType, str, Any]]:
         return password == PASSWORD
 
     timed = (
-        driver, clock_driver, ordinal.gateway.clock, ordinal.gateway.sessions.delivery.dispatcher, run_ledger, feed,
-        ordinal.gateway.transport.fix_connection, ordinal.gateway.order_entry.cancel_on_disconnect, operator_peer,
+        driver, clock_driver, gateway.clock, gateway.sessions.delivery.dispatcher, run_ledger, feed,
+        gateway.transport.fix_connection, gateway.order_entry.cancel_on_disconnect, operator_peer,
         service, clock, turns,
     )  # fmt: skip
     return [
         *((module, "GATEWAY_TIMEOUT_TICKS", GATEWAY_TIMEOUT_TICKS) for module in (connection_tracker, oracle)),
-        (ordinal.gateway.order_entry.cancel_on_disconnect, "_HEARTBEAT_INTERVAL_S", 0.25),
-        (ordinal.gateway.drop_copy.application, "SECOND_NS", FEED_HEARTBEAT_NS),
+        (gateway.order_entry.cancel_on_disconnect, "_HEARTBEAT_INTERVAL_S", 0.25),
+        (gateway.drop_copy.application, "SECOND_NS", FEED_HEARTBEAT_NS),
         (intake, "MIN_WINDOW", TINY_WINDOW or intake.MIN_WINDOW),
         (ledger_brake, "MIN_BRAKED_FILLS", TINY_WINDOW or ledger_brake.MIN_BRAKED_FILLS),
         (ledger_brake, "MIN_BRAKED_REQUESTS", TINY_WINDOW or ledger_brake.MIN_BRAKED_REQUESTS),
@@ -345,8 +345,8 @@ def _host_replacements(world: World) -> list[tuple[ModuleType, str, Any]]:
         (checkpointer, "kind_and_reason", _record_checkpoint_error),
         (checkpointer, "LISTED_OUTPUTS", 3),  # these two let a small venue store its checkpoints as a large one does
         (stored_snapshot, "_MIN_SHARED_BYTES", 256),
-        (ordinal.gateway.run_gateway, "Gateway", SimulatedGateway),
-        (ordinal.gateway.sessions.credentials, "verify_password", verify),
+        (gateway.run_gateway, "Gateway", SimulatedGateway),
+        (gateway.sessions.credentials, "verify_password", verify),
         (
             operator_peer,
             "peer_config",

@@ -10,13 +10,13 @@ from contextlib import suppress
 from functools import cache, partial
 from typing import Any, NamedTuple
 
-from ordinal.exchange.ledger.service.errors import OutcomeUnknownError, OverloadedError, UnavailableError
-from ordinal.exchange.ledger.service.pipeline import WaitLevel
-from ordinal.exchange.ledger.service.service import LedgerService, Receipt
-from ordinal.exchange.records.ledger import operations as op
-from ordinal.exchange.records.ledger.operations import CallFunction, RegisterFunction, RemoveFunction
-from ordinal.exchange.records.ledger.transactions import Transaction
-from ordinal.exchange.records.trading.entities import Instrument
+from exchange.ledger.service.errors import OutcomeUnknownError, OverloadedError, UnavailableError
+from exchange.ledger.service.pipeline import WaitLevel
+from exchange.ledger.service.service import LedgerService, Receipt
+from exchange.records.ledger import operations as op
+from exchange.records.ledger.operations import CallFunction, RegisterFunction, RemoveFunction
+from exchange.records.ledger.transactions import Transaction
+from exchange.records.trading.entities import Instrument
 from tests.exchange.ledger.functions.modules import load_example
 from tests.simulation.hosting import CREDIT_CHECKED, FRACTIONAL, QUOTE, TRADERS, resolve
 from tests.simulation.world import SimulatedProcess, start

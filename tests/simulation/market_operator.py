@@ -9,19 +9,11 @@ from typing import Any
 
 from msgspec import structs
 
-from ordinal.admin.credit.close_out import BalanceReading, build_close_out
-from ordinal.admin.plans.plan import Wanted
-from ordinal.api.admin_messages import CloseOutOrder
-from ordinal.api.errors import ApiError
-from ordinal.api.ledger.presenter import Presenter
-from ordinal.api.ledger.responses import Balances
-from ordinal.config.entity_checks import Entities
-from ordinal.config.venue import Venue
-from ordinal.exchange.ledger.service.queries import LedgerQueries
-from ordinal.exchange.records.codec import Payload
-from ordinal.exchange.records.trading import trade_tape
-from ordinal.exchange.records.trading.entities import WEEKDAYS, Instrument, Token, TradingHours, find_recipient
-from ordinal.exchange.records.trading.operator_commands import (
+from exchange.ledger.service.queries import LedgerQueries
+from exchange.records.codec import Payload
+from exchange.records.trading import trade_tape
+from exchange.records.trading.entities import WEEKDAYS, Instrument, Token, TradingHours, find_recipient
+from exchange.records.trading.operator_commands import (
     OPERATOR_PHASES,
     AmendTrade,
     CloseOut,
@@ -30,9 +22,17 @@ from ordinal.exchange.records.trading.operator_commands import (
     PhaseSet,
     ResetBudgets,
 )
-from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.reference.venue_state import VenueState
-from ordinal.runtime.times import UtcNs
+from exchange.records.trading.phases import TradingPhase
+from exchange.reference.venue_state import VenueState
+from exchange.runtime.times import UtcNs
+from ordinal.admin.credit.close_out import BalanceReading, build_close_out
+from ordinal.admin.plans.plan import Wanted
+from ordinal.api.admin_messages import CloseOutOrder
+from ordinal.api.errors import ApiError
+from ordinal.api.ledger.presenter import Presenter
+from ordinal.api.ledger.responses import Balances
+from ordinal.config.entity_checks import Entities
+from ordinal.config.venue import Venue
 from tests.simulation.checkers.evidence import ObservedRecord
 from tests.simulation.hosting import CONTRACT, FRACTIONAL, QUOTE, TRADERS
 

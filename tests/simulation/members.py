@@ -3,9 +3,9 @@
 import asyncio
 from collections.abc import Sequence
 
-from ordinal.gateway.fix.codec.fields import Fields, timestamp_text
-from ordinal.gateway.fix.dictionary.tags import POSS_RESEND
-from ordinal.gateway.fix.session.events import Event, RejectReceived
+from gateway.fix.codec.fields import Fields, timestamp_text
+from gateway.fix.dictionary.tags import POSS_RESEND
+from gateway.fix.session.events import Event, RejectReceived
 from tests.simulation.fix_client import FixClient, ReportBody, body_of
 from tests.simulation.hosting import ACCOUNT, FRACTIONAL
 from tests.simulation.world import MILLISECOND, SimulatedProcess

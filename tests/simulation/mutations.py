@@ -9,22 +9,22 @@ from typing import Any
 
 from msgspec import structs
 
-from ordinal.exchange.decoding.checkpoints.checkpointer import Checkpointer
-from ordinal.exchange.decoding.driver import DecoderDriver
-from ordinal.exchange.decoding.runner import Runner
-from ordinal.exchange.market_data import feed
-from ordinal.exchange.market_data.decoder import MarketDataDecoder
-from ordinal.exchange.market_data.summary import TradeSummary
-from ordinal.exchange.matching.market import Market
-from ordinal.exchange.matching.matcher import Matcher
-from ordinal.exchange.records.positions import End, Position
-from ordinal.exchange.records.trading.trade_tape import Trade
-from ordinal.exchange.streams.api import SEQUENCED
-from ordinal.exchange.streams.local import appender, client
-from ordinal.exchange.streams.local.sequencer import Sequencer
-from ordinal.exchange.streams.local.storage import log
-from ordinal.exchange.streams.local.storage.log_reader import LoadedLog
-from ordinal.exchange.streams.local.stream_writer import StreamWriter
+from exchange.decoding.checkpoints.checkpointer import Checkpointer
+from exchange.decoding.driver import DecoderDriver
+from exchange.decoding.runner import Runner
+from exchange.market_data import feed
+from exchange.market_data.decoder import MarketDataDecoder
+from exchange.market_data.summary import TradeSummary
+from exchange.matching.market import Market
+from exchange.matching.matcher import Matcher
+from exchange.records.positions import End, Position
+from exchange.records.trading.trade_tape import Trade
+from exchange.streams.api import SEQUENCED
+from exchange.streams.local import appender, client
+from exchange.streams.local.sequencer import Sequencer
+from exchange.streams.local.storage import log
+from exchange.streams.local.storage.log_reader import LoadedLog
+from exchange.streams.local.stream_writer import StreamWriter
 from tests.simulation.clearing_mutations import CLEARING_MUTATIONS, read_live_edge
 from tests.simulation.hosting import Replacement
 from tests.simulation.session_mutations import SESSION_MUTATIONS

@@ -3,10 +3,10 @@
 It asserts that a settled record never changes, whichever processes have failed in between.
 """
 
-from ordinal.exchange.hosting.process_config import ProcessConfig
-from ordinal.exchange.hosting.service import Service
-from ordinal.exchange.records.positions import End, Position, StreamEnd
-from ordinal.exchange.streams.api import ReadRun
+from exchange.hosting.process_config import ProcessConfig
+from exchange.hosting.service import Service
+from exchange.records.positions import End, Position, StreamEnd
+from exchange.streams.api import ReadRun
 from tests.simulation.checkers.evidence import ObservedRecord
 
 Settled = dict[str, dict[int, ObservedRecord]]

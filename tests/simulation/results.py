@@ -9,6 +9,7 @@ from contextlib import suppress
 from functools import partial
 from typing import cast
 
+from exchange.reference.venue_state import VenueState
 from ordinal.admin.maintenance.clock import fetch_venue_time
 from ordinal.admin.operator_peer import operator_peer
 from ordinal.admin.plans.writer import VenueWriter
@@ -19,7 +20,6 @@ from ordinal.client.admin import AdminClient
 from ordinal.config.deployment import Deployment
 from ordinal.config.venue import Venue
 from ordinal.errors import CommandError
-from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.monitor.monitor import Monitor
 from tests.simulation.hosting import CONTRACT, DATA
 from tests.simulation.world import SECOND

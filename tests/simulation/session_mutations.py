@@ -3,22 +3,22 @@
 from collections.abc import AsyncGenerator, Callable, Iterator
 from typing import Any
 
-from ordinal.exchange.records.partitions import SESSION
-from ordinal.exchange.records.platform.session_journal import StateChangeReason
-from ordinal.exchange.records.positions import StreamEnd, StreamPosition
-from ordinal.exchange.streams.local import client
-from ordinal.exchange.streams.local.appender import Appender
-from ordinal.exchange.streams.local.stream_writer import OwnedWriter
-from ordinal.gateway.fix.session.outbound_gap import OutboundGap, PeerPosition
-from ordinal.gateway.order_entry.connection_state import SessionConnectionState
-from ordinal.gateway.order_entry.order_streams import OrderStreams
-from ordinal.gateway.sessions.acquirer import SessionAcquirer
-from ordinal.gateway.sessions.delivery.dispatcher import ReportDispatcher
-from ordinal.gateway.sessions.delivery.feed_reader import FeedReader
-from ordinal.gateway.sessions.journal import JournalState, SessionJournal
-from ordinal.gateway.sessions.owned_session import OwnedSession
-from ordinal.gateway.sessions.replayer import Replayer
-from ordinal.runtime.times import LogTimeNs
+from exchange.records.partitions import SESSION
+from exchange.records.platform.session_journal import StateChangeReason
+from exchange.records.positions import StreamEnd, StreamPosition
+from exchange.runtime.times import LogTimeNs
+from exchange.streams.local import client
+from exchange.streams.local.appender import Appender
+from exchange.streams.local.stream_writer import OwnedWriter
+from gateway.fix.session.outbound_gap import OutboundGap, PeerPosition
+from gateway.order_entry.connection_state import SessionConnectionState
+from gateway.order_entry.order_streams import OrderStreams
+from gateway.sessions.acquirer import SessionAcquirer
+from gateway.sessions.delivery.dispatcher import ReportDispatcher
+from gateway.sessions.delivery.feed_reader import FeedReader
+from gateway.sessions.journal import JournalState, SessionJournal
+from gateway.sessions.owned_session import OwnedSession
+from gateway.sessions.replayer import Replayer
 from tests.simulation.hosting import Replacement
 from tests.simulation.world import World
 

@@ -13,10 +13,10 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 
-from ordinal.exchange.streams.api import LogError
-from ordinal.exchange.streams.local.protocol.block import DamagedBlockError
-from ordinal.exchange.streams.local.storage.log_reader import LogReader, load_log, log_directory
-from ordinal.exchange.telemetry.log import structlog
+from exchange.streams.api import LogError
+from exchange.streams.local.protocol.block import DamagedBlockError
+from exchange.streams.local.storage.log_reader import LogReader, load_log, log_directory
+from exchange.telemetry.log import structlog
 from tests.kit.configs import ALL_LAYOUTS
 from tests.simulation.checkers import (
     balances,

@@ -3,10 +3,10 @@
 import asyncio
 from collections.abc import Mapping
 
-from ordinal.exchange.hosting.process_config import ProcessConfig
-from ordinal.exchange.hosting.service import Service
-from ordinal.exchange.market_data.feed import MarketDataFeed, MarketDataLimits
-from ordinal.exchange.market_data.updates import InstrumentUpdate
+from exchange.hosting.process_config import ProcessConfig
+from exchange.hosting.service import Service
+from exchange.market_data.feed import MarketDataFeed, MarketDataLimits
+from exchange.market_data.updates import InstrumentUpdate
 from tests.exchange.market_data.subscriber import Book, SubscriberBook
 
 DEPTHS = (0, 2)

@@ -5,9 +5,9 @@ from dataclasses import dataclass, field
 
 import pytest
 
+from exchange.decoding.driver import DecoderDriver
+from exchange.streams.api import ReadRun
 from ordinal.config.process_plan import OBSERVER
-from ordinal.exchange.decoding.driver import DecoderDriver
-from ordinal.exchange.streams.api import ReadRun
 from tests.simulation import venue as simulated
 from tests.simulation.fix_client import FixClient
 from tests.simulation.hosting import hosted

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from ordinal.exchange.decoding.runner import Runner
-from ordinal.gateway.run_gateway import Gateway
+from exchange.decoding.runner import Runner
+from gateway.run_gateway import Gateway
 from tests.kit.configs import ALL_LAYOUTS, SEPARATE
 from tests.simulation.clearing_mutations import EXPECTED_FAILURES
 from tests.simulation.faults import KINDS

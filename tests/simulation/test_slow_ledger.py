@@ -8,14 +8,14 @@ from typing import NamedTuple
 import pytest
 from msgspec import structs
 
+from exchange.decoding.driver import DecoderDriver
+from exchange.records.ledger.names import TRADES_PREFIX
+from exchange.records.partitions import CLEARING
+from exchange.streams.api import ReadRun, StreamSample
+from exchange.streams.local.client import LocalClient
+from gateway.transport import intake
 from ordinal.config import process_plan
 from ordinal.config.venue import Venue
-from ordinal.exchange.decoding.driver import DecoderDriver
-from ordinal.exchange.records.ledger.names import TRADES_PREFIX
-from ordinal.exchange.records.partitions import CLEARING
-from ordinal.exchange.streams.api import ReadRun, StreamSample
-from ordinal.exchange.streams.local.client import LocalClient
-from ordinal.gateway.transport import intake
 from tests.simulation import hosting
 from tests.simulation import venue as simulated
 from tests.simulation.simulation import captured_log, deferred_gc

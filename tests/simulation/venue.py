@@ -14,6 +14,19 @@ from typing import Any
 
 from msgspec import structs
 
+from exchange.decoding.driver import DecoderDriver
+from exchange.hosting.creation import PERMIT_FILE
+from exchange.ledger.service.errors import UnavailableError
+from exchange.market_data.decoder import MarketDataDecoder
+from exchange.records.codec import Payload, encode
+from exchange.records.partitions import CLEARING, COMMAND
+from exchange.records.platform import decoder_commands
+from exchange.records.positions import End
+from exchange.records.trading import operator_commands
+from exchange.records.trading.entities import TradingHours
+from exchange.records.trading.operator_commands import AmendTrade, SessionReset
+from exchange.records.trading.reference_data import CONFIG, RefdataRecord, SafeModeSet
+from exchange.streams.local.storage.disk import Disk
 from ordinal.admin.credit.close_out import list_used_sessions
 from ordinal.admin.maintenance.clock import estimate_venue_time, fetch_venue_time
 from ordinal.admin.operator_peer import operator_peer
@@ -22,19 +35,6 @@ from ordinal.admin.plans.writer import VenueWriter
 from ordinal.admin.start import publish_reference_data
 from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError, UnreachableError
-from ordinal.exchange.decoding.driver import DecoderDriver
-from ordinal.exchange.hosting.creation import PERMIT_FILE
-from ordinal.exchange.ledger.service.errors import UnavailableError
-from ordinal.exchange.market_data.decoder import MarketDataDecoder
-from ordinal.exchange.records.codec import Payload, encode
-from ordinal.exchange.records.partitions import CLEARING, COMMAND
-from ordinal.exchange.records.platform import decoder_commands
-from ordinal.exchange.records.positions import End
-from ordinal.exchange.records.trading import operator_commands
-from ordinal.exchange.records.trading.entities import TradingHours
-from ordinal.exchange.records.trading.operator_commands import AmendTrade, SessionReset
-from ordinal.exchange.records.trading.reference_data import CONFIG, RefdataRecord, SafeModeSet
-from ordinal.exchange.streams.local.storage.disk import Disk
 from tests.kit.configs import SEPARATE
 from tests.simulation.colluders import COLLUDERS, Cashier, Colluder, Plot, check_colluders
 from tests.simulation.drop_copy_clients import DropCopyClient

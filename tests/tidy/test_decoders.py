@@ -21,21 +21,21 @@ BANNED_CALLS = ("eval", "exec", "float", "hash", "id", "input", "open", "print")
 
 def decoder_files() -> list[Path]:
     packages = (
-        "ordinal.exchange.matching",
-        "ordinal.exchange.partitioners",
-        "ordinal.exchange.reference.drop_copy_scope",
-        "ordinal.exchange.reference.venue_state",
-        "ordinal.exchange.reference.trading_calendar",
-        "ordinal.exchange.records",
-        "ordinal.exchange.ledger.transactor",
-        "ordinal.exchange.ledger.state",
-        "ordinal.exchange.ledger.risk",
-        "ordinal.exchange.market_data.decoder",
-        "ordinal.exchange.market_data.marks",
-        "ordinal.exchange.market_data.standing_trades",
-        "ordinal.exchange.market_data.state",
-        "ordinal.exchange.market_data.summary",
-        "ordinal.runtime.times",
+        "exchange.matching",
+        "exchange.partitioners",
+        "exchange.reference.drop_copy_scope",
+        "exchange.reference.venue_state",
+        "exchange.reference.trading_calendar",
+        "exchange.records",
+        "exchange.ledger.transactor",
+        "exchange.ledger.state",
+        "exchange.ledger.risk",
+        "exchange.market_data.decoder",
+        "exchange.market_data.marks",
+        "exchange.market_data.standing_trades",
+        "exchange.market_data.state",
+        "exchange.market_data.summary",
+        "exchange.runtime.times",
     )
     return [path for name, path in modules().items() if within(name, *packages)]
 

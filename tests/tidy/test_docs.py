@@ -12,6 +12,9 @@ from typing import Any
 
 import pytest
 
+from exchange.ledger.service.limits import LedgerApiLimits
+from exchange.records.tables import list_keys
+from exchange.records.trading import entities
 from ordinal.config.limits import DEFAULTS, KEYS
 from ordinal.config.loader import load_venue
 from ordinal.config.tables import (
@@ -27,9 +30,6 @@ from ordinal.config.tables import (
     TlsTable,
     VenueTable,
 )
-from ordinal.exchange.ledger.service.limits import LedgerApiLimits
-from ordinal.exchange.records.tables import list_keys
-from ordinal.exchange.records.trading import entities
 from tests.tidy.sources import PACKAGES, ROOT, list_files
 
 DOCUMENTS = list_files("*.md")
@@ -170,8 +170,8 @@ def test_the_architecture_has_the_chapters_that_the_code_cites() -> None:
 
 
 def test_stream_and_fix_limits_have_distinct_keys() -> None:
-    from ordinal.exchange.streams.limits import StreamLimits
-    from ordinal.gateway.limits import GatewayLimits
+    from exchange.streams.limits import StreamLimits
+    from gateway.limits import GatewayLimits
 
     assert not {field.name for field in fields(StreamLimits)} & {field.name for field in fields(GatewayLimits)}
 

@@ -9,20 +9,20 @@ import pytest
 from tests.tidy.sources import CLI_AND_CONFIG_LIBRARIES, ROOT, imports, modules, packages_loaded_by, within
 
 SANS_IO_MODULES = (
-    "ordinal.exchange.records",
-    "ordinal.exchange.matching",
-    "ordinal.exchange.partitioners",
-    "ordinal.exchange.reference",
-    "ordinal.exchange.decoding.decoder",
-    "ordinal.exchange.decoding.runner",
-    "ordinal.exchange.streams.positional_rule",
-    "ordinal.exchange.streams.local.protocol.block",
-    "ordinal.exchange.streams.local.stream_writer",
-    "ordinal.exchange.streams.local.appender",
-    "ordinal.exchange.streams.local.ownership",
-    "ordinal.exchange.streams.local.peer_requests",
-    "ordinal.exchange.streams.local.subscription",
-    "ordinal.gateway.fix",
+    "exchange.records",
+    "exchange.matching",
+    "exchange.partitioners",
+    "exchange.reference",
+    "exchange.decoding.decoder",
+    "exchange.decoding.runner",
+    "exchange.streams.positional_rule",
+    "exchange.streams.local.protocol.block",
+    "exchange.streams.local.stream_writer",
+    "exchange.streams.local.appender",
+    "exchange.streams.local.ownership",
+    "exchange.streams.local.peer_requests",
+    "exchange.streams.local.subscription",
+    "gateway.fix",
     "ordinal.monitor.health",
     "ordinal.monitor.metrics",
     "ordinal.fix_tools.bots.market_model",
@@ -33,7 +33,7 @@ SANS_IO_MODULES = (
     "ordinal.fix_tools.replay.player",
     "ordinal.supervisor.restarts",
     "ordinal.testing.faults",
-    "ordinal.runtime.times",
+    "exchange.runtime.times",
 )
 
 
@@ -47,9 +47,7 @@ def test_sans_io_modules_import_no_event_loop_or_socket() -> None:
     assert wrong == []
 
 
-@pytest.mark.parametrize(
-    "entry", [f"ordinal.exchange.hosting.run_{kind}" for kind in ("decoders", "sequencer", "committer")]
-)
+@pytest.mark.parametrize("entry", [f"exchange.hosting.run_{kind}" for kind in ("decoders", "sequencer", "committer")])
 def test_a_hot_process_imports_no_cli_validation_or_http_library(entry: str) -> None:
     banned = CLI_AND_CONFIG_LIBRARIES | {"aiohttp", "prometheus_client", "argon2"}
     loaded = packages_loaded_by(entry)
@@ -58,7 +56,7 @@ def test_a_hot_process_imports_no_cli_validation_or_http_library(entry: str) -> 
 
 
 @pytest.mark.parametrize(
-    "entry", ["ordinal.gateway.run_gateway", "ordinal.web.run_monitor", "ordinal.history.audit.run_auditor"]
+    "entry", ["gateway.run_gateway", "ordinal.web.run_monitor", "ordinal.history.audit.run_auditor"]
 )
 def test_process_imports_no_cli_or_config_library(entry: str) -> None:
     assert CLI_AND_CONFIG_LIBRARIES & packages_loaded_by(entry) == set()
@@ -79,9 +77,7 @@ def test_healthcheck_imports_no_config_or_other_command() -> None:
     ) == set()
 
 
-@pytest.mark.parametrize(
-    "entry", ["ordinal.cli.app", "ordinal.exchange.hosting.run_decoders", "ordinal.gateway.run_gateway"]
-)
+@pytest.mark.parametrize("entry", ["ordinal.cli.app", "exchange.hosting.run_decoders", "gateway.run_gateway"])
 def test_nats_is_imported_only_when_a_venue_uses_it(entry: str) -> None:
     assert "nats" not in packages_loaded_by(entry)
 
@@ -96,12 +92,12 @@ def test_a_checkout_cannot_load_a_package_under_a_second_name(name: str) -> None
 
 def test_applications_do_not_reach_into_the_journal_of_a_session() -> None:
     users = [name for name, path in modules().items() if re.search(r"owned\.(store|journal)\b", path.read_text())]
-    assert [name for name in users if not within(name, "ordinal.gateway.sessions")] == []
+    assert [name for name in users if not within(name, "gateway.sessions")] == []
 
 
 def test_only_the_log_module_imports_structlog() -> None:
     users = [name for name, path in modules().items() if any(within(i, "structlog") for i in imports(path))]
-    assert users == ["ordinal.exchange.telemetry.log"]
+    assert users == ["exchange.telemetry.log"]
 
 
 def test_only_the_host_imports_a_module_by_its_name() -> None:
@@ -111,12 +107,12 @@ def test_only_the_host_imports_a_module_by_its_name() -> None:
 
 
 ENTRY_MODULES = {
-    "ordinal.exchange.hosting.run_indexer",
-    "ordinal.exchange.hosting.run_sequencer",
-    "ordinal.exchange.hosting.run_decoders",
-    "ordinal.gateway.run_gateway",
+    "exchange.hosting.run_indexer",
+    "exchange.hosting.run_sequencer",
+    "exchange.hosting.run_decoders",
+    "gateway.run_gateway",
 } | {
-    "ordinal.gateway.fix.dictionary.quickfix_xml",  # for users of the FIX engine as a library
+    "gateway.fix.dictionary.quickfix_xml",  # for users of the FIX engine as a library
     "ordinal.history.audit.run_auditor",
     "ordinal.game.server",
     "ordinal.web.ledger_api.run_ledger",
@@ -130,7 +126,7 @@ ENTRY_MODULES = {
     "ordinal.client.operator_names",  # exported by its package
     "ordinal.supervisor.host",
     "ordinal.supervisor.run_program",
-    "ordinal.exchange.hosting.run_committer",
+    "exchange.hosting.run_committer",
 }
 
 

@@ -9,22 +9,22 @@ WORLD = ("world", "network", "disk", "machines")
 """The modules that simulate the environment: time, connections, disks and clocks."""
 CLOCK_READERS = {
     # tests/simulation/hosting.py replaces `time` in these modules.
-    "ordinal.exchange.decoding.driver",
-    "ordinal.exchange.hosting.clock_driver",
-    "ordinal.exchange.hosting.service",
-    "ordinal.exchange.market_data.feed",
-    "ordinal.gateway.clock",
-    "ordinal.gateway.sessions.delivery.dispatcher",
-    "ordinal.gateway.transport.fix_connection",
-    "ordinal.gateway.order_entry.cancel_on_disconnect",
+    "exchange.decoding.driver",
+    "exchange.hosting.clock_driver",
+    "exchange.hosting.service",
+    "exchange.market_data.feed",
+    "gateway.clock",
+    "gateway.sessions.delivery.dispatcher",
+    "gateway.transport.fix_connection",
+    "gateway.order_entry.cancel_on_disconnect",
     # Take their clock as an argument.
-    "ordinal.exchange.hosting.run_sequencer",
-    "ordinal.exchange.streams.local.client",
-    "ordinal.exchange.streams.local.storage.disk",
-    "ordinal.exchange.streams.local.sequencer",
+    "exchange.hosting.run_sequencer",
+    "exchange.streams.local.client",
+    "exchange.streams.local.storage.disk",
+    "exchange.streams.local.sequencer",
     # Not run in the simulator.
-    "ordinal.exchange.hosting.polling",
-    "ordinal.exchange.telemetry.status_socket",
+    "exchange.hosting.polling",
+    "exchange.telemetry.status_socket",
 }
 
 
@@ -37,9 +37,9 @@ def test_simulated_environment_imports_no_data_format() -> None:
         "msgpack",
         "struct",
         "zlib",
-        "ordinal.exchange.records",
-        "ordinal.exchange.streams.local.protocol.block",
-        "ordinal.exchange.streams.local.protocol.wire",
+        "exchange.records",
+        "exchange.streams.local.protocol.block",
+        "exchange.streams.local.protocol.wire",
     )
     wrong = [
         f"{name} imports {imported}"
@@ -58,17 +58,15 @@ def test_simulator_and_product_share_no_class_name() -> None:
 
 def test_every_module_that_reads_a_clock_is_given_the_simulated_one() -> None:
     found = {
-        name
-        for name, path in modules().items()
-        if within(name, "ordinal.exchange", "ordinal.gateway") and "time" in imports(path)
+        name for name, path in modules().items() if within(name, "exchange", "gateway") and "time" in imports(path)
     }
     # No venue process runs the initiator, and the simulator runs the local engine, and no HTTP server or thread.
     # Its machines have no mount points either.
     not_simulated = (
-        "ordinal.gateway.initiator",
-        "ordinal.exchange.hosting.record_socket",
-        "ordinal.exchange.hosting.second_disk",
-        "ordinal.exchange.streams.jetstream",
-        "ordinal.gateway.transport.turns",
+        "gateway.initiator",
+        "exchange.hosting.record_socket",
+        "exchange.hosting.second_disk",
+        "exchange.streams.jetstream",
+        "gateway.transport.turns",
     )
     assert {name for name in found if not within(name, *not_simulated)} == CLOCK_READERS

@@ -5,11 +5,11 @@ import re
 
 import pytest
 
-from ordinal.gateway.fix.dictionary.tags import Tag
-from ordinal.gateway.messages.dictionary.field_table import FIELDS
+from gateway.fix.dictionary.tags import Tag
+from gateway.messages.dictionary.field_table import FIELDS
 from tests.tidy.sources import imports, modules, tree, within
 
-TABLES = ("ordinal.gateway.fix.dictionary", "ordinal.gateway.messages.dictionary")
+TABLES = ("gateway.fix.dictionary", "gateway.messages.dictionary")
 
 
 def find_key(node: ast.AST) -> ast.expr | None:
@@ -40,7 +40,7 @@ def test_tags_are_named() -> None:
     violations = [
         f"{name}: {code}"
         for name, path in modules().items()
-        if not within(name, *TABLES) and any(within(imported, "ordinal.gateway.fix") for imported in imports(path))
+        if not within(name, *TABLES) and any(within(imported, "gateway.fix") for imported in imports(path))
         for code in find_bare_tags(tree(path))
     ]
     assert violations == []

@@ -1,4 +1,4 @@
-"""Points in time have the types of ordinal/runtime/times.py, and only that module defines units of time."""
+"""Points in time have the types of exchange/runtime/times.py, and only that module defines units of time."""
 
 import ast
 import re
@@ -34,7 +34,7 @@ def test_times_have_types_and_units_are_defined_once() -> None:
     violations = [
         f"{name}: {code}"
         for name, path in modules().items()
-        if not within(name, "ordinal.runtime.times")
+        if not within(name, "exchange.runtime.times")
         for code in find_violations(tree(path))
     ]
     assert violations == []

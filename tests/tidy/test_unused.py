@@ -11,8 +11,8 @@ CALLED_FROM_OUTSIDE = (
     "ordinal.client",
     "ordinal.testing",
     "ordinal.pytest_plugin",
-    "ordinal.gateway.fix.dictionary.quickfix_xml",
-    "ordinal.exchange.ledger.functions.host",  # by WebAssembly
+    "gateway.fix.dictionary.quickfix_xml",
+    "exchange.ledger.functions.host",  # by WebAssembly
 )
 CALLBACKS = {
     "aiohttp": {"handle_error"},

@@ -17,11 +17,11 @@ from itertools import islice
 from pathlib import Path
 from typing import NamedTuple
 
-from ordinal import exchange
-from ordinal.exchange.decoding.checkpoints.compression import Compressed
-from ordinal.exchange.decoding.checkpoints.forked_encoding import ChildFailedError
-from ordinal.exchange.decoding.checkpoints.restore import SnapshotReader, read_recent_checkpoints
-from ordinal.exchange.decoding.checkpoints.stored_snapshot import (
+import exchange
+from exchange.decoding.checkpoints.compression import Compressed
+from exchange.decoding.checkpoints.forked_encoding import ChildFailedError
+from exchange.decoding.checkpoints.restore import SnapshotReader, read_recent_checkpoints
+from exchange.decoding.checkpoints.stored_snapshot import (
     EncodedPart,
     Reusable,
     StoredPart,
@@ -32,11 +32,11 @@ from ordinal.exchange.decoding.checkpoints.stored_snapshot import (
     read_cut,
     split_into_records,
 )
-from ordinal.exchange.decoding.decoder import Decoder, Part
-from ordinal.exchange.decoding.runner import Cut
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.partitions import COMMAND, STATE
-from ordinal.exchange.records.platform.checkpoints import (
+from exchange.decoding.decoder import Decoder, Part
+from exchange.decoding.runner import Cut
+from exchange.records.codec import encode
+from exchange.records.partitions import COMMAND, STATE
+from exchange.records.platform.checkpoints import (
     CHECKPOINTS_KEPT,
     LISTED_OUTPUTS,
     Checkpoint,
@@ -44,14 +44,14 @@ from ordinal.exchange.records.platform.checkpoints import (
     checkpoint_stream,
     snapshot_stream,
 )
-from ordinal.exchange.records.positions import End
-from ordinal.exchange.streams.api import StreamClient, retry_until_connected
-from ordinal.exchange.telemetry.failure_streak import FailureStreak
-from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.status import CheckpointStatus
-from ordinal.runtime.reasons import kind_and_reason, reason_of
-from ordinal.runtime.tasks import log_failure, spawn, start_awaited
-from ordinal.runtime.times import MonotonicSeconds
+from exchange.records.positions import End
+from exchange.runtime.reasons import kind_and_reason, reason_of
+from exchange.runtime.tasks import log_failure, spawn, start_awaited
+from exchange.runtime.times import MonotonicSeconds
+from exchange.streams.api import StreamClient, retry_until_connected
+from exchange.telemetry.failure_streak import FailureStreak
+from exchange.telemetry.log import logger
+from exchange.telemetry.status import CheckpointStatus
 
 _MAX_UNSETTLED_BYTES = 512 * 1024
 """Publishing waits when more snapshot bytes than this are unsettled, because orders share the disk."""

@@ -17,12 +17,12 @@ from typing import NoReturn
 
 import msgpack
 
-from ordinal.exchange.child_watch import CHECK_INTERVAL_S, ChildWatch
-from ordinal.exchange.decoding.checkpoints.stored_snapshot import NO_REUSE, EncodedPart, Reusable, encode_part
-from ordinal.exchange.decoding.decoder import Part
-from ordinal.exchange.operating_system import close_descriptors, die_with_parent
-from ordinal.exchange.telemetry.log import logger
-from ordinal.runtime.reasons import system_reason_of
+from exchange.decoding.checkpoints.stored_snapshot import NO_REUSE, EncodedPart, Reusable, encode_part
+from exchange.decoding.decoder import Part
+from exchange.runtime.child_watch import CHECK_INTERVAL_S, ChildWatch
+from exchange.runtime.operating_system import close_descriptors, die_with_parent
+from exchange.runtime.reasons import system_reason_of
+from exchange.telemetry.log import logger
 
 log = logger()
 

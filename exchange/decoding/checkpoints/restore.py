@@ -7,8 +7,8 @@ from heapq import merge
 from itertools import islice, pairwise
 from typing import NamedTuple, Protocol, TypeVar
 
-from ordinal.exchange.decoding.checkpoints.compression import Compressed
-from ordinal.exchange.decoding.checkpoints.stored_snapshot import (
+from exchange.decoding.checkpoints.compression import Compressed
+from exchange.decoding.checkpoints.stored_snapshot import (
     OUTPUTS,
     StoredPart,
     UnusableSnapshotError,
@@ -17,20 +17,20 @@ from ordinal.exchange.decoding.checkpoints.stored_snapshot import (
     read_cut,
     read_part,
 )
-from ordinal.exchange.decoding.runner import Cut
-from ordinal.exchange.records.codec import DECODE_ERRORS
-from ordinal.exchange.records.partitions import COMMAND, STATE
-from ordinal.exchange.records.platform.checkpoints import (
+from exchange.decoding.runner import Cut
+from exchange.records.codec import DECODE_ERRORS
+from exchange.records.partitions import COMMAND, STATE
+from exchange.records.platform.checkpoints import (
     CHECKPOINTS_KEPT,
     Checkpoint,
     checkpoint_stream,
     decode_checkpoint,
     snapshot_stream,
 )
-from ordinal.exchange.records.positions import End, Record, StreamPosition
-from ordinal.exchange.streams.api import History, LogError, ReadGapError, StreamClient
-from ordinal.exchange.telemetry.log import Logger, logger
-from ordinal.runtime.reasons import reason_of
+from exchange.records.positions import End, Record, StreamPosition
+from exchange.runtime.reasons import reason_of
+from exchange.streams.api import History, LogError, ReadGapError, StreamClient
+from exchange.telemetry.log import Logger, logger
 
 _State = TypeVar("_State")
 _MAX_READ_AHEAD = 1_024

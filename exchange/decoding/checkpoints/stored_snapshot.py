@@ -14,18 +14,18 @@ from typing import NamedTuple
 import msgspec
 import zstandard
 
-from ordinal.exchange.decoding.checkpoints.compression import (
+from exchange.decoding.checkpoints.compression import (
     Compressed,
     compress_base,
     compress_changes,
     compress_whole,
 )
-from ordinal.exchange.decoding.decoder import Part
-from ordinal.exchange.decoding.runner import Cut
-from ordinal.exchange.records.codec import DECODE_ERRORS, encode
-from ordinal.exchange.records.platform.checkpoints import Checkpoint, SnapshotPart, decode_snapshot_part
-from ordinal.exchange.records.positions import Destination, End, StreamPosition
-from ordinal.runtime.reasons import reason_of
+from exchange.decoding.decoder import Part
+from exchange.decoding.runner import Cut
+from exchange.records.codec import DECODE_ERRORS, encode
+from exchange.records.platform.checkpoints import Checkpoint, SnapshotPart, decode_snapshot_part
+from exchange.records.positions import Destination, End, StreamPosition
+from exchange.runtime.reasons import reason_of
 
 PIECE_BYTES = 128 * 1024
 """Parts are split into pieces of this size to stay within the record size limit."""

@@ -8,8 +8,8 @@ The limits decide outcomes, so a change needs a new transactor version (docs/ref
 import graphlib
 from typing import NamedTuple
 
-from ordinal.exchange.ledger.functions.host import IMPORT_MODULE, IMPORTS, InvalidFunctionError, Signature
-from ordinal.exchange.records.ledger.operations import MAX_ARGUMENTS
+from exchange.ledger.functions.host import IMPORT_MODULE, IMPORTS, InvalidFunctionError, Signature
+from exchange.records.ledger.operations import MAX_ARGUMENTS
 
 MAX_MEMORY_PAGES = 32
 

@@ -6,12 +6,12 @@ from functools import partial
 from hashlib import sha256
 from typing import TYPE_CHECKING
 
-from ordinal.exchange.decoding.decoder import Part
-from ordinal.exchange.ledger.functions.host import InvalidFunctionError
-from ordinal.exchange.records.ledger.transactions import FunctionChanged
+from exchange.decoding.decoder import Part
+from exchange.ledger.functions.host import InvalidFunctionError
+from exchange.records.ledger.transactions import FunctionChanged
 
 if TYPE_CHECKING:
-    from ordinal.exchange.ledger.functions.sandbox import Sandbox
+    from exchange.ledger.functions.sandbox import Sandbox
 
 
 MAX_SOURCE_BYTES = 1024 * 1024
@@ -81,7 +81,7 @@ class FunctionRegistry:
 
 def compile_module(binary: bytes) -> "Sandbox":
     """Validate and compile a binary, importing wasmtime on first use. Raises InvalidFunctionError."""
-    from ordinal.exchange.ledger.functions.sandbox import Sandbox
+    from exchange.ledger.functions.sandbox import Sandbox
 
     return Sandbox(binary)
 
@@ -95,7 +95,7 @@ def validate_function(source: bytes) -> bytes:
 
     Raises InvalidFunctionError with a message for the author. Compilation blocks, so a server should use a thread.
     """
-    from ordinal.exchange.ledger.functions.sandbox import Sandbox, assemble
+    from exchange.ledger.functions.sandbox import Sandbox, assemble
 
     is_binary = source.startswith(_MAGIC)
     try:

@@ -5,8 +5,8 @@ from collections.abc import Sequence
 
 import wasmtime
 
-from ordinal.exchange.ledger.functions.analysis import WIDE_ENTRY_POINT, ModuleSummary, analyse_module
-from ordinal.exchange.ledger.functions.host import (
+from exchange.ledger.functions.analysis import WIDE_ENTRY_POINT, ModuleSummary, analyse_module
+from exchange.ledger.functions.host import (
     FUEL,
     HostCall,
     InvalidFunctionError,
@@ -15,8 +15,8 @@ from ordinal.exchange.ledger.functions.host import (
     narrow,
     split,
 )
-from ordinal.exchange.ledger.functions.unchecked import HostBridge
-from ordinal.exchange.records.ledger.operations import MAX_BINARY_BYTES
+from exchange.ledger.functions.unchecked import HostBridge
+from exchange.records.ledger.operations import MAX_BINARY_BYTES
 
 _STACK_BYTES = 1024 * 1024
 _INSTANTIATION_FUEL = 1 << 32

@@ -11,8 +11,8 @@ from ctypes import POINTER, PYFUNCTYPE, byref, c_char_p, c_int64, c_size_t, c_vo
 import wasmtime
 from wasmtime import _bindings, _ffi
 
-from ordinal.exchange.ledger.functions.host import IMPORT_MODULE, IMPORTS, MAX_HOST_CALLS, HostCall, TrapError
-from ordinal.exchange.records.ledger.operations import MAX_ARGUMENTS
+from exchange.ledger.functions.host import IMPORT_MODULE, IMPORTS, MAX_HOST_CALLS, HostCall, TrapError
+from exchange.records.ledger.operations import MAX_ARGUMENTS
 
 # Arguments and results share an array of wasmtime_val_raw_t, a 16-byte little-endian union.
 _RawValues = c_int64 * (2 * 2 * MAX_ARGUMENTS)

@@ -3,14 +3,14 @@
 from collections import Counter
 from collections.abc import Callable, Sequence
 
-from ordinal.exchange.ledger.service.pipeline import SubmissionPipeline
-from ordinal.exchange.ledger.service.view import LedgerView
-from ordinal.exchange.records.ledger.names import TRANSACTIONS
-from ordinal.exchange.records.ledger.transactions import Alert, AlertReason, Status, Transaction
-from ordinal.exchange.records.positions import End, Position, StreamEnd
-from ordinal.exchange.streams.api import ReadGapError, ReadRun
-from ordinal.exchange.telemetry.log import logger
-from ordinal.runtime.times import SECOND_NS, UtcNs
+from exchange.ledger.service.pipeline import SubmissionPipeline
+from exchange.ledger.service.view import LedgerView
+from exchange.records.ledger.names import TRANSACTIONS
+from exchange.records.ledger.transactions import Alert, AlertReason, Status, Transaction
+from exchange.records.positions import End, Position, StreamEnd
+from exchange.runtime.times import SECOND_NS, UtcNs
+from exchange.streams.api import ReadGapError, ReadRun
+from exchange.telemetry.log import logger
 
 _ALERT_INTERVAL_NS = 60 * SECOND_NS
 """The minimum sequencing time between two log events for one kind of alert. Every trade may raise one."""

@@ -12,11 +12,11 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from operator import attrgetter
 
-from ordinal.exchange.ledger.service.errors import OutcomeUnknownError
-from ordinal.exchange.ledger.service.limits import LedgerServiceLimits
-from ordinal.exchange.records.ledger.transactions import Transaction, decode_transaction
-from ordinal.exchange.streams.api import Publication, ReadGapError
-from ordinal.runtime.times import SECOND_NS, MonotonicSeconds
+from exchange.ledger.service.errors import OutcomeUnknownError
+from exchange.ledger.service.limits import LedgerServiceLimits
+from exchange.records.ledger.transactions import Transaction, decode_transaction
+from exchange.runtime.times import SECOND_NS, MonotonicSeconds
+from exchange.streams.api import Publication, ReadGapError
 
 _FIRST = attrgetter("first")
 MAX_OVERTAKEN_S = 60

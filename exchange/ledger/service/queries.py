@@ -5,9 +5,8 @@ from collections.abc import Awaitable, Callable, Collection, Container, Mapping
 from contextlib import suppress
 from typing import Generic, NamedTuple, TypeVar
 
-from ordinal.exchange.fair_queue import PacedQueue
-from ordinal.exchange.ledger.holdings import Holding
-from ordinal.exchange.ledger.service.errors import (
+from exchange.ledger.holdings import Holding
+from exchange.ledger.service.errors import (
     HistoryUnavailableError,
     InvalidRequestError,
     LedgerError,
@@ -16,16 +15,17 @@ from ordinal.exchange.ledger.service.errors import (
     PositionLostError,
     UnavailableError,
 )
-from ordinal.exchange.ledger.service.limits import LedgerServiceLimits
-from ordinal.exchange.ledger.service.view import clearing_end, restore_stored_view
-from ordinal.exchange.ledger.state import Account, LedgerState, hash_reference
-from ordinal.exchange.records.amounts import round_up, to_exact
-from ordinal.exchange.records.ledger.names import TRADES_PREFIX, TRANSACTIONS
-from ordinal.exchange.records.ledger.transactions import FunctionChanged, Hold, Transaction, decode_transaction
-from ordinal.exchange.records.partitions import CLEARING
-from ordinal.exchange.records.positions import StreamPosition, skip_lost
-from ordinal.exchange.streams.api import History, HistoryRemovedError, LogError, ReadGapError, StreamClient
-from ordinal.runtime.times import SECOND_NS, MonotonicNs, MonotonicSeconds, UtcNs
+from exchange.ledger.service.limits import LedgerServiceLimits
+from exchange.ledger.service.view import clearing_end, restore_stored_view
+from exchange.ledger.state import Account, LedgerState, hash_reference
+from exchange.records.amounts import round_up, to_exact
+from exchange.records.ledger.names import TRADES_PREFIX, TRANSACTIONS
+from exchange.records.ledger.transactions import FunctionChanged, Hold, Transaction, decode_transaction
+from exchange.records.partitions import CLEARING
+from exchange.records.positions import StreamPosition, skip_lost
+from exchange.runtime.fair_queue import PacedQueue
+from exchange.runtime.times import SECOND_NS, MonotonicNs, MonotonicSeconds, UtcNs
+from exchange.streams.api import History, HistoryRemovedError, LogError, ReadGapError, StreamClient
 
 _MAX_CHARGE_NS = 20_000_000
 """The most that one read counts against `ledger_read_percent`. Any longer time is mostly spent in a queue."""

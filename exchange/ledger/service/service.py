@@ -8,9 +8,8 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from ordinal.exchange.fair_queue import FairQueue
-from ordinal.exchange.ledger.footprint import ACCOUNT, Footprint, Subject
-from ordinal.exchange.ledger.service.errors import (
+from exchange.ledger.footprint import ACCOUNT, Footprint, Subject
+from exchange.ledger.service.errors import (
     InvalidRequestError,
     LedgerError,
     OutcomeUnknownError,
@@ -18,14 +17,14 @@ from ordinal.exchange.ledger.service.errors import (
     TooLargeError,
     UnavailableError,
 )
-from ordinal.exchange.ledger.service.follower import CommitFollower, ComputeFollower
-from ordinal.exchange.ledger.service.limits import LedgerServiceLimits
-from ordinal.exchange.ledger.service.pipeline import SubmissionPipeline, WaitLevel
-from ordinal.exchange.ledger.service.queries import BackwardCursor, LedgerQueries, PacedReader
-from ordinal.exchange.ledger.service.view import LedgerView, restore_view
-from ordinal.exchange.records.codec import MAX_PAYLOAD_BYTES, encode
-from ordinal.exchange.records.ledger.names import TRANSACTIONS, operations_stream
-from ordinal.exchange.records.ledger.operations import (
+from exchange.ledger.service.follower import CommitFollower, ComputeFollower
+from exchange.ledger.service.limits import LedgerServiceLimits
+from exchange.ledger.service.pipeline import SubmissionPipeline, WaitLevel
+from exchange.ledger.service.queries import BackwardCursor, LedgerQueries, PacedReader
+from exchange.ledger.service.view import LedgerView, restore_view
+from exchange.records.codec import MAX_PAYLOAD_BYTES, encode
+from exchange.records.ledger.names import TRANSACTIONS, operations_stream
+from exchange.records.ledger.operations import (
     Chain,
     Forced,
     FreezeAccount,
@@ -34,13 +33,14 @@ from ordinal.exchange.records.ledger.operations import (
     SubmissionWithOptions,
     read_options,
 )
-from ordinal.exchange.records.ledger.transactions import Status, Transaction
-from ordinal.exchange.records.partitions import CLEARING
-from ordinal.exchange.records.trading.rules import Rules
-from ordinal.exchange.streams.api import SEQUENCED, SETTLED, StreamClient, Subscription, retry_until_connected
-from ordinal.exchange.telemetry.status import LedgerIndexes, LedgerStatus
-from ordinal.runtime.reasons import reason_of
-from ordinal.runtime.times import SECOND_NS, MonotonicSeconds
+from exchange.records.ledger.transactions import Status, Transaction
+from exchange.records.partitions import CLEARING
+from exchange.records.trading.rules import Rules
+from exchange.runtime.fair_queue import FairQueue
+from exchange.runtime.reasons import reason_of
+from exchange.runtime.times import SECOND_NS, MonotonicSeconds
+from exchange.streams.api import SEQUENCED, SETTLED, StreamClient, Subscription, retry_until_connected
+from exchange.telemetry.status import LedgerIndexes, LedgerStatus
 
 _SOLE_HOLDER = "the caller"
 _SHUTTING_DOWN = "the ledger service is shutting down"

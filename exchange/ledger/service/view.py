@@ -7,13 +7,13 @@ such transactions aside. It applies them before any query, or while the transact
 
 from collections.abc import Iterator, Mapping, Sequence
 
-from ordinal.exchange.decoding.checkpoints.restore import restore_latest_parts, restore_nearest
-from ordinal.exchange.ledger.state import STATE_PART, LedgerState, restore_state
-from ordinal.exchange.records.ledger.names import TRANSACTIONS, TRANSACTOR
-from ordinal.exchange.records.ledger.transactions import Transaction, decode_transaction, next_transaction_id
-from ordinal.exchange.records.partitions import CLEARING
-from ordinal.exchange.records.positions import End, Position, Record, StreamPosition
-from ordinal.exchange.streams.api import History, ReadGapError, StreamClient
+from exchange.decoding.checkpoints.restore import restore_latest_parts, restore_nearest
+from exchange.ledger.state import STATE_PART, LedgerState, restore_state
+from exchange.records.ledger.names import TRANSACTIONS, TRANSACTOR
+from exchange.records.ledger.transactions import Transaction, decode_transaction, next_transaction_id
+from exchange.records.partitions import CLEARING
+from exchange.records.positions import End, Position, Record, StreamPosition
+from exchange.streams.api import History, ReadGapError, StreamClient
 
 
 class LedgerView:

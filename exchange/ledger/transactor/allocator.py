@@ -8,12 +8,12 @@ first in the queue until they have executed, so that no order takes back what wa
 from collections import OrderedDict
 from collections.abc import Callable, Iterable
 
-from ordinal.exchange.ledger.transactor.budgets import choose_grant, find_budget, grant_budget, revoke_budget
-from ordinal.exchange.ledger.transactor.builder import TransactionBuilder
-from ordinal.exchange.ledger.transactor.ledger import SUBMISSIONS, Demand, FundsKey, Ledger, RecallProgress
-from ordinal.exchange.records.amounts import pack_amount
-from ordinal.exchange.records.ledger.names import OPERATIONS_PREFIX
-from ordinal.exchange.records.trading.credit import (
+from exchange.ledger.transactor.budgets import choose_grant, find_budget, grant_budget, revoke_budget
+from exchange.ledger.transactor.builder import TransactionBuilder
+from exchange.ledger.transactor.ledger import SUBMISSIONS, Demand, FundsKey, Ledger, RecallProgress
+from exchange.records.amounts import pack_amount
+from exchange.records.ledger.names import OPERATIONS_PREFIX
+from exchange.records.trading.credit import (
     AdjustBudgets,
     BudgetReport,
     BudgetRequested,
@@ -21,8 +21,8 @@ from ordinal.exchange.records.trading.credit import (
     BudgetsClosed,
     RecallBudget,
 )
-from ordinal.exchange.records.trading.rules import Rules
-from ordinal.runtime.times import SECOND_NS, UtcNs
+from exchange.records.trading.rules import Rules
+from exchange.runtime.times import SECOND_NS, UtcNs
 
 MAX_RECALL_NS = 2 * SECOND_NS
 """How long anything waits for a recall, so that a stopped partition cannot block the funds outside its budget."""

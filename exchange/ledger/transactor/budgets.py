@@ -6,9 +6,9 @@ funds are promised twice. The exception is a revocation, when the account no lon
 
 from msgspec.structs import replace
 
-from ordinal.exchange.ledger.transactor.builder import TransactionBuilder
-from ordinal.exchange.records.amounts import pack_amount, to_exact
-from ordinal.exchange.records.trading.credit import (
+from exchange.ledger.transactor.builder import TransactionBuilder
+from exchange.records.amounts import pack_amount, to_exact
+from exchange.records.trading.credit import (
     BlockOrders,
     BudgetChanged,
     BudgetRequested,
@@ -16,7 +16,7 @@ from ordinal.exchange.records.trading.credit import (
     GrantBudget,
     RevokeBudget,
 )
-from ordinal.exchange.records.trading.rules import Rules
+from exchange.records.trading.rules import Rules
 
 
 def book_request(builder: TransactionBuilder, partition: str, request: BudgetRequested) -> None:

@@ -6,12 +6,12 @@ The checks of an operation's fields raise RejectedError, in the order of precede
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import NamedTuple
 
-from ordinal.exchange.ledger.state import Account
-from ordinal.exchange.ledger.transactor.ledger import Ledger
-from ordinal.exchange.records.amounts import MAX_AMOUNT, Amount, pack_amount, round_up, to_exact
-from ordinal.exchange.records.codec import MAX_INT, decimal_text
-from ordinal.exchange.records.ledger.names import EXTERNAL, NAME_PATTERN, RESERVED_ACCOUNTS, is_valid_name
-from ordinal.exchange.records.ledger.transactions import (
+from exchange.ledger.state import Account
+from exchange.ledger.transactor.ledger import Ledger
+from exchange.records.amounts import MAX_AMOUNT, Amount, pack_amount, round_up, to_exact
+from exchange.records.codec import MAX_INT, decimal_text
+from exchange.records.ledger.names import EXTERNAL, NAME_PATTERN, RESERVED_ACCOUNTS, is_valid_name
+from exchange.records.ledger.transactions import (
     MAX_ENTRIES,
     NO_DETAILS,
     AccountOpened,
@@ -23,8 +23,8 @@ from ordinal.exchange.records.ledger.transactions import (
     FunctionRun,
     Status,
 )
-from ordinal.exchange.records.trading.rules import Rules
-from ordinal.runtime.times import UtcNs
+from exchange.records.trading.rules import Rules
+from exchange.runtime.times import UtcNs
 
 _NEW_ACCOUNT = Account()
 

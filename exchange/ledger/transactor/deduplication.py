@@ -11,11 +11,11 @@ from zlib import crc32
 
 import msgspec
 
-from ordinal.exchange.decoding.decoder import Part
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.ledger.operations import MAX_CLOCK_LEAD_S, Chain, Forced, Operation, Reversal
-from ordinal.exchange.records.ledger.transactions import Status
-from ordinal.runtime.times import SECOND_NS, UtcNs
+from exchange.decoding.decoder import Part
+from exchange.records.codec import encode
+from exchange.records.ledger.operations import MAX_CLOCK_LEAD_S, Chain, Forced, Operation, Reversal
+from exchange.records.ledger.transactions import Status
+from exchange.runtime.times import SECOND_NS, UtcNs
 
 PAGE_OPERATIONS = 8_192
 

@@ -3,7 +3,7 @@
 from collections.abc import Mapping, Sequence
 from hashlib import sha256
 
-from ordinal.exchange.ledger.functions.host import (
+from exchange.ledger.functions.host import (
     FUEL,
     HostCall,
     InvalidFunctionError,
@@ -11,19 +11,19 @@ from ordinal.exchange.ledger.functions.host import (
     StateKey,
     TrapError,
 )
-from ordinal.exchange.ledger.functions.registry import compile_module
-from ordinal.exchange.ledger.transactor.builder import (
+from exchange.ledger.functions.registry import compile_module
+from exchange.ledger.transactor.builder import (
     RejectedError,
     TransactionBuilder,
     check_capacity,
     check_name,
     check_not_reserved,
 )
-from ordinal.exchange.records.amounts import pack_amount, round_up, to_exact
-from ordinal.exchange.records.ledger.names import FEES
-from ordinal.exchange.records.ledger.operations import CallFunction, RegisterFunction
-from ordinal.exchange.records.ledger.trades import TradeExecuted
-from ordinal.exchange.records.ledger.transactions import (
+from exchange.records.amounts import pack_amount, round_up, to_exact
+from exchange.records.ledger.names import FEES
+from exchange.records.ledger.operations import CallFunction, RegisterFunction
+from exchange.records.ledger.trades import TradeExecuted
+from exchange.records.ledger.transactions import (
     Alert,
     AlertReason,
     FunctionChanged,

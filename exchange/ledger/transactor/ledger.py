@@ -7,29 +7,29 @@ from heapq import heappop, heappush
 
 import msgspec
 
-from ordinal.exchange.decoding.decoder import Part
-from ordinal.exchange.decoding.trade_window import TradeKey, TradeWindow, WindowSnapshot
-from ordinal.exchange.ledger.functions.registry import FunctionRegistry
-from ordinal.exchange.ledger.limits import LedgerLimits
-from ordinal.exchange.ledger.state import LedgerState, restore_state
-from ordinal.exchange.ledger.transactor.deduplication import DeduplicationWindow
-from ordinal.exchange.ledger.transactor.matcher_positions import MatcherPositions
-from ordinal.exchange.ledger.transactor.wait_list import WaitList
-from ordinal.exchange.records.amounts import Amount, pack_amount
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.ledger.names import OPERATIONS_PREFIX, ROUNDING
-from ordinal.exchange.records.ledger.operations import RegisterFunction
-from ordinal.exchange.records.ledger.trades import TradeBusted, TradeCorrected, TradeExecuted
-from ordinal.exchange.records.ledger.transactions import (
+from exchange.decoding.decoder import Part
+from exchange.decoding.trade_window import TradeKey, TradeWindow, WindowSnapshot
+from exchange.ledger.functions.registry import FunctionRegistry
+from exchange.ledger.limits import LedgerLimits
+from exchange.ledger.state import LedgerState, restore_state
+from exchange.ledger.transactor.deduplication import DeduplicationWindow
+from exchange.ledger.transactor.matcher_positions import MatcherPositions
+from exchange.ledger.transactor.wait_list import WaitList
+from exchange.records.amounts import Amount, pack_amount
+from exchange.records.codec import encode
+from exchange.records.ledger.names import OPERATIONS_PREFIX, ROUNDING
+from exchange.records.ledger.operations import RegisterFunction
+from exchange.records.ledger.trades import TradeBusted, TradeCorrected, TradeExecuted
+from exchange.records.ledger.transactions import (
     FunctionChanged,
     Hold,
     HoldClosed,
     Transaction,
     count_entries_before_fees,
 )
-from ordinal.exchange.records.trading.reference_data import REMEMBERED_TRADES
-from ordinal.exchange.records.trading.rules import Rules
-from ordinal.runtime.times import UtcNs
+from exchange.records.trading.reference_data import REMEMBERED_TRADES
+from exchange.records.trading.rules import Rules
+from exchange.runtime.times import UtcNs
 
 _PART = "booked-trades"
 

@@ -8,12 +8,12 @@ matcher later than the ledger.
 
 import msgspec
 
-from ordinal.exchange.ledger.state import LedgerState
-from ordinal.exchange.records.amounts import Amount, pack_amount, to_exact
-from ordinal.exchange.records.ledger.names import TRADES_PREFIX
-from ordinal.exchange.records.ledger.trades import SettleContract, TradeExecuted
-from ordinal.exchange.records.ledger.transactions import Status, Transaction
-from ordinal.exchange.records.trading.credit import PositionReported
+from exchange.ledger.state import LedgerState
+from exchange.records.amounts import Amount, pack_amount, to_exact
+from exchange.records.ledger.names import TRADES_PREFIX
+from exchange.records.ledger.trades import SettleContract, TradeExecuted
+from exchange.records.ledger.transactions import Status, Transaction
+from exchange.records.trading.credit import PositionReported
 
 
 class MatcherPositions(msgspec.Struct, array_like=True):

@@ -5,8 +5,8 @@ from collections.abc import Mapping
 from dataclasses import fields
 from typing import assert_never
 
-from ordinal.exchange.ledger.limits import LedgerLimits
-from ordinal.exchange.ledger.transactor.builder import (
+from exchange.ledger.limits import LedgerLimits
+from exchange.ledger.transactor.builder import (
     START,
     RejectedError,
     Savepoint,
@@ -17,11 +17,11 @@ from ordinal.exchange.ledger.transactor.builder import (
     check_not_reserved,
     read_amount,
 )
-from ordinal.exchange.ledger.transactor.functions import call_function, register_function, remove_function
-from ordinal.exchange.ledger.transactor.trades import add_balance_alerts, report_overdraft
-from ordinal.exchange.records.amounts import pack_amount, to_exact
-from ordinal.exchange.records.ledger.names import ASSET_PATTERN, EXTERNAL, SYSTEM_ACCOUNTS
-from ordinal.exchange.records.ledger.operations import (
+from exchange.ledger.transactor.functions import call_function, register_function, remove_function
+from exchange.ledger.transactor.trades import add_balance_alerts, report_overdraft
+from exchange.records.amounts import pack_amount, to_exact
+from exchange.records.ledger.names import ASSET_PATTERN, EXTERNAL, SYSTEM_ACCOUNTS
+from exchange.records.ledger.operations import (
     CallFunction,
     Chain,
     DefineAsset,
@@ -43,8 +43,8 @@ from ordinal.exchange.records.ledger.operations import (
     UnfreezeAccount,
     Withdrawal,
 )
-from ordinal.exchange.records.ledger.trades import Contract, MaxPriceSet
-from ordinal.exchange.records.ledger.transactions import (
+from exchange.records.ledger.trades import Contract, MaxPriceSet
+from exchange.records.ledger.transactions import (
     AccountOpened,
     AssetDefined,
     FreezeChanged,
@@ -53,12 +53,12 @@ from ordinal.exchange.records.ledger.transactions import (
     Status,
     TransactionReversed,
 )
-from ordinal.exchange.records.positions import skip_lost
-from ordinal.exchange.records.trading.credit import ParticipantChanged
-from ordinal.exchange.records.trading.entities import Instrument, Participant, parse_decimal
-from ordinal.exchange.records.trading.reference_data import REMEMBERED_TRADES, InstrumentSet, ParticipantSet
-from ordinal.exchange.records.trading.rules import RULES, Rules
-from ordinal.runtime.times import SECOND_NS
+from exchange.records.positions import skip_lost
+from exchange.records.trading.credit import ParticipantChanged
+from exchange.records.trading.entities import Instrument, Participant, parse_decimal
+from exchange.records.trading.reference_data import REMEMBERED_TRADES, InstrumentSet, ParticipantSet
+from exchange.records.trading.rules import RULES, Rules
+from exchange.runtime.times import SECOND_NS
 
 _LIMIT_NAMES = (*(field.name for field in fields(LedgerLimits)), REMEMBERED_TRADES)
 

@@ -3,14 +3,14 @@
 Each result must equal that of the builder, which decides all other cases, including every reject.
 """
 
-from ordinal.exchange.ledger.state import LedgerState
-from ordinal.exchange.ledger.transactor.trades import report_overdraft
-from ordinal.exchange.records.amounts import Amount
-from ordinal.exchange.records.codec import MAX_INT
-from ordinal.exchange.records.ledger.names import EXTERNAL, RESERVED_ACCOUNTS
-from ordinal.exchange.records.ledger.operations import Deposit, Operation, Transfer, Withdrawal
-from ordinal.exchange.records.ledger.trades import TradeExecuted
-from ordinal.exchange.records.ledger.transactions import NO_DETAILS, Alert, Details, Entry
+from exchange.ledger.state import LedgerState
+from exchange.ledger.transactor.trades import report_overdraft
+from exchange.records.amounts import Amount
+from exchange.records.codec import MAX_INT
+from exchange.records.ledger.names import EXTERNAL, RESERVED_ACCOUNTS
+from exchange.records.ledger.operations import Deposit, Operation, Transfer, Withdrawal
+from exchange.records.ledger.trades import TradeExecuted
+from exchange.records.ledger.transactions import NO_DETAILS, Alert, Details, Entry
 
 
 def build_plain_movement(state: LedgerState, operation: Operation) -> tuple[Entry, ...]:

@@ -7,13 +7,13 @@ of a waiting submission are recalled when it arrives, so that all the recalls of
 from collections.abc import Callable
 from heapq import heappop, heappush
 
-from ordinal.exchange.ledger.footprint import ACCOUNT, REFERENCE, Footprint, Subject
-from ordinal.exchange.ledger.transactor.allocator import Allocator
-from ordinal.exchange.ledger.transactor.ledger import SUBMISSIONS, FundsKey, Ledger
-from ordinal.exchange.ledger.transactor.wait_list import WaitingSubmission
-from ordinal.exchange.records.codec import try_decode
-from ordinal.exchange.records.ledger.operations import FreezeAccount, Submission, decode_submission, read_options
-from ordinal.runtime.times import UtcNs
+from exchange.ledger.footprint import ACCOUNT, REFERENCE, Footprint, Subject
+from exchange.ledger.transactor.allocator import Allocator
+from exchange.ledger.transactor.ledger import SUBMISSIONS, FundsKey, Ledger
+from exchange.ledger.transactor.wait_list import WaitingSubmission
+from exchange.records.codec import try_decode
+from exchange.records.ledger.operations import FreezeAccount, Submission, decode_submission, read_options
+from exchange.runtime.times import UtcNs
 
 MayWait = Callable[[FundsKey], bool]
 """Returns whether a submission that lacks the given funds may wait for their recall."""

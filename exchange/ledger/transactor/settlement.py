@@ -7,14 +7,14 @@ from itertools import islice
 
 from msgspec.structs import replace
 
-from ordinal.exchange.ledger.state import LedgerState
-from ordinal.exchange.ledger.transactor.builder import TransactionBuilder
-from ordinal.exchange.ledger.transactor.trades import add_balance_alerts, add_exact_entry, add_rounding_entries
-from ordinal.exchange.records.codec import decimal_text
-from ordinal.exchange.records.ledger.names import SETTLEMENT
-from ordinal.exchange.records.ledger.trades import Contract
-from ordinal.exchange.records.ledger.transactions import Entry
-from ordinal.exchange.records.trading.credit import PositionConverted
+from exchange.ledger.state import LedgerState
+from exchange.ledger.transactor.builder import TransactionBuilder
+from exchange.ledger.transactor.trades import add_balance_alerts, add_exact_entry, add_rounding_entries
+from exchange.records.codec import decimal_text
+from exchange.records.ledger.names import SETTLEMENT
+from exchange.records.ledger.trades import Contract
+from exchange.records.ledger.transactions import Entry
+from exchange.records.trading.credit import PositionConverted
 
 POSITIONS_PER_TRANSACTION = 64
 

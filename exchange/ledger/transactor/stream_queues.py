@@ -3,10 +3,10 @@
 from collections import deque
 from functools import partial
 
-from ordinal.exchange.ledger.transactor.allocator import Allocator, is_overdue
-from ordinal.exchange.ledger.transactor.ledger import Demand, FundsKey, Ledger, QueuedSubmission
-from ordinal.exchange.ledger.transactor.scheduler import Execute
-from ordinal.runtime.times import UtcNs
+from exchange.ledger.transactor.allocator import Allocator, is_overdue
+from exchange.ledger.transactor.ledger import Demand, FundsKey, Ledger, QueuedSubmission
+from exchange.ledger.transactor.scheduler import Execute
+from exchange.runtime.times import UtcNs
 
 MAX_RECALLS = 3
 """How often the same funds are recalled for one submission."""

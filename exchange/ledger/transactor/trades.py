@@ -13,14 +13,14 @@ from typing import assert_never
 
 from msgspec.structs import replace
 
-from ordinal.exchange.ledger.state import LedgerState
-from ordinal.exchange.ledger.transactor.budgets import book_request, book_return, spend_budget
-from ordinal.exchange.ledger.transactor.builder import RejectedError, TransactionBuilder
-from ordinal.exchange.ledger.transactor.functions import charge_fees
-from ordinal.exchange.records.amounts import EXACT_UNITS, Amount, pack_amount
-from ordinal.exchange.records.codec import decimal_text
-from ordinal.exchange.records.ledger.names import FEES, ROUNDING, trades_stream
-from ordinal.exchange.records.ledger.trades import (
+from exchange.ledger.state import LedgerState
+from exchange.ledger.transactor.budgets import book_request, book_return, spend_budget
+from exchange.ledger.transactor.builder import RejectedError, TransactionBuilder
+from exchange.ledger.transactor.functions import charge_fees
+from exchange.records.amounts import EXACT_UNITS, Amount, pack_amount
+from exchange.records.codec import decimal_text
+from exchange.records.ledger.names import FEES, ROUNDING, trades_stream
+from exchange.records.ledger.trades import (
     InstrumentListed,
     MarketRecord,
     Remainder,
@@ -30,10 +30,10 @@ from ordinal.exchange.records.ledger.trades import (
     TradeExecuted,
     TradeNotCleared,
 )
-from ordinal.exchange.records.ledger.transactions import Alert, AlertReason, AssetDefined, Entry, Status
-from ordinal.exchange.records.trading.credit import BudgetRequested, BudgetReturned, BudgetsClosed, PositionReported
-from ordinal.exchange.records.trading.entities import DEFAULT_QUOTE_SCALE
-from ordinal.exchange.records.trading.ids import format_trade_id
+from exchange.records.ledger.transactions import Alert, AlertReason, AssetDefined, Entry, Status
+from exchange.records.trading.credit import BudgetRequested, BudgetReturned, BudgetsClosed, PositionReported
+from exchange.records.trading.entities import DEFAULT_QUOTE_SCALE
+from exchange.records.trading.ids import format_trade_id
 
 _OVERDRAFT = AlertReason.OVERDRAFT  # looking up an enum member is slow
 

@@ -5,32 +5,32 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
-from ordinal.exchange.decoding.decoder import Part
-from ordinal.exchange.ledger.state import hash_reference
-from ordinal.exchange.ledger.transactor.allocator import Allocator
-from ordinal.exchange.ledger.transactor.budgets import block_orders
-from ordinal.exchange.ledger.transactor.builder import RejectedError, TransactionBuilder
-from ordinal.exchange.ledger.transactor.deduplication import FirstUse
-from ordinal.exchange.ledger.transactor.functions import TRADE_FEE
-from ordinal.exchange.ledger.transactor.ledger import FundsKey, Ledger
-from ordinal.exchange.ledger.transactor.operations import (
+from exchange.decoding.decoder import Part
+from exchange.ledger.state import hash_reference
+from exchange.ledger.transactor.allocator import Allocator
+from exchange.ledger.transactor.budgets import block_orders
+from exchange.ledger.transactor.builder import RejectedError, TransactionBuilder
+from exchange.ledger.transactor.deduplication import FirstUse
+from exchange.ledger.transactor.functions import TRADE_FEE
+from exchange.ledger.transactor.ledger import FundsKey, Ledger
+from exchange.ledger.transactor.operations import (
     close_hold,
     execute_operation,
     execute_refdata,
 )
-from ordinal.exchange.ledger.transactor.plain import build_plain_movement, build_plain_trade
-from ordinal.exchange.ledger.transactor.scheduler import MayWait, Scheduler
-from ordinal.exchange.ledger.transactor.settlement import (
+from exchange.ledger.transactor.plain import build_plain_movement, build_plain_trade
+from exchange.ledger.transactor.scheduler import MayWait, Scheduler
+from exchange.ledger.transactor.settlement import (
     POSITIONS_PER_TRANSACTION,
     TRANSACTIONS_PER_STEP,
     convert_positions,
     list_holders,
 )
-from ordinal.exchange.ledger.transactor.stream_queues import StreamQueues
-from ordinal.exchange.ledger.transactor.trades import book_market_record
-from ordinal.exchange.records.codec import encode, try_decode
-from ordinal.exchange.records.ledger.names import OPERATIONS_PREFIX, TRADES_PREFIX, TRANSACTIONS, TRANSACTOR, UNIX_USERS
-from ordinal.exchange.records.ledger.operations import (
+from exchange.ledger.transactor.stream_queues import StreamQueues
+from exchange.ledger.transactor.trades import book_market_record
+from exchange.records.codec import encode, try_decode
+from exchange.records.ledger.names import OPERATIONS_PREFIX, TRADES_PREFIX, TRANSACTIONS, TRANSACTOR, UNIX_USERS
+from exchange.records.ledger.operations import (
     MAX_CLOCK_LEAD_S,
     Forced,
     FreezeAccount,
@@ -40,14 +40,14 @@ from ordinal.exchange.records.ledger.operations import (
     decode_submission,
     read_options,
 )
-from ordinal.exchange.records.ledger.trades import (
+from exchange.records.ledger.trades import (
     Contract,
     ConvertPositions,
     SettleContract,
     TradeExecuted,
     decode_market_record,
 )
-from ordinal.exchange.records.ledger.transactions import (
+from exchange.records.ledger.transactions import (
     MAX_TRANSACTION_BYTES,
     NO_DETAILS,
     OWN_SOURCE,
@@ -60,13 +60,13 @@ from ordinal.exchange.records.ledger.transactions import (
     Transaction,
     next_transaction_id,
 )
-from ordinal.exchange.records.platform import epochs, venue_time
-from ordinal.exchange.records.positions import Destination, Outputs
-from ordinal.exchange.records.trading import clock, reference_data
-from ordinal.exchange.records.trading.credit import BlockAccount, BudgetReport
-from ordinal.exchange.records.trading.reference_data import ParticipantSet
-from ordinal.exchange.records.trading.rules import RULES, Rules
-from ordinal.runtime.times import SECOND_NS, UtcNs
+from exchange.records.platform import epochs, venue_time
+from exchange.records.positions import Destination, Outputs
+from exchange.records.trading import clock, reference_data
+from exchange.records.trading.credit import BlockAccount, BudgetReport
+from exchange.records.trading.reference_data import ParticipantSet
+from exchange.records.trading.rules import RULES, Rules
+from exchange.runtime.times import SECOND_NS, UtcNs
 
 VERSION = 10
 """Increment this when output or snapshot bytes change for any input (docs/internals/decoder-versions.md)."""

@@ -5,10 +5,10 @@ from collections.abc import Iterable
 
 import msgspec
 
-from ordinal.exchange.ledger.footprint import HOLD, Subject
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.ledger.operations import PlaceHold
-from ordinal.runtime.times import UtcNs
+from exchange.ledger.footprint import HOLD, Subject
+from exchange.records.codec import encode
+from exchange.records.ledger.operations import PlaceHold
+from exchange.runtime.times import UtcNs
 
 _MAX_PARTIES = 16
 """The accounts kept for one hold name. There are more than two only if several waiting holds compete for the name."""

@@ -9,27 +9,27 @@ apply to it. What only restrains the member does not apply: its kill switch, its
 
 from fractions import Fraction
 
-from ordinal.exchange.matching.executor import Executor
-from ordinal.exchange.matching.handlers.credit import CreditHandler
-from ordinal.exchange.matching.handlers.stops import StopHandler
-from ordinal.exchange.matching.instrument import TradedInstrument
-from ordinal.exchange.matching.market import Market
-from ordinal.exchange.matching.order_book import Order
-from ordinal.exchange.matching.order_types import IMMEDIATE_OR_CANCEL, LIMIT
-from ordinal.exchange.matching.order_validation import (
+from exchange.matching.executor import Executor
+from exchange.matching.handlers.credit import CreditHandler
+from exchange.matching.handlers.stops import StopHandler
+from exchange.matching.instrument import TradedInstrument
+from exchange.matching.market import Market
+from exchange.matching.order_book import Order
+from exchange.matching.order_types import IMMEDIATE_OR_CANCEL, LIMIT
+from exchange.matching.order_validation import (
     build_reject,
     check_max_price,
     validate_against_market,
     validate_order_attributes,
 )
-from ordinal.exchange.matching.tape_writer import TapeWriter
-from ordinal.exchange.records.amounts import round_up, to_exact
-from ordinal.exchange.records.codec import MAX_INT, decimal_text
-from ordinal.exchange.records.trading.ids import format_order_id
-from ordinal.exchange.records.trading.operator_commands import CloseOut, KillScope
-from ordinal.exchange.records.trading.order_entry import NewOrder, OrderAttributes, Side
-from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.records.trading.reject_reasons import Reject, RejectReason
+from exchange.matching.tape_writer import TapeWriter
+from exchange.records.amounts import round_up, to_exact
+from exchange.records.codec import MAX_INT, decimal_text
+from exchange.records.trading.ids import format_order_id
+from exchange.records.trading.operator_commands import CloseOut, KillScope
+from exchange.records.trading.order_entry import NewOrder, OrderAttributes, Side
+from exchange.records.trading.phases import TradingPhase
+from exchange.records.trading.reject_reasons import Reject, RejectReason
 
 _REPEAT = "repeat the command"
 

@@ -2,14 +2,14 @@
 
 from collections.abc import Sequence
 
-from ordinal.exchange.matching.connection_tracker import DueCancel
-from ordinal.exchange.matching.live_orders import LiveOrders
-from ordinal.exchange.matching.market import Market, OrderSource
-from ordinal.exchange.matching.order_types import OVERNIGHT
-from ordinal.exchange.matching.tape_writer import TapeWriter
-from ordinal.exchange.records.trading.order_entry import DisconnectCompleted, SessionConnected, SessionDisconnected
-from ordinal.exchange.records.trading.trade_tape import CancelReason
-from ordinal.runtime.times import UtcNs
+from exchange.matching.connection_tracker import DueCancel
+from exchange.matching.live_orders import LiveOrders
+from exchange.matching.market import Market, OrderSource
+from exchange.matching.order_types import OVERNIGHT
+from exchange.matching.tape_writer import TapeWriter
+from exchange.records.trading.order_entry import DisconnectCompleted, SessionConnected, SessionDisconnected
+from exchange.records.trading.trade_tape import CancelReason
+from exchange.runtime.times import UtcNs
 
 
 class ConnectionStateHandler:

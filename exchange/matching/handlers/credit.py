@@ -6,21 +6,21 @@ from enum import Enum, auto
 from operator import attrgetter
 from typing import Final
 
-from ordinal.exchange.matching.budgets import Budget, Claim, Credit, ParkedRequest, find_spent_asset
-from ordinal.exchange.matching.executor import Executor
-from ordinal.exchange.matching.fees import find_overdue_fees
-from ordinal.exchange.matching.funds import estimate_price
-from ordinal.exchange.matching.instrument import TradedInstrument, find_price_bound
-from ordinal.exchange.matching.live_orders import LiveOrders
-from ordinal.exchange.matching.market import Market
-from ordinal.exchange.matching.open_lots import Pair
-from ordinal.exchange.matching.order_book import Order
-from ordinal.exchange.matching.order_types import AT_THE_CLOSE, FILL_OR_KILL, MARKET, STOP, find_minimum
-from ordinal.exchange.matching.self_trade import find_prevention
-from ordinal.exchange.matching.tape_writer import TapeWriter
-from ordinal.exchange.records.amounts import pack_amount, round_up, to_exact
-from ordinal.exchange.records.codec import decimal_text, try_decode
-from ordinal.exchange.records.trading.credit import (
+from exchange.matching.budgets import Budget, Claim, Credit, ParkedRequest, find_spent_asset
+from exchange.matching.executor import Executor
+from exchange.matching.fees import find_overdue_fees
+from exchange.matching.funds import estimate_price
+from exchange.matching.instrument import TradedInstrument, find_price_bound
+from exchange.matching.live_orders import LiveOrders
+from exchange.matching.market import Market
+from exchange.matching.open_lots import Pair
+from exchange.matching.order_book import Order
+from exchange.matching.order_types import AT_THE_CLOSE, FILL_OR_KILL, MARKET, STOP, find_minimum
+from exchange.matching.self_trade import find_prevention
+from exchange.matching.tape_writer import TapeWriter
+from exchange.records.amounts import pack_amount, round_up, to_exact
+from exchange.records.codec import decimal_text, try_decode
+from exchange.records.trading.credit import (
     CREDIT,
     BlockOrders,
     BudgetInstruction,
@@ -34,13 +34,13 @@ from ordinal.exchange.records.trading.credit import (
     RevokeBudget,
     decode_relayed_effect,
 )
-from ordinal.exchange.records.trading.entities import Participant
-from ordinal.exchange.records.trading.order_entry import BOOK_SIDES, OrderAttributes, SelfTradeMode, Side
-from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.records.trading.reject_reasons import Reject, RejectReason
-from ordinal.exchange.records.trading.rules import Rules
-from ordinal.exchange.records.trading.trade_tape import CancelReason
-from ordinal.runtime.times import MILLISECOND_NS, SECOND_NS, UtcNs
+from exchange.records.trading.entities import Participant
+from exchange.records.trading.order_entry import BOOK_SIDES, OrderAttributes, SelfTradeMode, Side
+from exchange.records.trading.phases import TradingPhase
+from exchange.records.trading.reject_reasons import Reject, RejectReason
+from exchange.records.trading.rules import Rules
+from exchange.records.trading.trade_tape import CancelReason
+from exchange.runtime.times import MILLISECOND_NS, SECOND_NS, UtcNs
 
 MAX_WAIT_NS = 5 * SECOND_NS
 """How long a request may stay parked, unless `stall_timeout_ms` is shorter."""

@@ -2,34 +2,34 @@
 
 from msgspec import structs
 
-from ordinal.exchange.matching.cl_ord_ids import MOVED_ORDER
-from ordinal.exchange.matching.handlers.credit import CreditHandler
-from ordinal.exchange.matching.handlers.phases import PhaseHandler
-from ordinal.exchange.matching.instrument import TradedInstrument
-from ordinal.exchange.matching.live_orders import LiveOrders
-from ordinal.exchange.matching.market import Market
-from ordinal.exchange.matching.tape_writer import TapeWriter
-from ordinal.exchange.records.codec import try_decode
-from ordinal.exchange.records.trading import moved_orders
-from ordinal.exchange.records.trading.entities import Instrument, parse_decimal
-from ordinal.exchange.records.trading.moved_orders import ClOrdIdsMoved, PositionsMoved
-from ordinal.exchange.records.trading.order_entry import NO_ORDER
-from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.records.trading.reference_data import (
+from exchange.matching.cl_ord_ids import MOVED_ORDER
+from exchange.matching.handlers.credit import CreditHandler
+from exchange.matching.handlers.phases import PhaseHandler
+from exchange.matching.instrument import TradedInstrument
+from exchange.matching.live_orders import LiveOrders
+from exchange.matching.market import Market
+from exchange.matching.tape_writer import TapeWriter
+from exchange.records.codec import try_decode
+from exchange.records.trading import moved_orders
+from exchange.records.trading.entities import Instrument, parse_decimal
+from exchange.records.trading.moved_orders import ClOrdIdsMoved, PositionsMoved
+from exchange.records.trading.order_entry import NO_ORDER
+from exchange.records.trading.phases import TradingPhase
+from exchange.records.trading.reference_data import (
     InstrumentDelisted,
     InstrumentSet,
     PaymentHeld,
     ResultAnnounced,
     ResultWithdrawn,
 )
-from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.exchange.records.trading.rules import Rules
-from ordinal.exchange.records.trading.terms import Terms, read_terms
-from ordinal.exchange.records.trading.trade_tape import CancelReason
+from exchange.records.trading.reject_reasons import RejectReason
+from exchange.records.trading.rules import Rules
+from exchange.records.trading.terms import Terms, read_terms
+from exchange.records.trading.trade_tape import CancelReason
 
 
 class ListingHandler:
-    """Applies listings by the rules of ordinal.exchange.records.trading.reference_data.
+    """Applies listings by the rules of exchange.records.trading.reference_data.
 
     Every record has a response on the tape, after the cancels that it causes. Decoders that read the tape therefore see
     each order and trade before the change of its units. The exception is a first listing that does not start halted.

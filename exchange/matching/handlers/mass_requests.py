@@ -1,20 +1,20 @@
 """Handles mass cancels and mass status requests."""
 
-from ordinal.exchange.matching.handlers.orders import OrdersInScope
-from ordinal.exchange.matching.live_orders import LiveOrders
-from ordinal.exchange.matching.market import Market, OrderSource
-from ordinal.exchange.matching.order_book import Order
-from ordinal.exchange.matching.quotas import VISITS_PER_RECORD, Work
-from ordinal.exchange.matching.tape_writer import TapeWriter
-from ordinal.exchange.records.trading.order_entry import (
+from exchange.matching.handlers.orders import OrdersInScope
+from exchange.matching.live_orders import LiveOrders
+from exchange.matching.market import Market, OrderSource
+from exchange.matching.order_book import Order
+from exchange.matching.quotas import VISITS_PER_RECORD, Work
+from exchange.matching.tape_writer import TapeWriter
+from exchange.records.trading.order_entry import (
     BOOK_SIDES,
     MassCancel,
     MassRequest,
     MassScope,
     MassStatusRequest,
 )
-from ordinal.exchange.records.trading.reject_reasons import Reject, RejectReason
-from ordinal.exchange.records.trading.trade_tape import CancelReason, Requester
+from exchange.records.trading.reject_reasons import Reject, RejectReason
+from exchange.records.trading.trade_tape import CancelReason, Requester
 
 _MASS_CANCEL = CancelReason.MASS_CANCEL
 

@@ -4,21 +4,21 @@ from fractions import Fraction
 
 from msgspec import structs
 
-from ordinal.exchange.matching.cl_ord_ids import AmendedTotals, ResolvedOrder, resolve_last_report, resolve_order
-from ordinal.exchange.matching.fees import amend_carried
-from ordinal.exchange.matching.handlers.credit import CreditHandler
-from ordinal.exchange.matching.handlers.phases import PhaseHandler
-from ordinal.exchange.matching.instrument import TradedInstrument, find_lot_quantity
-from ordinal.exchange.matching.live_orders import LiveOrders
-from ordinal.exchange.matching.market import Market
-from ordinal.exchange.matching.order_validation import explain_end
-from ordinal.exchange.matching.tape_writer import TapeWriter
-from ordinal.exchange.records.codec import MAX_INT, decimal_text
-from ordinal.exchange.records.platform.epochs import RecordsLost
-from ordinal.exchange.records.trading.entities import Units
-from ordinal.exchange.records.trading.fees import compute_fee
-from ordinal.exchange.records.trading.ids import format_trade_id
-from ordinal.exchange.records.trading.operator_commands import (
+from exchange.matching.cl_ord_ids import AmendedTotals, ResolvedOrder, resolve_last_report, resolve_order
+from exchange.matching.fees import amend_carried
+from exchange.matching.handlers.credit import CreditHandler
+from exchange.matching.handlers.phases import PhaseHandler
+from exchange.matching.instrument import TradedInstrument, find_lot_quantity
+from exchange.matching.live_orders import LiveOrders
+from exchange.matching.market import Market
+from exchange.matching.order_validation import explain_end
+from exchange.matching.tape_writer import TapeWriter
+from exchange.records.codec import MAX_INT, decimal_text
+from exchange.records.platform.epochs import RecordsLost
+from exchange.records.trading.entities import Units
+from exchange.records.trading.fees import compute_fee
+from exchange.records.trading.ids import format_trade_id
+from exchange.records.trading.operator_commands import (
     AmendTrade,
     CancelOnBehalf,
     InstrumentHalted,
@@ -28,10 +28,10 @@ from ordinal.exchange.records.trading.operator_commands import (
     OperatorCommand,
     PhaseSet,
 )
-from ordinal.exchange.records.trading.order_entry import OrdStatus
-from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.records.trading.reject_reasons import Reject, RejectReason
-from ordinal.exchange.records.trading.trade_tape import CancelReason, Trade, TradeAmended, TradeHalf, pack_notional
+from exchange.records.trading.order_entry import OrdStatus
+from exchange.records.trading.phases import TradingPhase
+from exchange.records.trading.reject_reasons import Reject, RejectReason
+from exchange.records.trading.trade_tape import CancelReason, Trade, TradeAmended, TradeHalf, pack_notional
 
 
 class OperatorHandler:

@@ -8,17 +8,17 @@ from typing import NamedTuple, TypeVar
 
 from msgspec import structs
 
-from ordinal.exchange.matching.budgets import Credit, ParkedRequest
-from ordinal.exchange.matching.cl_ord_ids import ClOrdIds, ResolvedOrder, is_moved_order, resolve_order
-from ordinal.exchange.matching.executor import Executor
-from ordinal.exchange.matching.handlers.credit import MUST_WAIT, CreditHandler, Wait
-from ordinal.exchange.matching.handlers.stops import StopHandler
-from ordinal.exchange.matching.instrument import TradedInstrument, find_market_limit
-from ordinal.exchange.matching.live_orders import LiveOrders
-from ordinal.exchange.matching.market import Market, OrderSource
-from ordinal.exchange.matching.order_book import Order
-from ordinal.exchange.matching.order_limits import OrderLimits
-from ordinal.exchange.matching.order_types import (
+from exchange.matching.budgets import Credit, ParkedRequest
+from exchange.matching.cl_ord_ids import ClOrdIds, ResolvedOrder, is_moved_order, resolve_order
+from exchange.matching.executor import Executor
+from exchange.matching.handlers.credit import MUST_WAIT, CreditHandler, Wait
+from exchange.matching.handlers.stops import StopHandler
+from exchange.matching.instrument import TradedInstrument, find_market_limit
+from exchange.matching.live_orders import LiveOrders
+from exchange.matching.market import Market, OrderSource
+from exchange.matching.order_book import Order
+from exchange.matching.order_limits import OrderLimits
+from exchange.matching.order_types import (
     DAY,
     GOOD_TILL_CANCEL,
     GOOD_TILL_DATE,
@@ -31,7 +31,7 @@ from ordinal.exchange.matching.order_types import (
     STOP_LIMIT,
     STOP_TYPES,
 )
-from ordinal.exchange.matching.order_validation import (
+from exchange.matching.order_validation import (
     NO_OPTIONS,
     build_reject,
     check_min_notional,
@@ -39,13 +39,13 @@ from ordinal.exchange.matching.order_validation import (
     validate_order_attributes,
     validate_replace_attributes,
 )
-from ordinal.exchange.matching.quotas import ORDER_RECORDS, Work
-from ordinal.exchange.matching.refused_replaces import count_allowed_lots
-from ordinal.exchange.matching.tape_writer import TapeWriter
-from ordinal.exchange.matching.volatility import note_replace
-from ordinal.exchange.records.platform.venue_time import MAX_CLOCK_STEP_NS
-from ordinal.exchange.records.trading.credit import BlockOrders
-from ordinal.exchange.records.trading.order_entry import (
+from exchange.matching.quotas import ORDER_RECORDS, Work
+from exchange.matching.refused_replaces import count_allowed_lots
+from exchange.matching.tape_writer import TapeWriter
+from exchange.matching.volatility import note_replace
+from exchange.records.platform.venue_time import MAX_CLOCK_STEP_NS
+from exchange.records.trading.credit import BlockOrders
+from exchange.records.trading.order_entry import (
     ANY_SYMBOL,
     NO_ORDER,
     CancelOrder,
@@ -62,17 +62,17 @@ from ordinal.exchange.records.trading.order_entry import (
     ReplaceOrder,
     StatusRequest,
 )
-from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.records.trading.reject_reasons import (
+from exchange.records.trading.phases import TradingPhase
+from exchange.records.trading.reject_reasons import (
     ADMISSION_REJECTS,
     REFUSALS,
     UNIT_REJECTS,
     Reject,
     RejectReason,
 )
-from ordinal.exchange.records.trading.rules import Rules
-from ordinal.exchange.records.trading.trade_tape import CancelReason, Requester
-from ordinal.runtime.times import MILLISECOND_NS, UtcNs
+from exchange.records.trading.rules import Rules
+from exchange.records.trading.trade_tape import CancelReason, Requester
+from exchange.runtime.times import MILLISECOND_NS, UtcNs
 
 _ORDERS = Work.ORDERS
 _MIN_DELAY_NS = -MAX_CLOCK_STEP_NS

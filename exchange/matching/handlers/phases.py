@@ -4,28 +4,28 @@ It also applies the other deadlines, the expiry of orders and closing times, bec
 In safe mode, orders expire and contracts close as usual, but transitions and time limits wait, as they do in an outage.
 """
 
-from ordinal.exchange.matching.auctions import (
+from exchange.matching.auctions import (
     cancel_collected,
     is_crossed,
     is_price_outside_wide_band,
     prepare_uncross,
     uncross,
 )
-from ordinal.exchange.matching.executor import Executor
-from ordinal.exchange.matching.handlers.stops import StopHandler
-from ordinal.exchange.matching.instrument import TradedInstrument
-from ordinal.exchange.matching.live_orders import LiveOrders
-from ordinal.exchange.matching.market import AppliedSchedule, Market
-from ordinal.exchange.matching.max_notional import count_excess
-from ordinal.exchange.matching.order_types import AT_THE_CLOSE, AT_THE_OPENING
-from ordinal.exchange.matching.tape_writer import TapeWriter
-from ordinal.exchange.matching.volatility import extend_auction
-from ordinal.exchange.records.trading.operator_commands import PhaseSet
-from ordinal.exchange.records.trading.phases import Schedule, TradingPhase
-from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.exchange.records.trading.trade_tape import CancelReason
-from ordinal.exchange.reference.trading_calendar import find_period
-from ordinal.runtime.times import SECOND_NS, UtcNs
+from exchange.matching.executor import Executor
+from exchange.matching.handlers.stops import StopHandler
+from exchange.matching.instrument import TradedInstrument
+from exchange.matching.live_orders import LiveOrders
+from exchange.matching.market import AppliedSchedule, Market
+from exchange.matching.max_notional import count_excess
+from exchange.matching.order_types import AT_THE_CLOSE, AT_THE_OPENING
+from exchange.matching.tape_writer import TapeWriter
+from exchange.matching.volatility import extend_auction
+from exchange.records.trading.operator_commands import PhaseSet
+from exchange.records.trading.phases import Schedule, TradingPhase
+from exchange.records.trading.reject_reasons import RejectReason
+from exchange.records.trading.trade_tape import CancelReason
+from exchange.reference.trading_calendar import find_period
+from exchange.runtime.times import SECOND_NS, UtcNs
 
 _SUSPENDED = (TradingPhase.HALTED, TradingPhase.DELISTED)
 

@@ -2,19 +2,19 @@
 
 from msgspec import structs
 
-from ordinal.exchange.matching.cl_ord_ids import AmendedTotals, ResolvedOrder, resolve_order
-from ordinal.exchange.matching.executor import Executor
-from ordinal.exchange.matching.handlers.mass_requests import MassRequestHandler
-from ordinal.exchange.matching.handlers.operator_commands import AmendmentHandler
-from ordinal.exchange.matching.handlers.orders import OrderHandler
-from ordinal.exchange.matching.instrument import find_lot_quantity
-from ordinal.exchange.matching.live_orders import LiveOrders
-from ordinal.exchange.matching.market import Market, OrderSource
-from ordinal.exchange.matching.order_book import Order
-from ordinal.exchange.matching.order_types import IMMEDIATE_OR_CANCEL, LIMIT
-from ordinal.exchange.matching.order_validation import explain_end
-from ordinal.exchange.matching.tape_writer import TapeWriter
-from ordinal.exchange.records.trading.order_entry import (
+from exchange.matching.cl_ord_ids import AmendedTotals, ResolvedOrder, resolve_order
+from exchange.matching.executor import Executor
+from exchange.matching.handlers.mass_requests import MassRequestHandler
+from exchange.matching.handlers.operator_commands import AmendmentHandler
+from exchange.matching.handlers.orders import OrderHandler
+from exchange.matching.instrument import find_lot_quantity
+from exchange.matching.live_orders import LiveOrders
+from exchange.matching.market import Market, OrderSource
+from exchange.matching.order_book import Order
+from exchange.matching.order_types import IMMEDIATE_OR_CANCEL, LIMIT
+from exchange.matching.order_validation import explain_end
+from exchange.matching.tape_writer import TapeWriter
+from exchange.records.trading.order_entry import (
     BOOK_SIDES,
     CancelOrder,
     ChangeRequest,
@@ -30,9 +30,9 @@ from ordinal.exchange.records.trading.order_entry import (
     StatusRequest,
     unwrap,
 )
-from ordinal.exchange.records.trading.reject_reasons import Reject, RejectReason
-from ordinal.exchange.records.trading.rules import Rules
-from ordinal.exchange.records.trading.scripts import (
+from exchange.records.trading.reject_reasons import Reject, RejectReason
+from exchange.records.trading.rules import Rules
+from exchange.records.trading.scripts import (
     COUNTERPARTY,
     LATEST_ORDER,
     AmendFill,
@@ -42,7 +42,7 @@ from ordinal.exchange.records.trading.scripts import (
     RestateOrder,
     SendMessage,
 )
-from ordinal.exchange.records.trading.trade_tape import CancelReason, pack_notional
+from exchange.records.trading.trade_tape import CancelReason, pack_notional
 
 
 class ScriptHandler:

@@ -8,20 +8,20 @@ from itertools import takewhile
 
 from msgspec import structs
 
-from ordinal.exchange.matching.budgets import Credit, ParkedStop
-from ordinal.exchange.matching.executor import Executor
-from ordinal.exchange.matching.handlers.credit import CreditHandler
-from ordinal.exchange.matching.instrument import TradedInstrument
-from ordinal.exchange.matching.live_orders import LiveOrders
-from ordinal.exchange.matching.market import Market
-from ordinal.exchange.matching.max_notional import count_excess
-from ordinal.exchange.matching.order_book import Order
-from ordinal.exchange.matching.order_types import LIMIT, MARKET, STOP, find_minimum
-from ordinal.exchange.matching.order_validation import validate_band
-from ordinal.exchange.matching.self_trade import find_prevention
-from ordinal.exchange.matching.tape_writer import TapeWriter
-from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.records.trading.trade_tape import CancelReason
+from exchange.matching.budgets import Credit, ParkedStop
+from exchange.matching.executor import Executor
+from exchange.matching.handlers.credit import CreditHandler
+from exchange.matching.instrument import TradedInstrument
+from exchange.matching.live_orders import LiveOrders
+from exchange.matching.market import Market
+from exchange.matching.max_notional import count_excess
+from exchange.matching.order_book import Order
+from exchange.matching.order_types import LIMIT, MARKET, STOP, find_minimum
+from exchange.matching.order_validation import validate_band
+from exchange.matching.self_trade import find_prevention
+from exchange.matching.tape_writer import TapeWriter
+from exchange.records.trading.phases import TradingPhase
+from exchange.records.trading.trade_tape import CancelReason
 
 MAX_STOPS_PER_RECORD = 1_000
 """The maximum number of triggered stops that one input record executes. The rest stay queued."""

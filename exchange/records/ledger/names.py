@@ -5,7 +5,7 @@ from typing import Annotated
 
 import msgspec
 
-from ordinal.exchange.records.trading.entities import SYMBOL_PATTERN
+from exchange.records.trading.entities import SYMBOL_PATTERN
 
 EXTERNAL = "@external"
 """The other side of every deposit and withdrawal. Its balance is minus the net amount deposited."""

@@ -8,12 +8,12 @@ from typing import Annotated, NamedTuple
 
 import msgspec
 
-from ordinal.exchange.records.amounts import InputAmount, Scale
-from ordinal.exchange.records.codec import MAX_INT, Options, Payload
-from ordinal.exchange.records.kinds import Kind
-from ordinal.exchange.records.ledger.names import Text
-from ordinal.exchange.records.trading.reference_data import InstrumentSet, LimitSet, ParticipantSet
-from ordinal.runtime.times import DAY_S, UtcNs
+from exchange.records.amounts import InputAmount, Scale
+from exchange.records.codec import MAX_INT, Options, Payload
+from exchange.records.kinds import Kind
+from exchange.records.ledger.names import Text
+from exchange.records.trading.reference_data import InstrumentSet, LimitSet, ParticipantSet
+from exchange.runtime.times import DAY_S, UtcNs
 
 MAX_BINARY_BYTES = 60 * 1024
 """Leaves room for the rest of a Submission within MAX_PAYLOAD_BYTES."""

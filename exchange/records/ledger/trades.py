@@ -4,12 +4,12 @@ from collections.abc import Callable
 
 import msgspec
 
-from ordinal.exchange.records.amounts import Amount, InputAmount, Scale, WideAmount, to_exact
-from ordinal.exchange.records.codec import Payload
-from ordinal.exchange.records.kinds import Kind
-from ordinal.exchange.records.ledger.names import Text
-from ordinal.exchange.records.trading.credit import BudgetReport
-from ordinal.runtime.times import UtcNs
+from exchange.records.amounts import Amount, InputAmount, Scale, WideAmount, to_exact
+from exchange.records.codec import Payload
+from exchange.records.kinds import Kind
+from exchange.records.ledger.names import Text
+from exchange.records.trading.credit import BudgetReport
+from exchange.runtime.times import UtcNs
 
 
 class InstrumentListed(Payload, frozen=True, tag=Kind.INSTRUMENT_LISTED.value):

@@ -11,12 +11,12 @@ from typing import NamedTuple
 
 import msgspec
 
-from ordinal.exchange.records.amounts import Amount
-from ordinal.exchange.records.codec import Options, Payload
-from ordinal.exchange.records.kinds import Kind
-from ordinal.exchange.records.ledger.names import ROUNDING, TRADES_PREFIX, UNIX_USERS
-from ordinal.exchange.records.ledger.operations import LedgerRefdata, Leg, Operation, Reversal
-from ordinal.exchange.records.ledger.trades import (
+from exchange.records.amounts import Amount
+from exchange.records.codec import Options, Payload
+from exchange.records.kinds import Kind
+from exchange.records.ledger.names import ROUNDING, TRADES_PREFIX, UNIX_USERS
+from exchange.records.ledger.operations import LedgerRefdata, Leg, Operation, Reversal
+from exchange.records.ledger.trades import (
     Contract,
     ConvertPositions,
     MarketRecord,
@@ -25,17 +25,17 @@ from ordinal.exchange.records.ledger.trades import (
     TradeCorrected,
     TradeExecuted,
 )
-from ordinal.exchange.records.platform.epochs import RecordsLost
-from ordinal.exchange.records.platform.venue_time import ClockAccepted
-from ordinal.exchange.records.trading.credit import (
+from exchange.records.platform.epochs import RecordsLost
+from exchange.records.platform.venue_time import ClockAccepted
+from exchange.records.trading.credit import (
     AdjustBudgets,
     BlockAccount,
     BudgetChanged,
     ParticipantChanged,
     RelayedEffect,
 )
-from ordinal.exchange.records.trading.ids import format_trade_id
-from ordinal.runtime.times import UtcNs
+from exchange.records.trading.ids import format_trade_id
+from exchange.runtime.times import UtcNs
 
 OWN_SOURCE = "transactor"
 """The `source` of the transactions that adjust budgets or convert positions, which have no input record.

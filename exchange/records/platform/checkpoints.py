@@ -8,8 +8,8 @@ from collections.abc import Callable
 
 import msgspec
 
-from ordinal.exchange.records.codec import Payload
-from ordinal.exchange.records.kinds import Kind
+from exchange.records.codec import Payload
+from exchange.records.kinds import Kind
 
 STREAMS = "checkpoints/"
 """The name prefix of checkpoint streams."""

@@ -8,10 +8,10 @@ from itertools import pairwise
 
 import msgspec
 
-from ordinal.exchange.records.codec import Payload
-from ordinal.exchange.records.kinds import Kind
-from ordinal.exchange.records.partitions import PartitionKind
-from ordinal.runtime.times import UtcNs
+from exchange.records.codec import Payload
+from exchange.records.kinds import Kind
+from exchange.records.partitions import PartitionKind
+from exchange.runtime.times import UtcNs
 
 STREAM = "epochs"
 LOSS_STREAM = "operator"

@@ -2,9 +2,9 @@
 
 from typing import NamedTuple
 
-from ordinal.exchange.records.codec import Payload
-from ordinal.exchange.records.kinds import Kind
-from ordinal.runtime.times import UtcNs
+from exchange.records.codec import Payload
+from exchange.records.kinds import Kind
+from exchange.runtime.times import UtcNs
 
 STREAMS = "projection/"
 """The name prefix of projection streams. No decoder reads them."""

@@ -10,9 +10,9 @@ from typing import ClassVar
 
 import msgspec
 
-from ordinal.exchange.records.codec import Payload
-from ordinal.exchange.records.kinds import Kind
-from ordinal.runtime.times import UtcNs
+from exchange.records.codec import Payload
+from exchange.records.kinds import Kind
+from exchange.runtime.times import UtcNs
 
 STATE_EVERY = 256
 """Every multiple of this stream position holds a SessionState, so any sequence number is found in a few reads."""

@@ -7,9 +7,9 @@ from collections.abc import Callable
 
 import msgspec
 
-from ordinal.exchange.records.codec import Payload, try_decode
-from ordinal.exchange.records.kinds import Kind
-from ordinal.runtime.times import DAY_NS, UtcNs
+from exchange.records.codec import Payload, try_decode
+from exchange.records.kinds import Kind
+from exchange.runtime.times import DAY_NS, UtcNs
 
 STREAM = "_time"
 """The stream of ClockAccepted in every partition. Retention never removes it. No CompID has such a name."""

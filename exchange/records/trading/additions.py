@@ -10,8 +10,8 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Any
 
-from ordinal.exchange.records.tables import Key, Problem, Table, flatten_annotation, list_keys
-from ordinal.exchange.records.trading.rules import LATEST_RULES, Rules
+from exchange.records.tables import Key, Problem, Table, flatten_annotation, list_keys
+from exchange.records.trading.rules import LATEST_RULES, Rules
 
 
 @dataclass(frozen=True, slots=True)

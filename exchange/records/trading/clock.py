@@ -8,9 +8,9 @@ from collections.abc import Callable
 
 import msgspec
 
-from ordinal.exchange.records.codec import Payload
-from ordinal.exchange.records.kinds import Kind
-from ordinal.runtime.times import UtcNs
+from exchange.records.codec import Payload
+from exchange.records.kinds import Kind
+from exchange.runtime.times import UtcNs
 
 STREAM = "clock"
 TICK_PAYLOAD = b""

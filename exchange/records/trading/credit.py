@@ -1,7 +1,7 @@
 """Records of pre-trade credit (docs/internals/credit.md).
 
 A budget is the amount of one asset that a participant may spend in one symbol partition. Its amounts are exact
-(ordinal.exchange.records.amounts), so the matcher never rounds.
+(exchange.records.amounts), so the matcher never rounds.
 """
 
 from collections.abc import Callable
@@ -9,9 +9,9 @@ from typing import Annotated
 
 import msgspec
 
-from ordinal.exchange.records.amounts import Amount, Scale, WideAmount
-from ordinal.exchange.records.codec import Payload
-from ordinal.exchange.records.kinds import Kind
+from exchange.records.amounts import Amount, Scale, WideAmount
+from exchange.records.codec import Payload
+from exchange.records.kinds import Kind
 
 _Name = Annotated[str, msgspec.Meta(max_length=32)]
 """A participant, an asset of an instrument, or a symbol partition."""

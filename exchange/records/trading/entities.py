@@ -16,12 +16,12 @@ from typing import Annotated, Literal, NamedTuple, get_args
 
 from msgspec import Meta, structs
 
-from ordinal.exchange.records.codec import MAX_INT, MAX_SCALE, decimal_text
-from ordinal.exchange.records.tables import ACCEPTS_DATE_TIME, ACCEPTS_INTEGER, Problem, Table, list_keys, not_allowed
-from ordinal.exchange.records.trading.additions import Since
-from ordinal.exchange.records.trading.rules import Rules
-from ordinal.runtime.patterns import matching
-from ordinal.runtime.times import DAY_S, MICROSECOND_NS, SECOND_NS, UtcNs
+from exchange.records.codec import MAX_INT, MAX_SCALE, decimal_text
+from exchange.records.tables import ACCEPTS_DATE_TIME, ACCEPTS_INTEGER, Problem, Table, list_keys, not_allowed
+from exchange.records.trading.additions import Since
+from exchange.records.trading.rules import Rules
+from exchange.runtime.patterns import matching
+from exchange.runtime.times import DAY_S, MICROSECOND_NS, SECOND_NS, UtcNs
 
 Units = tuple[int, int, int, int]
 """(tick mantissa, tick decimals, lot mantissa, lot decimals): a tick of 0.05 and a lot of 1 are (5, 2, 1, 0)."""

@@ -4,8 +4,8 @@ from typing import Annotated
 
 import msgspec
 
-from ordinal.exchange.records.amounts import EXACT_DECIMALS, EXACT_UNITS, Scale, WideAmount, pack_amount
-from ordinal.exchange.records.trading.entities import RATE_DECIMALS, Units
+from exchange.records.amounts import EXACT_DECIMALS, EXACT_UNITS, Scale, WideAmount, pack_amount
+from exchange.records.trading.entities import RATE_DECIMALS, Units
 
 _WHOLE: int = 10**RATE_DECIMALS
 

@@ -7,7 +7,7 @@ Trade ID (tags 527, 880 and 278)  sym-1-940-T1    the position of the cause, and
 
 import re
 
-from ordinal.exchange.records.trading.order_entry import NO_ORDER
+from exchange.records.trading.order_entry import NO_ORDER
 
 SANDBOX_NAME = "sandbox"
 """The name of a sandbox's venue, before the suffix of its run."""

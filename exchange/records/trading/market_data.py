@@ -8,14 +8,14 @@ from collections.abc import Callable
 
 import msgspec
 
-from ordinal.exchange.records.codec import Payload
-from ordinal.exchange.records.kinds import Kind
-from ordinal.exchange.records.trading.entities import NO_IDENTIFIERS, Identifiers, Units
-from ordinal.exchange.records.trading.order_entry import Side
-from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.records.trading.terms import Terms
-from ordinal.exchange.records.trading.trade_tape import Notional
-from ordinal.runtime.times import UtcNs
+from exchange.records.codec import Payload
+from exchange.records.kinds import Kind
+from exchange.records.trading.entities import NO_IDENTIFIERS, Identifiers, Units
+from exchange.records.trading.order_entry import Side
+from exchange.records.trading.phases import TradingPhase
+from exchange.records.trading.terms import Terms
+from exchange.records.trading.trade_tape import Notional
+from exchange.runtime.times import UtcNs
 
 STREAM = "market-data"
 DECODER = "marketdata"

@@ -9,9 +9,9 @@ from collections.abc import Callable
 
 import msgspec
 
-from ordinal.exchange.records.amounts import WideAmount
-from ordinal.exchange.records.codec import Payload
-from ordinal.exchange.records.kinds import Kind
+from exchange.records.amounts import WideAmount
+from exchange.records.codec import Payload
+from exchange.records.kinds import Kind
 
 STREAM = "moved-orders"
 

@@ -12,10 +12,10 @@ from collections.abc import Callable, Iterable
 
 import msgspec
 
-from ordinal.exchange.records.codec import Payload
-from ordinal.exchange.records.kinds import Kind
-from ordinal.exchange.records.trading.operator_commands import NEWS_STREAM
-from ordinal.runtime.times import UtcNs
+from exchange.records.codec import Payload
+from exchange.records.kinds import Kind
+from exchange.records.trading.operator_commands import NEWS_STREAM
+from exchange.runtime.times import UtcNs
 
 STREAM = NEWS_STREAM
 MAILBOX_SUFFIX = "/news"

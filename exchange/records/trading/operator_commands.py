@@ -10,12 +10,12 @@ from typing import Annotated
 
 import msgspec
 
-from ordinal.exchange.records.codec import Payload, try_decode
-from ordinal.exchange.records.kinds import Kind
-from ordinal.exchange.records.platform.epochs import RecordsLost
-from ordinal.exchange.records.trading.order_entry import Side
-from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.runtime.times import UtcNs
+from exchange.records.codec import Payload, try_decode
+from exchange.records.kinds import Kind
+from exchange.records.platform.epochs import RecordsLost
+from exchange.records.trading.order_entry import Side
+from exchange.records.trading.phases import TradingPhase
+from exchange.runtime.times import UtcNs
 
 STREAM = "operator"
 EMERGENCY_STREAMS = "emergency/"

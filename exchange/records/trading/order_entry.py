@@ -14,11 +14,11 @@ from typing import Annotated
 import msgspec
 from msgspec.structs import replace
 
-from ordinal.exchange.records.codec import MAX_INT, Options, Payload
-from ordinal.exchange.records.kinds import Kind
-from ordinal.exchange.records.trading.reference_data import ValidUnits
-from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.runtime.times import UtcNs
+from exchange.records.codec import MAX_INT, Options, Payload
+from exchange.records.kinds import Kind
+from exchange.records.trading.reference_data import ValidUnits
+from exchange.records.trading.reject_reasons import RejectReason
+from exchange.runtime.times import UtcNs
 
 NO_ORDER = -1
 """The order position of a ClOrdID that never identified an order, or of a malformed OrderID(37)."""
@@ -364,7 +364,7 @@ MemberRequest = (
 
 
 class HeldRequest(Payload, frozen=True, tag=Kind.HELD_REQUEST.value):
-    """A request in a sandbox, which has no effect until a step releases it (ordinal.exchange.records.trading.scripts).
+    """A request in a sandbox, which has no effect until a step releases it (exchange.records.trading.scripts).
 
     `message` is the body of the FIX message as the client sent it. It is empty for a mass request, or if too long.
     """

@@ -9,7 +9,7 @@ from typing import Annotated
 
 import msgspec
 
-from ordinal.runtime.times import UtcSeconds
+from exchange.runtime.times import UtcSeconds
 
 _Offset = Annotated[int, msgspec.Meta(gt=-86_400, lt=86_400)]
 _Seconds = Annotated[UtcSeconds, msgspec.Meta(ge=0, le=2**33)]

@@ -8,9 +8,9 @@ from collections.abc import Callable
 
 import msgspec
 
-from ordinal.exchange.records.codec import Payload, try_decode
-from ordinal.exchange.records.kinds import Kind
-from ordinal.exchange.records.trading.reference_data import RefdataRecord
+from exchange.records.codec import Payload, try_decode
+from exchange.records.kinds import Kind
+from exchange.records.trading.reference_data import RefdataRecord
 
 STREAM = "venue"
 REQUESTS = "requests"

@@ -10,10 +10,10 @@ from typing import Annotated
 
 import msgspec
 
-from ordinal.exchange.records.authors import Origin
-from ordinal.exchange.records.codec import MAX_INT, MAX_SCALE, Payload, try_decode
-from ordinal.exchange.records.kinds import Kind
-from ordinal.exchange.records.trading.entities import (
+from exchange.records.authors import Origin
+from exchange.records.codec import MAX_INT, MAX_SCALE, Payload, try_decode
+from exchange.records.kinds import Kind
+from exchange.records.trading.entities import (
     DEFAULT_QUOTE_SCALE,
     WEEKDAYS,
     Account,
@@ -26,8 +26,8 @@ from ordinal.exchange.records.trading.entities import (
     Session,
     Token,
 )
-from ordinal.exchange.records.trading.phases import Schedule, ZoneOffsets
-from ordinal.exchange.records.trading.rules import Rules
+from exchange.records.trading.phases import Schedule, ZoneOffsets
+from exchange.records.trading.rules import Rules
 
 STREAM = "refdata"
 
@@ -190,7 +190,7 @@ class RulesSet(Payload, frozen=True, tag=Kind.RULES_SET.value):
 
 
 class CalendarSet(Payload, frozen=True, tag=Kind.CALENDAR_SET.value):
-    """Sets the calendar from this record's sequencing time on (ordinal.exchange.reference.trading_calendar).
+    """Sets the calendar from this record's sequencing time on (exchange.reference.trading_calendar).
 
     `zone` has the offsets of the calendar's time zone. `initial` is set if the partition has not listed an instrument
     yet, and so has no day in progress.

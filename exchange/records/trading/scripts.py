@@ -9,10 +9,10 @@ from typing import Annotated
 
 import msgspec
 
-from ordinal.exchange.records.codec import MAX_INT, Payload
-from ordinal.exchange.records.kinds import Kind
-from ordinal.exchange.records.trading.operator_commands import AmendTrade
-from ordinal.exchange.records.trading.order_entry import MemberRequest, OrdStatus, Route
+from exchange.records.codec import MAX_INT, Payload
+from exchange.records.kinds import Kind
+from exchange.records.trading.operator_commands import AmendTrade
+from exchange.records.trading.order_entry import MemberRequest, OrdStatus, Route
 
 STREAM = "script"
 COUNTERPARTY = "HOUSE"

@@ -1,8 +1,8 @@
 """The terms of an instrument that market data publishes in addition to its definition (decision 184)."""
 
-from ordinal.exchange.records.codec import Options
-from ordinal.exchange.records.trading.entities import Instrument
-from ordinal.runtime.times import UtcNs
+from exchange.records.codec import Options
+from exchange.records.trading.entities import Instrument
+from exchange.runtime.times import UtcNs
 
 
 class Terms(Options, frozen=True):

@@ -12,18 +12,18 @@ from enum import IntEnum
 
 import msgspec
 
-from ordinal.exchange.records.codec import Payload
-from ordinal.exchange.records.kinds import Kind
-from ordinal.exchange.records.trading.credit import BudgetReport
-from ordinal.exchange.records.trading.entities import NO_IDENTIFIERS, Identifiers, Units
-from ordinal.exchange.records.trading.fees import Fee as Fee
-from ordinal.exchange.records.trading.operator_commands import KillScope
-from ordinal.exchange.records.trading.order_entry import OrderAttributes, OrdStatus, Route, Side
-from ordinal.exchange.records.trading.phases import TradingPhase as TradingPhase
-from ordinal.exchange.records.trading.reference_data import ValidUnits
-from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.exchange.records.trading.terms import Terms
-from ordinal.runtime.times import UtcNs
+from exchange.records.codec import Payload
+from exchange.records.kinds import Kind
+from exchange.records.trading.credit import BudgetReport
+from exchange.records.trading.entities import NO_IDENTIFIERS, Identifiers, Units
+from exchange.records.trading.fees import Fee as Fee
+from exchange.records.trading.operator_commands import KillScope
+from exchange.records.trading.order_entry import OrderAttributes, OrdStatus, Route, Side
+from exchange.records.trading.phases import TradingPhase as TradingPhase
+from exchange.records.trading.reference_data import ValidUnits
+from exchange.records.trading.reject_reasons import RejectReason
+from exchange.records.trading.terms import Terms
+from exchange.runtime.times import UtcNs
 
 STREAM = "tape"
 

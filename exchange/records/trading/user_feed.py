@@ -10,19 +10,19 @@ from enum import IntEnum
 
 import msgspec
 
-from ordinal.exchange.records.codec import Payload
-from ordinal.exchange.records.kinds import Kind
-from ordinal.exchange.records.trading.fees import Fee
-from ordinal.exchange.records.trading.news import NewsDelivered
-from ordinal.exchange.records.trading.order_entry import OrdStatus
-from ordinal.exchange.records.trading.trade_tape import (
+from exchange.records.codec import Payload
+from exchange.records.kinds import Kind
+from exchange.records.trading.fees import Fee
+from exchange.records.trading.news import NewsDelivered
+from exchange.records.trading.order_entry import OrdStatus
+from exchange.records.trading.trade_tape import (
     ContractSettled,
     OrderReport,
     PositionSettled,
     ReportPayload,
     TapeRecord,
 )
-from ordinal.runtime.times import UtcNs
+from exchange.runtime.times import UtcNs
 
 
 class Liquidity(IntEnum):

@@ -13,10 +13,12 @@ from typing import NamedTuple
 
 import msgspec
 
-from ordinal.exchange.records.positions import Epoch, Position, StreamEnd, StreamPosition
-from ordinal.exchange.streams.access import Access, AccessTable
-from ordinal.exchange.streams.address import JetStreamAddress
-from ordinal.exchange.streams.api import (
+from exchange.records.positions import Epoch, Position, StreamEnd, StreamPosition
+from exchange.runtime.reasons import reason_of
+from exchange.runtime.times import MonotonicSeconds
+from exchange.streams.access import Access, AccessTable
+from exchange.streams.address import JetStreamAddress
+from exchange.streams.api import (
     NEXT_TOKEN,
     ClaimRejectedError,
     ClaimRejectReason,
@@ -29,18 +31,16 @@ from ordinal.exchange.streams.api import (
     SubscriptionHandler,
     retry_until_connected,
 )
-from ordinal.exchange.streams.jetstream.connection import Connection, NoRespondersError, status_of
-from ordinal.exchange.streams.jetstream.fold import EPOCH, StreamFold
-from ordinal.exchange.streams.jetstream.messages import Append, Claim, NatsLogEntry, Release, Share, decode_attempt
-from ordinal.exchange.streams.jetstream.outbox import RESEND_S, ROUND_STREAMS, Outbox
-from ordinal.exchange.streams.jetstream.publication import JetStreamPublication
-from ordinal.exchange.streams.jetstream.stream_reader import StreamReader
-from ordinal.exchange.streams.jetstream.subscription import JetStreamSubscription
-from ordinal.exchange.streams.jetstream.tailer import RETRY_S, LogTailer
-from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.exchange.telemetry.log import logger
-from ordinal.runtime.reasons import reason_of
-from ordinal.runtime.times import MonotonicSeconds
+from exchange.streams.jetstream.connection import Connection, NoRespondersError, status_of
+from exchange.streams.jetstream.fold import EPOCH, StreamFold
+from exchange.streams.jetstream.messages import Append, Claim, NatsLogEntry, Release, Share, decode_attempt
+from exchange.streams.jetstream.outbox import RESEND_S, ROUND_STREAMS, Outbox
+from exchange.streams.jetstream.publication import JetStreamPublication
+from exchange.streams.jetstream.stream_reader import StreamReader
+from exchange.streams.jetstream.subscription import JetStreamSubscription
+from exchange.streams.jetstream.tailer import RETRY_S, LogTailer
+from exchange.streams.limits import StreamLimits
+from exchange.telemetry.log import logger
 
 _LINGER_S = 2.0
 """How long `close` waits for staged records to settle."""

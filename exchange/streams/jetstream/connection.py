@@ -19,21 +19,21 @@ from nats.aio.msg import Msg
 from nats.aio.subscription import Subscription
 from nats.errors import Error as NatsError
 
-from ordinal.exchange.streams.address import JetStreamAddress
-from ordinal.exchange.streams.api import is_unexpected
-from ordinal.exchange.streams.jetstream.resends import ResendPolicy
-from ordinal.exchange.streams.jetstream.servers import (
+from exchange.runtime.reasons import reason_of
+from exchange.runtime.tasks import limit_time, log_failure, spawn
+from exchange.runtime.times import MonotonicSeconds
+from exchange.streams.address import JetStreamAddress
+from exchange.streams.api import is_unexpected
+from exchange.streams.jetstream.resends import ResendPolicy
+from exchange.streams.jetstream.servers import (
     CLOSE_TIMEOUT_S,
     PING_INTERVAL_S,
     ServerChooser,
     ServerLink,
     collect_clients,
 )
-from ordinal.exchange.streams.jetstream.subjects import Subjects
-from ordinal.exchange.telemetry.log import logger
-from ordinal.runtime.reasons import reason_of
-from ordinal.runtime.tasks import limit_time, log_failure, spawn
-from ordinal.runtime.times import MonotonicSeconds
+from exchange.streams.jetstream.subjects import Subjects
+from exchange.telemetry.log import logger
 
 _RETRY_S = 0.1
 _BEAT_S = 0.5

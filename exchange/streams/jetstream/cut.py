@@ -13,8 +13,8 @@ the few milliseconds that the stages take. If one was stored meanwhile, the cut 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
-from ordinal.exchange.records.partitions import CLEARING, COMMAND, SESSION, STATE, PartitionKind
-from ordinal.exchange.streams.jetstream.messages import Append, Claim, NatsLogEntry
+from exchange.records.partitions import CLEARING, COMMAND, SESSION, STATE, PartitionKind
+from exchange.streams.jetstream.messages import Append, Claim, NatsLogEntry
 
 _STAGES = (SESSION, COMMAND), (STATE,), (PartitionKind.USER,), (CLEARING,), (PartitionKind.SYMBOL,)
 READINGS = len(_STAGES) + 2

@@ -14,17 +14,17 @@ import msgspec
 import zstandard
 from msgspec.structs import replace
 
-from ordinal.exchange.records.partitions import COMMAND
-from ordinal.exchange.records.positions import End, Position
-from ordinal.exchange.streams.api import ReadRun
-from ordinal.exchange.streams.jetstream.connection import Connection
-from ordinal.exchange.streams.jetstream.fold import Excerpt, PartitionFold, Placement, place_records
-from ordinal.exchange.streams.jetstream.log_admin import store_in_index
-from ordinal.exchange.streams.jetstream.log_reader import BATCH_MESSAGES, MESSAGES_PER_REQUEST, NatsLogReader
-from ordinal.exchange.streams.jetstream.messages import Append, NatsLogEntry
-from ordinal.exchange.streams.jetstream.parts import EXCERPT
-from ordinal.exchange.streams.jetstream.publication import MESSAGE_BYTES
-from ordinal.exchange.streams.jetstream.subjects import is_permanent_stream
+from exchange.records.partitions import COMMAND
+from exchange.records.positions import End, Position
+from exchange.streams.api import ReadRun
+from exchange.streams.jetstream.connection import Connection
+from exchange.streams.jetstream.fold import Excerpt, PartitionFold, Placement, place_records
+from exchange.streams.jetstream.log_admin import store_in_index
+from exchange.streams.jetstream.log_reader import BATCH_MESSAGES, MESSAGES_PER_REQUEST, NatsLogReader
+from exchange.streams.jetstream.messages import Append, NatsLogEntry
+from exchange.streams.jetstream.parts import EXCERPT
+from exchange.streams.jetstream.publication import MESSAGE_BYTES
+from exchange.streams.jetstream.subjects import is_permanent_stream
 
 PLAN_LOG = "venue"
 """The start-up stream of the command partition. It has no placements, because retention spares that whole log."""

@@ -9,14 +9,14 @@ from collections.abc import Sequence
 import msgspec
 import zstandard
 
-from ordinal.exchange.records.platform import epochs, venue_time
-from ordinal.exchange.records.positions import Count, End, Epoch, Position, StreamEnd, StreamPosition
-from ordinal.exchange.streams.api import UNPLACED, ReadRun
-from ordinal.exchange.streams.jetstream.messages import Append, Attempt, Claim, NatsLogEntry, Release, Share, Skip
-from ordinal.exchange.streams.jetstream.subjects import is_permanent_stream
-from ordinal.exchange.streams.positional_rule import absorbed_count
-from ordinal.exchange.streams.venue_time import VenueClock
-from ordinal.runtime.times import LogTimeNs
+from exchange.records.platform import epochs, venue_time
+from exchange.records.positions import Count, End, Epoch, Position, StreamEnd, StreamPosition
+from exchange.runtime.times import LogTimeNs
+from exchange.streams.api import UNPLACED, ReadRun
+from exchange.streams.jetstream.messages import Append, Attempt, Claim, NatsLogEntry, Release, Share, Skip
+from exchange.streams.jetstream.subjects import is_permanent_stream
+from exchange.streams.positional_rule import absorbed_count
+from exchange.streams.venue_time import VenueClock
 
 EPOCH = Epoch(1)
 """The only epoch. Readers see only committed messages, so a leader election never removes a record."""

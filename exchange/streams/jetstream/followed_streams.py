@@ -6,9 +6,9 @@ from functools import partial
 
 from nats.aio.msg import Msg
 
-from ordinal.exchange.streams.jetstream.connection import Connection
-from ordinal.exchange.streams.jetstream.log_reader import NatsLogReader
-from ordinal.exchange.streams.jetstream.subjects import is_permanent_stream
+from exchange.streams.jetstream.connection import Connection
+from exchange.streams.jetstream.log_reader import NatsLogReader
+from exchange.streams.jetstream.subjects import is_permanent_stream
 
 
 class FollowedStreams:

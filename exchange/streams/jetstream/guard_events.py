@@ -8,9 +8,9 @@ from dataclasses import dataclass
 
 import msgspec
 
-from ordinal.exchange.streams.jetstream.log_info import LogInfo
-from ordinal.exchange.telemetry.status import SlowServer
-from ordinal.runtime.times import MonotonicSeconds
+from exchange.runtime.times import MonotonicSeconds
+from exchange.streams.jetstream.log_info import LogInfo
+from exchange.telemetry.status import SlowServer
 
 
 class Bulletin(msgspec.Struct):

@@ -18,13 +18,13 @@ import math
 from collections.abc import Collection, Iterable, Mapping
 from typing import assert_never
 
-from ordinal.exchange.streams.jetstream import guard_events as events
-from ordinal.exchange.streams.jetstream.guard_events import Action, Bulletin, Observation
-from ordinal.exchange.streams.jetstream.log_info import LogInfo
-from ordinal.exchange.streams.jetstream.slow_policy import Comparison, LinkPolicy, NetworkPolicy
-from ordinal.exchange.streams.jetstream.stall_policy import ROUND_S, StallPolicy, is_dispensable
-from ordinal.exchange.telemetry.status import DiskStall, SlowCause, SlowServer, StallResponse
-from ordinal.runtime.times import MonotonicSeconds
+from exchange.runtime.times import MonotonicSeconds
+from exchange.streams.jetstream import guard_events as events
+from exchange.streams.jetstream.guard_events import Action, Bulletin, Observation
+from exchange.streams.jetstream.log_info import LogInfo
+from exchange.streams.jetstream.slow_policy import Comparison, LinkPolicy, NetworkPolicy
+from exchange.streams.jetstream.stall_policy import ROUND_S, StallPolicy, is_dispensable
+from exchange.telemetry.status import DiskStall, SlowCause, SlowServer, StallResponse
 
 _BULLETIN_S = 10.0
 """How long a bulletin counts."""

@@ -14,18 +14,18 @@ from contextlib import suppress
 from functools import partial
 from typing import Generic, TypeVar
 
-from ordinal.exchange.records.partitions import COMMAND
-from ordinal.exchange.records.positions import End, Position, Record, StreamPosition
-from ordinal.exchange.streams.address import JetStreamAddress
-from ordinal.exchange.streams.api import LogError, LogNotFoundError, ReadRun, StoredPartition
-from ordinal.exchange.streams.jetstream.connection import Connection
-from ordinal.exchange.streams.jetstream.excerpts import StartupReader, find_excerpt_start, is_startup_stream
-from ordinal.exchange.streams.jetstream.fold import EPOCH, PartitionFold
-from ordinal.exchange.streams.jetstream.log_admin import deleted_log_error, list_created_partitions
-from ordinal.exchange.streams.jetstream.log_info import LogInfo
-from ordinal.exchange.streams.jetstream.log_reader import BATCH_MESSAGES, Floor, LogMissingError, NatsLogReader
-from ordinal.exchange.streams.jetstream.messages import NatsLogEntry
-from ordinal.runtime.reasons import reason_of
+from exchange.records.partitions import COMMAND
+from exchange.records.positions import End, Position, Record, StreamPosition
+from exchange.runtime.reasons import reason_of
+from exchange.streams.address import JetStreamAddress
+from exchange.streams.api import LogError, LogNotFoundError, ReadRun, StoredPartition
+from exchange.streams.jetstream.connection import Connection
+from exchange.streams.jetstream.excerpts import StartupReader, find_excerpt_start, is_startup_stream
+from exchange.streams.jetstream.fold import EPOCH, PartitionFold
+from exchange.streams.jetstream.log_admin import deleted_log_error, list_created_partitions
+from exchange.streams.jetstream.log_info import LogInfo
+from exchange.streams.jetstream.log_reader import BATCH_MESSAGES, Floor, LogMissingError, NatsLogReader
+from exchange.streams.jetstream.messages import NatsLogEntry
 
 _CURSORS, _NEAR_RECORDS = 4, 2048
 """The ends of recent reads that are kept per partition, and how far before the next read one may be to be reused."""

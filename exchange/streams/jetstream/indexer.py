@@ -12,12 +12,14 @@ from typing import TypeVar
 import msgspec
 from nats.aio.msg import Msg
 
-from ordinal.exchange.streams.address import JETSTREAM, JetStreamAddress
-from ordinal.exchange.streams.api import COMMITTED_1, SEQUENCED, LogError, ReadRun, level_name, retry_until_connected
-from ordinal.exchange.streams.jetstream.connection import Connection
-from ordinal.exchange.streams.jetstream.excerpts import has_expired_excerpts, needs_excerpts, update_excerpts
-from ordinal.exchange.streams.jetstream.fold import EPOCH, encode_index_entry
-from ordinal.exchange.streams.jetstream.log_admin import (
+from exchange.runtime.reasons import reason_of
+from exchange.runtime.times import MonotonicSeconds
+from exchange.streams.address import JETSTREAM, JetStreamAddress
+from exchange.streams.api import COMMITTED_1, SEQUENCED, LogError, ReadRun, level_name, retry_until_connected
+from exchange.streams.jetstream.connection import Connection
+from exchange.streams.jetstream.excerpts import has_expired_excerpts, needs_excerpts, update_excerpts
+from exchange.streams.jetstream.fold import EPOCH, encode_index_entry
+from exchange.streams.jetstream.log_admin import (
     SuspectedLogError,
     check_server,
     check_venue_id,
@@ -25,20 +27,20 @@ from ordinal.exchange.streams.jetstream.log_admin import (
     prepare_logs,
     store_in_index,
 )
-from ordinal.exchange.streams.jetstream.log_reader import STORED_OVERHEAD_BYTES
-from ordinal.exchange.streams.jetstream.messages import Append, Difference, NatsLogEntry
-from ordinal.exchange.streams.jetstream.retainer import NatsRetainer
-from ordinal.exchange.streams.jetstream.server_guard import ServerGuard
-from ordinal.exchange.streams.jetstream.store_checks import NatsScrubber, StoreWatcher
-from ordinal.exchange.streams.jetstream.summaries import ROUND_S, Summary, SummaryMerger, assign_indexers
-from ordinal.exchange.streams.jetstream.tailer import RETRY_S, LogTailer
-from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.exchange.streams.record_counts import StreamCounts
-from ordinal.exchange.streams.retention import Retention
-from ordinal.exchange.streams.venue_time import TOLERANCE_NS
-from ordinal.exchange.telemetry.failure_streak import FailureStreak
-from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.status import (
+from exchange.streams.jetstream.log_reader import STORED_OVERHEAD_BYTES
+from exchange.streams.jetstream.messages import Append, Difference, NatsLogEntry
+from exchange.streams.jetstream.retainer import NatsRetainer
+from exchange.streams.jetstream.server_guard import ServerGuard
+from exchange.streams.jetstream.store_checks import NatsScrubber, StoreWatcher
+from exchange.streams.jetstream.summaries import ROUND_S, Summary, SummaryMerger, assign_indexers
+from exchange.streams.jetstream.tailer import RETRY_S, LogTailer
+from exchange.streams.limits import StreamLimits
+from exchange.streams.record_counts import StreamCounts
+from exchange.streams.retention import Retention
+from exchange.streams.venue_time import TOLERANCE_NS
+from exchange.telemetry.failure_streak import FailureStreak
+from exchange.telemetry.log import logger
+from exchange.telemetry.status import (
     IndexerStatus,
     LinkStatus,
     PartitionStatus,
@@ -46,8 +48,6 @@ from ordinal.exchange.telemetry.status import (
     ReplicationStatus,
     StoreStatus,
 )
-from ordinal.runtime.reasons import reason_of
-from ordinal.runtime.times import MonotonicSeconds
 
 _POLL_S = 0.1
 """Shorter than the connection's beat, so that all logs are polled together at each one."""

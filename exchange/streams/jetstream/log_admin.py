@@ -10,18 +10,18 @@ from collections.abc import Collection, Iterable
 
 import msgspec
 
-from ordinal.exchange.records.partitions import COMMAND
-from ordinal.exchange.streams.address import JetStreamAddress
-from ordinal.exchange.streams.api import LogError
-from ordinal.exchange.streams.jetstream.connection import Connection, NoRespondersError
-from ordinal.exchange.streams.jetstream.log_info import Acknowledgement, LogInfo, NatsApiError, decode_api_error
-from ordinal.exchange.streams.jetstream.log_reader import VENUE_ID, LogMissingError, NatsLogReader, log_metadata
-from ordinal.exchange.streams.jetstream.parts import ENVELOPE_BYTES, Head, encode_head, split_into_parts
-from ordinal.exchange.streams.jetstream.publication import MESSAGE_BYTES
-from ordinal.exchange.streams.jetstream.subjects import Subjects
-from ordinal.exchange.streams.venue_id import derive_venue_id, explain_other_venue
-from ordinal.runtime.reasons import reason_of
-from ordinal.runtime.remedies import format_command
+from exchange.records.partitions import COMMAND
+from exchange.runtime.reasons import reason_of
+from exchange.runtime.remedies import format_command
+from exchange.streams.address import JetStreamAddress
+from exchange.streams.api import LogError
+from exchange.streams.jetstream.connection import Connection, NoRespondersError
+from exchange.streams.jetstream.log_info import Acknowledgement, LogInfo, NatsApiError, decode_api_error
+from exchange.streams.jetstream.log_reader import VENUE_ID, LogMissingError, NatsLogReader, log_metadata
+from exchange.streams.jetstream.parts import ENVELOPE_BYTES, Head, encode_head, split_into_parts
+from exchange.streams.jetstream.publication import MESSAGE_BYTES
+from exchange.streams.jetstream.subjects import Subjects
+from exchange.streams.venue_id import derive_venue_id, explain_other_venue
 
 _TIMEOUT_S, _STORE_TIMEOUT_S = 1.0, 10.0
 _NOT_ENABLED = (10039, 10076)

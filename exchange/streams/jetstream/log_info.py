@@ -4,7 +4,7 @@ from typing import Any
 
 import msgspec
 
-from ordinal.runtime.times import SECOND_NS
+from exchange.runtime.times import SECOND_NS
 
 INFO_API = "$JS.API.STREAM.INFO"
 LEASE_S = 3.0

@@ -19,24 +19,24 @@ import msgspec
 import zstandard
 from nats.aio.msg import Msg
 
-from ordinal.exchange.streams.address import JetStreamAddress
-from ordinal.exchange.streams.api import HistoryRemovedError, LogError
-from ordinal.exchange.streams.jetstream.connection import Connection, status_of
-from ordinal.exchange.streams.jetstream.fold import PartitionFold, StreamFold, copy_fold, decode_index_entry
-from ordinal.exchange.streams.jetstream.log_info import INFO_API, LEASE_S, LogInfo
-from ordinal.exchange.streams.jetstream.messages import (
+from exchange.runtime.reasons import reason_of
+from exchange.runtime.times import SECOND_NS, LogTimeNs, UtcNs
+from exchange.streams.address import JetStreamAddress
+from exchange.streams.api import HistoryRemovedError, LogError
+from exchange.streams.jetstream.connection import Connection, status_of
+from exchange.streams.jetstream.fold import PartitionFold, StreamFold, copy_fold, decode_index_entry
+from exchange.streams.jetstream.log_info import INFO_API, LEASE_S, LogInfo
+from exchange.streams.jetstream.messages import (
     FORMAT,
     ORIGINAL_TIME,
     RESTORED_FORMAT,
     NatsLogEntry,
     decode_attempt,
 )
-from ordinal.exchange.streams.jetstream.parts import decode_head, is_index_entry, join_parts
-from ordinal.exchange.streams.jetstream.subjects import DIRECT_GET_API, is_permanent_stream
-from ordinal.exchange.streams.venue_id import explain_other_venue
-from ordinal.exchange.telemetry.log import logger
-from ordinal.runtime.reasons import reason_of
-from ordinal.runtime.times import SECOND_NS, LogTimeNs, UtcNs
+from exchange.streams.jetstream.parts import decode_head, is_index_entry, join_parts
+from exchange.streams.jetstream.subjects import DIRECT_GET_API, is_permanent_stream
+from exchange.streams.venue_id import explain_other_venue
+from exchange.telemetry.log import logger
 
 BATCH_MESSAGES, BATCH_BYTES = 1024, 1024 * 1024
 """A batch ends with the message that reaches either limit."""

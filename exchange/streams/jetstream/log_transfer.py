@@ -15,17 +15,20 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
-from ordinal.exchange.records.partitions import COMMAND
-from ordinal.exchange.streams.api import (
+from exchange.records.partitions import COMMAND
+from exchange.runtime.reasons import reason_of
+from exchange.runtime.tasks import start_awaited
+from exchange.runtime.times import LogTimeNs
+from exchange.streams.api import (
     LogChangedError,
     LogError,
     LogNotFoundError,
     Progress,
     ignore_progress,
 )
-from ordinal.exchange.streams.jetstream.connection import Connection
-from ordinal.exchange.streams.jetstream.cut import READINGS, Writers, find_crossing, select_ends
-from ordinal.exchange.streams.jetstream.log_admin import (
+from exchange.streams.jetstream.connection import Connection
+from exchange.streams.jetstream.cut import READINGS, Writers, find_crossing, select_ends
+from exchange.streams.jetstream.log_admin import (
     SuspectedLogError,
     add_created_partitions,
     build_log_config,
@@ -33,15 +36,12 @@ from ordinal.exchange.streams.jetstream.log_admin import (
     configure_log,
     list_created_partitions,
 )
-from ordinal.exchange.streams.jetstream.log_info import LogInfo, decode_api_error
-from ordinal.exchange.streams.jetstream.log_reader import RESTORING, Floor, LogMissingError, NatsLogReader, log_metadata
-from ordinal.exchange.streams.jetstream.messages import ORIGINAL_TIME, Attempt, NatsLogEntry, encode_attempt
-from ordinal.exchange.streams.jetstream.parts import ENVELOPE_BYTES, PART
-from ordinal.exchange.streams.jetstream.saved_file import Batch, MessageKind, Origin, SavedFile, SavedMessage
-from ordinal.exchange.streams.jetstream.saved_log import CreateFile, SavedLog, SavedLogWriter
-from ordinal.runtime.reasons import reason_of
-from ordinal.runtime.tasks import start_awaited
-from ordinal.runtime.times import LogTimeNs
+from exchange.streams.jetstream.log_info import LogInfo, decode_api_error
+from exchange.streams.jetstream.log_reader import RESTORING, Floor, LogMissingError, NatsLogReader, log_metadata
+from exchange.streams.jetstream.messages import ORIGINAL_TIME, Attempt, NatsLogEntry, encode_attempt
+from exchange.streams.jetstream.parts import ENVELOPE_BYTES, PART
+from exchange.streams.jetstream.saved_file import Batch, MessageKind, Origin, SavedFile, SavedMessage
+from exchange.streams.jetstream.saved_log import CreateFile, SavedLog, SavedLogWriter
 
 _RETRY_S, _CUT_S, _PUBLISH_TIMEOUT_S = 0.1, 30.0, 10.0
 _WINDOW_MESSAGES, _WINDOW_BYTES = 1024, 256 * 1024

@@ -5,8 +5,8 @@ from typing import Annotated
 
 import msgspec
 
-from ordinal.exchange.records.positions import StreamPosition
-from ordinal.runtime.times import LogTimeNs
+from exchange.records.positions import StreamPosition
+from exchange.runtime.times import LogTimeNs
 
 FORMAT, RESTORED_FORMAT = "1", "2"
 """The version of these messages, of the fold and of index entries. Each log's metadata records it.

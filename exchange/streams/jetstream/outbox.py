@@ -19,14 +19,14 @@ from typing import NamedTuple
 
 from nats.aio.msg import Msg
 
-from ordinal.exchange.streams.api import ReadRun, StreamClientError
-from ordinal.exchange.streams.jetstream.connection import Connection
-from ordinal.exchange.streams.jetstream.log_info import decode_api_error
-from ordinal.exchange.streams.jetstream.messages import Attempt, Difference, encode_attempt
-from ordinal.exchange.streams.jetstream.publication import JetStreamPublication
-from ordinal.exchange.streams.jetstream.tailer import RETRY_S, LogTailer
-from ordinal.exchange.telemetry.log import logger
-from ordinal.runtime.times import MonotonicSeconds
+from exchange.runtime.times import MonotonicSeconds
+from exchange.streams.api import ReadRun, StreamClientError
+from exchange.streams.jetstream.connection import Connection
+from exchange.streams.jetstream.log_info import decode_api_error
+from exchange.streams.jetstream.messages import Attempt, Difference, encode_attempt
+from exchange.streams.jetstream.publication import JetStreamPublication
+from exchange.streams.jetstream.tailer import RETRY_S, LogTailer
+from exchange.telemetry.log import logger
 
 RESEND_S = 0.5
 """The time without progress after which a message counts as lost."""

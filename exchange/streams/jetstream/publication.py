@@ -5,16 +5,16 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from typing import NamedTuple, Protocol
 
-from ordinal.exchange.records.positions import StreamEnd, StreamPosition
-from ordinal.exchange.streams.api import (
+from exchange.records.positions import StreamEnd, StreamPosition
+from exchange.runtime.times import LogTimeNs, MonotonicSeconds
+from exchange.streams.api import (
     ExclusivePublication,
     Publication,
     ReadRun,
     StreamClientError,
 )
-from ordinal.exchange.streams.jetstream.fold import StreamFold
-from ordinal.exchange.streams.jetstream.messages import Append
-from ordinal.runtime.times import LogTimeNs, MonotonicSeconds
+from exchange.streams.jetstream.fold import StreamFold
+from exchange.streams.jetstream.messages import Append
 
 MESSAGE_BYTES = 256 * 1024
 """The size of a message with several records. It is well below the server's default `max_payload` of 1 MiB."""

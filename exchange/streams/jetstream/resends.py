@@ -7,7 +7,7 @@ The reply may also be waiting on a full route between two servers, where the rea
 then add another batch to that queue, until no read is answered in time. So batches shrink while sends go unanswered.
 """
 
-from ordinal.runtime.times import MonotonicSeconds
+from exchange.runtime.times import MonotonicSeconds
 
 _MEMORY_S = 10.0
 """How long a late reply or a lost read counts."""

@@ -12,26 +12,28 @@ from dataclasses import dataclass, field
 
 from msgspec.structs import replace
 
-from ordinal.exchange.records.partitions import COMMAND, SESSION, STATE
-from ordinal.exchange.records.platform import venue_time
-from ordinal.exchange.records.platform.checkpoints import CHECKPOINTS_KEPT
-from ordinal.exchange.records.positions import Position, StreamPosition
-from ordinal.exchange.streams.api import HistoryRemovedError, LogError
-from ordinal.exchange.streams.jetstream.connection import Connection
-from ordinal.exchange.streams.jetstream.excerpts import StartupReader
-from ordinal.exchange.streams.jetstream.fold import PartitionFold, Placement
-from ordinal.exchange.streams.jetstream.log_admin import call_api, fit_in_message
-from ordinal.exchange.streams.jetstream.log_info import decode_api_error
-from ordinal.exchange.streams.jetstream.log_reader import (
+from exchange.records.partitions import COMMAND, SESSION, STATE
+from exchange.records.platform import venue_time
+from exchange.records.platform.checkpoints import CHECKPOINTS_KEPT
+from exchange.records.positions import Position, StreamPosition
+from exchange.runtime.reasons import reason_of
+from exchange.runtime.times import SECOND_NS, UtcNs
+from exchange.streams.api import HistoryRemovedError, LogError
+from exchange.streams.jetstream.connection import Connection
+from exchange.streams.jetstream.excerpts import StartupReader
+from exchange.streams.jetstream.fold import PartitionFold, Placement
+from exchange.streams.jetstream.log_admin import call_api, fit_in_message
+from exchange.streams.jetstream.log_info import decode_api_error
+from exchange.streams.jetstream.log_reader import (
     Floor,
     NatsLogReader,
     StreamCursor,
     encode_floor,
 )
-from ordinal.exchange.streams.jetstream.stream_reader import StreamReader
-from ordinal.exchange.streams.jetstream.subjects import is_permanent_stream
-from ordinal.exchange.streams.jetstream.tailer import LogTailer
-from ordinal.exchange.streams.retention import (
+from exchange.streams.jetstream.stream_reader import StreamReader
+from exchange.streams.jetstream.subjects import is_permanent_stream
+from exchange.streams.jetstream.tailer import LogTailer
+from exchange.streams.retention import (
     REMOVE,
     Pin,
     Retention,
@@ -39,10 +41,8 @@ from ordinal.exchange.streams.retention import (
     find_pin,
     parse_checkpoint_stream,
 )
-from ordinal.exchange.telemetry.failure_streak import FailureStreak
-from ordinal.exchange.telemetry.log import logger
-from ordinal.runtime.reasons import reason_of
-from ordinal.runtime.times import SECOND_NS, UtcNs
+from exchange.telemetry.failure_streak import FailureStreak
+from exchange.telemetry.log import logger
 
 _MIN_POLL_S, _MAX_POLL_S = 2, 60
 """The bounds of the interval between passes, which is otherwise `history_s`."""

@@ -18,10 +18,10 @@ from typing import BinaryIO, NamedTuple
 import msgspec
 import zstandard
 
-from ordinal.exchange.streams.api import LogError
-from ordinal.exchange.streams.jetstream.messages import NatsLogEntry, decode_attempt
-from ordinal.exchange.streams.jetstream.parts import is_index_entry
-from ordinal.runtime.times import LogTimeNs
+from exchange.runtime.times import LogTimeNs
+from exchange.streams.api import LogError
+from exchange.streams.jetstream.messages import NatsLogEntry, decode_attempt
+from exchange.streams.jetstream.parts import is_index_entry
 
 _NAME = re.compile(r"(?P<partition>[^.]+)(\.(?P<after>[0-9]{12}))?\.messages")
 _MAGIC, _MAGIC_WITHOUT_TABLE = b"ORDNATS2", b"ORDNATS1"

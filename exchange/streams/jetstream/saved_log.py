@@ -18,18 +18,19 @@ from typing import BinaryIO
 
 from msgspec.structs import replace
 
-from ordinal.exchange.streams.api import LogError, Progress, ReadRun, ignore_progress
-from ordinal.exchange.streams.jetstream.fold import (
+from exchange.runtime.times import LogTimeNs
+from exchange.streams.api import LogError, Progress, ReadRun, ignore_progress
+from exchange.streams.jetstream.fold import (
     PartitionFold,
     copy_fold,
     decode_index_entry,
     encode_index_entry,
     place_records,
 )
-from ordinal.exchange.streams.jetstream.history import FoldedHistory
-from ordinal.exchange.streams.jetstream.log_reader import Floor, StreamCursor, decode_floor, encode_floor
-from ordinal.exchange.streams.jetstream.messages import Append, NatsLogEntry, encode_attempt
-from ordinal.exchange.streams.jetstream.parts import (
+from exchange.streams.jetstream.history import FoldedHistory
+from exchange.streams.jetstream.log_reader import Floor, StreamCursor, decode_floor, encode_floor
+from exchange.streams.jetstream.messages import Append, NatsLogEntry, encode_attempt
+from exchange.streams.jetstream.parts import (
     ENVELOPE_BYTES,
     PART,
     Head,
@@ -38,8 +39,8 @@ from ordinal.exchange.streams.jetstream.parts import (
     join_parts,
     split_into_parts,
 )
-from ordinal.exchange.streams.jetstream.publication import MESSAGE_BYTES
-from ordinal.exchange.streams.jetstream.saved_file import (
+from exchange.streams.jetstream.publication import MESSAGE_BYTES
+from exchange.streams.jetstream.saved_file import (
     Batch,
     MessageKind,
     Origin,
@@ -49,7 +50,6 @@ from ordinal.exchange.streams.jetstream.saved_file import (
     list_saved_files,
     name_file,
 )
-from ordinal.runtime.times import LogTimeNs
 
 FILE_BYTES = 32 * 1024 * 1024
 """A file ends with the message that reaches this size."""

@@ -18,20 +18,20 @@ from typing import assert_never
 import msgspec
 from nats.aio.msg import Msg
 
-from ordinal.exchange.operating_system import find_process, resume_process, suspend_process, sync_data
-from ordinal.exchange.streams.api import LogError
-from ordinal.exchange.streams.jetstream import guard_events as events
-from ordinal.exchange.streams.jetstream.connection import Connection
-from ordinal.exchange.streams.jetstream.guard_policy import GuardPolicy
-from ordinal.exchange.streams.jetstream.log_admin import hand_over_leadership
-from ordinal.exchange.streams.jetstream.log_reader import NatsLogReader
-from ordinal.exchange.streams.jetstream.stall_policy import ROUND_S
-from ordinal.exchange.streams.jetstream.store_checks import StoreWatcher, is_server_storing, list_led_logs
-from ordinal.exchange.streams.jetstream.tailer import LogTailer
-from ordinal.exchange.streams.jetstream.viewpoint import Viewpoint, choose_neighbours
-from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.status import DiskStall, SlowServer
-from ordinal.runtime.tasks import start_awaited
+from exchange.runtime.operating_system import find_process, resume_process, suspend_process, sync_data
+from exchange.runtime.tasks import start_awaited
+from exchange.streams.api import LogError
+from exchange.streams.jetstream import guard_events as events
+from exchange.streams.jetstream.connection import Connection
+from exchange.streams.jetstream.guard_policy import GuardPolicy
+from exchange.streams.jetstream.log_admin import hand_over_leadership
+from exchange.streams.jetstream.log_reader import NatsLogReader
+from exchange.streams.jetstream.stall_policy import ROUND_S
+from exchange.streams.jetstream.store_checks import StoreWatcher, is_server_storing, list_led_logs
+from exchange.streams.jetstream.tailer import LogTailer
+from exchange.streams.jetstream.viewpoint import Viewpoint, choose_neighbours
+from exchange.telemetry.log import logger
+from exchange.telemetry.status import DiskStall, SlowServer
 
 _PROGRAM = "nats-server"
 _SOUNDNESS, _TRANSFER, _BULLETINS = "disk", "transfer", "bulletin"

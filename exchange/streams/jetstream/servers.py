@@ -20,13 +20,13 @@ from nats.aio.msg import Msg
 from nats.errors import Error as NatsError
 from nats.errors import NoServersError
 
-from ordinal.exchange.streams.address import OLDEST_SERVER, JetStreamAddress
-from ordinal.exchange.streams.api import StreamClientError
-from ordinal.exchange.streams.jetstream.log_info import INFO_API, LogInfo
-from ordinal.exchange.streams.jetstream.subjects import DIRECT_GET_API, Subjects
-from ordinal.exchange.telemetry.log import logger
-from ordinal.runtime.reasons import reason_of
-from ordinal.runtime.tasks import start_awaited
+from exchange.runtime.reasons import reason_of
+from exchange.runtime.tasks import start_awaited
+from exchange.streams.address import OLDEST_SERVER, JetStreamAddress
+from exchange.streams.api import StreamClientError
+from exchange.streams.jetstream.log_info import INFO_API, LogInfo
+from exchange.streams.jetstream.subjects import DIRECT_GET_API, Subjects
+from exchange.telemetry.log import logger
 
 PING_INTERVAL_S = 0.5
 CLOSE_TIMEOUT_S = 1.0

@@ -18,14 +18,14 @@ from pathlib import Path
 
 import msgspec
 
-from ordinal.exchange.streams.jetstream.connection import Connection
-from ordinal.exchange.streams.jetstream.fold import PartitionFold
-from ordinal.exchange.streams.jetstream.log_admin import hand_over_leadership
-from ordinal.exchange.streams.jetstream.log_reader import STORED_OVERHEAD_BYTES
-from ordinal.exchange.streams.jetstream.tailer import LogTailer
-from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.status import LogDamage, StoreStatus
-from ordinal.runtime.times import MonotonicSeconds
+from exchange.runtime.times import MonotonicSeconds
+from exchange.streams.jetstream.connection import Connection
+from exchange.streams.jetstream.fold import PartitionFold
+from exchange.streams.jetstream.log_admin import hand_over_leadership
+from exchange.streams.jetstream.log_reader import STORED_OVERHEAD_BYTES
+from exchange.streams.jetstream.tailer import LogTailer
+from exchange.telemetry.log import logger
+from exchange.telemetry.status import LogDamage, StoreStatus
 
 _BATCH_MESSAGES, _BATCH_BYTES = 256, 64 * 1024
 _LEAST_BYTES = 8 * 1024

@@ -10,11 +10,11 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from ordinal.exchange.records.positions import StreamPosition
-from ordinal.exchange.streams.api import HistoryRemovedError
-from ordinal.exchange.streams.jetstream.excerpts import read_excerpted
-from ordinal.exchange.streams.jetstream.fold import PartitionFold, StreamFold
-from ordinal.exchange.streams.jetstream.log_reader import (
+from exchange.records.positions import StreamPosition
+from exchange.streams.api import HistoryRemovedError
+from exchange.streams.jetstream.excerpts import read_excerpted
+from exchange.streams.jetstream.fold import PartitionFold, StreamFold
+from exchange.streams.jetstream.log_reader import (
     BATCH_BYTES,
     BATCH_MESSAGES,
     MESSAGES_PER_REQUEST,
@@ -23,7 +23,7 @@ from ordinal.exchange.streams.jetstream.log_reader import (
     StreamCursor,
     cursor_in,
 )
-from ordinal.exchange.streams.jetstream.messages import Append, NatsLogEntry
+from exchange.streams.jetstream.messages import Append, NatsLogEntry
 
 _CACHED_STREAMS, _CURSORS_PER_STREAM = 1024, 8
 _NEAR_RECORDS, _NEAR_OLD_RECORDS = 2048, 16

@@ -12,11 +12,11 @@ that fold will (decision 270).
 from collections.abc import Iterable, Sequence
 from copy import copy
 
-from ordinal.exchange.streams.api import UNPLACED, ReadRun
-from ordinal.exchange.streams.jetstream.fold import PartitionFold, StreamFold, place_records
-from ordinal.exchange.streams.jetstream.log_reader import StreamCursor, cursor_in
-from ordinal.exchange.streams.jetstream.messages import Append, NatsLogEntry
-from ordinal.exchange.streams.venue_time import VenueClock
+from exchange.streams.api import UNPLACED, ReadRun
+from exchange.streams.jetstream.fold import PartitionFold, StreamFold, place_records
+from exchange.streams.jetstream.log_reader import StreamCursor, cursor_in
+from exchange.streams.jetstream.messages import Append, NatsLogEntry
+from exchange.streams.venue_time import VenueClock
 
 
 class StreamsAhead:

@@ -8,7 +8,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
 
-from ordinal.exchange.streams.access import Access
+from exchange.streams.access import Access
 
 PERMANENT_STREAMS = frozenset({"operator", "refdata", "_time"})
 """The streams that processes read from position 0 at every start."""

@@ -4,8 +4,8 @@ import asyncio
 from collections.abc import Callable, Sequence
 from functools import partial
 
-from ordinal.exchange.records.positions import End, Position
-from ordinal.exchange.streams.api import (
+from exchange.records.positions import End, Position
+from exchange.streams.api import (
     UNPLACED,
     Detail,
     ReadRun,
@@ -13,8 +13,8 @@ from ordinal.exchange.streams.api import (
     SubscriptionHandler,
     retry_until_connected,
 )
-from ordinal.exchange.streams.jetstream.excerpts import StartupReader, is_startup_stream
-from ordinal.exchange.streams.jetstream.tailer import ENTRY_BYTES, LogTailer
+from exchange.streams.jetstream.excerpts import StartupReader, is_startup_stream
+from exchange.streams.jetstream.tailer import ENTRY_BYTES, LogTailer
 
 _PENDING_BYTES = 4 * 1024 * 1024
 """The limit on the messages that wait for delivery, each counted with ENTRY_BYTES.

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from ordinal.exchange.telemetry.status import PartitionStatus
+from exchange.telemetry.status import PartitionStatus
 
 ASSIGNED_INDEXERS = 3
 """With three, the loss of a node or two adds no work elsewhere, and a cluster of three nodes needs no summaries."""

@@ -18,17 +18,17 @@ from typing import NamedTuple, Protocol
 
 from nats.aio.msg import Msg
 
-from ordinal.exchange.streams.api import HistoryRemovedError, ReadRun
-from ordinal.exchange.streams.jetstream.connection import Connection
-from ordinal.exchange.streams.jetstream.fold import PartitionFold, StreamFold
-from ordinal.exchange.streams.jetstream.followed_streams import FollowedStreams
-from ordinal.exchange.streams.jetstream.log_info import LogInfo
-from ordinal.exchange.streams.jetstream.log_reader import NatsLogReader
-from ordinal.exchange.streams.jetstream.messages import NatsLogEntry
-from ordinal.exchange.streams.jetstream.streams_ahead import StreamsAhead
-from ordinal.exchange.telemetry.log import logger
-from ordinal.runtime.reasons import reason_of
-from ordinal.runtime.times import MonotonicSeconds
+from exchange.runtime.reasons import reason_of
+from exchange.runtime.times import MonotonicSeconds
+from exchange.streams.api import HistoryRemovedError, ReadRun
+from exchange.streams.jetstream.connection import Connection
+from exchange.streams.jetstream.fold import PartitionFold, StreamFold
+from exchange.streams.jetstream.followed_streams import FollowedStreams
+from exchange.streams.jetstream.log_info import LogInfo
+from exchange.streams.jetstream.log_reader import NatsLogReader
+from exchange.streams.jetstream.messages import NatsLogEntry
+from exchange.streams.jetstream.streams_ahead import StreamsAhead
+from exchange.telemetry.log import logger
 
 _SILENCE_S = 1.25
 """The time without a message after which the leader is probed, and a narrow tailer searches for a lost one."""

@@ -14,10 +14,10 @@ from dataclasses import replace
 
 from nats.aio.msg import Msg
 
-from ordinal.exchange.streams.address import JetStreamAddress
-from ordinal.exchange.streams.jetstream.connection import Connection
-from ordinal.exchange.streams.jetstream.store_checks import is_server_storing
-from ordinal.runtime.times import MonotonicSeconds
+from exchange.runtime.times import MonotonicSeconds
+from exchange.streams.address import JetStreamAddress
+from exchange.streams.jetstream.connection import Connection
+from exchange.streams.jetstream.store_checks import is_server_storing
 
 _OVERDUE_S = 1.0
 """How long after the first answer the others are waited for. Servers drop a route that is about 3 s behind."""

@@ -14,12 +14,13 @@ from typing import NamedTuple, Protocol
 
 import msgspec
 
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.platform.bindings import StreamBound, StreamOwned
-from ordinal.exchange.records.platform.epochs import EpochBegan, SurvivingStream
-from ordinal.exchange.records.positions import Count, End, Epoch, Position, StreamEnd, StreamPosition
-from ordinal.exchange.streams.api import COMMITTED_1, SEQUENCED
-from ordinal.exchange.streams.local.protocol.block import (
+from exchange.records.codec import encode
+from exchange.records.platform.bindings import StreamBound, StreamOwned
+from exchange.records.platform.epochs import EpochBegan, SurvivingStream
+from exchange.records.positions import Count, End, Epoch, Position, StreamEnd, StreamPosition
+from exchange.runtime.times import LogTimeNs
+from exchange.streams.api import COMMITTED_1, SEQUENCED
+from exchange.streams.local.protocol.block import (
     BINDING_NUMBER,
     RECORD_OVERHEAD,
     RUN_OVERHEAD,
@@ -28,10 +29,9 @@ from ordinal.exchange.streams.local.protocol.block import (
     encode_runs,
     seal_block,
 )
-from ordinal.exchange.streams.local.storage.log_table import LoggedPartition
-from ordinal.exchange.streams.positional_rule import absorbed_count
-from ordinal.exchange.streams.record_counts import StreamCounts
-from ordinal.runtime.times import LogTimeNs
+from exchange.streams.local.storage.log_table import LoggedPartition
+from exchange.streams.positional_rule import absorbed_count
+from exchange.streams.record_counts import StreamCounts
 
 _CHECKSUMS_KEPT = 256
 _COMPACT_FROM = 1024

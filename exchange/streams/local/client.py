@@ -17,10 +17,13 @@ from typing import TypeVar, cast
 
 from msgspec.msgpack import Decoder, decode
 
-from ordinal.exchange.operating_system import unix_address
-from ordinal.exchange.records.positions import Epoch, Position, StreamEnd, StreamPosition
-from ordinal.exchange.streams.address import SequencerAddress
-from ordinal.exchange.streams.api import (
+from exchange.records.positions import Epoch, Position, StreamEnd, StreamPosition
+from exchange.runtime.operating_system import unix_address
+from exchange.runtime.reasons import kind_and_reason, reason_of
+from exchange.runtime.tasks import log_failure, spawn
+from exchange.runtime.times import UtcNs
+from exchange.streams.address import SequencerAddress
+from exchange.streams.api import (
     NEXT_TOKEN,
     ClaimRejectedError,
     ClaimRejectReason,
@@ -35,10 +38,10 @@ from ordinal.exchange.streams.api import (
     StreamSample,
     SubscriptionHandler,
 )
-from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.exchange.streams.local.memory import MemoryServer, MemoryTransport
-from ordinal.exchange.streams.local.protocol import replies
-from ordinal.exchange.streams.local.protocol.block import (
+from exchange.streams.limits import StreamLimits
+from exchange.streams.local.memory import MemoryServer, MemoryTransport
+from exchange.streams.local.protocol import replies
+from exchange.streams.local.protocol.block import (
     HEADER_SIZE,
     RECORD_OVERHEAD,
     RUN_OVERHEAD,
@@ -48,7 +51,7 @@ from ordinal.exchange.streams.local.protocol.block import (
     parse_header,
     parse_runs,
 )
-from ordinal.exchange.streams.local.protocol.wire import (
+from exchange.streams.local.protocol.wire import (
     BLOCK_BODY,
     HISTORY_DAMAGED,
     HISTORY_LOST,
@@ -66,12 +69,9 @@ from ordinal.exchange.streams.local.protocol.wire import (
     proof_of_secret,
     publish_frame,
 )
-from ordinal.exchange.streams.local.stream_writer import OwnedWriter, StreamWriter
-from ordinal.exchange.streams.tls import streams_context
-from ordinal.exchange.telemetry.log import logger
-from ordinal.runtime.reasons import kind_and_reason, reason_of
-from ordinal.runtime.tasks import log_failure, spawn
-from ordinal.runtime.times import UtcNs
+from exchange.streams.local.stream_writer import OwnedWriter, StreamWriter
+from exchange.streams.tls import streams_context
+from exchange.telemetry.log import logger
 
 _NO_LIMIT = 2**32
 _FIRST_RETRY_S = 0.02

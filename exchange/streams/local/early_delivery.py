@@ -2,9 +2,9 @@
 
 from collections import defaultdict
 
-from ordinal.exchange.records.partitions import ALL_PARTICIPANTS
-from ordinal.exchange.streams.local.appender import Appender
-from ordinal.exchange.streams.local.subscription import ServedSubscription, serve
+from exchange.records.partitions import ALL_PARTICIPANTS
+from exchange.streams.local.appender import Appender
+from exchange.streams.local.subscription import ServedSubscription, serve
 
 
 class EarlyDeliveries:

@@ -7,12 +7,12 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 from itertools import islice
 from pathlib import Path
 
-from ordinal.exchange.records.positions import End, Position, Record, StreamPosition
-from ordinal.exchange.streams.api import LogError, ReadRun, StoredPartition
-from ordinal.exchange.streams.local.protocol.block import HEADER_SIZE, BlockHeader, parse_runs
-from ordinal.exchange.streams.local.storage.catalog import Catalog
-from ordinal.exchange.streams.local.storage.catalog_keeper import CATALOG_FILE, load_catalog
-from ordinal.exchange.streams.local.storage.log_reader import LoadedLog, LogReader, load_log, load_more, records_of
+from exchange.records.positions import End, Position, Record, StreamPosition
+from exchange.streams.api import LogError, ReadRun, StoredPartition
+from exchange.streams.local.protocol.block import HEADER_SIZE, BlockHeader, parse_runs
+from exchange.streams.local.storage.catalog import Catalog
+from exchange.streams.local.storage.catalog_keeper import CATALOG_FILE, load_catalog
+from exchange.streams.local.storage.log_reader import LoadedLog, LogReader, load_log, load_more, records_of
 
 
 class LocalHistory:

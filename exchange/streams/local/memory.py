@@ -10,7 +10,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Protocol
 
-from ordinal.exchange.streams.local.protocol.wire import FRAME_HEADER_SIZE, Frame, ReceivedFrame
+from exchange.streams.local.protocol.wire import FRAME_HEADER_SIZE, Frame, ReceivedFrame
 
 
 class FrameReceiver(Protocol):

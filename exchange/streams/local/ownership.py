@@ -11,9 +11,9 @@ import math
 from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
-from ordinal.exchange.streams.api import NEXT_TOKEN, ClaimRejectReason
-from ordinal.exchange.streams.local.appender import Appender, Stream, Writer
-from ordinal.runtime.times import LogTimeNs, MonotonicSeconds
+from exchange.runtime.times import LogTimeNs, MonotonicSeconds
+from exchange.streams.api import NEXT_TOKEN, ClaimRejectReason
+from exchange.streams.local.appender import Appender, Stream, Writer
 
 
 def claim(

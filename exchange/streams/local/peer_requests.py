@@ -10,9 +10,9 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Protocol
 
-from ordinal.exchange.records.platform import venue_time
-from ordinal.exchange.records.positions import Position, StreamEnd, StreamPosition
-from ordinal.exchange.streams.api import (
+from exchange.records.platform import venue_time
+from exchange.records.positions import Position, StreamEnd, StreamPosition
+from exchange.streams.api import (
     NEXT_TOKEN,
     SETTLED,
     ClaimRejectReason,
@@ -21,11 +21,11 @@ from ordinal.exchange.streams.api import (
     PartitionState,
     RecordsLostError,
 )
-from ordinal.exchange.streams.local.appender import Appender, Stream
-from ordinal.exchange.streams.local.ownership import PendingClaim, claim
-from ordinal.exchange.streams.local.protocol import replies
-from ordinal.exchange.streams.local.protocol.block import HEADER_SIZE, filter_block, parse_runs
-from ordinal.exchange.streams.local.protocol.wire import (
+from exchange.streams.local.appender import Appender, Stream
+from exchange.streams.local.ownership import PendingClaim, claim
+from exchange.streams.local.protocol import replies
+from exchange.streams.local.protocol.block import HEADER_SIZE, filter_block, parse_runs
+from exchange.streams.local.protocol.wire import (
     HISTORY_DAMAGED,
     HISTORY_LOST,
     HISTORY_REMOVED,
@@ -37,10 +37,10 @@ from ordinal.exchange.streams.local.protocol.wire import (
     reply_frame,
     typed_fields,
 )
-from ordinal.exchange.streams.local.sequencer import ClientConnection, Sequencer
-from ordinal.exchange.streams.local.storage.log_reader import TURN_COST
-from ordinal.exchange.streams.local.subscription import ServedSubscription
-from ordinal.exchange.telemetry.log import logger
+from exchange.streams.local.sequencer import ClientConnection, Sequencer
+from exchange.streams.local.storage.log_reader import TURN_COST
+from exchange.streams.local.subscription import ServedSubscription
+from exchange.telemetry.log import logger
 
 _MAX_SUBSCRIPTION = 2**32 - 1
 """Subscription numbers are encoded in four bytes."""

@@ -14,33 +14,33 @@ from functools import partial
 from operator import attrgetter
 from typing import Protocol
 
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.partitions import COMMAND, PartitionKind
-from ordinal.exchange.records.platform import epochs
-from ordinal.exchange.records.positions import End, StreamPosition
-from ordinal.exchange.streams.access import AccessTable
-from ordinal.exchange.streams.api import COMMITTED_1, ClaimRejectReason, level_name
-from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.exchange.streams.local.appender import Appender, SealedBlock, epoch_payloads
-from ordinal.exchange.streams.local.early_delivery import EarlyDeliveries
-from ordinal.exchange.streams.local.memory import MemoryServer
-from ordinal.exchange.streams.local.ownership import PendingClaim, ReconnectTracker
-from ordinal.exchange.streams.local.protocol.block import Run
-from ordinal.exchange.streams.local.replication.committer_link import CommitterLink
-from ordinal.exchange.streams.local.replication.repair import AcceptedLoss, first_unused_id
-from ordinal.exchange.streams.local.storage.committer import Committed
-from ordinal.exchange.streams.local.storage.log import Log
-from ordinal.exchange.streams.local.storage.log_table import LogState
-from ordinal.exchange.streams.local.subscription import (
+from exchange.records.codec import encode
+from exchange.records.partitions import COMMAND, PartitionKind
+from exchange.records.platform import epochs
+from exchange.records.positions import End, StreamPosition
+from exchange.runtime.times import MICROSECOND_NS, LogTimeNs, UtcNs
+from exchange.streams.access import AccessTable
+from exchange.streams.api import COMMITTED_1, ClaimRejectReason, level_name
+from exchange.streams.limits import StreamLimits
+from exchange.streams.local.appender import Appender, SealedBlock, epoch_payloads
+from exchange.streams.local.early_delivery import EarlyDeliveries
+from exchange.streams.local.memory import MemoryServer
+from exchange.streams.local.ownership import PendingClaim, ReconnectTracker
+from exchange.streams.local.protocol.block import Run
+from exchange.streams.local.replication.committer_link import CommitterLink
+from exchange.streams.local.replication.repair import AcceptedLoss, first_unused_id
+from exchange.streams.local.storage.committer import Committed
+from exchange.streams.local.storage.log import Log
+from exchange.streams.local.storage.log_table import LogState
+from exchange.streams.local.subscription import (
     SubscriberConnection,
     SubscriptionTable,
     serve,
 )
-from ordinal.exchange.streams.venue_time import VenueClock
-from ordinal.exchange.telemetry.histogram import Histogram
-from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.status import LogStatus, PartitionStatus, ReplicaDifference, SequencerStatus
-from ordinal.runtime.times import MICROSECOND_NS, LogTimeNs, UtcNs
+from exchange.streams.venue_time import VenueClock
+from exchange.telemetry.histogram import Histogram
+from exchange.telemetry.log import logger
+from exchange.telemetry.status import LogStatus, PartitionStatus, ReplicaDifference, SequencerStatus
 
 _SYNC_SAMPLES = 1024
 _UPDATES_PER_TURN = 10

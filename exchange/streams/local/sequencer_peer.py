@@ -13,16 +13,17 @@ from functools import partial
 from hmac import compare_digest
 from typing import Any, cast
 
-from ordinal.exchange.operating_system import is_trusted_peer
-from ordinal.exchange.streams.api import (
+from exchange.runtime.operating_system import is_trusted_peer
+from exchange.runtime.reasons import reason_of
+from exchange.streams.api import (
     SEQUENCED,
     LogError,
 )
-from ordinal.exchange.streams.local.memory import MemoryTransport
-from ordinal.exchange.streams.local.peer_requests import PeerReader, PeerWriter, RequestFailedError
-from ordinal.exchange.streams.local.protocol import replies
-from ordinal.exchange.streams.local.protocol.block import MalformedRunError
-from ordinal.exchange.streams.local.protocol.wire import (
+from exchange.streams.local.memory import MemoryTransport
+from exchange.streams.local.peer_requests import PeerReader, PeerWriter, RequestFailedError
+from exchange.streams.local.protocol import replies
+from exchange.streams.local.protocol.block import MalformedRunError
+from exchange.streams.local.protocol.wire import (
     PROTOCOL_VERSION,
     Frame,
     FrameSplitter,
@@ -33,10 +34,9 @@ from ordinal.exchange.streams.local.protocol.wire import (
     reply_frame,
     typed_fields,
 )
-from ordinal.exchange.streams.local.sequencer import Sequencer
-from ordinal.exchange.streams.local.storage.log_reader import TURN_COST
-from ordinal.exchange.streams.local.subscription import ServedSubscription, take_level_updates
-from ordinal.runtime.reasons import reason_of
+from exchange.streams.local.sequencer import Sequencer
+from exchange.streams.local.storage.log_reader import TURN_COST
+from exchange.streams.local.subscription import ServedSubscription, take_level_updates
 
 HELLO_S = 5.0
 _DELIVERY_BUDGET_BYTES = 512 * 1024

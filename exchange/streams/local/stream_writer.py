@@ -8,14 +8,14 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Protocol
 
-from ordinal.exchange.records.positions import StreamEnd, StreamPosition
-from ordinal.exchange.streams.api import (
+from exchange.records.positions import StreamEnd, StreamPosition
+from exchange.runtime.times import LogTimeNs, UtcNs
+from exchange.streams.api import (
     ExclusivePublication,
     ForeignRecordsError,
     Publication,
 )
-from ordinal.exchange.streams.local.protocol.block import RECORD_OVERHEAD, RUN_OVERHEAD, Run
-from ordinal.runtime.times import LogTimeNs, UtcNs
+from exchange.streams.local.protocol.block import RECORD_OVERHEAD, RUN_OVERHEAD, Run
 
 _RUN_RECORDS = 4096
 """Maximum records per run, because a reader handles a whole run in one call."""

@@ -7,13 +7,13 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from typing import Protocol
 
-from ordinal.exchange.records.positions import End, Position
-from ordinal.exchange.streams.api import SEQUENCED, LogError
-from ordinal.exchange.streams.local.appender import Appender, DeliveryBlock, SealedBlock, Stream
-from ordinal.exchange.streams.local.protocol import replies
-from ordinal.exchange.streams.local.protocol.block import BINDING_NUMBER, BINDING_STREAM, filter_block
-from ordinal.exchange.streams.local.protocol.wire import Frame, FrameType, PassedBlock, block_frame, reply_frame
-from ordinal.exchange.streams.local.storage.log_reader import TURN_COST, LogReader
+from exchange.records.positions import End, Position
+from exchange.streams.api import SEQUENCED, LogError
+from exchange.streams.local.appender import Appender, DeliveryBlock, SealedBlock, Stream
+from exchange.streams.local.protocol import replies
+from exchange.streams.local.protocol.block import BINDING_NUMBER, BINDING_STREAM, filter_block
+from exchange.streams.local.protocol.wire import Frame, FrameType, PassedBlock, block_frame, reply_frame
+from exchange.streams.local.storage.log_reader import TURN_COST, LogReader
 
 _NOT_PARSED = frozenset({BINDING_NUMBER})
 """Stands for the streams of a block from the log. No reader ignores this stream, so the block is sent whole."""

@@ -5,9 +5,9 @@ from collections.abc import Iterable, Sequence
 from datetime import UTC, datetime
 from typing import NamedTuple
 
-from ordinal.gateway.fix.dictionary.tags import CREDENTIAL_TAGS
-from ordinal.gateway.fix.reject_reasons import SessionRejectReason
-from ordinal.runtime.times import MICROSECOND_NS, SECOND_NS, UtcNs, UtcSeconds
+from exchange.runtime.times import MICROSECOND_NS, SECOND_NS, UtcNs, UtcSeconds
+from gateway.fix.dictionary.tags import CREDENTIAL_TAGS
+from gateway.fix.reject_reasons import SessionRejectReason
 
 Fields = dict[bytes, bytes]
 """Raw tags and values. The value of a group's count tag is a Group."""

@@ -9,12 +9,12 @@ from functools import lru_cache
 from typing import NamedTuple
 from zlib import adler32
 
-from ordinal.gateway.fix.codec.fields import MICROSECOND_DECIMALS, SOH, timestamp_text
-from ordinal.gateway.fix.codec.garbled import explain_garbled, has_trailer
-from ordinal.gateway.fix.codec.layouts import Layout
-from ordinal.gateway.fix.dictionary.tags import SEQUENCE_RESET
-from ordinal.gateway.fix.reject_reasons import Reason, SessionRejectReason
-from ordinal.runtime.times import UtcNs
+from exchange.runtime.times import UtcNs
+from gateway.fix.codec.fields import MICROSECOND_DECIMALS, SOH, timestamp_text
+from gateway.fix.codec.garbled import explain_garbled, has_trailer
+from gateway.fix.codec.layouts import Layout
+from gateway.fix.dictionary.tags import SEQUENCE_RESET
+from gateway.fix.reject_reasons import Reason, SessionRejectReason
 
 _BEGIN = b"8=FIX"
 _BEGIN_STRING_BYTES = 16

@@ -6,8 +6,8 @@ may be anywhere in a garbled frame.
 
 import re
 
-from ordinal.gateway.fix.codec.fields import SOH
-from ordinal.gateway.fix.dictionary.tags import CREDENTIAL_TAGS, DATA_TAGS, Tag
+from gateway.fix.codec.fields import SOH
+from gateway.fix.dictionary.tags import CREDENTIAL_TAGS, DATA_TAGS, Tag
 
 TLS_HANDSHAKE = b"\x16\x03"
 """The first bytes that a TLS client sends."""

@@ -12,10 +12,10 @@ from operator import itemgetter
 
 import msgspec
 
-from ordinal.gateway.fix.codec.fields import SEQ_NUM_DIGITS, Fields
-from ordinal.gateway.fix.codec.messages import ROUTING_TAGS, ApplicationMessage, RoutedMessage
-from ordinal.gateway.fix.dictionary.data_dictionary import TIMESTAMP, DataDictionary
-from ordinal.gateway.fix.dictionary.tags import Tag
+from gateway.fix.codec.fields import SEQ_NUM_DIGITS, Fields
+from gateway.fix.codec.messages import ROUTING_TAGS, ApplicationMessage, RoutedMessage
+from gateway.fix.dictionary.data_dictionary import TIMESTAMP, DataDictionary
+from gateway.fix.dictionary.tags import Tag
 
 _LEARNED_AFTER = 4
 """A layout is learned after this many messages."""

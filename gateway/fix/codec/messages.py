@@ -4,8 +4,8 @@ from typing import Final
 
 import msgspec
 
-from ordinal.gateway.fix.codec.fields import Fields
-from ordinal.gateway.fix.dictionary.tags import Tag
+from gateway.fix.codec.fields import Fields
+from gateway.fix.dictionary.tags import Tag
 
 
 class ApplicationMessage(msgspec.Struct, frozen=True, gc=False):

@@ -7,10 +7,10 @@ field by field and reports violations. Both paths give the same result for any m
 import re
 from collections.abc import Mapping
 
-from ordinal.gateway.fix.codec.fields import SOH, Fields, FieldViolation, Group, parse_unsigned
-from ordinal.gateway.fix.dictionary.data_dictionary import DataDictionary, GroupDefinition
-from ordinal.gateway.fix.dictionary.tags import Tag
-from ordinal.gateway.fix.reject_reasons import SessionRejectReason
+from gateway.fix.codec.fields import SOH, Fields, FieldViolation, Group, parse_unsigned
+from gateway.fix.dictionary.data_dictionary import DataDictionary, GroupDefinition
+from gateway.fix.dictionary.tags import Tag
+from gateway.fix.reject_reasons import SessionRejectReason
 
 _TEXT = bytes(byte for byte in range(256) if byte not in b"=\x01")
 _DELIMITERS = b"=\x01"

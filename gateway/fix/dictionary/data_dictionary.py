@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Final, NamedTuple
 
-from ordinal.gateway.fix.dictionary.tags import DATA_TAGS, HEADER_TAGS, LAST_FIX_4_4_TAG, Tag
+from gateway.fix.dictionary.tags import DATA_TAGS, HEADER_TAGS, LAST_FIX_4_4_TAG, Tag
 
 FIXT: Final = b"FIXT.1.1"
 TIMESTAMP: Final = "UTCTIMESTAMP"

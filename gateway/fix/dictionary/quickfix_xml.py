@@ -4,14 +4,14 @@ from pathlib import Path
 from typing import Final, NamedTuple
 from xml.etree.ElementTree import Element, ParseError, parse
 
-from ordinal.gateway.fix.dictionary.data_dictionary import (
+from gateway.fix.dictionary.data_dictionary import (
     FIXT,
     DataDictionary,
     FieldDefinition,
     GroupDefinition,
     MessageDefinition,
 )
-from ordinal.gateway.fix.dictionary.tags import ADMIN_MSG_TYPES, DATA_TAGS
+from gateway.fix.dictionary.tags import ADMIN_MSG_TYPES, DATA_TAGS
 
 _APPL_VER_IDS: Final = {
     "FIX.4.0": b"2", "FIX.4.1": b"3", "FIX.4.2": b"4", "FIX.4.3": b"5", "FIX.4.4": b"6",

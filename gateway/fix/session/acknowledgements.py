@@ -8,7 +8,7 @@ A wrong acknowledgement loses reports, and a missing one only repeats them. An a
 peer was recovering messages at the time, because some engines answer before their gap is filled.
 """
 
-from ordinal.runtime.times import SECOND_NS, DeadlineNs, MonotonicNs
+from exchange.runtime.times import SECOND_NS, DeadlineNs, MonotonicNs
 
 ACK_REQUEST_PREFIX = b"TEST-"
 """The start of the TestReqID(112) of each TestRequest that asks for an acknowledgement."""

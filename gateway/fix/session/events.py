@@ -3,8 +3,8 @@
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from ordinal.gateway.fix.codec.fields import Fields
-from ordinal.gateway.fix.codec.messages import ApplicationMessage
+from gateway.fix.codec.fields import Fields
+from gateway.fix.codec.messages import ApplicationMessage
 
 
 class LogonReceived(NamedTuple):

@@ -2,7 +2,8 @@
 
 from collections.abc import Mapping
 
-from ordinal.gateway.fix.codec.fields import (
+from exchange.runtime.times import DAY_NS, SECOND_NS, DeadlineNs, Instant
+from gateway.fix.codec.fields import (
     Fields,
     FieldViolation,
     encode_fields,
@@ -12,19 +13,18 @@ from ordinal.gateway.fix.codec.fields import (
     parse_unsigned,
     printable_value,
 )
-from ordinal.gateway.fix.codec.framing import Framing, OtherBeginString
-from ordinal.gateway.fix.codec.parser import split_fields
-from ordinal.gateway.fix.dictionary.data_dictionary import FIXT, DataDictionary
-from ordinal.gateway.fix.dictionary.tags import LOGON, LOGOUT, Tag
-from ordinal.gateway.fix.reject_reasons import LOGOUT_REQUIRED, Reason, SessionRejectReason
-from ordinal.gateway.fix.session.events import LoggedOn, LoggedOut, LogonReceived, ResetReceived, SeqNumTooLow
-from ordinal.gateway.fix.session.inbound_gap import InboundMessage
-from ordinal.gateway.fix.session.outbound_gap import PeerPosition, is_about_numbers
-from ordinal.gateway.fix.session.settings import Limits, SessionSettings
-from ordinal.gateway.fix.session.state import ProtocolState, SessionPhase, SessionTrigger
-from ordinal.gateway.fix.session.validator import MessageValidator
-from ordinal.gateway.fix.session.writer import MessageWriter, encode_text
-from ordinal.runtime.times import DAY_NS, SECOND_NS, DeadlineNs, Instant
+from gateway.fix.codec.framing import Framing, OtherBeginString
+from gateway.fix.codec.parser import split_fields
+from gateway.fix.dictionary.data_dictionary import FIXT, DataDictionary
+from gateway.fix.dictionary.tags import LOGON, LOGOUT, Tag
+from gateway.fix.reject_reasons import LOGOUT_REQUIRED, Reason, SessionRejectReason
+from gateway.fix.session.events import LoggedOn, LoggedOut, LogonReceived, ResetReceived, SeqNumTooLow
+from gateway.fix.session.inbound_gap import InboundMessage
+from gateway.fix.session.outbound_gap import PeerPosition, is_about_numbers
+from gateway.fix.session.settings import Limits, SessionSettings
+from gateway.fix.session.state import ProtocolState, SessionPhase, SessionTrigger
+from gateway.fix.session.validator import MessageValidator
+from gateway.fix.session.writer import MessageWriter, encode_text
 
 _MAX_LOGON_SKEW_NS = DAY_NS
 """A larger SendingTime offset indicates a replayed Logon rather than clock skew, so the peer gets no reply."""

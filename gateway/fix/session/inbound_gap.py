@@ -3,9 +3,9 @@
 from collections import deque
 from typing import NamedTuple
 
-from ordinal.gateway.fix.codec.fields import Fields, FieldViolation
-from ordinal.gateway.fix.dictionary.tags import Tag
-from ordinal.runtime.times import MonotonicNs
+from exchange.runtime.times import MonotonicNs
+from gateway.fix.codec.fields import Fields, FieldViolation
+from gateway.fix.dictionary.tags import Tag
 
 _TRANSMISSION_TAGS = frozenset(
     (Tag.BODY_LENGTH, Tag.CHECK_SUM, Tag.POSS_DUP_FLAG, Tag.SENDING_TIME, Tag.POSS_RESEND, Tag.ORIG_SENDING_TIME)

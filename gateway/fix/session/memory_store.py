@@ -2,9 +2,9 @@
 
 from collections import deque
 
-from ordinal.gateway.fix.session.sent_messages import SeqNumsReset, StoredMessageSent
-from ordinal.gateway.fix.session.session import Session
-from ordinal.runtime.times import Instant
+from exchange.runtime.times import Instant
+from gateway.fix.session.sent_messages import SeqNumsReset, StoredMessageSent
+from gateway.fix.session.session import Session
 
 STORED_MESSAGES = 100_000
 """The default number of messages kept."""

@@ -7,8 +7,8 @@ waiting for a report, they never ask for that report again (decision 28).
 import re
 from enum import Enum, auto
 
-from ordinal.gateway.fix.session.acknowledgements import AckTracker
-from ordinal.gateway.fix.session.sent_messages import Resends
+from gateway.fix.session.acknowledgements import AckTracker
+from gateway.fix.session.sent_messages import Resends
 
 
 def is_about_numbers(text: bytes) -> bool:

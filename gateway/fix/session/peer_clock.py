@@ -14,10 +14,10 @@ believed if it is still back a second later. Otherwise only one old message was 
 import re
 from typing import NamedTuple
 
-from ordinal.gateway.fix.codec.fields import encode_fields
-from ordinal.gateway.fix.dictionary.tags import TEST_REQUEST, Tag
-from ordinal.gateway.fix.session.writer import MessageWriter
-from ordinal.runtime.times import MILLISECOND_NS, SECOND_NS, DeadlineNs, Instant, MonotonicNs, UtcNs
+from exchange.runtime.times import MILLISECOND_NS, SECOND_NS, DeadlineNs, Instant, MonotonicNs, UtcNs
+from gateway.fix.codec.fields import encode_fields
+from gateway.fix.dictionary.tags import TEST_REQUEST, Tag
+from gateway.fix.session.writer import MessageWriter
 
 _ASK_AGAIN_NS = 2 * SECOND_NS
 _BELIEVE_STEP_NS = SECOND_NS

@@ -2,12 +2,13 @@
 
 import re
 
-from ordinal.gateway.fix.codec.fields import Fields, FieldViolation, encode_fields, parse_seq_num, parse_timestamp
-from ordinal.gateway.fix.codec.framing import Framing
-from ordinal.gateway.fix.codec.layouts import Layouts
-from ordinal.gateway.fix.codec.messages import ApplicationMessage, SlowPathRequest
-from ordinal.gateway.fix.codec.parser import split_fields
-from ordinal.gateway.fix.dictionary.tags import (
+from exchange.runtime.times import MILLISECOND_NS, SECOND_NS, DeadlineNs, Instant
+from gateway.fix.codec.fields import Fields, FieldViolation, encode_fields, parse_seq_num, parse_timestamp
+from gateway.fix.codec.framing import Framing
+from gateway.fix.codec.layouts import Layouts
+from gateway.fix.codec.messages import ApplicationMessage, SlowPathRequest
+from gateway.fix.codec.parser import split_fields
+from gateway.fix.dictionary.tags import (
     ADMIN_MSG_TYPES,
     BUSINESS_MESSAGE_REJECT,
     HEARTBEAT,
@@ -19,27 +20,26 @@ from ordinal.gateway.fix.dictionary.tags import (
     TEST_REQUEST,
     Tag,
 )
-from ordinal.gateway.fix.reject_reasons import SessionRejectReason
-from ordinal.gateway.fix.session.events import (
+from gateway.fix.reject_reasons import SessionRejectReason
+from gateway.fix.session.events import (
     ExpectedSeqNumAdvanced,
     GarbledResend,
     RejectReceived,
     SeqNumsSkipped,
     SeqNumTooLow,
 )
-from ordinal.gateway.fix.session.handshake import Handshake
-from ordinal.gateway.fix.session.inbound_gap import InboundMessage
-from ordinal.gateway.fix.session.peer_clock import PeerClock
-from ordinal.gateway.fix.session.settings import SessionSettings
-from ordinal.gateway.fix.session.state import ProtocolState, SessionPhase
-from ordinal.gateway.fix.session.validator import (
+from gateway.fix.session.handshake import Handshake
+from gateway.fix.session.inbound_gap import InboundMessage
+from gateway.fix.session.peer_clock import PeerClock
+from gateway.fix.session.settings import SessionSettings
+from gateway.fix.session.state import ProtocolState, SessionPhase
+from gateway.fix.session.validator import (
     MessageValidator,
     validate_gap_fill,
     validate_poss_dup,
     validate_resend_request,
 )
-from ordinal.gateway.fix.session.writer import MessageWriter
-from ordinal.runtime.times import MILLISECOND_NS, SECOND_NS, DeadlineNs, Instant
+from gateway.fix.session.writer import MessageWriter
 
 _FATAL_REJECTS = (SessionRejectReason.COMP_ID_PROBLEM, SessionRejectReason.SENDING_TIME_ACCURACY)
 GARBLED_WAIT_MS = 200

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from ordinal.runtime.times import UtcNs
+from exchange.runtime.times import UtcNs
 
 
 class ReportsSent(msgspec.Struct, frozen=True, gc=False):

@@ -20,22 +20,22 @@ The driver stores the entries from `drain_sent` and uses them to serve the peer'
 
 from collections.abc import Sequence
 
-from ordinal.gateway.fix.codec.fields import Fields, FieldViolation, encode_fields, parse_timestamp
-from ordinal.gateway.fix.codec.framing import Framing
-from ordinal.gateway.fix.codec.messages import Message
-from ordinal.gateway.fix.dictionary.tags import HEARTBEAT, TEST_REQUEST, Tag
-from ordinal.gateway.fix.reject_reasons import Reason, SessionRejectReason
-from ordinal.gateway.fix.session.events import Event, LogonReceived, MessageRejected, ResendRange
-from ordinal.gateway.fix.session.handshake import LOGOUT_TIMEOUT_S, Handshake, UnidentifiedConnection
-from ordinal.gateway.fix.session.inbound_gap import InboundMessage
-from ordinal.gateway.fix.session.peer_clock import PeerClock
-from ordinal.gateway.fix.session.receiver import MessageReceiver
-from ordinal.gateway.fix.session.sent_messages import AdministrativeSent, ReportsSent, SentEntry, StoredMessageSent
-from ordinal.gateway.fix.session.settings import Limits, SessionSettings
-from ordinal.gateway.fix.session.state import ProtocolState, SequenceState, SessionPhase, SessionProgress
-from ordinal.gateway.fix.session.validator import MessageValidator
-from ordinal.gateway.fix.session.writer import MessageWriter
-from ordinal.runtime.times import SECOND_NS, DeadlineNs, Instant, MonotonicNs, UtcNs
+from exchange.runtime.times import SECOND_NS, DeadlineNs, Instant, MonotonicNs, UtcNs
+from gateway.fix.codec.fields import Fields, FieldViolation, encode_fields, parse_timestamp
+from gateway.fix.codec.framing import Framing
+from gateway.fix.codec.messages import Message
+from gateway.fix.dictionary.tags import HEARTBEAT, TEST_REQUEST, Tag
+from gateway.fix.reject_reasons import Reason, SessionRejectReason
+from gateway.fix.session.events import Event, LogonReceived, MessageRejected, ResendRange
+from gateway.fix.session.handshake import LOGOUT_TIMEOUT_S, Handshake, UnidentifiedConnection
+from gateway.fix.session.inbound_gap import InboundMessage
+from gateway.fix.session.peer_clock import PeerClock
+from gateway.fix.session.receiver import MessageReceiver
+from gateway.fix.session.sent_messages import AdministrativeSent, ReportsSent, SentEntry, StoredMessageSent
+from gateway.fix.session.settings import Limits, SessionSettings
+from gateway.fix.session.state import ProtocolState, SequenceState, SessionPhase, SessionProgress
+from gateway.fix.session.validator import MessageValidator
+from gateway.fix.session.writer import MessageWriter
 
 _GRACE_NS = SECOND_NS * 6 // 5
 """Silence allowed per second of HeartBtInt, with 20% for transmission. A TestRequest's reply gets as long again."""

@@ -4,10 +4,10 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Protocol
 
-from ordinal.gateway.fix.codec.fields import MILLISECOND_DECIMALS, Fields
-from ordinal.gateway.fix.codec.messages import ROUTING_TAGS, ApplicationMessage, Message, RoutedMessage
-from ordinal.gateway.fix.dictionary.data_dictionary import DataDictionary
-from ordinal.gateway.fix.reject_reasons import Reason, SessionRejectReason
+from gateway.fix.codec.fields import MILLISECOND_DECIMALS, Fields
+from gateway.fix.codec.messages import ROUTING_TAGS, ApplicationMessage, Message, RoutedMessage
+from gateway.fix.dictionary.data_dictionary import DataDictionary
+from gateway.fix.reject_reasons import Reason, SessionRejectReason
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,16 +13,16 @@ from collections.abc import Sequence
 from enum import Enum, auto
 from typing import Final, NamedTuple, Protocol
 
-from ordinal.gateway.fix.codec.fields import parse_seq_num
-from ordinal.gateway.fix.dictionary.tags import Tag
-from ordinal.gateway.fix.reject_reasons import Reason
-from ordinal.gateway.fix.session.acknowledgements import AckTracker
-from ordinal.gateway.fix.session.events import Event, MessageQueued, MessageReceived, ResendRequested
-from ordinal.gateway.fix.session.inbound_gap import InboundGap, InboundMessage
-from ordinal.gateway.fix.session.outbound_gap import OutboundGap, PeerPosition
-from ordinal.gateway.fix.session.sent_messages import Resends, SentEntry, SeqNumsReset
-from ordinal.gateway.fix.session.settings import SessionSettings
-from ordinal.runtime.times import MILLISECOND_NS, SECOND_NS, DeadlineNs, Instant, MonotonicNs
+from exchange.runtime.times import MILLISECOND_NS, SECOND_NS, DeadlineNs, Instant, MonotonicNs
+from gateway.fix.codec.fields import parse_seq_num
+from gateway.fix.dictionary.tags import Tag
+from gateway.fix.reject_reasons import Reason
+from gateway.fix.session.acknowledgements import AckTracker
+from gateway.fix.session.events import Event, MessageQueued, MessageReceived, ResendRequested
+from gateway.fix.session.inbound_gap import InboundGap, InboundMessage
+from gateway.fix.session.outbound_gap import OutboundGap, PeerPosition
+from gateway.fix.session.sent_messages import Resends, SentEntry, SeqNumsReset
+from gateway.fix.session.settings import SessionSettings
 
 
 class SessionPhase(Enum):

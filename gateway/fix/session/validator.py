@@ -3,9 +3,10 @@
 from collections.abc import Iterable
 from typing import Final
 
-from ordinal.gateway.fix.codec.fields import Fields, FieldViolation, parse_seq_num, parse_timestamp, whole_seconds
-from ordinal.gateway.fix.dictionary.data_dictionary import TIMESTAMP
-from ordinal.gateway.fix.dictionary.tags import (
+from exchange.runtime.times import SECOND_NS, Instant, UtcNs
+from gateway.fix.codec.fields import Fields, FieldViolation, parse_seq_num, parse_timestamp, whole_seconds
+from gateway.fix.dictionary.data_dictionary import TIMESTAMP
+from gateway.fix.dictionary.tags import (
     ADMIN_MSG_TYPES,
     LOGOUT,
     RESEND_REQUEST,
@@ -13,11 +14,10 @@ from ordinal.gateway.fix.dictionary.tags import (
     TEST_REQUEST,
     Tag,
 )
-from ordinal.gateway.fix.reject_reasons import SessionRejectReason
-from ordinal.gateway.fix.session.inbound_gap import InboundMessage
-from ordinal.gateway.fix.session.peer_clock import PeerClock
-from ordinal.gateway.fix.session.settings import SessionSettings
-from ordinal.runtime.times import SECOND_NS, Instant, UtcNs
+from gateway.fix.reject_reasons import SessionRejectReason
+from gateway.fix.session.inbound_gap import InboundMessage
+from gateway.fix.session.peer_clock import PeerClock
+from gateway.fix.session.settings import SessionSettings
 
 _RESEND_TAGS: Final = frozenset((Tag.POSS_DUP_FLAG, Tag.POSS_RESEND, Tag.ORIG_SENDING_TIME))
 """Header tags that are accepted anywhere, because some engines, such as asyncfix, append them on a resend."""

@@ -2,10 +2,11 @@
 
 from collections.abc import Sequence
 
-from ordinal.gateway.fix.codec.fields import MAX_ECHO_BYTES, Fields, FieldViolation, encode_fields, printable_value
-from ordinal.gateway.fix.codec.framing import FrameEncoder
-from ordinal.gateway.fix.codec.messages import Message, encode_reply_routing
-from ordinal.gateway.fix.dictionary.tags import (
+from exchange.runtime.times import Instant, UtcNs
+from gateway.fix.codec.fields import MAX_ECHO_BYTES, Fields, FieldViolation, encode_fields, printable_value
+from gateway.fix.codec.framing import FrameEncoder
+from gateway.fix.codec.messages import Message, encode_reply_routing
+from gateway.fix.dictionary.tags import (
     BUSINESS_ID_TAGS,
     BUSINESS_MESSAGE_REJECT,
     HEARTBEAT,
@@ -15,13 +16,12 @@ from ordinal.gateway.fix.dictionary.tags import (
     TEST_REQUEST,
     Tag,
 )
-from ordinal.gateway.fix.reject_reasons import Reason, SessionRejectReason
-from ordinal.gateway.fix.session.events import MessageRejected
-from ordinal.gateway.fix.session.outbound_gap import PeerPosition
-from ordinal.gateway.fix.session.sent_messages import AdministrativeSent, GapFill, SentEntry, StoredMessageSent
-from ordinal.gateway.fix.session.settings import SessionSettings
-from ordinal.gateway.fix.session.state import ProtocolState
-from ordinal.runtime.times import Instant, UtcNs
+from gateway.fix.reject_reasons import Reason, SessionRejectReason
+from gateway.fix.session.events import MessageRejected
+from gateway.fix.session.outbound_gap import PeerPosition
+from gateway.fix.session.sent_messages import AdministrativeSent, GapFill, SentEntry, StoredMessageSent
+from gateway.fix.session.settings import SessionSettings
+from gateway.fix.session.state import ProtocolState
 
 _REF_MSG_TYPE_BYTES = 8
 """A longer MsgType(35) is not repeated in RefMsgType(372)."""

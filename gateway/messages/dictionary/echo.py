@@ -8,11 +8,11 @@ import re
 from collections.abc import Iterable, Iterator
 from typing import Final
 
-from ordinal.gateway.fix.codec.fields import Fields, encode_fields, group_entries
-from ordinal.gateway.fix.dictionary.tags import LAST_FIX_4_4_TAG, Tag, Version
-from ordinal.gateway.messages.dictionary.field_table import expand_ranges
-from ordinal.gateway.messages.dictionary.message_table import HEADER, messages, parts, walk_tags
-from ordinal.gateway.messages.dictionary.wire_format import Dialect
+from gateway.fix.codec.fields import Fields, encode_fields, group_entries
+from gateway.fix.dictionary.tags import LAST_FIX_4_4_TAG, Tag, Version
+from gateway.messages.dictionary.field_table import expand_ranges
+from gateway.messages.dictionary.message_table import HEADER, messages, parts, walk_tags
+from gateway.messages.dictionary.wire_format import Dialect
 
 ECHO_BYTES: Final = 512
 """Maximum size of an order's echoed fields, with their tags. A larger order is rejected as UNSUPPORTED_TERM."""

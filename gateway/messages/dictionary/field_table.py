@@ -6,7 +6,7 @@ A value of one FIX version is valid in all of them. Listing a field here does no
 from collections.abc import Iterable, Iterator
 from typing import Final
 
-from ordinal.gateway.fix.dictionary.data_dictionary import FieldDefinition
+from gateway.fix.dictionary.data_dictionary import FieldDefinition
 
 
 def split_rows(table: str) -> Iterator[list[str]]:

@@ -6,9 +6,9 @@ before it can get a business-level reject. A test compares the table with the st
 
 from typing import Final
 
-from ordinal.gateway.fix.dictionary.data_dictionary import GroupDefinition
-from ordinal.gateway.fix.dictionary.tags import Tag
-from ordinal.gateway.messages.dictionary.field_table import expand_ranges, split_rows
+from gateway.fix.dictionary.data_dictionary import GroupDefinition
+from gateway.fix.dictionary.tags import Tag
+from gateway.messages.dictionary.field_table import expand_ranges, split_rows
 
 _TABLE: Final = """
 78 79 80 209 467 539 661 736 1752-1755 2727 2927

@@ -3,7 +3,7 @@
 The data dictionaries decide at the session level. An order, a replace or a mass request must also pass an allow-list: a
 tag is accepted if the venue acts on it, if it is informational, or if its value asks for the default behavior. Any
 other tag causes a business-level reject (decision 31). That check runs
-once per learned layout (ordinal.gateway.fix.codec.layouts), not once per order.
+once per learned layout (gateway.fix.codec.layouts), not once per order.
 """
 
 import re
@@ -11,10 +11,10 @@ from collections.abc import Collection, Mapping
 from dataclasses import replace
 from typing import Final
 
-from ordinal.gateway.fix.codec.fields import MAX_ECHO_BYTES, SOH, Fields, parse_unsigned
-from ordinal.gateway.fix.codec.messages import ROUTING_TAGS, ApplicationMessage, RoutedMessage, SlowPathRequest
-from ordinal.gateway.fix.dictionary.data_dictionary import FIXT, DataDictionary, GroupDefinition, MessageDefinition
-from ordinal.gateway.fix.dictionary.tags import (
+from gateway.fix.codec.fields import MAX_ECHO_BYTES, SOH, Fields, parse_unsigned
+from gateway.fix.codec.messages import ROUTING_TAGS, ApplicationMessage, RoutedMessage, SlowPathRequest
+from gateway.fix.dictionary.data_dictionary import FIXT, DataDictionary, GroupDefinition, MessageDefinition
+from gateway.fix.dictionary.tags import (
     ADMIN_MSG_TYPES,
     APPLICATION_MSG_TYPES,
     HEADER_TAGS,
@@ -28,11 +28,11 @@ from ordinal.gateway.fix.dictionary.tags import (
     Tag,
     Version,
 )
-from ordinal.gateway.fix.reject_reasons import SessionRejectReason
-from ordinal.gateway.messages.dictionary.field_table import FIELDS, expand_ranges, split_rows
-from ordinal.gateway.messages.dictionary.group_table import GROUPS
-from ordinal.gateway.messages.dictionary.message_table import inbound_messages
-from ordinal.gateway.messages.dictionary.wire_format import Dialect
+from gateway.fix.reject_reasons import SessionRejectReason
+from gateway.messages.dictionary.field_table import FIELDS, expand_ranges, split_rows
+from gateway.messages.dictionary.group_table import GROUPS
+from gateway.messages.dictionary.message_table import inbound_messages
+from gateway.messages.dictionary.wire_format import Dialect
 
 _STANDARD_TAGS: Final = """
 * 22 48 54 55 65 106 107 167 200-202 206 207 223-228 231 239 240 255 348-351 454 460 461 470-472 541 543 667 691 762

@@ -13,9 +13,9 @@ from collections.abc import Iterable, Iterator, Mapping
 from enum import StrEnum
 from typing import Final, NamedTuple
 
-from ordinal.gateway.fix.dictionary.tags import Version
-from ordinal.gateway.messages.dictionary.field_table import FIELDS, split_rows
-from ordinal.gateway.messages.dictionary.wire_format import Dialect
+from gateway.fix.dictionary.tags import Version
+from gateway.messages.dictionary.field_table import FIELDS, split_rows
+from gateway.messages.dictionary.wire_format import Dialect
 
 
 class Field(NamedTuple):

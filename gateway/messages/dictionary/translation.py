@@ -9,8 +9,8 @@ from functools import cache
 from itertools import takewhile
 from typing import Final, NamedTuple
 
-from ordinal.gateway.fix.codec.fields import MICROSECOND_DECIMALS, SOH, encode_fields
-from ordinal.gateway.fix.dictionary.tags import (
+from gateway.fix.codec.fields import MICROSECOND_DECIMALS, SOH, encode_fields
+from gateway.fix.dictionary.tags import (
     BY_BEGIN_STRING,
     EXECUTION_REPORT,
     INCREMENTAL_REFRESH,
@@ -22,8 +22,8 @@ from ordinal.gateway.fix.dictionary.tags import (
     Tag,
     Version,
 )
-from ordinal.gateway.messages.dictionary.echo import REPORT_TAGS, is_accepted_by_quickfixn, is_allowed_in_fix_4_2
-from ordinal.gateway.messages.dictionary.message_table import (
+from gateway.messages.dictionary.echo import REPORT_TAGS, is_accepted_by_quickfixn, is_allowed_in_fix_4_2
+from gateway.messages.dictionary.message_table import (
     HEADER,
     Derived,
     MessagePart,
@@ -33,7 +33,7 @@ from ordinal.gateway.messages.dictionary.message_table import (
     messages,
     parts,
 )
-from ordinal.gateway.messages.dictionary.wire_format import CANONICAL, Dialect, WireFormat
+from gateway.messages.dictionary.wire_format import CANONICAL, Dialect, WireFormat
 
 _RENDERED_TYPES: Final = frozenset(
     message.msg_type.encode()

@@ -3,8 +3,8 @@
 from enum import StrEnum
 from typing import NamedTuple
 
-from ordinal.gateway.fix.codec.fields import MICROSECOND_DECIMALS, MILLISECOND_DECIMALS
-from ordinal.gateway.fix.dictionary.tags import Version
+from gateway.fix.codec.fields import MICROSECOND_DECIMALS, MILLISECOND_DECIMALS
+from gateway.fix.dictionary.tags import Version
 
 
 class Dialect(StrEnum):

@@ -3,7 +3,7 @@
 User partition records are derived from settled input, so they can be sent from the live edge. A new epoch restores them
 at the same stream positions, and those already sent are skipped (architecture, rule 3). Sent reports are therefore
 identified by (stream, stream position), never by partition position. Sessions with a backlog are served by
-ordinal.gateway.sessions.delivery.report_delivery.
+gateway.sessions.delivery.report_delivery.
 """
 
 import asyncio
@@ -15,12 +15,12 @@ from typing import NamedTuple, Protocol
 
 import msgspec
 
-from ordinal.exchange.records.partitions import ALL_PARTICIPANTS
-from ordinal.exchange.records.positions import End, Position, StreamEnd, StreamPosition
-from ordinal.exchange.records.trading.entities import find_recipient
-from ordinal.exchange.records.trading.news import NewsDelivered
-from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.exchange.records.trading.trade_tape import (
+from exchange.records.partitions import ALL_PARTICIPANTS
+from exchange.records.positions import End, Position, StreamEnd, StreamPosition
+from exchange.records.trading.entities import find_recipient
+from exchange.records.trading.news import NewsDelivered
+from exchange.records.trading.reject_reasons import RejectReason
+from exchange.records.trading.trade_tape import (
     CancelReason,
     CancelRejected,
     ConnectionStateReported,
@@ -38,7 +38,7 @@ from ordinal.exchange.records.trading.trade_tape import (
     ScriptedMessage,
     StatusUnknown,
 )
-from ordinal.exchange.records.trading.user_feed import (
+from exchange.records.trading.user_feed import (
     FeedHeartbeat,
     Fill,
     UserFeedPayload,
@@ -46,19 +46,19 @@ from ordinal.exchange.records.trading.user_feed import (
     decode_user_feed,
     user_stream,
 )
-from ordinal.exchange.streams.api import SEQUENCED, LogError, ReadGapError, ReadRun, StreamClient
-from ordinal.exchange.telemetry.status import ReaderStatus
-from ordinal.gateway.clock import instant
-from ordinal.gateway.fix.codec.messages import Message
-from ordinal.gateway.limits import GatewayLimits
-from ordinal.gateway.messages.execution_report import render
-from ordinal.gateway.messages.news import operator_news
-from ordinal.gateway.messages.value_texts import UTC_DATES, TradeDates
-from ordinal.gateway.sessions.context import SessionContext
-from ordinal.gateway.sessions.delivery.stall_detector import StallDetector
-from ordinal.gateway.sessions.order_latency import MessageKey
-from ordinal.gateway.transport.intake import Intake, RequestKey
-from ordinal.runtime.times import Instant, MonotonicNs, UtcNs
+from exchange.runtime.times import Instant, MonotonicNs, UtcNs
+from exchange.streams.api import SEQUENCED, LogError, ReadGapError, ReadRun, StreamClient
+from exchange.telemetry.status import ReaderStatus
+from gateway.clock import instant
+from gateway.fix.codec.messages import Message
+from gateway.limits import GatewayLimits
+from gateway.messages.execution_report import render
+from gateway.messages.news import operator_news
+from gateway.messages.value_texts import UTC_DATES, TradeDates
+from gateway.sessions.context import SessionContext
+from gateway.sessions.delivery.stall_detector import StallDetector
+from gateway.sessions.order_latency import MessageKey
+from gateway.transport.intake import Intake, RequestKey
 
 Records = Sequence[UserFeedPayload]
 
@@ -69,8 +69,8 @@ _BULK_RECORDS = 100
 ControlReport = MassCanceled | MassStatusReported | ConnectionStateReported
 """The records that the gateway consumes instead of rendering.
 
-They contribute to a mass request's response (ordinal.gateway.sessions.delivery.mass_requests) or update the
-connection state (ordinal.gateway.order_entry.connection_state).
+They contribute to a mass request's response (gateway.sessions.delivery.mass_requests) or update the
+connection state (gateway.order_entry.connection_state).
 """
 
 RejectReport = OrderRejected | CancelRejected | ReplaceRejected | StatusUnknown

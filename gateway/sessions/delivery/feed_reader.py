@@ -4,14 +4,14 @@ import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 
-from ordinal.exchange.records.positions import End, Position, StreamEnd, StreamPosition
-from ordinal.exchange.records.trading.trade_tape import TapeRecord
-from ordinal.exchange.records.trading.user_feed import cause_of, decode_user_feed
-from ordinal.exchange.streams.api import HistoryRemovedError, ReadRun, StreamClient
-from ordinal.exchange.streams.search import LogSearch
-from ordinal.gateway.sessions.delivery.dispatcher import Feed, Records, ReportDispatcher
-from ordinal.gateway.sessions.journal_reader import find_first_retained
-from ordinal.runtime.times import UtcNs
+from exchange.records.positions import End, Position, StreamEnd, StreamPosition
+from exchange.records.trading.trade_tape import TapeRecord
+from exchange.records.trading.user_feed import cause_of, decode_user_feed
+from exchange.runtime.times import UtcNs
+from exchange.streams.api import HistoryRemovedError, ReadRun, StreamClient
+from exchange.streams.search import LogSearch
+from gateway.sessions.delivery.dispatcher import Feed, Records, ReportDispatcher
+from gateway.sessions.journal_reader import find_first_retained
 
 _NO_LIMIT = 2**63
 _LEVEL_POLL_S = 0.02

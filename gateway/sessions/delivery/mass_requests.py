@@ -16,18 +16,18 @@ from collections.abc import Mapping
 
 import msgspec
 
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.trading.ids import format_order_id
-from ordinal.exchange.records.trading.order_entry import MassCancel, MassScope, MassStatusRequest
-from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.exchange.records.trading.trade_tape import MassCanceled, MassStatusReported
-from ordinal.gateway.fix.codec.fields import timestamp_text
-from ordinal.gateway.fix.codec.messages import Message
-from ordinal.gateway.fix.dictionary.tags import EXECUTION_REPORT, ORDER_MASS_CANCEL_REPORT
-from ordinal.gateway.fix.reject_reasons import OTHER
-from ordinal.gateway.limits import DEFAULT_GATEWAY_LIMITS
-from ordinal.gateway.messages.rejects import format_request_reject
-from ordinal.runtime.times import SECOND_NS, DeadlineNs, MonotonicNs
+from exchange.records.codec import encode
+from exchange.records.trading.ids import format_order_id
+from exchange.records.trading.order_entry import MassCancel, MassScope, MassStatusRequest
+from exchange.records.trading.reject_reasons import RejectReason
+from exchange.records.trading.trade_tape import MassCanceled, MassStatusReported
+from exchange.runtime.times import SECOND_NS, DeadlineNs, MonotonicNs
+from gateway.fix.codec.fields import timestamp_text
+from gateway.fix.codec.messages import Message
+from gateway.fix.dictionary.tags import EXECUTION_REPORT, ORDER_MASS_CANCEL_REPORT
+from gateway.fix.reject_reasons import OTHER
+from gateway.limits import DEFAULT_GATEWAY_LIMITS
+from gateway.messages.rejects import format_request_reject
 
 MAX_STATE_BYTES = 32_768
 """Maximum bytes of open requests in the session state. The state is one record, and thousands may be open."""

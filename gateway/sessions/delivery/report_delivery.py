@@ -13,19 +13,19 @@ from functools import partial
 from itertools import groupby
 from typing import Protocol
 
-from ordinal.exchange.records.platform.session_journal import ReportRun
-from ordinal.exchange.records.trading.user_feed import UserFeedPayload, decode_user_feed
-from ordinal.exchange.streams.api import HistoryRemovedError
-from ordinal.exchange.telemetry.log import logger
-from ordinal.gateway.clock import instant
-from ordinal.gateway.fix.codec.messages import Message
-from ordinal.gateway.fix.dictionary.tags import POSS_RESEND
-from ordinal.gateway.messages.news import LostRange, never_sent_news
-from ordinal.gateway.sessions.context import SessionContext
-from ordinal.gateway.sessions.delivery.dispatcher import Feed, Records, ReportBatch, ReportDispatcher
-from ordinal.gateway.sessions.delivery.feed_reader import FeedReader
-from ordinal.gateway.sessions.owned_session import OwnedSession
-from ordinal.runtime.times import Instant, UtcNs
+from exchange.records.platform.session_journal import ReportRun
+from exchange.records.trading.user_feed import UserFeedPayload, decode_user_feed
+from exchange.runtime.times import Instant, UtcNs
+from exchange.streams.api import HistoryRemovedError
+from exchange.telemetry.log import logger
+from gateway.clock import instant
+from gateway.fix.codec.messages import Message
+from gateway.fix.dictionary.tags import POSS_RESEND
+from gateway.messages.news import LostRange, never_sent_news
+from gateway.sessions.context import SessionContext
+from gateway.sessions.delivery.dispatcher import Feed, Records, ReportBatch, ReportDispatcher
+from gateway.sessions.delivery.feed_reader import FeedReader
+from gateway.sessions.owned_session import OwnedSession
 
 log = logger()
 

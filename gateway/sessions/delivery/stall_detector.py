@@ -7,10 +7,10 @@ partition. If heartbeats stop or arrive late, so would reports (decision 38).
 from collections.abc import Mapping
 from typing import Protocol
 
-from ordinal.gateway.fix.codec.messages import Message
-from ordinal.gateway.messages.news import news
-from ordinal.gateway.messages.value_texts import join_symbols
-from ordinal.runtime.times import MILLISECOND_NS, DeadlineNs, MonotonicNs, UtcNs
+from exchange.runtime.times import MILLISECOND_NS, DeadlineNs, MonotonicNs, UtcNs
+from gateway.fix.codec.messages import Message
+from gateway.messages.news import news
+from gateway.messages.value_texts import join_symbols
 
 _REOPEN_DELAY_NS = 250 * MILLISECOND_NS
 """The least time from the first timely heartbeat of a stalled partition to the reopening of the gate.

@@ -6,35 +6,35 @@ from contextlib import suppress
 from functools import partial
 from typing import NamedTuple
 
-from ordinal.exchange.records.trading.entities import Session, find_token_name, name_token_session
-from ordinal.exchange.streams.api import ClaimRejectedError
-from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.status import RejectedLogon
-from ordinal.gateway.clock import instant
-from ordinal.gateway.fix.codec.fields import escape_value
-from ordinal.gateway.fix.dictionary.tags import BY_BEGIN_STRING, Tag
-from ordinal.gateway.fix.reject_reasons import Reason
-from ordinal.gateway.fix.session.events import LogonReceived
-from ordinal.gateway.fix.session.handshake import UnidentifiedConnection
-from ordinal.gateway.limits import GatewayLimits
-from ordinal.gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
-from ordinal.gateway.messages.rejects import GatewayRejectReason
-from ordinal.gateway.sessions.context import SessionContext
-from ordinal.gateway.sessions.credentials import (
+from exchange.records.trading.entities import Session, find_token_name, name_token_session
+from exchange.runtime.times import SECOND_NS, Instant, MonotonicNs
+from exchange.streams.api import ClaimRejectedError
+from exchange.telemetry.log import logger
+from exchange.telemetry.status import RejectedLogon
+from gateway.clock import instant
+from gateway.fix.codec.fields import escape_value
+from gateway.fix.dictionary.tags import BY_BEGIN_STRING, Tag
+from gateway.fix.reject_reasons import Reason
+from gateway.fix.session.events import LogonReceived
+from gateway.fix.session.handshake import UnidentifiedConnection
+from gateway.limits import GatewayLimits
+from gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
+from gateway.messages.rejects import GatewayRejectReason
+from gateway.sessions.context import SessionContext
+from gateway.sessions.credentials import (
     Authenticator,
     NotCheckedError,
     Passwords,
     WrongCredentialsError,
     is_address_allowed,
 )
-from ordinal.gateway.sessions.journal import JournalState
-from ordinal.gateway.sessions.ports.registry import SessionRegistry
-from ordinal.gateway.transport.acceptor import RejectedLogons
-from ordinal.gateway.transport.allowance import BULK_COST
-from ordinal.gateway.transport.fix_connection import FixConnection
-from ordinal.gateway.transport.held_input import PauseReason
-from ordinal.gateway.transport.reject_history import RejectHistory
-from ordinal.runtime.times import SECOND_NS, Instant, MonotonicNs
+from gateway.sessions.journal import JournalState
+from gateway.sessions.ports.registry import SessionRegistry
+from gateway.transport.acceptor import RejectedLogons
+from gateway.transport.allowance import BULK_COST
+from gateway.transport.fix_connection import FixConnection
+from gateway.transport.held_input import PauseReason
+from gateway.transport.reject_history import RejectHistory
 
 NEW_PASSWORD_BYTES = 8
 """Minimum length of NewPassword(925) in bytes. A Logon with a shorter one is rejected."""

@@ -4,17 +4,17 @@ import asyncio
 from contextlib import suppress
 from functools import partial
 
-from ordinal.gateway.limits import GatewayLimits
-from ordinal.gateway.message_log.writer import MessageLog
-from ordinal.gateway.messages.rejects import GatewayRejectReason
-from ordinal.gateway.sessions.credentials import Authenticator, Passwords
-from ordinal.gateway.sessions.handler import ConnectionEnd
-from ordinal.gateway.sessions.ports.logon import HopLogonHandler, LogonHandler, LogonPolicy
-from ordinal.gateway.sessions.ports.registry import SessionRegistry
-from ordinal.gateway.transport.acceptor import Acceptor, RejectedLogons
-from ordinal.gateway.transport.fix_connection import FixConnection
-from ordinal.gateway.transport.hop import HopAcceptor
-from ordinal.gateway.transport.reject_history import RejectHistory
+from gateway.limits import GatewayLimits
+from gateway.message_log.writer import MessageLog
+from gateway.messages.rejects import GatewayRejectReason
+from gateway.sessions.credentials import Authenticator, Passwords
+from gateway.sessions.handler import ConnectionEnd
+from gateway.sessions.ports.logon import HopLogonHandler, LogonHandler, LogonPolicy
+from gateway.sessions.ports.registry import SessionRegistry
+from gateway.transport.acceptor import Acceptor, RejectedLogons
+from gateway.transport.fix_connection import FixConnection
+from gateway.transport.hop import HopAcceptor
+from gateway.transport.reject_history import RejectHistory
 
 _LOGOUT_S = 2.0
 """How long a shutdown waits for clients to disconnect, and then again for their sessions to be released."""

@@ -6,25 +6,25 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Protocol
 
-from ordinal.exchange.records.platform.epochs import RecordsLost
-from ordinal.exchange.records.trading.entities import Session
-from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.status import ClientEvent
-from ordinal.gateway.clock import instant
-from ordinal.gateway.fix.reject_reasons import Reason, SessionRejectReason
-from ordinal.gateway.messages.news import data_lost_news, reset_news
-from ordinal.gateway.messages.rejects import GatewayRejectReason
-from ordinal.gateway.sessions.acquirer import SessionAcquirer, SessionProfile
-from ordinal.gateway.sessions.context import SessionContext
-from ordinal.gateway.sessions.handler import ConnectionEnd, SessionHandler
-from ordinal.gateway.sessions.journal import LOSS_NOTICE, Resets
-from ordinal.gateway.sessions.owned_session import OwnedSession
-from ordinal.gateway.transport.allowance import Allowance
-from ordinal.gateway.transport.fix_connection import FixConnection
-from ordinal.gateway.transport.held_input import PauseReason
-from ordinal.gateway.transport.intake import Intake
-from ordinal.runtime.tasks import log_failure, spawn
-from ordinal.runtime.times import SECOND_NS, Instant
+from exchange.records.platform.epochs import RecordsLost
+from exchange.records.trading.entities import Session
+from exchange.runtime.tasks import log_failure, spawn
+from exchange.runtime.times import SECOND_NS, Instant
+from exchange.telemetry.log import logger
+from exchange.telemetry.status import ClientEvent
+from gateway.clock import instant
+from gateway.fix.reject_reasons import Reason, SessionRejectReason
+from gateway.messages.news import data_lost_news, reset_news
+from gateway.messages.rejects import GatewayRejectReason
+from gateway.sessions.acquirer import SessionAcquirer, SessionProfile
+from gateway.sessions.context import SessionContext
+from gateway.sessions.handler import ConnectionEnd, SessionHandler
+from gateway.sessions.journal import LOSS_NOTICE, Resets
+from gateway.sessions.owned_session import OwnedSession
+from gateway.transport.allowance import Allowance
+from gateway.transport.fix_connection import FixConnection
+from gateway.transport.held_input import PauseReason
+from gateway.transport.intake import Intake
 
 RESET_WAIT_S = 60
 """The longest time for which a sequence reset waits until a session's queue has been processed, or its resend sent."""

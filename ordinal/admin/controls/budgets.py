@@ -7,21 +7,21 @@ record is skipped, and stays so until the operator resets its budgets.
 
 from collections.abc import Iterator
 
+from exchange.records.codec import try_decode
+from exchange.records.ledger.names import TRADES_PREFIX, TRANSACTIONS
+from exchange.records.ledger.trades import TradeExecuted
+from exchange.records.ledger.transactions import Transaction
+from exchange.records.positions import Record
+from exchange.records.registry import decode_record
+from exchange.records.trading import operator_commands, trade_tape
+from exchange.records.trading.credit import CREDIT, BudgetInstruction, BudgetReport
+from exchange.records.trading.operator_commands import ResetBudgets, SuspendBudgets
+from exchange.records.trading.reference_data import ParticipantSet
+from exchange.records.trading.rules import Rules
+from exchange.reference.venue_state import VenueState
 from ordinal.admin.attribution import Attribution, encode_checked
 from ordinal.admin.operator_peer import OperatorPeer
 from ordinal.errors import RejectedError
-from ordinal.exchange.records.codec import try_decode
-from ordinal.exchange.records.ledger.names import TRADES_PREFIX, TRANSACTIONS
-from ordinal.exchange.records.ledger.trades import TradeExecuted
-from ordinal.exchange.records.ledger.transactions import Transaction
-from ordinal.exchange.records.positions import Record
-from ordinal.exchange.records.registry import decode_record
-from ordinal.exchange.records.trading import operator_commands, trade_tape
-from ordinal.exchange.records.trading.credit import CREDIT, BudgetInstruction, BudgetReport
-from ordinal.exchange.records.trading.operator_commands import ResetBudgets, SuspendBudgets
-from ordinal.exchange.records.trading.reference_data import ParticipantSet
-from ordinal.exchange.records.trading.rules import Rules
-from ordinal.exchange.reference.venue_state import VenueState
 
 _CREDIT_DECODERS = ("matcher", "clearer", "transactor", "risk")
 """The decoders through which the changes of a budget pass."""

@@ -10,6 +10,27 @@ from contextlib import AsyncExitStack
 from dataclasses import dataclass, field
 from functools import partial
 
+from exchange.hosting.polling import PartitionPoller
+from exchange.hosting.status_client import open_status_client
+from exchange.records.partitions import PartitionKind
+from exchange.records.trading import reference_data
+from exchange.records.trading.operator_commands import (
+    EmergencyCommand,
+    InstrumentHalted,
+    KillScope,
+    KillSwitchSet,
+    emergency_stream,
+)
+from exchange.records.trading.reference_data import SessionSet, decode_reference_data
+from exchange.records.trading.reject_reasons import RejectReason
+from exchange.records.trading.trade_tape import CommandRejected, KillSwitchChanged
+from exchange.reference.venue_state import VenueState
+from exchange.runtime.remedies import format_command
+from exchange.runtime.tasks import limit_time, start_awaited
+from exchange.streams.api import (
+    LogError,
+    retry_until_connected,
+)
 from ordinal.admin.attribution import encode_checked
 from ordinal.admin.controls.pending import CommandKeeper, lift_command
 from ordinal.admin.operator_peer import TIMEOUT_S, Authority, Authorize, Confirmation, OperatorPeer
@@ -18,28 +39,7 @@ from ordinal.config.deployment import Deployment
 from ordinal.config.entity_checks import list_names
 from ordinal.config.process_plan import OPERATOR
 from ordinal.errors import CheckFailedError, CommandError, RejectedError, UnknownNameError, UnreachableError, UsageError
-from ordinal.exchange.hosting.polling import PartitionPoller
-from ordinal.exchange.hosting.status_client import open_status_client
-from ordinal.exchange.records.partitions import PartitionKind
-from ordinal.exchange.records.trading import reference_data
-from ordinal.exchange.records.trading.operator_commands import (
-    EmergencyCommand,
-    InstrumentHalted,
-    KillScope,
-    KillSwitchSet,
-    emergency_stream,
-)
-from ordinal.exchange.records.trading.reference_data import SessionSet, decode_reference_data
-from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.exchange.records.trading.trade_tape import CommandRejected, KillSwitchChanged
-from ordinal.exchange.reference.venue_state import VenueState
-from ordinal.exchange.streams.api import (
-    LogError,
-    retry_until_connected,
-)
 from ordinal.history.venue_log import explain_stop, name_venue
-from ordinal.runtime.remedies import format_command
-from ordinal.runtime.tasks import limit_time, start_awaited
 
 _Outcome = Confirmation | CommandError
 

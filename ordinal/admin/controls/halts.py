@@ -4,15 +4,12 @@ import shlex
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 
-from ordinal.admin.operator_peer import TIMEOUT_S, OperatorPeer, repeat_until_timeout
-from ordinal.admin.stream_summary import StreamSummary
-from ordinal.errors import UnreachableError
-from ordinal.exchange.hosting.pending_commands import PendingCommands, call_with_timeout
-from ordinal.exchange.hosting.polling import poll_statuses
-from ordinal.exchange.matching.matcher import Matcher
-from ordinal.exchange.records.platform.epochs import RecordsLost
-from ordinal.exchange.records.trading import operator_commands
-from ordinal.exchange.records.trading.operator_commands import (
+from exchange.hosting.pending_commands import PendingCommands, call_with_timeout
+from exchange.hosting.polling import poll_statuses
+from exchange.matching.matcher import Matcher
+from exchange.records.platform.epochs import RecordsLost
+from exchange.records.trading import operator_commands
+from exchange.records.trading.operator_commands import (
     InstrumentResumed,
     KillScope,
     KillSwitchSet,
@@ -20,10 +17,13 @@ from ordinal.exchange.records.trading.operator_commands import (
     PhaseSet,
     decode_operator_command,
 )
-from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.telemetry.status import DecoderHostStatus, KillSwitchStatus
-from ordinal.runtime.reasons import system_reason_of
-from ordinal.runtime.remedies import format_command
+from exchange.records.trading.phases import TradingPhase
+from exchange.runtime.reasons import system_reason_of
+from exchange.runtime.remedies import format_command
+from exchange.telemetry.status import DecoderHostStatus, KillSwitchStatus
+from ordinal.admin.operator_peer import TIMEOUT_S, OperatorPeer, repeat_until_timeout
+from ordinal.admin.stream_summary import StreamSummary
+from ordinal.errors import UnreachableError
 
 
 async def lock_halts(peer: OperatorPeer, partitions: Collection[str]) -> set[str]:

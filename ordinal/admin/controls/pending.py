@@ -10,22 +10,17 @@ from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
-from ordinal.config.deployment import Deployment
-from ordinal.config.entity_checks import list_names
-from ordinal.config.process_plan import explain_other_data_dir
-from ordinal.errors import CheckFailedError, CommandError, RejectedError, UnknownNameError, UnreachableError
-from ordinal.exchange.hosting.local_storage import has_run
-from ordinal.exchange.hosting.pending_commands import (
+from exchange.hosting.local_storage import has_run
+from exchange.hosting.pending_commands import (
     NotKeptError,
     PendingCommand,
     PendingCommands,
     call_with_timeout,
     name_command,
 )
-from ordinal.exchange.hosting.pending_feed import CHECK_INTERVAL_NS
-from ordinal.exchange.operating_system import check_port_free
-from ordinal.exchange.records.partitions import PartitionKind
-from ordinal.exchange.records.trading.operator_commands import (
+from exchange.hosting.pending_feed import CHECK_INTERVAL_NS
+from exchange.records.partitions import PartitionKind
+from exchange.records.trading.operator_commands import (
     EmergencyCommand,
     InstrumentHalted,
     InstrumentResumed,
@@ -36,11 +31,16 @@ from ordinal.exchange.records.trading.operator_commands import (
     decode_operator_command,
     is_command_stream,
 )
-from ordinal.exchange.streams.api import History, LogError
+from exchange.runtime.operating_system import check_port_free
+from exchange.runtime.reasons import system_reason_of
+from exchange.runtime.remedies import format_command
+from exchange.runtime.times import SECOND_NS
+from exchange.streams.api import History, LogError
+from ordinal.config.deployment import Deployment
+from ordinal.config.entity_checks import list_names
+from ordinal.config.process_plan import explain_other_data_dir
+from ordinal.errors import CheckFailedError, CommandError, RejectedError, UnknownNameError, UnreachableError
 from ordinal.history.venue_log import explain_stop, read_entities, read_log
-from ordinal.runtime.reasons import system_reason_of
-from ordinal.runtime.remedies import format_command
-from ordinal.runtime.times import SECOND_NS
 
 _LOG_TIMEOUT_S = 10.0
 """How long a command may read the log of a stopped venue. It has stored or removed the pending command by then."""

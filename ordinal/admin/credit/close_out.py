@@ -10,6 +10,30 @@ from contextlib import suppress
 from decimal import Decimal, localcontext
 from typing import NamedTuple
 
+from exchange.record_text import quantity_text
+from exchange.records.partitions import SESSION
+from exchange.records.trading import operator_commands
+from exchange.records.trading.entities import (
+    Instrument,
+    find_recipient,
+    find_token_name,
+    name_close_out_session,
+)
+from exchange.records.trading.ids import format_order_id
+from exchange.records.trading.operator_commands import DECIMAL_PATTERN, CloseOut
+from exchange.records.trading.order_entry import Side
+from exchange.records.trading.rules import Rules
+from exchange.records.trading.trade_tape import (
+    CommandRejected,
+    InputRejected,
+    OrderCanceled,
+    TapePayload,
+    Trade,
+)
+from exchange.reference.venue_state import VenueState
+from exchange.runtime.remedies import format_command
+from exchange.runtime.times import UtcNs
+from gateway.messages.value_texts import average_price
 from ordinal.admin.attribution import encode_checked
 from ordinal.admin.context import ByName, Context, find_instrument, find_participant
 from ordinal.admin.credit.overdrafts import read_booked_balances
@@ -19,30 +43,6 @@ from ordinal.api.errors import ApiError
 from ordinal.api.ledger.responses import Balances
 from ordinal.config.process_plan import OPERATOR
 from ordinal.errors import CommandError, RejectedError, UsageError
-from ordinal.exchange.record_text import quantity_text
-from ordinal.exchange.records.partitions import SESSION
-from ordinal.exchange.records.trading import operator_commands
-from ordinal.exchange.records.trading.entities import (
-    Instrument,
-    find_recipient,
-    find_token_name,
-    name_close_out_session,
-)
-from ordinal.exchange.records.trading.ids import format_order_id
-from ordinal.exchange.records.trading.operator_commands import DECIMAL_PATTERN, CloseOut
-from ordinal.exchange.records.trading.order_entry import Side
-from ordinal.exchange.records.trading.rules import Rules
-from ordinal.exchange.records.trading.trade_tape import (
-    CommandRejected,
-    InputRejected,
-    OrderCanceled,
-    TapePayload,
-    Trade,
-)
-from ordinal.exchange.reference.venue_state import VenueState
-from ordinal.gateway.messages.value_texts import average_price
-from ordinal.runtime.remedies import format_command
-from ordinal.runtime.times import UtcNs
 
 _STREAM = operator_commands.emergency_stream(f"{OPERATOR}/close-out")
 _DIGITS = 80

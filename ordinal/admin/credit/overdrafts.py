@@ -14,6 +14,26 @@ from contextlib import contextmanager
 from fractions import Fraction
 from typing import TypeVar
 
+from exchange.hosting.polling import poll_statuses
+from exchange.ledger.risk import RiskDecoder
+from exchange.ledger.transactor.transactor import Transactor
+from exchange.matching.matcher import Matcher
+from exchange.partitioners.clearing_partitioner import ClearingPartitioner
+from exchange.records.codec import decimal_text
+from exchange.records.ledger.names import TRANSACTIONS, trades_stream
+from exchange.records.partitions import CLEARING
+from exchange.records.positions import End
+from exchange.records.tables import Problem
+from exchange.records.trading.entities import Participant
+from exchange.records.trading.fees import apply_rate
+from exchange.records.trading.operator_commands import AmendTrade
+from exchange.records.trading.order_entry import Side
+from exchange.records.trading.trade_tape import Trade, TradeAmended
+from exchange.reference.venue_state import VenueState
+from exchange.runtime.reasons import reason_of
+from exchange.runtime.tasks import spawn
+from exchange.streams.api import LogError
+from exchange.telemetry.status import DecoderHostStatus, DecoderStatus, LedgerStatus, ProcessStatus
 from ordinal.admin.context import Context
 from ordinal.admin.operator_peer import OperatorPeer, repeat_until_timeout
 from ordinal.admin.plans.plan import Plan
@@ -24,26 +44,6 @@ from ordinal.api.errors import ApiError
 from ordinal.api.ledger.responses import Balances
 from ordinal.client.ledger_operator import call_ledger, find_balances
 from ordinal.errors import CommandError, UnreachableError
-from ordinal.exchange.hosting.polling import poll_statuses
-from ordinal.exchange.ledger.risk import RiskDecoder
-from ordinal.exchange.ledger.transactor.transactor import Transactor
-from ordinal.exchange.matching.matcher import Matcher
-from ordinal.exchange.partitioners.clearing_partitioner import ClearingPartitioner
-from ordinal.exchange.records.codec import decimal_text
-from ordinal.exchange.records.ledger.names import TRANSACTIONS, trades_stream
-from ordinal.exchange.records.partitions import CLEARING
-from ordinal.exchange.records.positions import End
-from ordinal.exchange.records.tables import Problem
-from ordinal.exchange.records.trading.entities import Participant
-from ordinal.exchange.records.trading.fees import apply_rate
-from ordinal.exchange.records.trading.operator_commands import AmendTrade
-from ordinal.exchange.records.trading.order_entry import Side
-from ordinal.exchange.records.trading.trade_tape import Trade, TradeAmended
-from ordinal.exchange.reference.venue_state import VenueState
-from ordinal.exchange.streams.api import LogError
-from ordinal.exchange.telemetry.status import DecoderHostStatus, DecoderStatus, LedgerStatus, ProcessStatus
-from ordinal.runtime.reasons import reason_of
-from ordinal.runtime.tasks import spawn
 
 LEDGER_WAIT_S = 5.0
 """How long a command waits for the ledger to book the trades that precede it. It is below the TIMEOUT_S of a poll."""

@@ -8,6 +8,35 @@ from typing import Annotated, Any, NamedTuple, TypeVar
 import msgspec
 from msgspec import UNSET, Meta, UnsetType, structs
 
+from exchange.record_text import price_text
+from exchange.records.authors import Author, Origin
+from exchange.records.partitions import COMMAND
+from exchange.records.tables import (
+    InvalidKeysError,
+    Problem,
+    Table,
+    format_value,
+    list_keys,
+    merge_patch,
+    not_allowed,
+)
+from exchange.records.trading.entities import (
+    NAME_KEYS,
+    Account,
+    Asset,
+    Instrument,
+    Participant,
+    Session,
+    Token,
+    TokenRole,
+    find_token_name,
+)
+from exchange.records.trading.reference_data import RefdataRecord, SessionDisabled, SessionRemoved, SessionSet
+from exchange.records.trading.rules import Rules
+from exchange.reference.venue_state import VenueState
+from exchange.runtime.reasons import reason_of
+from exchange.streams.api import LogError
+from gateway.sessions.credentials import find_hash_problem, hashed_password, verify_password
 from ordinal.admin.attribution import encode_checked
 from ordinal.admin.context import (
     ByCompId,
@@ -64,37 +93,8 @@ from ordinal.api.schemas import Request
 from ordinal.config.demo_credentials import check_demo_credentials, find_guarded_host
 from ordinal.config.entity_checks import Entities, list_names
 from ordinal.errors import CheckFailedError, CommandError, UnknownNameError
-from ordinal.exchange.record_text import price_text
-from ordinal.exchange.records.authors import Author, Origin
-from ordinal.exchange.records.partitions import COMMAND
-from ordinal.exchange.records.tables import (
-    InvalidKeysError,
-    Problem,
-    Table,
-    format_value,
-    list_keys,
-    merge_patch,
-    not_allowed,
-)
-from ordinal.exchange.records.trading.entities import (
-    NAME_KEYS,
-    Account,
-    Asset,
-    Instrument,
-    Participant,
-    Session,
-    Token,
-    TokenRole,
-    find_token_name,
-)
-from ordinal.exchange.records.trading.reference_data import RefdataRecord, SessionDisabled, SessionRemoved, SessionSet
-from ordinal.exchange.records.trading.rules import Rules
-from ordinal.exchange.reference.venue_state import VenueState
-from ordinal.exchange.streams.api import LogError
-from ordinal.gateway.sessions.credentials import find_hash_problem, hashed_password, verify_password
 from ordinal.http.routes import Route
 from ordinal.http.tokens import DEMO, check_role, generate_token, hash_token
-from ordinal.runtime.reasons import reason_of
 
 _Table = TypeVar("_Table", bound=Table)
 _Replaced = Annotated[str, Meta(max_length=256, description="Maps to replace instead of merging, separated by commas")]

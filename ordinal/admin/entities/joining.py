@@ -16,6 +16,21 @@ from typing import NamedTuple
 import msgspec
 from msgspec.structs import asdict
 
+from exchange.records.authors import Origin
+from exchange.records.partitions import COMMAND
+from exchange.records.tables import InvalidKeysError, Problem, not_allowed
+from exchange.records.trading.additions import check_additions
+from exchange.records.trading.entities import Participant, Token
+from exchange.records.trading.reference_data import (
+    JoiningClosed,
+    JoiningOpened,
+    ParticipantJoined,
+    RefdataRecord,
+)
+from exchange.records.trading.rules import Rules
+from exchange.reference.venue_state import VenueState
+from exchange.runtime.reasons import reason_of
+from exchange.telemetry.log import logger
 from ordinal.admin.attribution import encode_checked
 from ordinal.admin.context import Context, wait_for_tokens
 from ordinal.admin.entities.entity_routes import claim_log, claim_venue, publish_plan
@@ -27,22 +42,7 @@ from ordinal.api.errors import ApiError
 from ordinal.api.schemas import Request
 from ordinal.config.entity_checks import Entities, check_entities
 from ordinal.errors import CommandError
-from ordinal.exchange.records.authors import Origin
-from ordinal.exchange.records.partitions import COMMAND
-from ordinal.exchange.records.tables import InvalidKeysError, Problem, not_allowed
-from ordinal.exchange.records.trading.additions import check_additions
-from ordinal.exchange.records.trading.entities import Participant, Token
-from ordinal.exchange.records.trading.reference_data import (
-    JoiningClosed,
-    JoiningOpened,
-    ParticipantJoined,
-    RefdataRecord,
-)
-from ordinal.exchange.records.trading.rules import Rules
-from ordinal.exchange.reference.venue_state import VenueState
-from ordinal.exchange.telemetry.log import logger
 from ordinal.http.routes import Route
-from ordinal.runtime.reasons import reason_of
 
 log = logger()
 

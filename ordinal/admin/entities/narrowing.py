@@ -7,11 +7,11 @@ covers before and after a plan, so it does not depend on the request that led to
 
 from collections.abc import Iterator, Sequence
 
-from ordinal.exchange.records.tables import Problem
-from ordinal.exchange.records.trading.entities import Session
-from ordinal.exchange.records.trading.reference_data import RefdataRecord, SessionRemoved, SessionSet
-from ordinal.exchange.reference.drop_copy_scope import Scope
-from ordinal.exchange.reference.venue_state import VenueState
+from exchange.records.tables import Problem
+from exchange.records.trading.entities import Session
+from exchange.records.trading.reference_data import RefdataRecord, SessionRemoved, SessionSet
+from exchange.reference.drop_copy_scope import Scope
+from exchange.reference.venue_state import VenueState
 
 _NOTHING = Scope(frozenset())
 

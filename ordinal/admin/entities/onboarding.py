@@ -10,14 +10,14 @@ The role has no right to read, so the errors do not list the venue's participant
 
 from collections.abc import Iterator
 
+from exchange.records.tables import list_keys, read_table
+from exchange.records.trading.entities import Participant, Token
+from exchange.reference.venue_state import VenueState
 from ordinal.admin.context import Context
 from ordinal.admin.credit.overdrafts import read_booked_balances
 from ordinal.admin.entities.risk_controls import find_open_order_limit
 from ordinal.api.admin_messages import Keys
 from ordinal.api.errors import ApiError
-from ordinal.exchange.records.tables import list_keys, read_table
-from ordinal.exchange.records.trading.entities import Participant, Token
-from ordinal.exchange.reference.venue_state import VenueState
 
 _HARMLESS_KEYS = (
     "name",

@@ -12,9 +12,9 @@ from fractions import Fraction
 from ipaddress import ip_network
 from typing import Any, NamedTuple
 
-from ordinal.exchange.matching.limits import MatcherLimits
-from ordinal.exchange.records.tables import Table, list_keys
-from ordinal.exchange.records.trading.entities import (
+from exchange.matching.limits import MatcherLimits
+from exchange.records.tables import Table, list_keys
+from exchange.records.trading.entities import (
     ALL_SYMBOLS,
     Calendar,
     Instrument,
@@ -25,8 +25,8 @@ from ordinal.exchange.records.trading.entities import (
     TradingHours,
     parse_rate,
 )
-from ordinal.exchange.records.trading.reference_data import MAX_OPEN_ORDERS
-from ordinal.exchange.reference.venue_state import VenueState
+from exchange.records.trading.reference_data import MAX_OPEN_ORDERS
+from exchange.reference.venue_state import VenueState
 
 _IsLooser = Callable[[Any, Any], bool]
 """Given the old and the new value of a key, which differ, returns whether the new one is looser."""

@@ -5,13 +5,13 @@ A market operator stops things and runs the day. Moving members' money or undoin
 
 from msgspec import structs
 
+from exchange.records.tables import list_keys
+from exchange.records.trading.entities import Instrument, InstrumentDefaults
+from exchange.reference.venue_state import VenueState
 from ordinal.admin.entities.risk_controls import find_loosened
 from ordinal.admin.plans.plan import format_setting
 from ordinal.admin.plans.result_rules import RECOVERY_S
 from ordinal.config.instrument_defaults import select_defaults
-from ordinal.exchange.records.tables import list_keys
-from ordinal.exchange.records.trading.entities import Instrument, InstrumentDefaults
-from ordinal.exchange.reference.venue_state import VenueState
 
 
 def find_listing_privilege(state: VenueState, new: Instrument) -> str | None:

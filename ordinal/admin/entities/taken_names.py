@@ -2,13 +2,13 @@
 
 from collections.abc import Iterable, Iterator
 
+from exchange.records.tables import Problem
+from exchange.records.trading.entities import Participant
+from exchange.reference.venue_state import VenueState
 from ordinal.admin.context import Context
 from ordinal.admin.plans.plan import Plan, Wanted
 from ordinal.admin.queries.ledger_accounts import read_balances
 from ordinal.config.entity_checks import Entities
-from ordinal.exchange.records.tables import Problem
-from ordinal.exchange.records.trading.entities import Participant
-from ordinal.exchange.reference.venue_state import VenueState
 
 _CONFIRM = "choose a new name, or repeat the command with `confirm` (--confirm)"
 

@@ -9,20 +9,20 @@ from typing import Any, TypeVar, cast
 
 import msgspec
 
-from ordinal.admin.entities.risk_controls import find_loosened
-from ordinal.admin.plans.plan import format_setting
-from ordinal.api.admin_messages import Keys
-from ordinal.config.entity_checks import VenueFacts, add_participant_defaults
-from ordinal.config.instrument_defaults import add_defaults, select_defaults
-from ordinal.exchange.records.tables import LISTED_PROBLEMS, InvalidKeysError, Problem, Table, merge_patch, read_table
-from ordinal.exchange.records.trading.entities import (
+from exchange.records.tables import LISTED_PROBLEMS, InvalidKeysError, Problem, Table, merge_patch, read_table
+from exchange.records.trading.entities import (
     NAME_KEYS,
     Calendar,
     Instrument,
     InstrumentDefaults,
     Participant,
 )
-from ordinal.exchange.reference.venue_state import VenueState
+from exchange.reference.venue_state import VenueState
+from ordinal.admin.entities.risk_controls import find_loosened
+from ordinal.admin.plans.plan import format_setting
+from ordinal.api.admin_messages import Keys
+from ordinal.config.entity_checks import VenueFacts, add_participant_defaults
+from ordinal.config.instrument_defaults import add_defaults, select_defaults
 
 _Table = TypeVar("_Table", bound=Table)
 _REMEDY = "state its value, or repeat the command with `confirm` (--confirm)"

@@ -10,6 +10,24 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple
 
+from exchange.decoding.checkpoints.checkpointer import SOURCE_DIGEST
+from exchange.decoding.decisions import decisions_about, logged_decisions
+from exchange.hosting.process_config import SupervisionLimits
+from exchange.hosting.status_client import NodeUnreachableError, StatusClient, name_supervisor
+from exchange.records.codec import encode
+from exchange.records.partitions import COMMAND
+from exchange.records.platform.decoder_commands import (
+    STREAM,
+    DecoderActivated,
+    DecoderSuspended,
+    decode_decision,
+)
+from exchange.records.positions import End, Position
+from exchange.records.trading.reference_data import CONFIG
+from exchange.runtime.remedies import format_command
+from exchange.streams.api import SEQUENCED, HistoryRemovedError, level_name
+from exchange.telemetry.log import logger
+from exchange.telemetry.status import PartitionStatus
 from ordinal.admin.maintenance.replicas import (
     RunningReplica,
     SilentNodeError,
@@ -24,25 +42,7 @@ from ordinal.admin.queries.replays import FindTakeover
 from ordinal.config.deployment import Deployment
 from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError, UnreachableError, UsageError
-from ordinal.exchange.decoding.checkpoints.checkpointer import SOURCE_DIGEST
-from ordinal.exchange.decoding.decisions import decisions_about, logged_decisions
-from ordinal.exchange.hosting.process_config import SupervisionLimits
-from ordinal.exchange.hosting.status_client import NodeUnreachableError, StatusClient, name_supervisor
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.partitions import COMMAND
-from ordinal.exchange.records.platform.decoder_commands import (
-    STREAM,
-    DecoderActivated,
-    DecoderSuspended,
-    decode_decision,
-)
-from ordinal.exchange.records.positions import End, Position
-from ordinal.exchange.records.trading.reference_data import CONFIG
-from ordinal.exchange.streams.api import SEQUENCED, HistoryRemovedError, level_name
-from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.status import PartitionStatus
 from ordinal.history.venue_log import fetch_partitions, level_end, observer_config, read_log
-from ordinal.runtime.remedies import format_command
 
 log = logger()
 

@@ -5,24 +5,24 @@ import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
+from exchange.hosting.polling import INTERVAL_S
+from exchange.record_text import time_text
+from exchange.records.authors import Origin
+from exchange.records.platform import venue_time
+from exchange.records.platform.venue_time import MAX_CLOCK_STEP_NS, ClockAccepted
+from exchange.records.trading.clock import TICK_INTERVALS_MS
+from exchange.runtime.reasons import reason_of
+from exchange.runtime.times import UtcNs
+from exchange.streams.api import LogError
+from exchange.streams.venue_time import VenueClock
+from exchange.telemetry.log import logger
+from exchange.telemetry.status import Check
 from ordinal.admin.attribution import Attribution, encode_checked
 from ordinal.admin.operator_peer import Authorize, operator_peer
 from ordinal.config.venue import Venue
 from ordinal.errors import CommandError, UnreachableError
-from ordinal.exchange.hosting.polling import INTERVAL_S
-from ordinal.exchange.record_text import time_text
-from ordinal.exchange.records.authors import Origin
-from ordinal.exchange.records.platform import venue_time
-from ordinal.exchange.records.platform.venue_time import MAX_CLOCK_STEP_NS, ClockAccepted
-from ordinal.exchange.records.trading.clock import TICK_INTERVALS_MS
-from ordinal.exchange.streams.api import LogError
-from ordinal.exchange.streams.venue_time import VenueClock
-from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.status import Check
 from ordinal.history.venue_log import explain_silence, fetch_partitions, partitions_changed_error
 from ordinal.monitor.health import CLOCK_CHECK, read_clock
-from ordinal.runtime.reasons import reason_of
-from ordinal.runtime.times import UtcNs
 
 log = logger()
 

@@ -2,15 +2,15 @@
 
 from pathlib import Path
 
+from exchange.hosting.local_storage import has_data, has_log, mark_log_as_lost, read_stored_id
+from exchange.hosting.safe_mode_request import SafeModeRequest, save_request
+from exchange.hosting.second_disk import accept_disk, explain_unknown_disk, is_same_disk
+from exchange.runtime.reasons import system_reason_of
+from exchange.streams.venue_id import explain_other_venue
 from ordinal.admin.attribution import Attribution
 from ordinal.config.process_plan import committer_dir, list_committer_dirs, sequencer_dir
 from ordinal.config.venue import Venue
 from ordinal.errors import UsageError
-from ordinal.exchange.hosting.local_storage import has_data, has_log, mark_log_as_lost, read_stored_id
-from ordinal.exchange.hosting.safe_mode_request import SafeModeRequest, save_request
-from ordinal.exchange.hosting.second_disk import accept_disk, explain_unknown_disk, is_same_disk
-from ordinal.exchange.streams.venue_id import explain_other_venue
-from ordinal.runtime.reasons import system_reason_of
 
 
 def fill_disks(venue: Venue, data_dir: Path, attribution: Attribution) -> list[str]:

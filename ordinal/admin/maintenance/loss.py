@@ -4,20 +4,20 @@ import asyncio
 import time
 from pathlib import Path
 
-from ordinal.admin.attribution import Attribution
-from ordinal.config.process_plan import list_sequencer_dirs, run_dir
-from ordinal.config.venue import Venue
-from ordinal.errors import UnreachableError, UsageError
-from ordinal.exchange.hosting.local_storage import (
+from exchange.hosting.local_storage import (
     NotApplicableError,
     has_data,
     has_log,
     list_lost_logs,
     save_accepted_losses,
 )
-from ordinal.exchange.hosting.safe_mode_request import SafeModeRequest, save_request
+from exchange.hosting.safe_mode_request import SafeModeRequest, save_request
+from exchange.runtime.times import LogTimeNs
+from ordinal.admin.attribution import Attribution
+from ordinal.config.process_plan import list_sequencer_dirs, run_dir
+from ordinal.config.venue import Venue
+from ordinal.errors import UnreachableError, UsageError
 from ordinal.history.venue_log import DATA_DIR_HINT, check_own_log, explain_stop
-from ordinal.runtime.times import LogTimeNs
 
 _REPLACE_NODE = "replace the node whose store is lost or damaged (docs/venue/cluster.md, Replace a node)"
 

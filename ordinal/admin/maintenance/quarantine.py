@@ -9,6 +9,19 @@ import asyncio
 from pathlib import Path
 from typing import NamedTuple
 
+from exchange.decoding.decisions import decisions_about
+from exchange.hosting.polling import StatusPoller, list_statuses
+from exchange.hosting.run_decoders import INTERRUPTION_S
+from exchange.hosting.status_client import StatusClient
+from exchange.record_text import payload_text
+from exchange.records.codec import encode
+from exchange.records.partitions import COMMAND
+from exchange.records.platform.decoder_commands import STREAM, PositionQuarantined, decode_decision
+from exchange.records.positions import Record
+from exchange.reference.venue_state import VenueState
+from exchange.runtime.remedies import format_command
+from exchange.runtime.times import SECOND_NS
+from exchange.telemetry.status import DecoderHostStatus, RecordInProgress
 from ordinal.admin.attribution import Attribution
 from ordinal.admin.controls.budgets import list_affected, suspend_budgets
 from ordinal.admin.maintenance.replicas import fetch_replica_status, poll_replica_status
@@ -17,20 +30,7 @@ from ordinal.admin.queries.log_queries import LogQueries
 from ordinal.admin.queries.replays import FindPublishedEnd, ReadSettledRecord
 from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError, UnreachableError, UsageError
-from ordinal.exchange.decoding.decisions import decisions_about
-from ordinal.exchange.hosting.polling import StatusPoller, list_statuses
-from ordinal.exchange.hosting.run_decoders import INTERRUPTION_S
-from ordinal.exchange.hosting.status_client import StatusClient
-from ordinal.exchange.record_text import payload_text
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.partitions import COMMAND
-from ordinal.exchange.records.platform.decoder_commands import STREAM, PositionQuarantined, decode_decision
-from ordinal.exchange.records.positions import Record
-from ordinal.exchange.reference.venue_state import VenueState
-from ordinal.exchange.telemetry.status import DecoderHostStatus, RecordInProgress
 from ordinal.history.venue_log import explain_silence, fetch_settled_ends
-from ordinal.runtime.remedies import format_command
-from ordinal.runtime.times import SECOND_NS
 
 
 class QuarantineTarget(NamedTuple):

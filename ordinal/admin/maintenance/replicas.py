@@ -4,12 +4,12 @@ from typing import NamedTuple
 
 from msgspec import ValidationError
 
+from exchange.hosting.status_client import NodeUnreachableError, StatusClient
+from exchange.runtime.reasons import reason_of
+from exchange.telemetry.status import DecoderStatus
 from ordinal.config.venue import Venue
 from ordinal.errors import UnreachableError
-from ordinal.exchange.hosting.status_client import NodeUnreachableError, StatusClient
-from ordinal.exchange.telemetry.status import DecoderStatus
 from ordinal.monitor.health import find_decoder_status
-from ordinal.runtime.reasons import reason_of
 
 
 class RunningReplica(NamedTuple):

@@ -8,15 +8,15 @@ a token or the host's command line has sent one.
 
 from pathlib import Path
 
+from exchange.hosting.safe_mode_request import load_request
+from exchange.records.partitions import COMMAND
+from exchange.records.trading.reference_data import SafeModeSet
+from exchange.telemetry.status import SafeModeStatus
 from ordinal.admin.attribution import Attribution, encode_checked
 from ordinal.admin.operator_peer import OperatorPeer, operator_peer
 from ordinal.admin.plans.notices import Notice, publish_notices
 from ordinal.admin.plans.writer import VenueWriter
 from ordinal.config.venue import Venue
-from ordinal.exchange.hosting.safe_mode_request import load_request
-from ordinal.exchange.records.partitions import COMMAND
-from ordinal.exchange.records.trading.reference_data import SafeModeSet
-from ordinal.exchange.telemetry.status import SafeModeStatus
 from ordinal.monitor.safe_mode import summarize_safe_mode
 
 _ENTERED = "SAFE_MODE", "Nothing trades and no money moves until the operator ends safe mode. Cancels are accepted."

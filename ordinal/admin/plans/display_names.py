@@ -11,10 +11,10 @@ from collections.abc import Iterator, Mapping, Sequence
 from itertools import product
 from weakref import WeakKeyDictionary
 
-from ordinal.exchange.records.tables import Problem, format_value
-from ordinal.exchange.records.trading.entities import DISPLAY_NAME_CHARACTERS, Participant
-from ordinal.exchange.reference.venue_state import VenueState
-from ordinal.runtime.reasons import reason_of
+from exchange.records.tables import Problem, format_value
+from exchange.records.trading.entities import DISPLAY_NAME_CHARACTERS, Participant
+from exchange.reference.venue_state import VenueState
+from exchange.runtime.reasons import reason_of
 
 _MARKS_PER_LETTER = 4
 """Burmese, Tibetan and pointed Hebrew need this many."""

@@ -7,10 +7,10 @@ Each partition detects duplicate ClOrdIDs on its own, so the new one must have t
 
 from collections.abc import Iterable
 
+from exchange.records.trading import moved_orders
 from ordinal.admin.operator_peer import OperatorPeer
 from ordinal.admin.queries.log_queries import LogQueries
 from ordinal.admin.queries.replays import ExportInstruments
-from ordinal.exchange.records.trading import moved_orders
 
 _BATCH_RECORDS = 8
 """Records that are published at a time, so that the matcher handles orders in between."""

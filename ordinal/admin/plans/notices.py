@@ -10,15 +10,15 @@ from collections.abc import Iterator, Sequence
 from decimal import Decimal
 from typing import NamedTuple
 
+from exchange.record_text import time_text
+from exchange.records.codec import encode
+from exchange.records.trading import news
+from exchange.records.trading.news import NewsPublished, select_news_partition
+from exchange.records.trading.reference_data import InstrumentSet, PaymentHeld, ResultAnnounced, ResultWithdrawn
+from exchange.records.trading.rules import Rules
+from exchange.reference.venue_state import VenueState
 from ordinal.admin.operator_peer import OperatorPeer
 from ordinal.admin.plans.wording import describe_rewording
-from ordinal.exchange.record_text import time_text
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.trading import news
-from ordinal.exchange.records.trading.news import NewsPublished, select_news_partition
-from ordinal.exchange.records.trading.reference_data import InstrumentSet, PaymentHeld, ResultAnnounced, ResultWithdrawn
-from ordinal.exchange.records.trading.rules import Rules
-from ordinal.exchange.reference.venue_state import VenueState
 
 
 class Notice(NamedTuple):

@@ -13,19 +13,14 @@ from typing import NamedTuple, TypeVar
 import msgspec
 from msgspec import structs
 
-from ordinal.admin.plans.display_names import check_display_names
-from ordinal.admin.plans.wording import describe_effect, list_reworded
-from ordinal.config.entity_checks import Entities, References, VenueFacts, check_entities, check_one_of, resolve_scales
-from ordinal.config.stream_capacity import check_streams
-from ordinal.config.time_zones import offsets_agree, resolve_future_offsets
-from ordinal.exchange.ledger.limits import LedgerLimits
-from ordinal.exchange.matching.limits import MatcherLimits
-from ordinal.exchange.record_text import time_text
-from ordinal.exchange.records.codec import MAX_PAYLOAD_BYTES, encode
-from ordinal.exchange.records.ledger.operations import DefineAsset, LedgerRefdata
-from ordinal.exchange.records.tables import InvalidKeysError, Problem, Table, not_allowed
-from ordinal.exchange.records.trading.additions import check_additions
-from ordinal.exchange.records.trading.entities import (
+from exchange.ledger.limits import LedgerLimits
+from exchange.matching.limits import MatcherLimits
+from exchange.record_text import time_text
+from exchange.records.codec import MAX_PAYLOAD_BYTES, encode
+from exchange.records.ledger.operations import DefineAsset, LedgerRefdata
+from exchange.records.tables import InvalidKeysError, Problem, Table, not_allowed
+from exchange.records.trading.additions import check_additions
+from exchange.records.trading.entities import (
     NAME_KEYS,
     Account,
     Asset,
@@ -38,7 +33,7 @@ from ordinal.exchange.records.trading.entities import (
     find_token_name,
     name_token_session,
 )
-from ordinal.exchange.records.trading.reference_data import (
+from exchange.records.trading.reference_data import (
     CONFIG,
     REMEMBERED_ORDER_DAYS,
     REMEMBERED_TRADES,
@@ -61,10 +56,15 @@ from ordinal.exchange.records.trading.reference_data import (
     TokenRevoked,
     TokenSet,
 )
-from ordinal.exchange.records.trading.rules import RULES, Rules
-from ordinal.exchange.reference.venue_state import DEFAULT_CALENDAR, SUBMITTER_ROLES, VenueState
-from ordinal.gateway.sessions.credentials import TOKEN_HASH_PREFIX
-from ordinal.runtime.times import SECOND_NS, UtcNs, UtcSeconds
+from exchange.records.trading.rules import RULES, Rules
+from exchange.reference.venue_state import DEFAULT_CALENDAR, SUBMITTER_ROLES, VenueState
+from exchange.runtime.times import SECOND_NS, UtcNs, UtcSeconds
+from gateway.sessions.credentials import TOKEN_HASH_PREFIX
+from ordinal.admin.plans.display_names import check_display_names
+from ordinal.admin.plans.wording import describe_effect, list_reworded
+from ordinal.config.entity_checks import Entities, References, VenueFacts, check_entities, check_one_of, resolve_scales
+from ordinal.config.stream_capacity import check_streams
+from ordinal.config.time_zones import offsets_agree, resolve_future_offsets
 
 _ABSENT = "none"
 _NO_PASSWORD = "missing; a new session needs one, or its hash in [passwords] (ordinal hash-password makes one)"

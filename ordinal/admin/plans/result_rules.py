@@ -12,18 +12,18 @@ only if the venue works normally when it ends. A result is therefore paid on tim
 from collections.abc import Iterator
 from decimal import Decimal
 
-from ordinal.api.errors import ApiError
-from ordinal.exchange.record_text import time_text
-from ordinal.exchange.records.trading.entities import Instrument
-from ordinal.exchange.records.trading.reference_data import (
+from exchange.record_text import time_text
+from exchange.records.trading.entities import Instrument
+from exchange.records.trading.reference_data import (
     InstrumentDelisted,
     PaymentHeld,
     RefdataRecord,
     ResultAnnounced,
 )
-from ordinal.exchange.records.trading.rules import Rules
-from ordinal.exchange.reference.venue_state import VenueState
-from ordinal.runtime.times import SECOND_NS, UtcNs
+from exchange.records.trading.rules import Rules
+from exchange.reference.venue_state import VenueState
+from exchange.runtime.times import SECOND_NS, UtcNs
+from ordinal.api.errors import ApiError
 
 LATEST_PAYMENT_S = 60
 """How long after its time a result may still be paid without a new delay. It allows for a restart."""

@@ -2,21 +2,21 @@
 
 import asyncio
 
+from exchange.decoding.decisions import decisions_about
+from exchange.hosting.releases import find_old_processes, reads_records
+from exchange.hosting.status_client import NodeUnreachableError, StatusClient
+from exchange.records.codec import encode
+from exchange.records.partitions import COMMAND
+from exchange.records.platform.decoder_commands import STREAM, FirstReleaseRetired, decode_decision
+from exchange.records.trading.reference_data import CONFIG
+from exchange.records.trading.rules import LATEST_RULES, Rules
+from exchange.reference.venue_state import VenueState
+from exchange.telemetry.log import logger
+from exchange.telemetry.status import HostStatus
 from ordinal.admin.operator_peer import OperatorPeer
 from ordinal.admin.plans.plan import Wanted
 from ordinal.admin.plans.writer import VenueWriter
 from ordinal.errors import UsageError
-from ordinal.exchange.decoding.decisions import decisions_about
-from ordinal.exchange.hosting.releases import find_old_processes, reads_records
-from ordinal.exchange.hosting.status_client import NodeUnreachableError, StatusClient
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.partitions import COMMAND
-from ordinal.exchange.records.platform.decoder_commands import STREAM, FirstReleaseRetired, decode_decision
-from ordinal.exchange.records.trading.reference_data import CONFIG
-from ordinal.exchange.records.trading.rules import LATEST_RULES, Rules
-from ordinal.exchange.reference.venue_state import VenueState
-from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.status import HostStatus
 
 log = logger()
 

@@ -4,10 +4,10 @@ The default of the record's key is false and cannot change, because records omit
 token is applied here, before the token is planned.
 """
 
+from exchange.records.trading.entities import Token
+from exchange.records.trading.rules import Rules
+from exchange.reference.venue_state import SUBMITTER_ROLES, VenueState
 from ordinal.config.entity_checks import list_names
-from ordinal.exchange.records.trading.entities import Token
-from ordinal.exchange.records.trading.rules import Rules
-from ordinal.exchange.reference.venue_state import SUBMITTER_ROLES, VenueState
 
 
 def shares_by_default(state: VenueState, name: str, role: object) -> bool:

@@ -2,8 +2,8 @@
 
 from collections.abc import Iterator
 
+from exchange.records.trading.entities import Instrument
 from ordinal.api.admin_messages import NEWS_CHARACTERS
-from ordinal.exchange.records.trading.entities import Instrument
 
 _KEYS = ("description", "name")
 

@@ -9,6 +9,21 @@ from pathlib import Path
 
 from msgspec import structs
 
+from exchange.records.codec import Payload, encode, try_decode
+from exchange.records.ledger.operations import DefineAsset, decode_ledger_refdata
+from exchange.records.partitions import CLEARING, COMMAND
+from exchange.records.positions import Position
+from exchange.records.tables import InvalidKeysError, Problem
+from exchange.records.trading import operator_commands, plans, reference_data
+from exchange.records.trading.operator_commands import KillSwitchSet, decode_operator_command
+from exchange.records.trading.plans import NoticesSent, PlanCommitted, PlanRecord, decode_plan_record
+from exchange.records.trading.reference_data import (
+    CONFIG,
+    InstrumentSet,
+    RefdataRecord,
+    decode_reference_data,
+)
+from exchange.reference.venue_state import PlanBuffer, VenueState
 from ordinal.admin.controls.halts import LossWatch, explain_halt, is_closed_by_loss, lock_halts
 from ordinal.admin.operator_peer import OperatorPeer
 from ordinal.admin.plans.instrument_move import carry_instruments
@@ -29,21 +44,6 @@ from ordinal.config.deployment import Deployment
 from ordinal.config.entity_checks import resolve_scales
 from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError, UnreachableError
-from ordinal.exchange.records.codec import Payload, encode, try_decode
-from ordinal.exchange.records.ledger.operations import DefineAsset, decode_ledger_refdata
-from ordinal.exchange.records.partitions import CLEARING, COMMAND
-from ordinal.exchange.records.positions import Position
-from ordinal.exchange.records.tables import InvalidKeysError, Problem
-from ordinal.exchange.records.trading import operator_commands, plans, reference_data
-from ordinal.exchange.records.trading.operator_commands import KillSwitchSet, decode_operator_command
-from ordinal.exchange.records.trading.plans import NoticesSent, PlanCommitted, PlanRecord, decode_plan_record
-from ordinal.exchange.records.trading.reference_data import (
-    CONFIG,
-    InstrumentSet,
-    RefdataRecord,
-    decode_reference_data,
-)
-from ordinal.exchange.reference.venue_state import PlanBuffer, VenueState
 
 WILL_COMPLETE = "The venue will complete it"
 

@@ -1,12 +1,12 @@
 """Tells the operator which auctions a command has extended instead of ending (docs/reference/rules.md)."""
 
+from exchange.records.trading.phases import TradingPhase
+from exchange.records.trading.trade_tape import InstrumentStateChanged
+from exchange.reference.venue_state import VenueState
+from exchange.streams.api import LogError
 from ordinal.admin.operator_peer import OperatorPeer
 from ordinal.admin.queries.trade_lookup import read_effects
 from ordinal.errors import CommandError
-from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.records.trading.trade_tape import InstrumentStateChanged
-from ordinal.exchange.reference.venue_state import VenueState
-from ordinal.exchange.streams.api import LogError
 
 
 async def describe_extensions(

@@ -5,16 +5,16 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol, TypeVar
 
+from exchange.hosting.process_config import ProcessConfig
+from exchange.runtime.times import MonotonicSeconds
+from exchange.streams.api import LogError
 from ordinal.admin.operator_peer import repeat_until_timeout
 from ordinal.admin.queries.replays import NotSettledError
 from ordinal.api.errors import ApiError
 from ordinal.api.time_limits import QUERY_TIMEOUT_S
 from ordinal.config.deployment import Deployment, deployment_path, load_deployment
 from ordinal.errors import CheckFailedError, CommandError, UnreachableError
-from ordinal.exchange.hosting.process_config import ProcessConfig
-from ordinal.exchange.streams.api import LogError
 from ordinal.http.child_query import QueryRunner
-from ordinal.runtime.times import MonotonicSeconds
 
 _Result = TypeVar("_Result", covariant=True)
 

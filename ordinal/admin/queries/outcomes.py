@@ -8,11 +8,11 @@ about a tick of the answer, however long the history is and however quiet the ma
 from collections import deque
 from collections.abc import Iterable
 
+from exchange.records.positions import Position
+from exchange.records.trading import clock, trade_tape
+from exchange.streams.api import History, HistoryRemovedError
 from ordinal.admin.operator_peer import explain_rejection
 from ordinal.api.admin_messages import CommandOutcome
-from ordinal.exchange.records.positions import Position
-from ordinal.exchange.records.trading import clock, trade_tape
-from ordinal.exchange.streams.api import History, HistoryRemovedError
 
 _STREAMS = trade_tape.STREAM, clock.STREAM, clock.HEARTBEAT_STREAM
 _NEAR_RECORDS = 1_000

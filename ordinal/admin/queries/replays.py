@@ -9,6 +9,25 @@ from pathlib import Path
 
 from msgspec import Struct, structs
 
+from exchange.decoding.checkpoints.restore import checkpoints_from
+from exchange.hosting.local_storage import DamagedSegment, NotApplicableError, find_unaccepted_damage
+from exchange.ledger.service.errors import HistoryUnavailableError
+from exchange.ledger.service.queries import LedgerQueries, open_stored_queries
+from exchange.matching.matcher import Matcher
+from exchange.matching.order_book import Order
+from exchange.record_text import describe_payload, price_text, printable, quantity_text, time_text
+from exchange.records.codec import MAX_PAYLOAD_BYTES, encode
+from exchange.records.partitions import COMMAND
+from exchange.records.platform import decoder_commands, epochs, venue_time
+from exchange.records.positions import End, Position, Record
+from exchange.records.trading import news, plans
+from exchange.records.trading.entities import Token, Units
+from exchange.records.trading.ids import format_order_id, format_trade_id
+from exchange.records.trading.moved_orders import ClOrdIdsMoved
+from exchange.records.trading.operator_commands import is_command_stream
+from exchange.runtime.reasons import reason_of
+from exchange.streams.api import History
+from exchange.streams.search import read_last
 from ordinal.admin.queries.outcomes import find_outcomes
 from ordinal.api.admin_messages import (
     OpenOrder,
@@ -22,28 +41,9 @@ from ordinal.api.ledger.presenter import Presenter
 from ordinal.api.ledger.responses import Balance
 from ordinal.config.deployment import Deployment
 from ordinal.errors import CheckFailedError, UnreachableError, UsageError
-from ordinal.exchange.decoding.checkpoints.restore import checkpoints_from
-from ordinal.exchange.hosting.local_storage import DamagedSegment, NotApplicableError, find_unaccepted_damage
-from ordinal.exchange.ledger.service.errors import HistoryUnavailableError
-from ordinal.exchange.ledger.service.queries import LedgerQueries, open_stored_queries
-from ordinal.exchange.matching.matcher import Matcher
-from ordinal.exchange.matching.order_book import Order
-from ordinal.exchange.record_text import describe_payload, price_text, printable, quantity_text, time_text
-from ordinal.exchange.records.codec import MAX_PAYLOAD_BYTES, encode
-from ordinal.exchange.records.partitions import COMMAND
-from ordinal.exchange.records.platform import decoder_commands, epochs, venue_time
-from ordinal.exchange.records.positions import End, Position, Record
-from ordinal.exchange.records.trading import news, plans
-from ordinal.exchange.records.trading.entities import Token, Units
-from ordinal.exchange.records.trading.ids import format_order_id, format_trade_id
-from ordinal.exchange.records.trading.moved_orders import ClOrdIdsMoved
-from ordinal.exchange.records.trading.operator_commands import is_command_stream
-from ordinal.exchange.streams.api import History
-from ordinal.exchange.streams.search import read_last
 from ordinal.history.audit.matcher_replay import replay_decoder
 from ordinal.history.audit.replay import DifferenceError, published_input_end
 from ordinal.history.venue_log import read_log, read_log_with_ends
-from ordinal.runtime.reasons import reason_of
 
 _VENUE_STREAMS = (decoder_commands.STREAM, epochs.DAMAGE_STREAM, venue_time.STREAM)
 """The streams of the command partition that hold commands, besides the plan log."""

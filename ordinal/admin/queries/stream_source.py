@@ -11,17 +11,17 @@ from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 from typing import NamedTuple, cast
 
+from exchange.runtime.remedies import format_command
+from exchange.runtime.tasks import spawn, start_awaited
+from exchange.runtime.times import MonotonicSeconds
+from exchange.streams.api import PartitionState
+from exchange.telemetry.status import Check
 from ordinal.admin.operator_peer import OperatorPeer
 from ordinal.api.errors import ApiError
 from ordinal.api.time_limits import PAGE_TIMEOUT_S
 from ordinal.config.deployment import Deployment
-from ordinal.exchange.streams.api import PartitionState
-from ordinal.exchange.telemetry.status import Check
 from ordinal.history.pages import Outline, OutlineQuery, Page, PageQuery, answer_consumer
 from ordinal.http.child_query import QueryRunner
-from ordinal.runtime.remedies import format_command
-from ordinal.runtime.tasks import spawn, start_awaited
-from ordinal.runtime.times import MonotonicSeconds
 
 _POLL_S = 0.05
 _IDLE_S = 60

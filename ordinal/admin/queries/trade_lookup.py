@@ -5,12 +5,12 @@ A trade's ID contains the position of its cause, and the tape is ordered by caus
 
 from collections.abc import AsyncIterator
 
+from exchange.records.positions import Position
+from exchange.records.trading.operator_commands import AmendTrade, decode_operator_command
+from exchange.records.trading.trade_tape import STREAM, TapePayload, Trade, TradeAmended, decode_tape
+from exchange.streams.api import HistoryRemovedError
+from exchange.streams.search import LogSearch
 from ordinal.admin.operator_peer import OperatorPeer
-from ordinal.exchange.records.positions import Position
-from ordinal.exchange.records.trading.operator_commands import AmendTrade, decode_operator_command
-from ordinal.exchange.records.trading.trade_tape import STREAM, TapePayload, Trade, TradeAmended, decode_tape
-from ordinal.exchange.streams.api import HistoryRemovedError
-from ordinal.exchange.streams.search import LogSearch
 
 _BATCH_RECORDS = 256
 

@@ -9,6 +9,11 @@ import asyncio
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 
+from exchange.hosting.safe_mode_request import has_request
+from exchange.records.trading.reference_data import RefdataRecord
+from exchange.runtime.reasons import reason_of
+from exchange.runtime.times import UtcNs
+from exchange.streams.api import ForeignRecordsError, LogError
 from ordinal.admin.context import Context
 from ordinal.admin.controls.halts import is_venue_killed
 from ordinal.admin.entities.entity_routes import claim_venue
@@ -17,11 +22,6 @@ from ordinal.admin.operator_peer import OperatorPeer
 from ordinal.admin.plans.result_rules import describe_payment, list_due, plan_due_results, restart_delay
 from ordinal.api.errors import ApiError
 from ordinal.errors import CommandError
-from ordinal.exchange.hosting.safe_mode_request import has_request
-from ordinal.exchange.records.trading.reference_data import RefdataRecord
-from ordinal.exchange.streams.api import ForeignRecordsError, LogError
-from ordinal.runtime.reasons import reason_of
-from ordinal.runtime.times import UtcNs
 
 _CLAIM_S = 2.0
 """How long the venue's kill switch waits for the plan log. It is set and lifted without it too."""

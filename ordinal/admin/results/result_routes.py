@@ -4,6 +4,20 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import NamedTuple
 
+from exchange.record_text import time_text
+from exchange.records.partitions import COMMAND
+from exchange.records.positions import Position
+from exchange.records.tables import InvalidKeysError, Problem
+from exchange.records.trading.operator_commands import (
+    STREAM,
+    InstrumentHalted,
+    InstrumentResumed,
+    PhaseSet,
+    decode_operator_command,
+)
+from exchange.reference.venue_state import VenueState
+from exchange.runtime.reasons import reason_of
+from exchange.runtime.times import SECOND_NS, UtcNs
 from ordinal.admin.context import BySymbol, Context, find_instrument, find_partition
 from ordinal.admin.controls.emergency import run_emergency_command
 from ordinal.admin.credit.overdrafts import check_settlement, list_checked
@@ -24,21 +38,7 @@ from ordinal.admin.results.payments import find_hold
 from ordinal.api.admin_messages import PREFIX, Command, Result, Settle
 from ordinal.api.errors import ApiError
 from ordinal.errors import CommandError, RejectedError, UnreachableError
-from ordinal.exchange.record_text import time_text
-from ordinal.exchange.records.partitions import COMMAND
-from ordinal.exchange.records.positions import Position
-from ordinal.exchange.records.tables import InvalidKeysError, Problem
-from ordinal.exchange.records.trading.operator_commands import (
-    STREAM,
-    InstrumentHalted,
-    InstrumentResumed,
-    PhaseSet,
-    decode_operator_command,
-)
-from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.http.routes import Route
-from ordinal.runtime.reasons import reason_of
-from ordinal.runtime.times import SECOND_NS, UtcNs
 
 _HALT_REASON = "The contract is being settled"
 """It is public, unlike the reason of the request."""

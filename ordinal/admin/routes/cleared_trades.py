@@ -10,27 +10,27 @@ from typing import Annotated, Literal
 
 from msgspec import Meta
 
-from ordinal.admin.context import Context
-from ordinal.api.admin_messages import ClearedTrade, ClearedTrades
-from ordinal.api.errors import ApiError
-from ordinal.api.schemas import Request
-from ordinal.exchange.record_text import to_datetime
-from ordinal.exchange.records.codec import decimal_text
-from ordinal.exchange.records.ledger.names import TRADES_PREFIX
-from ordinal.exchange.records.ledger.trades import (
+from exchange.record_text import to_datetime
+from exchange.records.codec import decimal_text
+from exchange.records.ledger.names import TRADES_PREFIX
+from exchange.records.ledger.trades import (
     SettleContract,
     TradeBusted,
     TradeCorrected,
     TradeExecuted,
     decode_market_record,
 )
-from ordinal.exchange.records.partitions import CLEARING
-from ordinal.exchange.records.platform.epochs import LOSS_STREAM, select_cursor_losses
-from ordinal.exchange.records.trading.entities import DEFAULT_SYMBOL_PARTITION
-from ordinal.exchange.records.trading.ids import format_trade_id
-from ordinal.exchange.records.trading.news import select_news_partition
-from ordinal.exchange.streams.api import HistoryRemovedError
-from ordinal.runtime.reasons import reason_of
+from exchange.records.partitions import CLEARING
+from exchange.records.platform.epochs import LOSS_STREAM, select_cursor_losses
+from exchange.records.trading.entities import DEFAULT_SYMBOL_PARTITION
+from exchange.records.trading.ids import format_trade_id
+from exchange.records.trading.news import select_news_partition
+from exchange.runtime.reasons import reason_of
+from exchange.streams.api import HistoryRemovedError
+from ordinal.admin.context import Context
+from ordinal.api.admin_messages import ClearedTrade, ClearedTrades
+from ordinal.api.errors import ApiError
+from ordinal.api.schemas import Request
 
 _PAGE_RECORDS = 1_000
 _KINDS: dict[type, Literal["trade", "correction", "bust"]] = {

@@ -7,6 +7,29 @@ status. Docstrings appear in the OpenAPI document.
 import re
 from fractions import Fraction
 
+from exchange.hosting.status_client import open_status_client
+from exchange.record_text import price_text
+from exchange.records.partitions import COMMAND
+from exchange.records.platform import epochs
+from exchange.records.trading import operator_commands
+from exchange.records.trading.operator_commands import (
+    DECIMAL_PATTERN,
+    AmendTrade,
+    CancelOnBehalf,
+    InstrumentHalted,
+    InstrumentResumed,
+    KillScope,
+    KillSwitchSet,
+    OperatorCommand,
+    PhaseSet,
+    SessionReset,
+)
+from exchange.records.trading.phases import TradingPhase
+from exchange.records.trading.rules import Rules
+from exchange.records.trading.trade_tape import Trade
+from exchange.reference.venue_state import VenueState
+from exchange.runtime.reasons import reason_of
+from exchange.streams.api import LogError
 from ordinal.admin.attribution import Attribution, encode_checked
 from ordinal.admin.context import (
     ByCompId,
@@ -49,31 +72,8 @@ from ordinal.api.errors import ApiError
 from ordinal.api.schemas import Request
 from ordinal.config.process_plan import OPERATOR, peer_config
 from ordinal.errors import CheckFailedError, CommandError, RejectedError, UnreachableError, UsageError
-from ordinal.exchange.hosting.status_client import open_status_client
-from ordinal.exchange.record_text import price_text
-from ordinal.exchange.records.partitions import COMMAND
-from ordinal.exchange.records.platform import epochs
-from ordinal.exchange.records.trading import operator_commands
-from ordinal.exchange.records.trading.operator_commands import (
-    DECIMAL_PATTERN,
-    AmendTrade,
-    CancelOnBehalf,
-    InstrumentHalted,
-    InstrumentResumed,
-    KillScope,
-    KillSwitchSet,
-    OperatorCommand,
-    PhaseSet,
-    SessionReset,
-)
-from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.records.trading.rules import Rules
-from ordinal.exchange.records.trading.trade_tape import Trade
-from ordinal.exchange.reference.venue_state import VenueState
-from ordinal.exchange.streams.api import LogError
 from ordinal.history.venue_log import parse_order_id, parse_trade_id
 from ordinal.http.routes import Route
-from ordinal.runtime.reasons import reason_of
 
 _FAR_PERCENT = 10
 """A corrected price that differs from the trade's by more than this needs confirmation."""

@@ -5,6 +5,10 @@ from typing import Annotated
 from msgspec import Meta
 from msgspec.structs import asdict
 
+from exchange.records.partitions import SESSION
+from exchange.records.trading.entities import NO_INSTRUMENT_DEFAULTS
+from exchange.runtime.tasks import limit_time
+from gateway.sessions.journal_reader import read_numbers
 from ordinal.admin.context import (
     ByCompId,
     ByName,
@@ -34,12 +38,8 @@ from ordinal.api.admin_messages import (
 )
 from ordinal.api.schemas import Request
 from ordinal.config.entity_checks import Entities
-from ordinal.exchange.records.partitions import SESSION
-from ordinal.exchange.records.trading.entities import NO_INSTRUMENT_DEFAULTS
-from ordinal.gateway.sessions.journal_reader import read_numbers
 from ordinal.http.routes import Route
 from ordinal.http.search import Search
-from ordinal.runtime.tasks import limit_time
 
 
 class _OrdersQuery(Request, frozen=True):

@@ -10,6 +10,14 @@ from typing import Annotated, Any, cast
 from msgspec import Meta, field
 from msgspec.structs import replace
 
+from exchange.records.ledger.names import TRANSACTIONS, trades_stream
+from exchange.records.partitions import CLEARING, has_consumers
+from exchange.records.platform.epochs import LOSS_STREAM
+from exchange.records.platform.projection import STREAMS, ProjectionEntry, projection_stream
+from exchange.records.trading.order_entry import order_stream
+from exchange.records.trading.user_feed import user_stream
+from exchange.runtime.times import MonotonicSeconds, UtcNs
+from exchange.streams.api import PartitionState
 from ordinal.admin.context import Context
 from ordinal.api.admin_messages import (
     MAX_PAGE_RECORDS,
@@ -24,16 +32,8 @@ from ordinal.api.admin_messages import (
 from ordinal.api.errors import ApiError
 from ordinal.api.schemas import Request
 from ordinal.config.venue import Venue
-from ordinal.exchange.records.ledger.names import TRANSACTIONS, trades_stream
-from ordinal.exchange.records.partitions import CLEARING, has_consumers
-from ordinal.exchange.records.platform.epochs import LOSS_STREAM
-from ordinal.exchange.records.platform.projection import STREAMS, ProjectionEntry, projection_stream
-from ordinal.exchange.records.trading.order_entry import order_stream
-from ordinal.exchange.records.trading.user_feed import user_stream
-from ordinal.exchange.streams.api import PartitionState
 from ordinal.history.pages import OutlineQuery, Page, PageQuery, SettledEnd
 from ordinal.http.routes import Route
-from ordinal.runtime.times import MonotonicSeconds, UtcNs
 
 _NEWS_ROLES = ("market_operator", "administrator")
 """Those that may list private news."""

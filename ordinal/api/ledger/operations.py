@@ -12,16 +12,16 @@ from typing import Annotated, Literal, get_args
 
 from msgspec import Meta, structs
 
-from ordinal.api.schemas import Request
-from ordinal.exchange.records.amounts import Scale
-from ordinal.exchange.records.codec import MAX_INT
-from ordinal.exchange.records.ledger.names import ASSET_PATTERN, MAX_TEXT_LENGTH, NAME_PATTERN
-from ordinal.exchange.records.ledger.operations import (
+from exchange.records.amounts import Scale
+from exchange.records.codec import MAX_INT
+from exchange.records.ledger.names import ASSET_PATTERN, MAX_TEXT_LENGTH, NAME_PATTERN
+from exchange.records.ledger.operations import (
     MAX_ARGUMENTS,
     MAX_CHAIN_LENGTH,
     MAX_HOLD_TIMEOUT_S,
     MAX_MEMO_LENGTH,
 )
+from ordinal.api.schemas import Request
 
 AMOUNT_PATTERN = r"(0|[1-9][0-9]{0,38})(?:\.([0-9]{1,38}))?"
 INTEGER_PATTERN = r"0|-?[1-9][0-9]{0,38}"

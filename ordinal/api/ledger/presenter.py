@@ -6,19 +6,19 @@ from enum import Enum
 
 import msgspec
 
+from exchange.ledger.holdings import Holding
+from exchange.ledger.service.queries import Balance
+from exchange.record_text import shortest_text, to_datetime
+from exchange.records.amounts import EXACT_DECIMALS, Amount
+from exchange.records.codec import decimal_text
+from exchange.records.ledger.operations import CallFunction, Chain, Forced, RegisterFunction, Reversal
+from exchange.records.ledger.trades import Contract, MaxPriceSet, Remainder, SettleContract, TradeExecuted
+from exchange.records.ledger.transactions import Entry, Hold, Status, Transaction, TransactionReversed, ValueSet
+from exchange.records.trading.credit import CreditRecord, ParticipantChanged
+from exchange.records.trading.entities import Token
+from exchange.records.trading.reference_data import InstrumentSet, ParticipantSet
 from ordinal.api.ledger import responses
 from ordinal.api.ledger.operations import format_type
-from ordinal.exchange.ledger.holdings import Holding
-from ordinal.exchange.ledger.service.queries import Balance
-from ordinal.exchange.record_text import shortest_text, to_datetime
-from ordinal.exchange.records.amounts import EXACT_DECIMALS, Amount
-from ordinal.exchange.records.codec import decimal_text
-from ordinal.exchange.records.ledger.operations import CallFunction, Chain, Forced, RegisterFunction, Reversal
-from ordinal.exchange.records.ledger.trades import Contract, MaxPriceSet, Remainder, SettleContract, TradeExecuted
-from ordinal.exchange.records.ledger.transactions import Entry, Hold, Status, Transaction, TransactionReversed, ValueSet
-from ordinal.exchange.records.trading.credit import CreditRecord, ParticipantChanged
-from ordinal.exchange.records.trading.entities import Token
-from ordinal.exchange.records.trading.reference_data import InstrumentSet, ParticipantSet
 
 _PUBLIC_FIELDS = ("type", "force", "trade_id", "symbol", "price", "quantity")
 """A token that is limited to some accounts sees only these fields. Others could identify a counterparty."""

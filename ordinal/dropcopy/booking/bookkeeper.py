@@ -4,6 +4,7 @@ from decimal import Decimal, localcontext
 
 from msgspec.structs import replace
 
+from exchange.runtime.times import SECOND_NS, UtcNs
 from ordinal.dropcopy.booking.entry import (
     CONFLICTING_AMENDMENT,
     CONFLICTING_DUPLICATE,
@@ -26,7 +27,6 @@ from ordinal.dropcopy.booking.orders import OrderTotals
 from ordinal.dropcopy.booking.rules import BookingRules
 from ordinal.dropcopy.database.schema import Fees
 from ordinal.dropcopy.remedies import format_accept_loss, format_reconcile
-from ordinal.runtime.times import SECOND_NS, UtcNs
 
 _ASK_VENUE = "ask the venue which is right"
 _MAX_CANDIDATES = 1000

@@ -7,6 +7,7 @@ from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
 
+from exchange.runtime.times import UtcNs
 from ordinal.dropcopy.booking.entry import Action, BookingError, JournalEntry, sum_fees
 from ordinal.dropcopy.booking.fields import (
     SIDES,
@@ -22,7 +23,6 @@ from ordinal.dropcopy.booking.fields import (
 from ordinal.dropcopy.config import DropCopyConfig
 from ordinal.dropcopy.database.schema import Fees
 from ordinal.dropcopy.errors import InvalidInputError, reason_of
-from ordinal.runtime.times import UtcNs
 
 _REQUIRED = ("exec_id", "transact_time", "account", "symbol", "side", "quantity", "price")
 _OPTIONAL = (

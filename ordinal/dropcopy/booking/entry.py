@@ -9,9 +9,9 @@ from typing import Literal, NamedTuple
 from msgspec import Struct
 from msgspec.structs import replace
 
+from exchange.runtime.times import DAY_NS, MICROSECOND_NS, MILLISECOND_NS, SECOND_NS, UtcNs
 from ordinal.dropcopy.database.schema import Fees, format_fees
 from ordinal.dropcopy.errors import IngestionError
-from ordinal.runtime.times import DAY_NS, MICROSECOND_NS, MILLISECOND_NS, SECOND_NS, UtcNs
 
 ZERO, ONE = Decimal(0), Decimal(1)
 EXACT = Context(prec=400, rounding=ROUND_HALF_EVEN)

@@ -11,10 +11,10 @@ from functools import lru_cache
 from itertools import pairwise
 from typing import TypeVar
 
+from exchange.runtime.times import UtcNs
+from gateway.fix.codec.fields import parse_timestamp
+from gateway.fix.dictionary.tags import DATA_TAGS, Tag
 from ordinal.dropcopy.booking.entry import Action, BookingError
-from ordinal.gateway.fix.codec.fields import parse_timestamp
-from ordinal.gateway.fix.dictionary.tags import DATA_TAGS, Tag
-from ordinal.runtime.times import UtcNs
 
 _STRUCTURAL_TAGS = frozenset((*DATA_TAGS, Tag.NO_SIDES))
 _NOT_SEPARATORS = bytes(set(range(256)).difference(b"=\x01"))

@@ -8,10 +8,10 @@ from collections.abc import Sequence
 from decimal import Decimal, localcontext
 from typing import NamedTuple
 
+from gateway.fix.dictionary.tags import Tag
 from ordinal.dropcopy.booking.entry import EXACT, ZERO, BookingError, JournalEntry, sum_fees
 from ordinal.dropcopy.booking.fields import Fields, build_error, parse_amount, parse_optional_text, parse_quantity
 from ordinal.dropcopy.database.schema import Fees
-from ordinal.gateway.fix.dictionary.tags import Tag
 
 _GROUP_TAGS = (Tag.FILL_EXEC_ID, Tag.FILL_PX, Tag.FILL_QTY, Tag.FILL_LIQUIDITY_IND)
 _LIQUIDITY = {"1": "add", "2": "remove"}

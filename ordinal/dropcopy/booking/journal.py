@@ -8,15 +8,15 @@ from operator import attrgetter
 import msgspec
 from sqlalchemy import ColumnElement, Connection, TextClause, bindparam, delete, func, select, text, update
 
+from exchange.runtime.remedies import format_command
+from exchange.runtime.times import DAY_NS, UtcNs
+from gateway.fix.dictionary.tags import Tag
 from ordinal.dropcopy.booking.entry import CONFLICTING_CONTRACT, BookingError, Identity, JournalEntry
 from ordinal.dropcopy.booking.orders import Orders
 from ordinal.dropcopy.booking.positions import update_positions
 from ordinal.dropcopy.booking.rules import BookingRules
 from ordinal.dropcopy.database.bulk import insert_rows, is_among
 from ordinal.dropcopy.database.schema import contracts, fill_journal
-from ordinal.gateway.fix.dictionary.tags import Tag
-from ordinal.runtime.remedies import format_command
-from ordinal.runtime.times import DAY_NS, UtcNs
 
 _DISTINGUISHING_TAGS = (Tag.SYMBOL_SFX, Tag.PUT_OR_CALL, Tag.STRIKE_PRICE)
 """A fill that lacks one of these is in another contract than a fill that has it."""

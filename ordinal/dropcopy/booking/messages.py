@@ -6,6 +6,8 @@ from functools import partial
 
 from msgspec.structs import replace
 
+from exchange.runtime.times import DAY_NS
+from gateway.fix.dictionary.tags import Tag
 from ordinal.dropcopy.booking.entry import (
     EXACT,
     FILL_ID_REMEDY,
@@ -42,8 +44,6 @@ from ordinal.dropcopy.booking.fill_groups import (
 from ordinal.dropcopy.config import DropCopyConfig
 from ordinal.dropcopy.database.log import CONTRACT_SETTLED, SETTLEMENT_TEXT
 from ordinal.dropcopy.database.schema import Fees, format_amount
-from ordinal.gateway.fix.dictionary.tags import Tag
-from ordinal.runtime.times import DAY_NS
 
 _Actions = dict[str, Action | None]
 

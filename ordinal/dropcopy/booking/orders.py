@@ -11,11 +11,11 @@ import msgspec
 from msgspec.structs import replace
 from sqlalchemy import ColumnElement, Connection, delete, select
 
+from exchange.runtime.times import UtcNs
 from ordinal.dropcopy.booking.entry import EXACT, NO_ORDER, ZERO, JournalEntry, infer_resolution_ns
 from ordinal.dropcopy.booking.rules import BookingRules
 from ordinal.dropcopy.database.bulk import insert_rows, is_among
 from ordinal.dropcopy.database.schema import epochs, format_amount, orders
-from ordinal.runtime.times import UtcNs
 
 _UNBOUNDED = Decimal("Infinity")
 _LOG_START = select(epochs.c.started_at).filter_by(epoch=1)

@@ -4,6 +4,8 @@ from typing import TypedDict
 
 from sqlalchemy import Connection, select, text
 
+from exchange.runtime.remedies import format_command
+from exchange.runtime.times import SECOND_NS, UtcNs
 from ordinal.dropcopy.booking.entry import Action, JournalEntry
 from ordinal.dropcopy.booking.positions import NetPosition
 from ordinal.dropcopy.config import DropCopyConfig
@@ -11,8 +13,6 @@ from ordinal.dropcopy.database.log import DATA_LOST, parse_losses
 from ordinal.dropcopy.database.schema import Fees, fill_journal, format_amount, holes, net_positions, orders
 from ordinal.dropcopy.errors import InvalidInputError
 from ordinal.dropcopy.remedies import format_accept_loss, format_reconcile
-from ordinal.runtime.remedies import format_command
-from ordinal.runtime.times import SECOND_NS, UtcNs
 
 MAX_MISMATCHES = 100
 

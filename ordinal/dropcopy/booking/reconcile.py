@@ -16,6 +16,8 @@ from typing import Any, NamedTuple
 from msgspec.structs import replace
 from sqlalchemy import Connection, Row, func, select
 
+from exchange.runtime.remedies import format_command
+from exchange.runtime.times import DAY_NS, SECOND_NS, UtcNs
 from ordinal.dropcopy.booking.bookkeeper import Bookkeeper
 from ordinal.dropcopy.booking.clearing import read_clearing_records
 from ordinal.dropcopy.booking.entry import (
@@ -40,8 +42,6 @@ from ordinal.dropcopy.database.schema import clearing_records, fill_journal, hol
 from ordinal.dropcopy.database.store import Database
 from ordinal.dropcopy.errors import IngestionError, InvalidInputError, reason_of
 from ordinal.dropcopy.remedies import format_accept_loss
-from ordinal.runtime.remedies import format_command
-from ordinal.runtime.times import DAY_NS, SECOND_NS, UtcNs
 
 TOLERANCE_NS = 30 * SECOND_NS
 """How far a TransactTime may be from the arrival of its message, through the delay and the venue's clock."""

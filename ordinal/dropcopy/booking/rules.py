@@ -2,11 +2,11 @@
 
 from decimal import Decimal
 
+from exchange.runtime.times import UtcNs
+from gateway.fix.dictionary.tags import Tag
 from ordinal.dropcopy.booking.entry import ONE, ZERO, BookingError, Identity, JournalEntry
 from ordinal.dropcopy.config import DropCopyConfig, InstrumentTerms, to_nanoseconds
 from ordinal.dropcopy.remedies import format_reconcile
-from ordinal.gateway.fix.dictionary.tags import Tag
-from ordinal.runtime.times import UtcNs
 
 _FX_TYPES = ("FOR", "FXSPOT", "FXFWD", "FXNDF", "FXSWAP")  # SecurityType(167)
 _PER_UNIT, _PERCENT = "2", "1"  # PriceType(423)

@@ -11,6 +11,8 @@ from typing import Any
 from msgspec.structs import astuple
 from sqlalchemy import Connection, Row, func, insert, select, update
 
+from exchange.runtime.remedies import format_command
+from exchange.runtime.times import UtcNs
 from ordinal.dropcopy.booking.clearing import parse_record
 from ordinal.dropcopy.booking.entry import EXACT, ZERO, BookingError, JournalEntry, encode_time, unfold_groups
 from ordinal.dropcopy.booking.messages import MessageReader
@@ -26,8 +28,6 @@ from ordinal.dropcopy.database.schema import (
     net_positions,
 )
 from ordinal.dropcopy.remedies import format_accept_loss
-from ordinal.runtime.remedies import format_command
-from ordinal.runtime.times import UtcNs
 
 CONFIG_CHANGED = "CONFIG_CHANGED"
 READING_KEYS = (

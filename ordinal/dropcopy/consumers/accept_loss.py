@@ -4,6 +4,8 @@ from decimal import localcontext
 
 from sqlalchemy import insert, select, update
 
+from exchange.runtime.remedies import format_command
+from exchange.runtime.times import UtcNs
 from ordinal.dropcopy.booking.entry import EXACT
 from ordinal.dropcopy.booking.orders import Orders
 from ordinal.dropcopy.booking.rules import BookingRules
@@ -14,8 +16,6 @@ from ordinal.dropcopy.database.log import read_open_holes, record_decision, reso
 from ordinal.dropcopy.database.schema import consumer_watermarks, dropcopy_log, fill_journal, holes, resolutions
 from ordinal.dropcopy.database.store import Database
 from ordinal.dropcopy.errors import IngestionError
-from ordinal.runtime.remedies import format_command
-from ordinal.runtime.times import UtcNs
 
 
 def accept_hole(database: Database, hole_id: int, who: str, why: str, now: UtcNs) -> str:

@@ -5,11 +5,11 @@ from typing import NamedTuple, Protocol
 
 from sqlalchemy import Connection, func, insert, or_, select, update
 
+from exchange.runtime.times import SECOND_NS, UtcNs
 from ordinal.dropcopy.booking.settings import CONFIG_CHANGED
 from ordinal.dropcopy.database.log import LogRow, read_log, read_open_holes
 from ordinal.dropcopy.database.schema import consumer_watermarks, dropcopy_log, resolutions, source
 from ordinal.dropcopy.database.store import RoleLock
-from ordinal.runtime.times import SECOND_NS, UtcNs
 
 PAGE_ROWS = 2000
 HOLE = "HOLE"

@@ -18,6 +18,7 @@ from typing import Any, TypedDict
 
 from sqlalchemy import ColumnElement, Connection, Row, delete, func, insert, select, update
 
+from exchange.runtime.times import SECOND_NS, UtcNs
 from ordinal.dropcopy.booking.bookkeeper import Bookkeeper
 from ordinal.dropcopy.booking.clearing import parse_record, read_clearing_records
 from ordinal.dropcopy.booking.entry import BookingError, JournalEntry
@@ -46,7 +47,6 @@ from ordinal.dropcopy.database.schema import (
 from ordinal.dropcopy.database.store import Database, RoleLock, ScratchDatabase
 from ordinal.dropcopy.errors import IngestionError, InvalidInputError, reason_of
 from ordinal.dropcopy.remedies import format_accept_loss
-from ordinal.runtime.times import SECOND_NS, UtcNs
 
 RESTATE = "pass `--clearing CSV` with the reconciled records as the new config would name them"
 

@@ -12,6 +12,10 @@ from typing import Any
 
 from sqlalchemy import Connection, func, select
 
+from exchange.runtime.files import make_directory, sync_directory, sync_file
+from exchange.runtime.remedies import format_install_remedy
+from exchange.runtime.times import UtcNs
+from gateway.fix.dictionary.tags import Tag
 from ordinal.dropcopy.booking.entry import BookingError
 from ordinal.dropcopy.booking.fields import split_message
 from ordinal.dropcopy.booking.messages import unwrap_report
@@ -21,10 +25,6 @@ from ordinal.dropcopy.database.log import LogRow, read_log, read_watermark
 from ordinal.dropcopy.database.schema import dropcopy_log
 from ordinal.dropcopy.database.store import Database
 from ordinal.dropcopy.errors import IngestionError, InvalidInputError, reason_of
-from ordinal.gateway.fix.dictionary.tags import Tag
-from ordinal.runtime.files import make_directory, sync_directory, sync_file
-from ordinal.runtime.remedies import format_install_remedy
-from ordinal.runtime.times import UtcNs
 
 FILE_ROWS = 10_000
 REPORTING_WRITE_FAILED = "REPORTING_WRITE_FAILED"

@@ -6,11 +6,11 @@ from typing import NamedTuple
 
 from sqlalchemy import Connection, delete, func, select
 
+from exchange.runtime.times import UtcNs
 from ordinal.dropcopy.config import DropCopyConfig
 from ordinal.dropcopy.consumers.reporting import find_file_start
 from ordinal.dropcopy.database.schema import consumer_watermarks, dropcopy_log, orders, source
 from ordinal.dropcopy.database.store import Database
-from ordinal.runtime.times import UtcNs
 
 BATCH_ROWS = 10_000
 _POSITION = dropcopy_log.c.position

@@ -5,6 +5,7 @@ from collections.abc import Sequence
 
 from sqlalchemy import Connection, select
 
+from exchange.runtime.times import SECOND_NS, UtcNs
 from ordinal.dropcopy.booking.bookkeeper import Bookkeeper
 from ordinal.dropcopy.booking.entry import BookingError
 from ordinal.dropcopy.booking.journal import Journal
@@ -16,7 +17,6 @@ from ordinal.dropcopy.consumers.loop import PAGE_ROWS, ConsumerStopError
 from ordinal.dropcopy.database.log import LogRow
 from ordinal.dropcopy.database.schema import source
 from ordinal.dropcopy.errors import reason_of
-from ordinal.runtime.times import SECOND_NS, UtcNs
 
 SWEPT_ORDERS = 100
 _log = logging.getLogger(__name__)

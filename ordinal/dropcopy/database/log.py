@@ -6,9 +6,9 @@ from typing import Any, Literal, NamedTuple
 
 from sqlalchemy import Connection, Row, insert, select
 
+from exchange.runtime.times import UtcNs
+from gateway.fix.codec.fields import parse_timestamp
 from ordinal.dropcopy.database.schema import consumer_watermarks, dropcopy_log, holes, resolutions
-from ordinal.gateway.fix.codec.fields import parse_timestamp
-from ordinal.runtime.times import UtcNs
 
 ResolutionKind = Literal["proved_empty", "recovered", "reconciled", "accepted"]
 

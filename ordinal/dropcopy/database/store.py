@@ -25,10 +25,10 @@ from sqlalchemy import (
 )
 from sqlalchemy.exc import ArgumentError
 
+from exchange.runtime.files import make_directory
+from exchange.runtime.remedies import format_command, format_install_remedy
 from ordinal.dropcopy.database.schema import VERSION, create_tables, roles, schema_version, source
 from ordinal.dropcopy.errors import DatabaseUnavailableError, InvalidInputError, RoleLockError, reason_of
-from ordinal.runtime.files import make_directory
-from ordinal.runtime.remedies import format_command, format_install_remedy
 
 LOCK_TIMEOUT_S = 30
 _ALLOWED = "allowed: sqlite:///PATH or postgresql://USER@HOST/NAME"

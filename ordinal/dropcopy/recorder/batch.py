@@ -4,8 +4,8 @@ from dataclasses import dataclass, field
 from enum import StrEnum, auto
 from typing import NamedTuple
 
+from exchange.runtime.times import UtcNs
 from ordinal.dropcopy.database.log import LogRow, ResolutionKind
-from ordinal.runtime.times import UtcNs
 
 
 class HoleKind(StrEnum):

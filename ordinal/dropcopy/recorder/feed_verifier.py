@@ -19,6 +19,9 @@ from zlib import crc32
 
 import msgspec
 
+from exchange.runtime.times import MILLISECOND_NS, SECOND_NS, UtcNs
+from gateway.fix.codec.fields import Fields, parse_seq_num, parse_timestamp, parse_unsigned, timestamp_text
+from gateway.fix.dictionary.tags import Tag
 from ordinal.dropcopy.database.log import (
     CONTRACT_SETTLED,
     DATA_LOST,
@@ -29,9 +32,6 @@ from ordinal.dropcopy.database.log import (
 )
 from ordinal.dropcopy.errors import USE_NEW_DATABASE
 from ordinal.dropcopy.recorder.batch import Hole, HoleKind, Resolution, decode_text
-from ordinal.gateway.fix.codec.fields import Fields, parse_seq_num, parse_timestamp, parse_unsigned, timestamp_text
-from ordinal.gateway.fix.dictionary.tags import Tag
-from ordinal.runtime.times import MILLISECOND_NS, SECOND_NS, UtcNs
 
 _REPLAY_MARGIN_NS = 5 * SECOND_NS
 """How far a replay starts before the last verified clock tick, which travels in another stream than the reports."""

@@ -5,10 +5,10 @@ import runpy
 from collections.abc import Callable, Mapping
 from pathlib import Path
 
+from gateway.fix.codec.fields import SOH, Fields, encode_fields
+from gateway.fix.dictionary.tags import DATA_TAGS, HEADER_TAGS, Tag
 from ordinal.dropcopy.config import SESSION_TAGS, DropCopyConfig, encode_values
 from ordinal.dropcopy.errors import IngestionError, InvalidInputError, reason_of
-from ordinal.gateway.fix.codec.fields import SOH, Fields, encode_fields
-from ordinal.gateway.fix.dictionary.tags import DATA_TAGS, HEADER_TAGS, Tag
 
 _HOOK_FUNCTION = "sign_logon"
 _MIN_SIGNATURE_BYTES = 8

@@ -10,6 +10,13 @@ from dataclasses import fields
 
 from sqlalchemy import insert, select, update
 
+from exchange.runtime.tasks import report_long_wait, start_awaited
+from exchange.runtime.times import SECOND_NS
+from gateway.fix.dictionary.data_dictionary import FIXT, DataDictionary
+from gateway.fix.session.events import Event, LoggedOn
+from gateway.fix.session.settings import Limits, SessionSettings
+from gateway.fix.session.state import SequenceState
+from gateway.initiator import Initiator
 from ordinal.dropcopy.config import DropCopyConfig, encode_values
 from ordinal.dropcopy.database.bulk import insert_rows
 from ordinal.dropcopy.database.log import read_open_holes, resolve_hole
@@ -20,13 +27,6 @@ from ordinal.dropcopy.recorder.batch import Batch, HoleKind, SourceState
 from ordinal.dropcopy.recorder.logon import LogonBuilder, LogonHookError
 from ordinal.dropcopy.recorder.recording import Recording
 from ordinal.dropcopy.recorder.requests import PROBES_PER_LIMIT
-from ordinal.gateway.fix.dictionary.data_dictionary import FIXT, DataDictionary
-from ordinal.gateway.fix.session.events import Event, LoggedOn
-from ordinal.gateway.fix.session.settings import Limits, SessionSettings
-from ordinal.gateway.fix.session.state import SequenceState
-from ordinal.gateway.initiator import Initiator
-from ordinal.runtime.tasks import report_long_wait, start_awaited
-from ordinal.runtime.times import SECOND_NS
 
 _log = logging.getLogger(__name__)
 

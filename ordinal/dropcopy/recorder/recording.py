@@ -13,15 +13,10 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from itertools import pairwise
 
-from ordinal.dropcopy.config import DropCopyConfig, to_nanoseconds
-from ordinal.dropcopy.database.log import DATA_LOST, LogRow
-from ordinal.dropcopy.recorder.batch import Batch, Epoch, Hole, HoleKind, Resolution, SourceState, Witness, decode_text
-from ordinal.dropcopy.recorder.feed_verifier import FeedVerifier
-from ordinal.dropcopy.recorder.logon import LogonBuilder
-from ordinal.dropcopy.recorder.requests import Requests, Send, is_rejection
-from ordinal.gateway.fix.codec.fields import Fields, parse_timestamp
-from ordinal.gateway.fix.codec.messages import ApplicationMessage
-from ordinal.gateway.fix.dictionary.tags import (
+from exchange.runtime.times import SECOND_NS, UtcNs
+from gateway.fix.codec.fields import Fields, parse_timestamp
+from gateway.fix.codec.messages import ApplicationMessage
+from gateway.fix.dictionary.tags import (
     ADMIN_MSG_TYPES,
     BUSINESS_MESSAGE_REJECT,
     EXECUTION_REPORT,
@@ -34,7 +29,7 @@ from ordinal.gateway.fix.dictionary.tags import (
     TRADE_CAPTURE_REPORT_REQUEST_ACK,
     Tag,
 )
-from ordinal.gateway.fix.session.events import (
+from gateway.fix.session.events import (
     Event,
     GarbledResend,
     LoggedOn,
@@ -46,8 +41,13 @@ from ordinal.gateway.fix.session.events import (
     SeqNumsSkipped,
     SeqNumTooLow,
 )
-from ordinal.gateway.fix.session.state import SequenceState
-from ordinal.runtime.times import SECOND_NS, UtcNs
+from gateway.fix.session.state import SequenceState
+from ordinal.dropcopy.config import DropCopyConfig, to_nanoseconds
+from ordinal.dropcopy.database.log import DATA_LOST, LogRow
+from ordinal.dropcopy.recorder.batch import Batch, Epoch, Hole, HoleKind, Resolution, SourceState, Witness, decode_text
+from ordinal.dropcopy.recorder.feed_verifier import FeedVerifier
+from ordinal.dropcopy.recorder.logon import LogonBuilder
+from ordinal.dropcopy.recorder.requests import Requests, Send, is_rejection
 
 _HARMLESS_TYPES = ADMIN_MSG_TYPES - {SEQUENCE_RESET}
 """Messages that cannot affect the books. A SequenceReset may stand in for one that does."""

@@ -7,9 +7,9 @@ from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from ordinal.dropcopy.config import DropCopyConfig, encode_values
-from ordinal.gateway.fix.codec.fields import Fields, encode_fields, parse_seq_num
-from ordinal.gateway.fix.dictionary.tags import (
+from exchange.runtime.times import MICROSECOND_NS, SECOND_NS, UtcNs
+from gateway.fix.codec.fields import Fields, encode_fields, parse_seq_num
+from gateway.fix.dictionary.tags import (
     BUSINESS_MESSAGE_REJECT,
     REJECT,
     TRADE_CAPTURE_REPORT,
@@ -17,7 +17,7 @@ from ordinal.gateway.fix.dictionary.tags import (
     TRADE_CAPTURE_REPORT_REQUEST_ACK,
     Tag,
 )
-from ordinal.runtime.times import MICROSECOND_NS, SECOND_NS, UtcNs
+from ordinal.dropcopy.config import DropCopyConfig, encode_values
 
 PROBES_PER_LIMIT = 3
 """Probes per staleness limit on a quiet feed, so that one slow answer does not close the order gate."""

@@ -5,9 +5,9 @@ from random import Random
 
 from msgspec import Struct, structs
 
-from ordinal.exchange.record_text import price_text, quantity_text
-from ordinal.exchange.records.codec import MAX_INT
-from ordinal.exchange.records.trading.entities import Units
+from exchange.record_text import price_text, quantity_text
+from exchange.records.codec import MAX_INT
+from exchange.records.trading.entities import Units
 
 _POSITION_LIMIT_SIZES = 1000
 _MAX_POSITION_SIZES = 50

@@ -6,15 +6,15 @@ from pathlib import Path
 import msgspec
 from msgspec import Struct
 
+from exchange.hosting.process_config import ProcessConfig
+from exchange.records.trading.entities import Instrument
+from exchange.runtime.files import write_private_file
 from ordinal.config.entity_checks import Entities
 from ordinal.config.process_plan import OPERATOR, peer_config, run_dir
 from ordinal.config.tables import BotInstrumentTable, BotsTable
 from ordinal.config.venue import BOTS, Process, Venue
 from ordinal.errors import UsageError
-from ordinal.exchange.hosting.process_config import ProcessConfig
-from ordinal.exchange.records.trading.entities import Instrument
 from ordinal.fix_tools.bots.market_model import BotInstrument
-from ordinal.runtime.files import write_private_file
 
 BOTS_MODULE = "ordinal.fix_tools.bots.run_bots"
 _DEFAULT_SIZE_LOTS = 100

@@ -12,24 +12,24 @@ from random import Random
 import msgspec
 import uvloop
 
+from exchange.hosting.termination import exit_with_supervisor
+from exchange.runtime.reasons import reason_of
+from exchange.runtime.tasks import start_awaited, watch_process
+from exchange.runtime.times import MILLISECOND_NS
+from exchange.telemetry.log import logger, set_up_server_logging
+from exchange.telemetry.status import ProcessStatus
+from exchange.telemetry.status_socket import serve_status
+from gateway.fix.codec.fields import Fields
 from ordinal.config.checks import check_bot_names
 from ordinal.config.entity_checks import Entities
 from ordinal.config.venue import BOTS
 from ordinal.errors import CommandError
-from ordinal.exchange.hosting.termination import exit_with_supervisor
-from ordinal.exchange.telemetry.log import logger, set_up_server_logging
-from ordinal.exchange.telemetry.status import ProcessStatus
-from ordinal.exchange.telemetry.status_socket import serve_status
 from ordinal.fix_tools.bots.market_model import BotInstrument, MarketModel
 from ordinal.fix_tools.bots.plan import BotPlan
 from ordinal.fix_tools.bots.strategies import Strategy, make_market, take_liquidity
 from ordinal.fix_tools.bots.trader import Trader
 from ordinal.fix_tools.session import ClientSession, LogonSettings
-from ordinal.gateway.fix.codec.fields import Fields
 from ordinal.history.venue_log import read_entities
-from ordinal.runtime.reasons import reason_of
-from ordinal.runtime.tasks import start_awaited, watch_process
-from ordinal.runtime.times import MILLISECOND_NS
 
 _STEP_S = 0.25
 """All bots act at the same moments, because the venue spends more CPU on a wake-up than on an order."""

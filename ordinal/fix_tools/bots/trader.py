@@ -4,6 +4,8 @@ import re
 from collections import Counter
 from dataclasses import dataclass
 
+from gateway.fix.codec.fields import Fields
+from gateway.fix.dictionary.tags import BUSINESS_MESSAGE_REJECT, EXECUTION_REPORT, Tag
 from ordinal.fix_tools.bots.market_model import BotInstrument, MarketModel
 from ordinal.fix_tools.requests import (
     TERMINAL_STATUSES,
@@ -16,8 +18,6 @@ from ordinal.fix_tools.requests import (
     read_reject_code,
     read_text,
 )
-from ordinal.gateway.fix.codec.fields import Fields
-from ordinal.gateway.fix.dictionary.tags import BUSINESS_MESSAGE_REJECT, EXECUTION_REPORT, Tag
 
 _RANGE = re.compile(r"allowed: ([0-9.]+) to ([0-9.]+)")
 _LIMIT = re.compile(r", limit ([0-9.]+)")

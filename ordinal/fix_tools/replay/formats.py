@@ -9,8 +9,8 @@ from dataclasses import dataclass
 
 from msgspec import Struct
 
-from ordinal.exchange.records.codec import decimal_text
-from ordinal.exchange.records.tables import format_value
+from exchange.records.codec import decimal_text
+from exchange.records.tables import format_value
 from ordinal.fix_tools.requests import FixSide, FixTimeInForce
 
 SYMBOL = re.compile(r"[!-~]([ -~]{0,30}[!-~])?")

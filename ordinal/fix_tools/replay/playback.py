@@ -6,12 +6,12 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 
+from exchange.runtime.times import MICROSECOND_NS
+from gateway.fix.codec.fields import Fields
 from ordinal.errors import CheckFailedError, UnreachableError, UsageError
 from ordinal.fix_tools.replay.player import SESSION_REJECT, Player
 from ordinal.fix_tools.replay.recording import RecordedFlow
 from ordinal.fix_tools.session import ClientSession, LogonSettings
-from ordinal.gateway.fix.codec.fields import Fields
-from ordinal.runtime.times import MICROSECOND_NS
 
 RESPONSE_TIMEOUT_S = 30
 _ROWS_PER_YIELD = 200

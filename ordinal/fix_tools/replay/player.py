@@ -4,6 +4,8 @@ from collections import Counter
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
+from gateway.fix.codec.fields import Fields
+from gateway.fix.dictionary.tags import BUSINESS_MESSAGE_REJECT, EXECUTION_REPORT, REJECT, Tag
 from ordinal.fix_tools.replay.formats import CancelEvent, Event, NewEvent, ReplaceEvent, Row, Skip
 from ordinal.fix_tools.requests import (
     TERMINAL_STATUSES,
@@ -17,8 +19,6 @@ from ordinal.fix_tools.requests import (
     read_reject_code,
     read_text,
 )
-from ordinal.gateway.fix.codec.fields import Fields
-from ordinal.gateway.fix.dictionary.tags import BUSINESS_MESSAGE_REJECT, EXECUTION_REPORT, REJECT, Tag
 
 WINDOW = 500
 """The maximum number of unanswered requests. It is below the default `throttle_breaches`, to avoid a ban."""

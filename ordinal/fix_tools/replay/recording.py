@@ -9,9 +9,9 @@ from pathlib import Path
 from tempfile import TemporaryFile
 from typing import BinaryIO
 
+from exchange.runtime.reasons import system_reason_of
 from ordinal.errors import UsageError
 from ordinal.fix_tools.replay.formats import FieldError, LobsterFormat, OrderCsvFormat, Row, find_symbol
-from ordinal.runtime.reasons import system_reason_of
 
 MAX_LINE_BYTES = 4096
 _MAX_ERRORS = 10

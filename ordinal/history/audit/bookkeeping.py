@@ -6,9 +6,9 @@ none of it, and adds up the entries itself.
 
 from typing import NamedTuple
 
-from ordinal.exchange.ledger.state import LedgerState
-from ordinal.exchange.records.codec import DECODE_ERRORS
-from ordinal.exchange.records.ledger.transactions import (
+from exchange.ledger.state import LedgerState
+from exchange.records.codec import DECODE_ERRORS
+from exchange.records.ledger.transactions import (
     Entry,
     Status,
     Transaction,

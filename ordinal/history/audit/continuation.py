@@ -12,10 +12,10 @@ from typing import NamedTuple
 
 import msgspec
 
-from ordinal.exchange.decoding.checkpoints.restore import checkpoints_added
-from ordinal.exchange.decoding.decisions import logged_decisions
-from ordinal.exchange.records.positions import End, Position, Record, StreamPosition
-from ordinal.exchange.streams.api import History, ReadRun
+from exchange.decoding.checkpoints.restore import checkpoints_added
+from exchange.decoding.decisions import logged_decisions
+from exchange.records.positions import End, Position, Record, StreamPosition
+from exchange.streams.api import History, ReadRun
 from ordinal.history.audit.bookkeeping import BookkeepingState
 
 

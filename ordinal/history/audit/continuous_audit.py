@@ -13,16 +13,16 @@ from typing import NamedTuple
 
 import uvloop
 
+from exchange.decoding.decoder import DecoderSpec
+from exchange.hosting.engine import select_engine
+from exchange.hosting.process_config import ProcessConfig
+from exchange.records.partitions import COMMAND
+from exchange.records.platform.decoder_commands import STREAM as DECISIONS
+from exchange.records.positions import End, StreamEnd
+from exchange.streams.api import History, level_name
+from exchange.telemetry.status import PartitionStatus
 from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError, UnreachableError
-from ordinal.exchange.decoding.decoder import DecoderSpec
-from ordinal.exchange.hosting.engine import select_engine
-from ordinal.exchange.hosting.process_config import ProcessConfig
-from ordinal.exchange.records.partitions import COMMAND
-from ordinal.exchange.records.platform.decoder_commands import STREAM as DECISIONS
-from ordinal.exchange.records.positions import End, StreamEnd
-from ordinal.exchange.streams.api import History, level_name
-from ordinal.exchange.telemetry.status import PartitionStatus
 from ordinal.history.audit.replay import (
     AuditedStream,
     DifferenceError,

@@ -13,14 +13,14 @@ from typing import NamedTuple
 
 import uvloop
 
+from exchange.hosting.engine import select_engine
+from exchange.records.positions import End, Position
+from exchange.runtime.reasons import system_reason_of
+from exchange.streams.api import History, LogError
 from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError, UnreachableError, UsageError
-from ordinal.exchange.hosting.engine import select_engine
-from ordinal.exchange.records.positions import End, Position
-from ordinal.exchange.streams.api import History, LogError
 from ordinal.history.audit.workers import Progress, Task
 from ordinal.history.venue_log import fetch_settled_ends, observer_config, read_log
-from ordinal.runtime.reasons import system_reason_of
 
 _RECORD_START = struct.Struct("<32sQQ")
 """The previous digest, the position and the stream position."""

@@ -5,14 +5,14 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import TypeVar
 
+from exchange.decoding.checkpoints.restore import restore_nearest
+from exchange.decoding.decisions import logged_decisions
+from exchange.decoding.decoder import Decoder
+from exchange.decoding.runner import DecoderCrashedError, apply_run, under_quarantine
+from exchange.matching.matcher import Matcher
+from exchange.records.positions import End, Position
+from exchange.streams.api import History
 from ordinal.errors import CheckFailedError
-from ordinal.exchange.decoding.checkpoints.restore import restore_nearest
-from ordinal.exchange.decoding.decisions import logged_decisions
-from ordinal.exchange.decoding.decoder import Decoder
-from ordinal.exchange.decoding.runner import DecoderCrashedError, apply_run, under_quarantine
-from ordinal.exchange.matching.matcher import Matcher
-from ordinal.exchange.records.positions import End, Position
-from ordinal.exchange.streams.api import History
 from ordinal.history.audit.workers import Progress
 
 _REPORT_EVERY = 4_096

@@ -3,8 +3,8 @@
 from collections import OrderedDict
 from collections.abc import Callable, Iterator
 
-from ordinal.exchange.records.positions import End, Position
-from ordinal.exchange.streams.api import History, ReadRun
+from exchange.records.positions import End, Position
+from exchange.streams.api import History, ReadRun
 
 MAX_BYTES = 32 * 1024 * 1024
 """About the most memory that the kept runs take. A decoder that is further behind reads the log itself."""

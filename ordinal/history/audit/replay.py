@@ -29,9 +29,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from ordinal.config.venue import Venue
-from ordinal.errors import CheckFailedError
-from ordinal.exchange.decoding.checkpoints.restore import (
+from exchange.decoding.checkpoints.restore import (
     LoggedCheckpoint,
     LoggedSnapshots,
     checkpoints_from,
@@ -40,19 +38,23 @@ from ordinal.exchange.decoding.checkpoints.restore import (
     restore_first_usable,
     sort_checkpoints,
 )
-from ordinal.exchange.decoding.checkpoints.stored_snapshot import decompress_parts, digest_of_state, read_cut
-from ordinal.exchange.decoding.decisions import logged_decisions
-from ordinal.exchange.decoding.decoder import Decoder, DecoderSpec
-from ordinal.exchange.decoding.runner import Cut, DecoderCrashedError, apply_run, under_quarantine
-from ordinal.exchange.ledger.service.view import restore_stored_view
-from ordinal.exchange.ledger.state import LedgerState
-from ordinal.exchange.matching.matcher import Matcher
-from ordinal.exchange.record_text import RecordJson, describe_payload, payload_text, record_to_json
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.ledger.names import TRANSACTIONS
-from ordinal.exchange.records.partitions import CLEARING, COMMAND
-from ordinal.exchange.records.positions import Destination, End, Outputs, Position, Record, StreamPosition
-from ordinal.exchange.streams.api import History, LogError, ReadRun
+from exchange.decoding.checkpoints.stored_snapshot import decompress_parts, digest_of_state, read_cut
+from exchange.decoding.decisions import logged_decisions
+from exchange.decoding.decoder import Decoder, DecoderSpec
+from exchange.decoding.runner import Cut, DecoderCrashedError, apply_run, under_quarantine
+from exchange.ledger.service.view import restore_stored_view
+from exchange.ledger.state import LedgerState
+from exchange.matching.matcher import Matcher
+from exchange.record_text import RecordJson, describe_payload, payload_text, record_to_json
+from exchange.records.codec import encode
+from exchange.records.ledger.names import TRANSACTIONS
+from exchange.records.partitions import CLEARING, COMMAND
+from exchange.records.positions import Destination, End, Outputs, Position, Record, StreamPosition
+from exchange.runtime.reasons import reason_of
+from exchange.runtime.times import LogTimeNs
+from exchange.streams.api import History, LogError, ReadRun
+from ordinal.config.venue import Venue
+from ordinal.errors import CheckFailedError
 from ordinal.history.audit.bookkeeping import BookkeepingAudit, BookkeepingError
 from ordinal.history.audit.continuation import Anchor, AuditedState, JoinedHistory, PreviousAudit, name_pair
 from ordinal.history.audit.digests import DigestPlan, DigestReport, DigestRequest
@@ -65,8 +67,6 @@ from ordinal.history.venue_log import (
     observer_config,
     read_log,
 )
-from ordinal.runtime.reasons import reason_of
-from ordinal.runtime.times import LogTimeNs
 
 _REPORT_EVERY = 10_000
 

@@ -4,17 +4,17 @@ import asyncio
 import os
 import time
 
-from ordinal.exchange.hosting.decoders import decoder_specs
-from ordinal.exchange.hosting.polling import PartitionPoller
-from ordinal.exchange.hosting.process_config import AUDITOR, ProcessConfig, Role
-from ordinal.exchange.hosting.service import EXIT_RESTART, Service
-from ordinal.exchange.hosting.status_client import StatusClient, open_status_client
-from ordinal.exchange.streams.api import LogError
-from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.status import DecoderHostStatus, DecoderStatus, LinkStatus
+from exchange.hosting.decoders import decoder_specs
+from exchange.hosting.polling import PartitionPoller
+from exchange.hosting.process_config import AUDITOR, ProcessConfig, Role
+from exchange.hosting.service import EXIT_RESTART, Service
+from exchange.hosting.status_client import StatusClient, open_status_client
+from exchange.runtime.reasons import reason_of
+from exchange.runtime.tasks import start_awaited
+from exchange.streams.api import LogError
+from exchange.telemetry.log import logger
+from exchange.telemetry.status import DecoderHostStatus, DecoderStatus, LinkStatus
 from ordinal.history.audit.continuous_audit import INTERVAL_S, ContinuousAudit, SettledEnds, merge_settled_ends
-from ordinal.runtime.reasons import reason_of
-from ordinal.runtime.tasks import start_awaited
 
 _NICENESS = 10
 """Gives the auditor a lower CPU priority than the trading processes."""

@@ -20,12 +20,12 @@ from typing import Any, TypeVar
 
 import msgpack
 
+from exchange.hosting.termination import SUPERVISOR_PID, exit_with_supervisor
+from exchange.runtime.child_watch import CHECK_INTERVAL_S, ChildWatch
+from exchange.streams.api import LogError
+from exchange.streams.api import Progress as Progress
+from exchange.telemetry.log import set_up_logging
 from ordinal.errors import CheckFailedError, CommandError
-from ordinal.exchange.child_watch import CHECK_INTERVAL_S, ChildWatch
-from ordinal.exchange.hosting.termination import SUPERVISOR_PID, exit_with_supervisor
-from ordinal.exchange.streams.api import LogError
-from ordinal.exchange.streams.api import Progress as Progress
-from ordinal.exchange.telemetry.log import set_up_logging
 
 _Result = TypeVar("_Result")
 Task = Callable[[Progress], _Result]

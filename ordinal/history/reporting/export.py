@@ -14,9 +14,13 @@ from typing import Any, BinaryIO
 import msgspec
 from msgspec.structs import astuple
 
+from exchange.record_text import escape_cell, time_text
+from exchange.records.trading.trade_tape import Trade, TradeAmended
+from exchange.runtime.files import make_directory, sync_directory, sync_file
+from exchange.runtime.reasons import system_reason_of
+from exchange.runtime.remedies import format_install_remedy
+from exchange.runtime.times import MICROSECOND_NS, UtcNs
 from ordinal.errors import CheckFailedError, UsageError
-from ordinal.exchange.record_text import escape_cell, time_text
-from ordinal.exchange.records.trading.trade_tape import Trade, TradeAmended
 from ordinal.history.reporting.merged_tape import TapeEvent
 from ordinal.history.reporting.rows import (
     DecimalText,
@@ -30,10 +34,6 @@ from ordinal.history.reporting.rows import (
     build_order_rows,
     build_trade_row,
 )
-from ordinal.runtime.files import make_directory, sync_directory, sync_file
-from ordinal.runtime.reasons import system_reason_of
-from ordinal.runtime.remedies import format_install_remedy
-from ordinal.runtime.times import MICROSECOND_NS, UtcNs
 
 BATCH_ROWS = 32_768
 """The rows of one file that are held in memory, and the size of a Parquet row group."""

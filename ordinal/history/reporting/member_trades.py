@@ -10,30 +10,30 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from exchange.ledger.service.view import clearing_end, restore_stored_view
+from exchange.ledger.state import LedgerState
+from exchange.ledger.transactor.functions import TRADE_FEE
+from exchange.partitioners.user_partitioner import split_amendment, split_trade
+from exchange.records.amounts import to_exact
+from exchange.records.codec import decimal_text
+from exchange.records.ledger.names import TRANSACTIONS, trades_stream
+from exchange.records.ledger.trades import TradeExecuted
+from exchange.records.ledger.transactions import Status, Transaction, decode_transaction
+from exchange.records.partitions import CLEARING, PartitionKind
+from exchange.records.positions import End
+from exchange.records.trading.trade_tape import ContractSettled, Fee, Trade, TradeAmended
+from exchange.reference.amendments import AmendmentIndex, read_amendment_index
+from exchange.runtime.remedies import format_command
+from exchange.runtime.times import UtcNs
+from exchange.streams.api import History, HistoryRemovedError
+from exchange.streams.venue_time import Timeline, find_by_time
 from ordinal.errors import UsageError
-from ordinal.exchange.ledger.service.view import clearing_end, restore_stored_view
-from ordinal.exchange.ledger.state import LedgerState
-from ordinal.exchange.ledger.transactor.functions import TRADE_FEE
-from ordinal.exchange.partitioners.user_partitioner import split_amendment, split_trade
-from ordinal.exchange.records.amounts import to_exact
-from ordinal.exchange.records.codec import decimal_text
-from ordinal.exchange.records.ledger.names import TRANSACTIONS, trades_stream
-from ordinal.exchange.records.ledger.trades import TradeExecuted
-from ordinal.exchange.records.ledger.transactions import Status, Transaction, decode_transaction
-from ordinal.exchange.records.partitions import CLEARING, PartitionKind
-from ordinal.exchange.records.positions import End
-from ordinal.exchange.records.trading.trade_tape import ContractSettled, Fee, Trade, TradeAmended
-from ordinal.exchange.reference.amendments import AmendmentIndex, read_amendment_index
-from ordinal.exchange.streams.api import History, HistoryRemovedError
-from ordinal.exchange.streams.venue_time import Timeline, find_by_time
 from ordinal.history.audit.workers import Progress
 from ordinal.history.effects import encode_needle, find_amendment, read_bookings
 from ordinal.history.reporting.merged_tape import Coverage, MergedTape, TapeEvent
 from ordinal.history.reporting.rows import MemberTradeRow, build_member_row, build_settlement_row
 from ordinal.history.trace import CLOCK_MARGIN_NS
 from ordinal.history.venue_log import read_state
-from ordinal.runtime.remedies import format_command
-from ordinal.runtime.times import UtcNs
 
 
 class MemberTrades:

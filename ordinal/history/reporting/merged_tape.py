@@ -12,15 +12,14 @@ from typing import NamedTuple
 
 import msgspec
 
-from ordinal.errors import CheckFailedError, UsageError
-from ordinal.exchange.decoding.checkpoints.restore import checkpoints_from
-from ordinal.exchange.matching.matcher import Matcher
-from ordinal.exchange.record_text import time_text
-from ordinal.exchange.records.codec import try_decode
-from ordinal.exchange.records.partitions import PartitionKind
-from ordinal.exchange.records.positions import End, Position, Record, StreamPosition
-from ordinal.exchange.records.trading import clock, trade_tape
-from ordinal.exchange.records.trading.trade_tape import (
+from exchange.decoding.checkpoints.restore import checkpoints_from
+from exchange.matching.matcher import Matcher
+from exchange.record_text import time_text
+from exchange.records.codec import try_decode
+from exchange.records.partitions import PartitionKind
+from exchange.records.positions import End, Position, Record, StreamPosition
+from exchange.records.trading import clock, trade_tape
+from exchange.records.trading.trade_tape import (
     OrderAccepted,
     OrderCanceled,
     OrderExpired,
@@ -32,14 +31,15 @@ from ordinal.exchange.records.trading.trade_tape import (
     decode_tape,
     find_request,
 )
-from ordinal.exchange.reference.published_calendar import read_calendar
-from ordinal.exchange.streams.api import History, HistoryRemovedError, LogError, ReadRun
-from ordinal.exchange.streams.merge import Merge
-from ordinal.exchange.streams.search import find_first
-from ordinal.exchange.streams.venue_time import Timeline, find_by_time
+from exchange.reference.published_calendar import read_calendar
+from exchange.runtime.remedies import format_command
+from exchange.runtime.times import LogTimeNs, UtcNs
+from exchange.streams.api import History, HistoryRemovedError, LogError, ReadRun
+from exchange.streams.merge import Merge
+from exchange.streams.search import find_first
+from exchange.streams.venue_time import Timeline, find_by_time
+from ordinal.errors import CheckFailedError, UsageError
 from ordinal.history.audit.workers import Progress
-from ordinal.runtime.remedies import format_command
-from ordinal.runtime.times import LogTimeNs, UtcNs
 
 _CUT_ENTRY = re.compile(r"([^=]+)=([0-9]{1,19})")
 _PROGRESS_POSITIONS = 10_000

@@ -10,13 +10,13 @@ from typing import Annotated
 
 import msgspec
 
-from ordinal.exchange.partitioners.user_partitioner import split_amendment, split_trade
-from ordinal.exchange.record_text import escape_cell, fee_text, find_fee_currency, price_text, quantity_text, value_text
-from ordinal.exchange.records.codec import decimal_text
-from ordinal.exchange.records.trading.entities import Units
-from ordinal.exchange.records.trading.ids import format_exec_id, format_order_id, format_trade_id
-from ordinal.exchange.records.trading.order_entry import OrderAttributes, OrderOptions, OrdStatus, Side
-from ordinal.exchange.records.trading.trade_tape import (
+from exchange.partitioners.user_partitioner import split_amendment, split_trade
+from exchange.record_text import escape_cell, fee_text, find_fee_currency, price_text, quantity_text, value_text
+from exchange.records.codec import decimal_text
+from exchange.records.trading.entities import Units
+from exchange.records.trading.ids import format_exec_id, format_order_id, format_trade_id
+from exchange.records.trading.order_entry import OrderAttributes, OrderOptions, OrdStatus, Side
+from exchange.records.trading.trade_tape import (
     CancelReason,
     CancelRejected,
     ContractSettled,
@@ -38,9 +38,9 @@ from ordinal.exchange.records.trading.trade_tape import (
     Trade,
     TradeAmended,
 )
-from ordinal.exchange.records.trading.user_feed import Fill, FillAmended, Liquidity
+from exchange.records.trading.user_feed import Fill, FillAmended, Liquidity
+from exchange.runtime.times import UtcNs
 from ordinal.history.reporting.merged_tape import TapeEvent
-from ordinal.runtime.times import UtcNs
 
 Time = Annotated[UtcNs, "time"]
 OptionalTime = Annotated[UtcNs | None, "time"]

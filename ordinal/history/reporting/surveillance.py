@@ -13,12 +13,12 @@ from rich.console import Console
 from rich.table import Table
 from rich.text import Text
 
-from ordinal.exchange.partitioners.user_partitioner import split_amendment, split_trade
-from ordinal.exchange.record_text import printable, quantity_text, time_text
-from ordinal.exchange.records.codec import decimal_text
-from ordinal.exchange.records.trading.entities import Units
-from ordinal.exchange.records.trading.order_entry import TimeInForce
-from ordinal.exchange.records.trading.trade_tape import (
+from exchange.partitioners.user_partitioner import split_amendment, split_trade
+from exchange.record_text import printable, quantity_text, time_text
+from exchange.records.codec import decimal_text
+from exchange.records.trading.entities import Units
+from exchange.records.trading.order_entry import TimeInForce
+from exchange.records.trading.trade_tape import (
     CancelReason,
     OrderAccepted,
     OrderCanceled,
@@ -31,7 +31,7 @@ from ordinal.exchange.records.trading.trade_tape import (
     Trade,
     TradeAmended,
 )
-from ordinal.exchange.records.trading.user_feed import Fill, FillAmended
+from exchange.records.trading.user_feed import Fill, FillAmended
 from ordinal.history.reporting.merged_tape import TapeEvent
 from ordinal.history.reporting.rows import TradeRow, build_trade_row
 

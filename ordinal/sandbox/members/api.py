@@ -16,16 +16,16 @@ from typing import NamedTuple
 from aiohttp import web
 from aiohttp.typedefs import Handler
 
+from exchange.records.tables import read_table
+from exchange.records.trading import trade_tape as tape
+from exchange.records.trading.entities import DEFAULT_SYMBOL_PARTITION, find_token_name, name_token_session
+from exchange.records.trading.ids import find_run_suffix
+from exchange.records.trading.user_feed import decode_user_feed
+from exchange.streams.api import StreamClient, StreamClientError
 from ordinal.api.errors import ApiError
 from ordinal.api.member_messages import START
 from ordinal.config.venue import Venue
 from ordinal.errors import CommandError
-from ordinal.exchange.records.tables import read_table
-from ordinal.exchange.records.trading import trade_tape as tape
-from ordinal.exchange.records.trading.entities import DEFAULT_SYMBOL_PARTITION, find_token_name, name_token_session
-from ordinal.exchange.records.trading.ids import find_run_suffix
-from ordinal.exchange.records.trading.user_feed import decode_user_feed
-from ordinal.exchange.streams.api import StreamClient, StreamClientError
 from ordinal.http.search import Search
 from ordinal.http.sites import check_fetch_site
 from ordinal.http.tokens import DEMO_MEMBERS, hash_token, read_secret

@@ -7,11 +7,11 @@ from pathlib import Path
 
 import msgspec
 
+from exchange.records.amounts import EXACT, EXACT_DECIMALS, Amount
+from exchange.runtime.files import write_private_file
 from ordinal.api.errors import ApiError
 from ordinal.api.ledger.responses import Balance, Balances, Booked, Holding
-from ordinal.exchange.records.amounts import EXACT, EXACT_DECIMALS, Amount
 from ordinal.monitor.monitor import Monitor
-from ordinal.runtime.files import write_private_file
 from ordinal.sandbox.proxy.proxy import Proxy
 from ordinal.web.public_api.source import MarketDataSource
 from ordinal.web.valuation import Valuer

@@ -5,11 +5,11 @@ import re
 import socket
 from collections.abc import AsyncIterator, Iterable
 
+from exchange.records.trading.entities import SYMBOL_PATTERN
+from exchange.telemetry.log import logger
+from gateway.fix.dictionary.tags import ADMIN_MSG_TYPES, Tag
 from ordinal.api.errors import ApiError
 from ordinal.errors import CommandError
-from ordinal.exchange.records.trading.entities import SYMBOL_PATTERN
-from ordinal.exchange.telemetry.log import logger
-from ordinal.gateway.fix.dictionary.tags import ADMIN_MSG_TYPES, Tag
 from ordinal.sandbox.orders.instruments import ALIAS_PREFIX, Description, Use
 from ordinal.sandbox.proxy.client_session import ClientSession
 from ordinal.sandbox.proxy.naming import Symbols

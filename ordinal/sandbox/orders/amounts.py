@@ -4,8 +4,8 @@ import re
 from decimal import Decimal
 from functools import lru_cache
 
-from ordinal.exchange.records.amounts import EXACT, EXACT_DECIMALS, to_exact
-from ordinal.exchange.records.trading.entities import Units
+from exchange.records.amounts import EXACT, EXACT_DECIMALS, to_exact
+from exchange.records.trading.entities import Units
 
 ONE = to_exact(1, 0)
 _NUMBER = re.compile(rb"-?(\d{1,30}\.?\d{0,30}|\.\d{1,30})")

@@ -7,13 +7,13 @@ from contextlib import asynccontextmanager, nullcontext, suppress
 from dataclasses import dataclass, field
 from typing import Protocol
 
-from ordinal.exchange.partitioners.user_partitioner import split_tape_record
-from ordinal.exchange.records.codec import MAX_PAYLOAD_BYTES, encode, try_decode
-from ordinal.exchange.records.positions import End, Position, StreamEnd
-from ordinal.exchange.records.trading import scripts, trade_tape
-from ordinal.exchange.records.trading.entities import DEFAULT_SYMBOL_PARTITION, find_token_name
-from ordinal.exchange.records.trading.ids import format_exec_id
-from ordinal.exchange.records.trading.order_entry import (
+from exchange.partitioners.user_partitioner import split_tape_record
+from exchange.records.codec import MAX_PAYLOAD_BYTES, encode, try_decode
+from exchange.records.positions import End, Position, StreamEnd
+from exchange.records.trading import scripts, trade_tape
+from exchange.records.trading.entities import DEFAULT_SYMBOL_PARTITION, find_token_name
+from exchange.records.trading.ids import format_exec_id
+from exchange.records.trading.order_entry import (
     HeldRequest,
     InvalidOrder,
     InvalidReplace,
@@ -21,9 +21,9 @@ from ordinal.exchange.records.trading.order_entry import (
     MassRequest,
     decode_order_stream,
 )
-from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.exchange.records.trading.scripts import ReleaseRequest, ScriptStep, SendMessage, decode_script_step
-from ordinal.exchange.records.trading.trade_tape import (
+from exchange.records.trading.reject_reasons import RejectReason
+from exchange.records.trading.scripts import ReleaseRequest, ScriptStep, SendMessage, decode_script_step
+from exchange.records.trading.trade_tape import (
     CommandRejected,
     ConnectionStateReported,
     OrderRejected,
@@ -34,11 +34,11 @@ from ordinal.exchange.records.trading.trade_tape import (
     TapePayload,
     decode_tape,
 )
-from ordinal.exchange.streams.api import SEQUENCED, ReadRun, StreamClient
-from ordinal.exchange.telemetry.log import logger
-from ordinal.gateway.clock import instant
-from ordinal.gateway.fix.dictionary.tags import ORDER_STATUS_REQUEST, Tag
-from ordinal.gateway.messages.rejects import format_request_reject
+from exchange.streams.api import SEQUENCED, ReadRun, StreamClient
+from exchange.telemetry.log import logger
+from gateway.clock import instant
+from gateway.fix.dictionary.tags import ORDER_STATUS_REQUEST, Tag
+from gateway.messages.rejects import format_request_reject
 from ordinal.sandbox.groups import Field
 from ordinal.sandbox.orders.instruments import Instruments
 from ordinal.sandbox.orders.order import Order

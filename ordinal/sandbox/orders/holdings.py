@@ -4,12 +4,12 @@ from collections import Counter, defaultdict
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from ordinal.exchange.ledger.holdings import RESTATABLE_TRADES, Cost, Holding, Lot
-from ordinal.exchange.records.amounts import to_exact
-from ordinal.exchange.records.trading.entities import Instrument
-from ordinal.exchange.records.trading.fees import compute_fee
-from ordinal.exchange.records.trading.order_entry import BOOK_SIDES, Side
-from ordinal.exchange.records.trading.user_feed import Fill, FillAmended
+from exchange.ledger.holdings import RESTATABLE_TRADES, Cost, Holding, Lot
+from exchange.records.amounts import to_exact
+from exchange.records.trading.entities import Instrument
+from exchange.records.trading.fees import compute_fee
+from exchange.records.trading.order_entry import BOOK_SIDES, Side
+from exchange.records.trading.user_feed import Fill, FillAmended
 
 
 @dataclass(slots=True)

@@ -16,9 +16,9 @@ from typing import NamedTuple
 
 import msgspec
 
+from exchange.records.trading.entities import SYMBOL_PATTERN
+from gateway.fix.dictionary.tags import Tag
 from ordinal.api.errors import ApiError
-from ordinal.exchange.records.trading.entities import SYMBOL_PATTERN
-from ordinal.gateway.fix.dictionary.tags import Tag
 from ordinal.sandbox.groups import Field
 from ordinal.sandbox.wire import NO_SYMBOL, decode_text, from_wire_text
 

@@ -4,12 +4,12 @@ from collections.abc import Mapping
 
 from msgspec.structs import replace
 
-from ordinal.exchange.matching.order_types import RESTING
-from ordinal.exchange.record_text import price_text, quantity_text
-from ordinal.exchange.records.authors import Origin
-from ordinal.exchange.records.codec import MAX_INT
-from ordinal.exchange.records.trading.operator_commands import AmendTrade
-from ordinal.exchange.records.trading.order_entry import (
+from exchange.matching.order_types import RESTING
+from exchange.record_text import price_text, quantity_text
+from exchange.records.authors import Origin
+from exchange.records.codec import MAX_INT
+from exchange.records.trading.operator_commands import AmendTrade
+from exchange.records.trading.order_entry import (
     BOOK_SIDES,
     CancelOrder,
     ChangeRequest,
@@ -26,8 +26,8 @@ from ordinal.exchange.records.trading.order_entry import (
     TimeInForce,
     set_options,
 )
-from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.exchange.records.trading.scripts import (
+from exchange.records.trading.reject_reasons import RejectReason
+from exchange.records.trading.scripts import (
     LATEST_ORDER,
     AmendFill,
     EndOrder,
@@ -36,7 +36,7 @@ from ordinal.exchange.records.trading.scripts import (
     RestateOrder,
     ScriptStep,
 )
-from ordinal.gateway.fix.dictionary.tags import ORDER_STATUS_REQUEST, Tag
+from gateway.fix.dictionary.tags import ORDER_STATUS_REQUEST, Tag
 from ordinal.sandbox.groups import MEMBERS
 from ordinal.sandbox.orders.amounts import format_amount, measure_units
 from ordinal.sandbox.orders.order import IDENTIFIER_TAGS, MatcherOrder, Order, identify_trade

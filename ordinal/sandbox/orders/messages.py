@@ -2,18 +2,18 @@
 
 from collections.abc import Mapping, Sequence
 
-from ordinal.exchange.records.trading.order_entry import TimeInForce
-from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.exchange.records.trading.scripts import SendMessage
-from ordinal.gateway.fix.dictionary.tags import (
+from exchange.records.trading.order_entry import TimeInForce
+from exchange.records.trading.reject_reasons import RejectReason
+from exchange.records.trading.scripts import SendMessage
+from gateway.fix.dictionary.tags import (
     BUSINESS_ID_TAGS,
     BUSINESS_MESSAGE_REJECT,
     EXECUTION_REPORT,
     ORDER_CANCEL_REJECT,
     Tag,
 )
-from ordinal.gateway.messages.execution_report import SCRIPTED_END_TEXT
-from ordinal.gateway.messages.rejects import UNKNOWN_ORDER, format_request_reject
+from gateway.messages.execution_report import SCRIPTED_END_TEXT
+from gateway.messages.rejects import UNKNOWN_ORDER, format_request_reject
 from ordinal.sandbox.groups import Field
 from ordinal.sandbox.orders.amounts import format_amount
 from ordinal.sandbox.orders.order import Order

@@ -13,13 +13,13 @@ from dataclasses import dataclass, field
 
 from msgspec.structs import replace
 
-from ordinal.exchange.records.trading.entities import DEFAULT_SYMBOL_PARTITION, Units
-from ordinal.exchange.records.trading.ids import format_exec_id, format_order_id, split_exec_id
-from ordinal.exchange.records.trading.order_entry import NewOrder, OrderAttributes, OrdStatus, TimeInForce
-from ordinal.exchange.records.trading.trade_tape import CancelReason, OrderCanceled, OrderExpired, OrderReport
-from ordinal.exchange.records.trading.user_feed import Fill, FillAmended
-from ordinal.gateway.fix.codec.fields import Fields, parse_timestamp
-from ordinal.gateway.fix.dictionary.tags import EXECUTION_REPORT, Tag
+from exchange.records.trading.entities import DEFAULT_SYMBOL_PARTITION, Units
+from exchange.records.trading.ids import format_exec_id, format_order_id, split_exec_id
+from exchange.records.trading.order_entry import NewOrder, OrderAttributes, OrdStatus, TimeInForce
+from exchange.records.trading.trade_tape import CancelReason, OrderCanceled, OrderExpired, OrderReport
+from exchange.records.trading.user_feed import Fill, FillAmended
+from gateway.fix.codec.fields import Fields, parse_timestamp
+from gateway.fix.dictionary.tags import EXECUTION_REPORT, Tag
 from ordinal.sandbox.orders.amounts import format_amount, measure_units
 from ordinal.sandbox.orders.state_machine import ExecType, Execution, OrderState, Stage, apply_report
 from ordinal.sandbox.rules.requests import Request

@@ -3,12 +3,12 @@
 import heapq
 from collections.abc import Iterator
 
-from ordinal.exchange.matching.order_types import TIMES_IN_FORCE
-from ordinal.exchange.partitioners.user_partitioner import split_tape_record
-from ordinal.exchange.records.codec import MAX_INT
-from ordinal.exchange.records.trading.entities import DEFAULT_SYMBOL_PARTITION
-from ordinal.exchange.records.trading.ids import split_order_id
-from ordinal.exchange.records.trading.order_entry import (
+from exchange.matching.order_types import TIMES_IN_FORCE
+from exchange.partitioners.user_partitioner import split_tape_record
+from exchange.records.codec import MAX_INT
+from exchange.records.trading.entities import DEFAULT_SYMBOL_PARTITION
+from exchange.records.trading.ids import split_order_id
+from exchange.records.trading.order_entry import (
     BOOK_SIDES,
     SIDE_CODES,
     CancelOrder,
@@ -20,10 +20,10 @@ from ordinal.exchange.records.trading.order_entry import (
     StatusRequest,
     unwrap,
 )
-from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.records.trading.reject_reasons import ADMISSION_REJECTS
-from ordinal.exchange.records.trading.scripts import COUNTERPARTY, EndOrder, ReleaseRequest, ScriptStep, SendMessage
-from ordinal.exchange.records.trading.trade_tape import (
+from exchange.records.trading.phases import TradingPhase
+from exchange.records.trading.reject_reasons import ADMISSION_REJECTS
+from exchange.records.trading.scripts import COUNTERPARTY, EndOrder, ReleaseRequest, ScriptStep, SendMessage
+from exchange.records.trading.trade_tape import (
     ConnectionStateReported,
     InstrumentStateChanged,
     ListingChanged,
@@ -35,9 +35,10 @@ from ordinal.exchange.records.trading.trade_tape import (
     StatusReport,
     TapeRecord,
 )
-from ordinal.exchange.records.trading.user_feed import Fill, FillAmended
-from ordinal.gateway.fix.codec.fields import Fields
-from ordinal.gateway.fix.dictionary.tags import (
+from exchange.records.trading.user_feed import Fill, FillAmended
+from exchange.runtime.times import UtcNs
+from gateway.fix.codec.fields import Fields
+from gateway.fix.dictionary.tags import (
     BUSINESS_MESSAGE_REJECT,
     EXECUTION_REPORT,
     NEW_ORDER_CROSS,
@@ -46,8 +47,7 @@ from ordinal.gateway.fix.dictionary.tags import (
     REJECT,
     Tag,
 )
-from ordinal.gateway.messages.dictionary.echo import PATCH_TAG
-from ordinal.runtime.times import UtcNs
+from gateway.messages.dictionary.echo import PATCH_TAG
 from ordinal.sandbox.groups import split_group
 from ordinal.sandbox.orders.holdings import Holdings
 from ordinal.sandbox.orders.instruments import Instruments, describe, may_mean

@@ -3,8 +3,8 @@
 from collections import defaultdict
 from collections.abc import Iterator
 
-from ordinal.exchange.records.trading.entities import DEFAULT_SYMBOL_PARTITION, Units
-from ordinal.exchange.records.trading.order_entry import (
+from exchange.records.trading.entities import DEFAULT_SYMBOL_PARTITION, Units
+from exchange.records.trading.order_entry import (
     CancelOrder,
     MassCancel,
     MassScope,
@@ -15,10 +15,10 @@ from ordinal.exchange.records.trading.order_entry import (
     Side,
     TimeInForce,
 )
-from ordinal.exchange.records.trading.scripts import COUNTERPARTY, ReleaseRequest
-from ordinal.exchange.records.trading.trade_tape import MassCanceled, OrderRejected, OrderReport, Report
-from ordinal.exchange.records.trading.user_feed import FillAmended
-from ordinal.runtime.times import UtcNs
+from exchange.records.trading.scripts import COUNTERPARTY, ReleaseRequest
+from exchange.records.trading.trade_tape import MassCanceled, OrderRejected, OrderReport, Report
+from exchange.records.trading.user_feed import FillAmended
+from exchange.runtime.times import UtcNs
 from ordinal.sandbox.orders.amounts import measure_units
 from ordinal.sandbox.run_ids import new_id
 

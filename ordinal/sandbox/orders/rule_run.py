@@ -17,11 +17,11 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from ordinal.exchange.matching.order_types import ACCEPTED
-from ordinal.exchange.records.trading.order_entry import Side
-from ordinal.exchange.records.trading.scripts import ScriptStep, SendMessage
-from ordinal.gateway.fix.codec.fields import Fields
-from ordinal.gateway.fix.dictionary.tags import (
+from exchange.matching.order_types import ACCEPTED
+from exchange.records.trading.order_entry import Side
+from exchange.records.trading.scripts import ScriptStep, SendMessage
+from gateway.fix.codec.fields import Fields
+from gateway.fix.dictionary.tags import (
     BUSINESS_MESSAGE_REJECT,
     EXECUTION_REPORT,
     LIST_CANCEL_REQUEST,
@@ -29,7 +29,7 @@ from ordinal.gateway.fix.dictionary.tags import (
     REJECT,
     Tag,
 )
-from ordinal.gateway.fix.reject_reasons import SessionRejectReason
+from gateway.fix.reject_reasons import SessionRejectReason
 from ordinal.sandbox.groups import Field
 from ordinal.sandbox.orders.amounts import format_amount, to_amount
 from ordinal.sandbox.orders.matcher_records import build_record, find_obstacle, forward_request

@@ -27,11 +27,11 @@ from typing import NamedTuple
 from msgspec import Struct
 from msgspec.structs import replace
 
-from ordinal.exchange.matching.order_types import OVERNIGHT
-from ordinal.exchange.records.amounts import to_exact
-from ordinal.exchange.records.trading.order_entry import OrdStatus
-from ordinal.gateway.fix.codec.fields import Fields
-from ordinal.gateway.fix.dictionary.tags import Tag
+from exchange.matching.order_types import OVERNIGHT
+from exchange.records.amounts import to_exact
+from exchange.records.trading.order_entry import OrdStatus
+from gateway.fix.codec.fields import Fields
+from gateway.fix.dictionary.tags import Tag
 from ordinal.sandbox.groups import Field, add_members
 from ordinal.sandbox.orders.amounts import ONE, format_amount, parse_amount, to_amount
 from ordinal.sandbox.rules.requests import Request, parse_message

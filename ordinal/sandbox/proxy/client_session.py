@@ -1,6 +1,6 @@
 """The session state of one client connection, which is restored in the new venue after a reset. Sans-I/O."""
 
-from ordinal.gateway.fix.dictionary.tags import (
+from gateway.fix.dictionary.tags import (
     ADMIN_MSG_TYPES,
     BUSINESS_MESSAGE_REJECT,
     LOGON,
@@ -11,8 +11,8 @@ from ordinal.gateway.fix.dictionary.tags import (
     TRADE_CAPTURE_REPORT_REQUEST_ACK,
     Tag,
 )
-from ordinal.gateway.market_data.requests import REQUEST_ID_TAGS
-from ordinal.gateway.messages.trade_capture import SUBSCRIBE, UNSUBSCRIBE, TradeRejectReason
+from gateway.market_data.requests import REQUEST_ID_TAGS
+from gateway.messages.trade_capture import SUBSCRIBE, UNSUBSCRIBE, TradeRejectReason
 from ordinal.sandbox.groups import Field
 from ordinal.sandbox.proxy.numbers import read_number
 from ordinal.sandbox.wire import Frame

@@ -1,10 +1,10 @@
 """Tells the user of a FIX engine what to change if its defaults do not suit the sandbox. Sans-I/O."""
 
-from ordinal.gateway.fix.codec.fields import timestamp_text
-from ordinal.gateway.fix.codec.garbled import TLS_HANDSHAKE
-from ordinal.gateway.fix.dictionary.tags import LOGON, LOGOUT, REJECT, Tag
-from ordinal.gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
-from ordinal.runtime.times import UtcNs
+from exchange.runtime.times import UtcNs
+from gateway.fix.codec.fields import timestamp_text
+from gateway.fix.codec.garbled import TLS_HANDSHAKE
+from gateway.fix.dictionary.tags import LOGON, LOGOUT, REJECT, Tag
+from gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
 from ordinal.sandbox.wire import DUPLICATE_TEXT, Frame
 
 _SUPPORTED = b"use FIX.4.2, FIX.4.4, or FIXT.1.1 with FIX 5.0, 5.0 SP1 or 5.0 SP2"

@@ -5,9 +5,9 @@ from typing import Annotated, Literal, NamedTuple
 
 from msgspec import Meta
 
-from ordinal.exchange.records.tables import Problem, Table, not_allowed
-from ordinal.gateway.fix.codec.framing import TRAILERS, checksum
-from ordinal.gateway.fix.dictionary.tags import ADMIN_MSG_TYPES, Tag
+from exchange.records.tables import Problem, Table, not_allowed
+from gateway.fix.codec.framing import TRAILERS, checksum
+from gateway.fix.dictionary.tags import ADMIN_MSG_TYPES, Tag
 from ordinal.sandbox.rules.rules import FAULT_ACTIONS, MAX_DELAY_S, Seconds
 from ordinal.sandbox.rules.steps import StepError
 from ordinal.sandbox.wire import Frame

@@ -14,16 +14,16 @@ import msgspec
 from argon2 import PasswordHasher
 from msgspec.structs import replace
 
+from exchange.records.authors import Author, Origin
+from exchange.records.trading.entities import NO_IDENTIFIERS, Instrument, Participant, Purpose, Session, Token
+from exchange.records.trading.reference_data import SessionSet
+from exchange.records.trading.scripts import COUNTERPARTY
+from exchange.reference.venue_state import VenueState
+from exchange.runtime.files import write_private_file
 from ordinal.admin.service import OperatorService
 from ordinal.api.admin_messages import PREFIX, AdminCall, Apply
 from ordinal.api.errors import ApiError
-from ordinal.exchange.records.authors import Author, Origin
-from ordinal.exchange.records.trading.entities import NO_IDENTIFIERS, Instrument, Participant, Purpose, Session, Token
-from ordinal.exchange.records.trading.reference_data import SessionSet
-from ordinal.exchange.records.trading.scripts import COUNTERPARTY
-from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.http.tokens import DEMO, hash_token
-from ordinal.runtime.files import write_private_file
 from ordinal.sandbox.orders.instruments import Description, Instruments, Listing, Use, build_alias
 from ordinal.sandbox.wire import from_wire_text
 

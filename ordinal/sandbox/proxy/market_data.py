@@ -2,12 +2,12 @@
 
 from functools import cache
 
-from ordinal.gateway.fix.codec.fields import parse_unsigned
-from ordinal.gateway.fix.dictionary.tags import BY_BEGIN_STRING, MARKET_DATA_REQUEST, Tag
-from ordinal.gateway.market_data.requests import UNSUPPORTED_TAGS
-from ordinal.gateway.market_data.subscriber import MARKET_DATA_DEPTH
-from ordinal.gateway.messages.dictionary import message_table
-from ordinal.gateway.messages.dictionary.wire_format import Dialect
+from gateway.fix.codec.fields import parse_unsigned
+from gateway.fix.dictionary.tags import BY_BEGIN_STRING, MARKET_DATA_REQUEST, Tag
+from gateway.market_data.requests import UNSUPPORTED_TAGS
+from gateway.market_data.subscriber import MARKET_DATA_DEPTH
+from gateway.messages.dictionary import message_table
+from gateway.messages.dictionary.wire_format import Dialect
 from ordinal.sandbox.groups import Field
 from ordinal.sandbox.wire import Frame
 

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
-from ordinal.gateway.fix.dictionary.tags import (
+from gateway.fix.dictionary.tags import (
     MARKET_DATA_REQUEST,
     NEW_ORDER_SINGLE,
     ORDER_MASS_CANCEL_REQUEST,

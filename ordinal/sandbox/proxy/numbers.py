@@ -14,16 +14,16 @@ import re
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from ordinal.gateway.fix.codec.fields import SEQ_NUM_DIGITS, parse_unsigned
-from ordinal.gateway.fix.dictionary.tags import LOGON, LOGOUT, Tag
-from ordinal.gateway.fix.reject_reasons import Reason
-from ordinal.gateway.fix.session.outbound_gap import is_about_numbers
-from ordinal.gateway.sessions.acquirer import SessionProfile
-from ordinal.gateway.sessions.context import SessionContext
-from ordinal.gateway.sessions.handler import SessionHandler
-from ordinal.gateway.sessions.owned_session import OwnedSession
-from ordinal.gateway.sessions.ports.registry import Application
-from ordinal.runtime.times import Instant
+from exchange.runtime.times import Instant
+from gateway.fix.codec.fields import SEQ_NUM_DIGITS, parse_unsigned
+from gateway.fix.dictionary.tags import LOGON, LOGOUT, Tag
+from gateway.fix.reject_reasons import Reason
+from gateway.fix.session.outbound_gap import is_about_numbers
+from gateway.sessions.acquirer import SessionProfile
+from gateway.sessions.context import SessionContext
+from gateway.sessions.handler import SessionHandler
+from gateway.sessions.owned_session import OwnedSession
+from gateway.sessions.ports.registry import Application
 from ordinal.sandbox.proxy.first_use import MAX_SESSIONS, Identity
 from ordinal.sandbox.wire import Frame
 

@@ -5,7 +5,7 @@ from collections import deque
 from contextlib import suppress
 from typing import NamedTuple
 
-from ordinal.gateway.fix.dictionary.tags import Tag
+from gateway.fix.dictionary.tags import Tag
 from ordinal.sandbox.proxy.numbers import read_number
 from ordinal.sandbox.wire import parse_frame
 

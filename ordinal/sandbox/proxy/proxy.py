@@ -19,18 +19,18 @@ from contextlib import ExitStack, suppress
 from itertools import chain, compress
 from typing import NamedTuple, Protocol
 
-from ordinal.api.errors import ApiError
-from ordinal.errors import CommandError
-from ordinal.exchange.records.tables import read_table
-from ordinal.exchange.records.trading.entities import Purpose, find_token_name
-from ordinal.exchange.records.trading.scripts import SendMessage
-from ordinal.exchange.records.trading.trade_tape import ScriptedMessage
-from ordinal.exchange.telemetry.log import logger
-from ordinal.gateway.clock import instant
-from ordinal.gateway.fix.codec.fields import timestamp_text
-from ordinal.gateway.fix.codec.garbled import explain_garbled
-from ordinal.gateway.fix.codec.messages import encode_reply_routing
-from ordinal.gateway.fix.dictionary.tags import (
+from exchange.records.tables import read_table
+from exchange.records.trading.entities import Purpose, find_token_name
+from exchange.records.trading.scripts import SendMessage
+from exchange.records.trading.trade_tape import ScriptedMessage
+from exchange.runtime.tasks import log_failure, spawn
+from exchange.runtime.times import MonotonicSeconds
+from exchange.telemetry.log import logger
+from gateway.clock import instant
+from gateway.fix.codec.fields import timestamp_text
+from gateway.fix.codec.garbled import explain_garbled
+from gateway.fix.codec.messages import encode_reply_routing
+from gateway.fix.dictionary.tags import (
     ADMIN_MSG_TYPES,
     APPLICATION_MESSAGE_REQUEST,
     EXECUTION_REPORT,
@@ -45,16 +45,16 @@ from ordinal.gateway.fix.dictionary.tags import (
     TRADE_CAPTURE_REPORT_REQUEST,
     Tag,
 )
-from ordinal.gateway.fix.reject_reasons import Reason, RejectCode, SessionRejectReason
-from ordinal.gateway.market_data.requests import REQUEST_ID_TAGS
-from ordinal.gateway.message_log.files import UNIDENTIFIED, ChunkKind
-from ordinal.gateway.messages.execution_report import render
-from ordinal.gateway.messages.rejects import GatewayRejectReason
-from ordinal.gateway.run_gateway import Gateway
-from ordinal.gateway.sessions.context import SessionContext
-from ordinal.gateway.sessions.handler import ConnectionEnd
-from ordinal.runtime.tasks import log_failure, spawn
-from ordinal.runtime.times import MonotonicSeconds
+from gateway.fix.reject_reasons import Reason, RejectCode, SessionRejectReason
+from gateway.market_data.requests import REQUEST_ID_TAGS
+from gateway.message_log.files import UNIDENTIFIED, ChunkKind
+from gateway.messages.execution_report import render
+from gateway.messages.rejects import GatewayRejectReason
+from gateway.run_gateway import Gateway
+from gateway.sessions.context import SessionContext
+from gateway.sessions.handler import ConnectionEnd
+from ordinal.api.errors import ApiError
+from ordinal.errors import CommandError
 from ordinal.sandbox.groups import Field
 from ordinal.sandbox.orders.driver import RuleDriver
 from ordinal.sandbox.patches import apply_patch

@@ -13,7 +13,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from enum import Enum, auto
 
-from ordinal.runtime.times import MonotonicSeconds
+from exchange.runtime.times import MonotonicSeconds
 
 
 class Phase(Enum):

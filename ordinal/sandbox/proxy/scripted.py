@@ -6,7 +6,7 @@ private MsgType with the message in XmlData(213), and the proxy puts the message
 
 from collections.abc import Sequence
 
-from ordinal.gateway.fix.dictionary.tags import (
+from gateway.fix.dictionary.tags import (
     ADMIN_MSG_TYPES,
     EXECUTION_REPORT,
     HEADER_TAGS,
@@ -15,11 +15,11 @@ from ordinal.gateway.fix.dictionary.tags import (
     SEQUENCE_RESET,
     Tag,
 )
-from ordinal.gateway.messages.dictionary.echo import PATCH_TAG, restrict_to_fix_4_4
-from ordinal.gateway.messages.dictionary.field_table import expand_ranges
-from ordinal.gateway.messages.dictionary.translation import translate_message
-from ordinal.gateway.messages.dictionary.wire_format import Dialect, select_wire_format
-from ordinal.gateway.messages.execution_report import TRANSLATED_MESSAGE, VERBATIM_MESSAGE
+from gateway.messages.dictionary.echo import PATCH_TAG, restrict_to_fix_4_4
+from gateway.messages.dictionary.field_table import expand_ranges
+from gateway.messages.dictionary.translation import translate_message
+from gateway.messages.dictionary.wire_format import Dialect, select_wire_format
+from gateway.messages.execution_report import TRANSLATED_MESSAGE, VERBATIM_MESSAGE
 from ordinal.sandbox.groups import Field
 from ordinal.sandbox.patches import apply_patch, decode_patch
 from ordinal.sandbox.release_1_1 import read_old_field

@@ -11,10 +11,10 @@ from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
+from exchange.runtime.files import write_private_file
+from exchange.runtime.reasons import reason_of
+from exchange.runtime.tasks import log_failure, spawn
 from ordinal.errors import UsageError
-from ordinal.runtime.files import write_private_file
-from ordinal.runtime.reasons import reason_of
-from ordinal.runtime.tasks import log_failure, spawn
 
 AUTHORITY_NAME = "authority.pem"
 _KEY_NAME = "authority.key"

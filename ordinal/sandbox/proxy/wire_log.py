@@ -8,9 +8,9 @@ from operator import attrgetter
 
 import msgspec
 
-from ordinal.exchange.record_text import printable, time_text
-from ordinal.exchange.records.trading.entities import find_token_name
-from ordinal.gateway.message_log.files import ChunkKind, MessageLogEntry
+from exchange.record_text import printable, time_text
+from exchange.records.trading.entities import find_token_name
+from gateway.message_log.files import ChunkKind, MessageLogEntry
 from ordinal.history.messages import entry_to_json, format_entry, search_messages
 from ordinal.sandbox.wire import decode_text, from_wire_text, mask_credentials
 

@@ -11,8 +11,8 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from ordinal.exchange.records.trading.entities import find_token_name
-from ordinal.exchange.records.trading.order_entry import (
+from exchange.records.trading.entities import find_token_name
+from exchange.records.trading.order_entry import (
     CancelOrder,
     HeldRequest,
     InvalidCancel,
@@ -28,10 +28,10 @@ from ordinal.exchange.records.trading.order_entry import (
     StatusRequest,
     unwrap,
 )
-from ordinal.exchange.records.trading.order_entry import Request as RoutedRecord
-from ordinal.exchange.records.trading.reject_reasons import ADMISSION_REJECTS, REFUSALS, RejectReason
-from ordinal.gateway.fix.codec.fields import Fields
-from ordinal.gateway.fix.dictionary.tags import (
+from exchange.records.trading.order_entry import Request as RoutedRecord
+from exchange.records.trading.reject_reasons import ADMISSION_REJECTS, REFUSALS, RejectReason
+from gateway.fix.codec.fields import Fields
+from gateway.fix.dictionary.tags import (
     NEW_ORDER_LIST,
     Tag,
     Version,

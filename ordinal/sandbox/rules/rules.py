@@ -14,7 +14,7 @@ from typing import Annotated, Any, Literal, NamedTuple
 import msgspec
 from msgspec import Meta
 
-from ordinal.exchange.records.tables import (
+from exchange.records.tables import (
     ACCEPTS_INTEGER,
     InvalidKeysError,
     Problem,
@@ -23,8 +23,10 @@ from ordinal.exchange.records.tables import (
     not_allowed,
     read_table,
 )
-from ordinal.gateway.fix.codec.fields import Fields
-from ordinal.gateway.fix.dictionary.tags import (
+from exchange.runtime.patterns import matching
+from exchange.runtime.reasons import reason_of
+from gateway.fix.codec.fields import Fields
+from gateway.fix.dictionary.tags import (
     ADMIN_MSG_TYPES,
     DATA_TAGS,
     HEADER_TAGS,
@@ -41,10 +43,8 @@ from ordinal.gateway.fix.dictionary.tags import (
     ORDER_STATUS_REQUEST,
     Tag,
 )
-from ordinal.gateway.market_data.requests import REQUEST_ID_TAGS
-from ordinal.gateway.messages.dictionary.echo import PATCH_TAG
-from ordinal.runtime.patterns import matching
-from ordinal.runtime.reasons import reason_of
+from gateway.market_data.requests import REQUEST_ID_TAGS
+from gateway.messages.dictionary.echo import PATCH_TAG
 from ordinal.sandbox.rules.templates import TemplateError, check_placeholders, parse_template
 from ordinal.sandbox.wire import decode_text, to_wire_text
 

@@ -4,9 +4,9 @@ import re
 
 from msgspec.structs import replace
 
-from ordinal.gateway.fix.codec.fields import Fields
-from ordinal.gateway.fix.dictionary.tags import Tag
-from ordinal.gateway.messages.dictionary.field_table import expand_ranges
+from gateway.fix.codec.fields import Fields
+from gateway.fix.dictionary.tags import Tag
+from gateway.messages.dictionary.field_table import expand_ranges
 from ordinal.sandbox.groups import MEMBERS, Field, add_members, take_entry
 from ordinal.sandbox.rules.rules import PRINTABLE, Step
 from ordinal.sandbox.rules.templates import LookUp, substitute

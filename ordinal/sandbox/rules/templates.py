@@ -7,8 +7,9 @@ from functools import lru_cache
 from string import whitespace
 from typing import NamedTuple
 
-from ordinal.gateway.fix.codec.fields import Fields, timestamp_text
-from ordinal.gateway.fix.dictionary.tags import (
+from exchange.runtime.times import DAY_NS, SECOND_NS, UtcNs
+from gateway.fix.codec.fields import Fields, timestamp_text
+from gateway.fix.dictionary.tags import (
     ADMIN_MSG_TYPES,
     LOGON,
     NEW_ORDER_LIST,
@@ -19,8 +20,7 @@ from ordinal.gateway.fix.dictionary.tags import (
     REJECT,
     Tag,
 )
-from ordinal.gateway.messages.dictionary.echo import PATCH_TAG
-from ordinal.runtime.times import DAY_NS, SECOND_NS, UtcNs
+from gateway.messages.dictionary.echo import PATCH_TAG
 from ordinal.sandbox.groups import MEMBERS, Field, join_group, split_group
 from ordinal.sandbox.run_ids import new_id
 from ordinal.sandbox.wire import Frame, decode_text, split_fields

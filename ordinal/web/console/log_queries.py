@@ -5,8 +5,8 @@ from typing import Annotated
 
 from msgspec import Meta
 
+from exchange.runtime.patterns import matching
 from ordinal.api.schemas import Request
-from ordinal.runtime.patterns import matching
 
 
 class TraceQuery(Request, frozen=True):

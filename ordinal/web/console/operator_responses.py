@@ -5,10 +5,10 @@ Text from members has its non-printable characters escaped. Docstrings appear in
 
 from msgspec import Struct
 
+from exchange.records.trading.entities import InstrumentDefaults, TokenRole
+from exchange.telemetry.status import KillSwitchStatus
 from ordinal.api.ledger.responses import Balance
 from ordinal.api.public_messages import Level, Status
-from ordinal.exchange.records.trading.entities import InstrumentDefaults, TokenRole
-from ordinal.exchange.telemetry.status import KillSwitchStatus
 
 
 class SessionRow(Struct, frozen=True):

@@ -4,16 +4,11 @@ from collections.abc import Container
 from decimal import Decimal
 from typing import NamedTuple, cast
 
-from ordinal.admin.entities.roles import find_result_privilege
-from ordinal.api.ledger.responses import OverdrawnAccount, Page
-from ordinal.api.public_messages import Settled
-from ordinal.api.schemas import Request
-from ordinal.client.ledger import LedgerClient
-from ordinal.exchange.hosting.polling import group_rejected_logons, list_statuses, select_statuses
-from ordinal.exchange.record_text import printable, time_text
-from ordinal.exchange.records.trading.entities import TokenRole
-from ordinal.exchange.records.trading.reference_data import PaymentHeld
-from ordinal.exchange.telemetry.status import (
+from exchange.hosting.polling import group_rejected_logons, list_statuses, select_statuses
+from exchange.record_text import printable, time_text
+from exchange.records.trading.entities import TokenRole
+from exchange.records.trading.reference_data import PaymentHeld
+from exchange.telemetry.status import (
     OVERDUE_MS,
     DecoderHostStatus,
     GatewayStatus,
@@ -24,6 +19,11 @@ from ordinal.exchange.telemetry.status import (
     select_latest_sessions,
     select_unread,
 )
+from ordinal.admin.entities.roles import find_result_privilege
+from ordinal.api.ledger.responses import OverdrawnAccount, Page
+from ordinal.api.public_messages import Settled
+from ordinal.api.schemas import Request
+from ordinal.client.ledger import LedgerClient
 from ordinal.http.child_query import QueryRunner
 from ordinal.http.routes import ANYONE, Route
 from ordinal.http.search import Search, SearchText

@@ -1,6 +1,6 @@
 """The function that a monitor sends to its child process with each query of the console (decision 176)."""
 
-from ordinal.exchange.hosting.process_config import ProcessConfig
+from exchange.hosting.process_config import ProcessConfig
 from ordinal.web.console.log_queries import LogQuery
 
 

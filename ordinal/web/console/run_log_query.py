@@ -9,42 +9,42 @@ from itertools import islice
 from pathlib import Path
 from typing import cast
 
-from ordinal.api.errors import ApiError
-from ordinal.api.public_messages import Level, Status
-from ordinal.errors import CheckFailedError, UnreachableError, UsageError
-from ordinal.exchange.hosting.engine import select_engine
-from ordinal.exchange.hosting.polling import PartitionPoller
-from ordinal.exchange.hosting.process_config import ProcessConfig
-from ordinal.exchange.hosting.status_client import open_status_client
-from ordinal.exchange.ledger.service.errors import HistoryUnavailableError
-from ordinal.exchange.record_text import price_text, printable, quantity_text, time_text, to_nanoseconds
-from ordinal.exchange.records.codec import try_decode
-from ordinal.exchange.records.partitions import CLEARING, PartitionKind
-from ordinal.exchange.records.positions import End, Position
-from ordinal.exchange.records.registry import decode_record
-from ordinal.exchange.records.trading import trade_tape
-from ordinal.exchange.records.trading.entities import Units
-from ordinal.exchange.records.trading.ids import format_order_id
-from ordinal.exchange.records.trading.order_entry import OrderAttributes, OrderOptions, OrderType, TimeInForce
-from ordinal.exchange.reference.published_calendar import PublishedCalendar, read_calendar
-from ordinal.exchange.streams.api import History, HistoryRemovedError, LogError
-from ordinal.exchange.streams.search import read_last
-from ordinal.exchange.streams.venue_time import find_by_time
-from ordinal.gateway.message_log.files import (
+from exchange.hosting.engine import select_engine
+from exchange.hosting.polling import PartitionPoller
+from exchange.hosting.process_config import ProcessConfig
+from exchange.hosting.status_client import open_status_client
+from exchange.ledger.service.errors import HistoryUnavailableError
+from exchange.record_text import price_text, printable, quantity_text, time_text, to_nanoseconds
+from exchange.records.codec import try_decode
+from exchange.records.partitions import CLEARING, PartitionKind
+from exchange.records.positions import End, Position
+from exchange.records.registry import decode_record
+from exchange.records.trading import trade_tape
+from exchange.records.trading.entities import Units
+from exchange.records.trading.ids import format_order_id
+from exchange.records.trading.order_entry import OrderAttributes, OrderOptions, OrderType, TimeInForce
+from exchange.reference.published_calendar import PublishedCalendar, read_calendar
+from exchange.runtime.reasons import reason_of
+from exchange.runtime.times import MICROSECOND_NS, UtcNs
+from exchange.streams.api import History, HistoryRemovedError, LogError
+from exchange.streams.search import read_last
+from exchange.streams.venue_time import find_by_time
+from gateway.message_log.files import (
     ChunkKind,
     MessageLogEntry,
     has_deleted_entries,
     logs_directory,
     read_session,
 )
+from ordinal.api.errors import ApiError
+from ordinal.api.public_messages import Level, Status
+from ordinal.errors import CheckFailedError, UnreachableError, UsageError
 from ordinal.history.book import view_book
 from ordinal.history.messages import DELETED_NOTICE, describe_entry, search_messages
 from ordinal.history.order_search import Reach, find_orders, parse_until, start_timer
 from ordinal.history.trace import trace_order
 from ordinal.history.venue_log import find_partitions, read_log_with_ends
 from ordinal.http.limits import HttpLimits
-from ordinal.runtime.reasons import reason_of
-from ordinal.runtime.times import MICROSECOND_NS, UtcNs
 from ordinal.web.console.log_queries import BalancesQuery, BookQuery, CalendarQuery, LogQuery, MessagesQuery, TraceQuery
 from ordinal.web.console.operator_responses import (
     MatchRow,

@@ -15,17 +15,17 @@ from typing import Any, get_args
 
 import msgspec
 
+from exchange.ledger.functions.host import InvalidFunctionError
+from exchange.ledger.functions.registry import validate_function
+from exchange.record_text import to_nanoseconds
+from exchange.records.amounts import MAX_AMOUNT, Amount, pack_amount
+from exchange.records.codec import MAX_INT, decimal_text
+from exchange.records.ledger import operations as records
+from exchange.records.ledger.names import is_valid_name
+from exchange.records.trading.entities import SYMBOL_PATTERN, Token
+from exchange.records.trading.rules import Rules
 from ordinal.api.errors import ApiError
 from ordinal.api.ledger import operations as api
-from ordinal.exchange.ledger.functions.host import InvalidFunctionError
-from ordinal.exchange.ledger.functions.registry import validate_function
-from ordinal.exchange.record_text import to_nanoseconds
-from ordinal.exchange.records.amounts import MAX_AMOUNT, Amount, pack_amount
-from ordinal.exchange.records.codec import MAX_INT, decimal_text
-from ordinal.exchange.records.ledger import operations as records
-from ordinal.exchange.records.ledger.names import is_valid_name
-from ordinal.exchange.records.trading.entities import SYMBOL_PATTERN, Token
-from ordinal.exchange.records.trading.rules import Rules
 from ordinal.http.tokens import check_role
 
 Scales = Mapping[str, int]

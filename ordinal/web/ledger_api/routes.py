@@ -7,6 +7,13 @@ from typing import Annotated, Literal, NamedTuple, TypeVar
 
 import msgspec
 
+from exchange.ledger.service.errors import LedgerError, NotFoundError
+from exchange.ledger.service.pipeline import WaitLevel
+from exchange.ledger.service.queries import LEDGER_PAGE_SIZE, LedgerQueries
+from exchange.ledger.service.service import LedgerService
+from exchange.records.codec import DECODE_ERRORS
+from exchange.records.positions import End
+from exchange.records.trading.entities import Token
 from ordinal.api.errors import REJECTED, ApiError
 from ordinal.api.ledger import responses
 from ordinal.api.ledger.calls import LedgerCall
@@ -14,13 +21,6 @@ from ordinal.api.ledger.operations import REMEDIES, Batch, FreezeAccount, Name, 
 from ordinal.api.ledger.presenter import Presenter, present_outcome, present_value, sees_reference
 from ordinal.api.ledger.responses import Outcome, Page, Transaction
 from ordinal.api.schemas import Request
-from ordinal.exchange.ledger.service.errors import LedgerError, NotFoundError
-from ordinal.exchange.ledger.service.pipeline import WaitLevel
-from ordinal.exchange.ledger.service.queries import LEDGER_PAGE_SIZE, LedgerQueries
-from ordinal.exchange.ledger.service.service import LedgerService
-from ordinal.exchange.records.codec import DECODE_ERRORS
-from ordinal.exchange.records.positions import End
-from ordinal.exchange.records.trading.entities import Token
 from ordinal.http.openapi import Audience, Json, build_openapi, describe_codes
 from ordinal.http.routes import CsvFile, Route
 from ordinal.http.search import SearchText

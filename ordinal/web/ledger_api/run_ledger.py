@@ -15,22 +15,23 @@ import msgspec
 from aiohttp import web
 from msgspec.structs import replace
 
+from exchange.hosting.engine import Relay, select_engine
+from exchange.hosting.process_config import LedgerServiceEntry, ProcessConfig, SupervisionLimits
+from exchange.hosting.safe_mode_request import has_request
+from exchange.hosting.service import Service, sequencer_status
+from exchange.ledger.service.limits import LedgerApiLimits, LedgerServiceLimits
+from exchange.ledger.service.service import LedgerService
+from exchange.records.partitions import CLEARING, COMMAND, STATE
+from exchange.records.trading.entities import Token
+from exchange.runtime.tasks import start_awaited
+from exchange.streams.certificate import Certificate
+from exchange.telemetry.log import logger
+from exchange.telemetry.status import LedgerStatus
+from gateway.limits import GatewayLimits
+from gateway.plan_log_reader import PlanLogReader
 from ordinal.api.errors import ApiError
 from ordinal.api.ledger.calls import LedgerCall, RelayedReply
 from ordinal.api.ledger.responses import Error
-from ordinal.exchange.hosting.engine import Relay, select_engine
-from ordinal.exchange.hosting.process_config import LedgerServiceEntry, ProcessConfig, SupervisionLimits
-from ordinal.exchange.hosting.safe_mode_request import has_request
-from ordinal.exchange.hosting.service import Service, sequencer_status
-from ordinal.exchange.ledger.service.limits import LedgerApiLimits, LedgerServiceLimits
-from ordinal.exchange.ledger.service.service import LedgerService
-from ordinal.exchange.records.partitions import CLEARING, COMMAND, STATE
-from ordinal.exchange.records.trading.entities import Token
-from ordinal.exchange.streams.certificate import Certificate
-from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.status import LedgerStatus
-from ordinal.gateway.limits import GatewayLimits
-from ordinal.gateway.plan_log_reader import PlanLogReader
 from ordinal.http.application import (
     Defences,
     Identify,
@@ -48,7 +49,6 @@ from ordinal.http.routes import CsvFile, Route
 from ordinal.http.sites import Site, list_hosts
 from ordinal.http.tokens import Tokens, authenticate
 from ordinal.http.wrong_tokens import WrongTokens
-from ordinal.runtime.tasks import start_awaited
 from ordinal.web.ledger_api.routes import ROUTES, Context, answer_call, build_document, convert_ledger_errors
 from ordinal.web.ledger_api.statement_job import StatementBuilder
 

@@ -7,13 +7,13 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
+from exchange.hosting.engine import select_engine
+from exchange.hosting.process_config import ProcessConfig
+from exchange.ledger.service.errors import LedgerError
+from exchange.records.positions import End
+from exchange.records.trading.entities import Token
 from ordinal.api.errors import ApiError
 from ordinal.api.time_limits import QUERY_TIMEOUT_S
-from ordinal.exchange.hosting.engine import select_engine
-from ordinal.exchange.hosting.process_config import ProcessConfig
-from ordinal.exchange.ledger.service.errors import LedgerError
-from ordinal.exchange.records.positions import End
-from ordinal.exchange.records.trading.entities import Token
 from ordinal.http.child_query import QueryRunner
 from ordinal.http.routes import CsvFile
 from ordinal.http.tokens import name_holder

@@ -9,25 +9,25 @@ from contextlib import suppress
 from datetime import date, timedelta
 from typing import NamedTuple, TextIO
 
+from exchange.decoding.checkpoints.restore import checkpoints_from, restore_nearest
+from exchange.ledger.service.errors import HistoryUnavailableError, NotFoundError
+from exchange.ledger.service.view import LedgerView, clearing_end, restore_stored_view
+from exchange.ledger.state import Account, LedgerState
+from exchange.record_text import escape_cell, time_text
+from exchange.records.amounts import Amount
+from exchange.records.codec import decimal_text
+from exchange.records.ledger.names import TRANSACTIONS, TRANSACTOR
+from exchange.records.ledger.operations import Forced
+from exchange.records.ledger.trades import TradeBusted, TradeCorrected
+from exchange.records.ledger.transactions import Transaction, decode_transaction
+from exchange.records.partitions import CLEARING
+from exchange.records.positions import End, Position, StreamPosition
+from exchange.records.trading.entities import Token
+from exchange.reference.published_calendar import read_calendar
+from exchange.runtime.times import UtcNs
+from exchange.streams.api import History, HistoryRemovedError, LogError
+from exchange.streams.venue_time import Timeline, find_by_time
 from ordinal.api.ledger.presenter import sees_reference
-from ordinal.exchange.decoding.checkpoints.restore import checkpoints_from, restore_nearest
-from ordinal.exchange.ledger.service.errors import HistoryUnavailableError, NotFoundError
-from ordinal.exchange.ledger.service.view import LedgerView, clearing_end, restore_stored_view
-from ordinal.exchange.ledger.state import Account, LedgerState
-from ordinal.exchange.record_text import escape_cell, time_text
-from ordinal.exchange.records.amounts import Amount
-from ordinal.exchange.records.codec import decimal_text
-from ordinal.exchange.records.ledger.names import TRANSACTIONS, TRANSACTOR
-from ordinal.exchange.records.ledger.operations import Forced
-from ordinal.exchange.records.ledger.trades import TradeBusted, TradeCorrected
-from ordinal.exchange.records.ledger.transactions import Transaction, decode_transaction
-from ordinal.exchange.records.partitions import CLEARING
-from ordinal.exchange.records.positions import End, Position, StreamPosition
-from ordinal.exchange.records.trading.entities import Token
-from ordinal.exchange.reference.published_calendar import read_calendar
-from ordinal.exchange.streams.api import History, HistoryRemovedError, LogError
-from ordinal.exchange.streams.venue_time import Timeline, find_by_time
-from ordinal.runtime.times import UtcNs
 
 
 class _Row(NamedTuple):

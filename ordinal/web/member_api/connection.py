@@ -15,19 +15,19 @@ from typing import Any, TypeVar
 import msgspec
 from aiohttp import WSCloseCode, WSMsgType, web
 
+from exchange.records.trading.news import NewsDelivered
+from exchange.records.trading.user_feed import NotDelivered, UserFeedPayload, decode_user_feed
+from exchange.runtime.fair_queue import PacedQueue
+from exchange.runtime.tasks import limit_time, start_awaited
+from exchange.runtime.times import MonotonicSeconds
+from exchange.streams.api import HistoryRemovedError
 from ordinal.api import member_messages as messages
 from ordinal.api.errors import TEMPORARY_CODES, ApiError
 from ordinal.api.member_messages import REMEDIES, Authenticate, Identifier, OrderRequest, RequestError
-from ordinal.exchange.fair_queue import PacedQueue
-from ordinal.exchange.records.trading.news import NewsDelivered
-from ordinal.exchange.records.trading.user_feed import NotDelivered, UserFeedPayload, decode_user_feed
-from ordinal.exchange.streams.api import HistoryRemovedError
 from ordinal.http.application import attempt_secret, to_api_error
 from ordinal.http.connections import MeteredWebSocket, gather_output, get_connection, get_share, renew_connection
 from ordinal.http.schemas import decode_body
 from ordinal.http.tokens import check_role, name_holder
-from ordinal.runtime.tasks import limit_time, start_awaited
-from ordinal.runtime.times import MonotonicSeconds
 from ordinal.web.member_api.members import TokenAccess, present_member
 from ordinal.web.member_api.order_desk import OrderDesk
 from ordinal.web.member_api.presenter import present_event, present_loss, present_news

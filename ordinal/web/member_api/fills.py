@@ -3,10 +3,10 @@
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
 
+from exchange.records.trading import user_feed
+from exchange.records.trading.trade_tape import PositionSettled
+from exchange.streams.api import HistoryRemovedError
 from ordinal.api.member_messages import Fill, Fills, Settlement
-from ordinal.exchange.records.trading import user_feed
-from ordinal.exchange.records.trading.trade_tape import PositionSettled
-from ordinal.exchange.streams.api import HistoryRemovedError
 from ordinal.web.member_api.presenter import present_fill, present_settlement
 from ordinal.web.member_api.reports import BATCH_RECORDS, MemberReports, Positions, ReportStream, format_cursor
 

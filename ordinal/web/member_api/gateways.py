@@ -14,16 +14,16 @@ from typing import NamedTuple
 
 import msgspec
 
+from exchange.hosting.engine import Relay
+from exchange.runtime.operating_system import connect_unix
+from exchange.runtime.reasons import reason_of
+from exchange.runtime.tasks import limit_time
+from exchange.runtime.times import MonotonicSeconds
+from exchange.telemetry.log import logger
+from gateway.transport.hop import HOP_INSTANCE, Hello, PeerProcess, TunnelOffer, Welcome, locate_hop_socket
+from gateway.transport.tunnel import KEY_BYTES, Tunnel, Tunnels
 from ordinal.config.venue import Venue
-from ordinal.exchange.hosting.engine import Relay
-from ordinal.exchange.operating_system import connect_unix
-from ordinal.exchange.telemetry.log import logger
-from ordinal.gateway.transport.hop import HOP_INSTANCE, Hello, PeerProcess, TunnelOffer, Welcome, locate_hop_socket
-from ordinal.gateway.transport.tunnel import KEY_BYTES, Tunnel, Tunnels
 from ordinal.monitor.monitor import Monitor
-from ordinal.runtime.reasons import reason_of
-from ordinal.runtime.tasks import limit_time
-from ordinal.runtime.times import MonotonicSeconds
 
 log = logger()
 

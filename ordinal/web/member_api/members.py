@@ -7,18 +7,18 @@ from functools import partial
 from typing import Any
 from weakref import WeakKeyDictionary
 
+from exchange.records.trading.entities import Token, name_token_session
+from exchange.runtime.reasons import kind_and_reason
+from exchange.runtime.tasks import log_failure, spawn, watch
+from exchange.runtime.times import SECOND_NS, MonotonicNs, MonotonicSeconds
+from exchange.streams.api import StreamClient, is_unexpected
+from exchange.telemetry.log import logger
+from gateway.transport.allowance import Allowance
 from ordinal.api.errors import ApiError
 from ordinal.api.member_messages import MemberIdentity
 from ordinal.config.venue import Venue
-from ordinal.exchange.records.trading.entities import Token, name_token_session
-from ordinal.exchange.streams.api import StreamClient, is_unexpected
-from ordinal.exchange.telemetry.log import logger
-from ordinal.gateway.transport.allowance import Allowance
 from ordinal.http.tokens import hash_token
 from ordinal.monitor.monitor import Monitor
-from ordinal.runtime.reasons import kind_and_reason
-from ordinal.runtime.tasks import log_failure, spawn, watch
-from ordinal.runtime.times import SECOND_NS, MonotonicNs, MonotonicSeconds
 from ordinal.web.member_api.gateways import locate_gateways
 from ordinal.web.member_api.news import PublicNews
 from ordinal.web.member_api.order_desk import Attempt, OrderDesk

@@ -8,15 +8,15 @@ from typing import Annotated, NamedTuple
 
 from msgspec import UNSET, Meta
 
+from exchange.records.partitions import ALL_PARTICIPANTS
+from exchange.records.platform.epochs import LOSS_STREAM, RecordsLost
+from exchange.records.trading.news import NewsDelivered, decode_delivered, news_stream, select_news_partition
+from exchange.streams.api import StreamClient
+from gateway.sessions.journal_reader import read_retained
 from ordinal.api.errors import ApiError
 from ordinal.api.member_messages import NewsList
 from ordinal.api.schemas import Request
 from ordinal.config.venue import Venue
-from ordinal.exchange.records.partitions import ALL_PARTICIPANTS
-from ordinal.exchange.records.platform.epochs import LOSS_STREAM, RecordsLost
-from ordinal.exchange.records.trading.news import NewsDelivered, decode_delivered, news_stream, select_news_partition
-from ordinal.exchange.streams.api import StreamClient
-from ordinal.gateway.sessions.journal_reader import read_retained
 from ordinal.http.routes import ANYONE, Route
 from ordinal.web.member_api.order_desk import MEMBER_REQUEST_TIMEOUT_S
 from ordinal.web.member_api.presenter import present_loss, present_news

@@ -9,10 +9,10 @@ Nothing says where they end, so the stream is read from there, up to a limit.
 from collections.abc import Callable
 from contextlib import suppress
 
-from ordinal.exchange.records.trading.trade_tape import OrderReport, StatusReport
-from ordinal.exchange.records.trading.user_feed import UserFeedPayload, cause_of, decode_user_feed
-from ordinal.exchange.streams.api import HistoryRemovedError
-from ordinal.exchange.streams.search import LogSearch
+from exchange.records.trading.trade_tape import OrderReport, StatusReport
+from exchange.records.trading.user_feed import UserFeedPayload, cause_of, decode_user_feed
+from exchange.streams.api import HistoryRemovedError
+from exchange.streams.search import LogSearch
 from ordinal.web.member_api.fills import MEMBER_FILL_SEARCH, REPORTS_PER_REQUEST
 from ordinal.web.member_api.presenter import derive_status
 from ordinal.web.member_api.reports import BATCH_RECORDS, MemberReports, ReportStream

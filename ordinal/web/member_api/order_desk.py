@@ -6,14 +6,14 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import NamedTuple, TypeVar
 
+from exchange.records.trading import trade_tape as tape
+from exchange.records.trading.ids import format_order_id, split_order_id
+from exchange.records.trading.order_entry import NO_ORDER, OrderAttributes
+from exchange.records.trading.reject_reasons import ADMISSION_REJECTS, REFUSALS, Reject, RejectReason
+from exchange.runtime.times import MonotonicSeconds
+from gateway.fix.codec.messages import Message
 from ordinal.api.errors import ApiError
 from ordinal.api.member_messages import Amendment, NewOrder, Order
-from ordinal.exchange.records.trading import trade_tape as tape
-from ordinal.exchange.records.trading.ids import format_order_id, split_order_id
-from ordinal.exchange.records.trading.order_entry import NO_ORDER, OrderAttributes
-from ordinal.exchange.records.trading.reject_reasons import ADMISSION_REJECTS, REFUSALS, Reject, RejectReason
-from ordinal.gateway.fix.codec.messages import Message
-from ordinal.runtime.times import MonotonicSeconds
 from ordinal.web.member_api import requests
 from ordinal.web.member_api.old_orders import find_last_report
 from ordinal.web.member_api.order_terms import (

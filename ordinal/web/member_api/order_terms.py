@@ -9,11 +9,11 @@ from typing import NamedTuple
 
 from msgspec.structs import astuple
 
+from exchange.records.trading import trade_tape as tape
+from exchange.records.trading.ids import format_order_id
+from exchange.records.trading.order_entry import OrderAttributes, OrderType, Side
 from ordinal.api.errors import ApiError
 from ordinal.api.member_messages import Amendment, NewOrder, Order
-from ordinal.exchange.records.trading import trade_tape as tape
-from ordinal.exchange.records.trading.ids import format_order_id
-from ordinal.exchange.records.trading.order_entry import OrderAttributes, OrderType, Side
 from ordinal.web.member_api.presenter import ORDER_TYPES, OrderState, present_order
 
 _TYPES_BEFORE_TRIGGER = {"market": "stop", "limit": "stop_limit"}

@@ -6,15 +6,14 @@ from decimal import Decimal
 from functools import lru_cache
 from typing import Any, Literal, cast
 
-from ordinal.api.member_messages import EventKind, Fill, News, Order, OrderEvent, OrderStatus, Settlement
-from ordinal.exchange.record_text import time_text, to_datetime
-from ordinal.exchange.records.codec import decimal_text
-from ordinal.exchange.records.platform.epochs import RecordsLost
-from ordinal.exchange.records.trading import trade_tape as tape
-from ordinal.exchange.records.trading import user_feed
-from ordinal.exchange.records.trading.ids import format_exec_id, format_order_id, format_trade_id
-from ordinal.exchange.records.trading.news import NewsDelivered
-from ordinal.exchange.records.trading.order_entry import (
+from exchange.record_text import time_text, to_datetime
+from exchange.records.codec import decimal_text
+from exchange.records.platform.epochs import RecordsLost
+from exchange.records.trading import trade_tape as tape
+from exchange.records.trading import user_feed
+from exchange.records.trading.ids import format_exec_id, format_order_id, format_trade_id
+from exchange.records.trading.news import NewsDelivered
+from exchange.records.trading.order_entry import (
     OrderOptions,
     OrderType,
     OrdStatus,
@@ -22,9 +21,10 @@ from ordinal.exchange.records.trading.order_entry import (
     Side,
     TimeInForce,
 )
-from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.gateway.messages.value_texts import UNIT_TEXTS, average_price
-from ordinal.runtime.times import MICROSECOND_NS
+from exchange.records.trading.reject_reasons import RejectReason
+from exchange.runtime.times import MICROSECOND_NS
+from gateway.messages.value_texts import UNIT_TEXTS, average_price
+from ordinal.api.member_messages import EventKind, Fill, News, Order, OrderEvent, OrderStatus, Settlement
 from ordinal.web.member_api.reject_texts import describe_reject, explain_scripted_reject
 
 OrderState = tape.OrderReport | tape.OrderRejected

@@ -5,8 +5,8 @@ The sentences come from the gateway's table. The details are in the log, where t
 
 import re
 
-from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.gateway.messages.rejects import REJECT_MAPPINGS
+from exchange.records.trading.reject_reasons import RejectReason
+from gateway.messages.rejects import REJECT_MAPPINGS
 
 _JSON_NAMES = {
     "Account": "account",

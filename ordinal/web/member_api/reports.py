@@ -11,23 +11,22 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import NamedTuple, TypeVar, cast
 
-from ordinal.api.errors import ApiError
-from ordinal.api.member_messages import START, News
-from ordinal.exchange.records.platform.epochs import LOSS_STREAM, RecordsLost, select_cursor_losses
-from ordinal.exchange.records.positions import End, Position, StreamEnd
-from ordinal.exchange.records.trading import trade_tape as tape
-from ordinal.exchange.records.trading.ids import split_order_id
-from ordinal.exchange.records.trading.news import name_mailbox, select_news_partition
-from ordinal.exchange.records.trading.order_entry import OrdStatus
-from ordinal.exchange.records.trading.reject_reasons import Reject
-from ordinal.exchange.records.trading.user_feed import (
+from exchange.records.platform.epochs import LOSS_STREAM, RecordsLost, select_cursor_losses
+from exchange.records.positions import End, Position, StreamEnd
+from exchange.records.trading import trade_tape as tape
+from exchange.records.trading.ids import split_order_id
+from exchange.records.trading.news import name_mailbox, select_news_partition
+from exchange.records.trading.order_entry import OrdStatus
+from exchange.records.trading.reject_reasons import Reject
+from exchange.records.trading.user_feed import (
     Fill,
     FillAmended,
     UserFeedPayload,
     decode_user_feed,
     user_stream,
 )
-from ordinal.exchange.streams.api import (
+from exchange.runtime.times import UtcNs
+from exchange.streams.api import (
     SEQUENCED,
     HistoryRemovedError,
     ReadGapError,
@@ -35,8 +34,9 @@ from ordinal.exchange.streams.api import (
     StreamClient,
     retry_until_connected,
 )
-from ordinal.gateway.sessions.journal_reader import find_first_retained, read_records, read_retained
-from ordinal.runtime.times import UtcNs
+from gateway.sessions.journal_reader import find_first_retained, read_records, read_retained
+from ordinal.api.errors import ApiError
+from ordinal.api.member_messages import START, News
 from ordinal.web.member_api.presenter import OrderState, describe_loss, present_loss
 
 MEMBER_HISTORY = 1_000

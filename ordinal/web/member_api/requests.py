@@ -3,14 +3,14 @@
 import secrets
 from datetime import UTC
 
+from exchange.records.trading.order_entry import ANY_SYMBOL, OrderAttributes, Side
+from exchange.runtime.times import SECOND_NS, UtcNs
+from gateway.fix.codec.fields import timestamp_text
+from gateway.fix.codec.messages import Message
+from gateway.fix.dictionary import tags
+from gateway.fix.dictionary.tags import Tag
+from gateway.messages.value_texts import ORDER_TYPE_CODES
 from ordinal.api.member_messages import Amendment, NewOrder
-from ordinal.exchange.records.trading.order_entry import ANY_SYMBOL, OrderAttributes, Side
-from ordinal.gateway.fix.codec.fields import timestamp_text
-from ordinal.gateway.fix.codec.messages import Message
-from ordinal.gateway.fix.dictionary import tags
-from ordinal.gateway.fix.dictionary.tags import Tag
-from ordinal.gateway.messages.value_texts import ORDER_TYPE_CODES
-from ordinal.runtime.times import SECOND_NS, UtcNs
 from ordinal.web.member_api.presenter import ORDER_TYPES, SELF_TRADE_MODES, SELL_SIDES, TIMES_IN_FORCE
 
 _SIDES = {None: None, "buy": "1", "sell": "2"}

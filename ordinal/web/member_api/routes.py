@@ -8,6 +8,8 @@ from typing import Annotated, Literal, NamedTuple
 from msgspec import Meta
 from msgspec.structs import asdict
 
+from exchange.records.trading.entities import Token
+from exchange.runtime.fair_queue import PacedQueue
 from ordinal.api.admin_messages import Valuation
 from ordinal.api.ledger.responses import Balances, Booked
 from ordinal.api.member_messages import (
@@ -28,8 +30,6 @@ from ordinal.api.member_messages import (
 )
 from ordinal.api.public_messages import Settled, Side
 from ordinal.api.schemas import Request
-from ordinal.exchange.fair_queue import PacedQueue
-from ordinal.exchange.records.trading.entities import Token
 from ordinal.http.routes import ANYONE, Route, encode_slice
 from ordinal.http.tokens import DEMO, DEMO_MEMBERS, Tokens, hash_token, name_holder
 from ordinal.web.member_api.booking import is_booked

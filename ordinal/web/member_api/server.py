@@ -7,10 +7,11 @@ from functools import partial
 
 from aiohttp import web
 
+from exchange.records.trading.entities import Token
+from exchange.runtime.fair_queue import PacedQueue
+from exchange.runtime.times import MonotonicNs, MonotonicSeconds
 from ordinal.api.member_messages import STREAM_PATH, Authenticate
 from ordinal.api.time_limits import MEMBER_QUERY_TIMEOUT_S
-from ordinal.exchange.fair_queue import PacedQueue
-from ordinal.exchange.records.trading.entities import Token
 from ordinal.http.application import TokenGuard, add_open_routes, list_parameters, send_result
 from ordinal.http.child_query import QueryRunner
 from ordinal.http.connections import get_connection
@@ -18,7 +19,6 @@ from ordinal.http.limits import HttpLimits, RequestLimits
 from ordinal.http.routes import CsvFile, Route
 from ordinal.http.tokens import authenticate, check_role, read_secret
 from ordinal.monitor.monitor import Monitor
-from ordinal.runtime.times import MonotonicNs, MonotonicSeconds
 from ordinal.web.member_api.connection import MEMBER_MESSAGE_BYTES, MemberConnection
 from ordinal.web.member_api.members import Members, TokenAccess
 from ordinal.web.member_api.news import NEWS_ROUTE, NewsContext

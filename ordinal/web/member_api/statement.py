@@ -12,20 +12,20 @@ from typing import Annotated, NamedTuple, cast
 import msgspec
 from msgspec import Meta
 
+from exchange.record_text import to_datetime
+from exchange.records.amounts import EXACT
+from exchange.records.ledger.names import RESERVED_ACCOUNTS
+from exchange.records.trading.reference_data import CalendarSet
+from exchange.reference.published_calendar import PublishedCalendar
+from exchange.runtime.fair_queue import FairQueue
+from exchange.runtime.patterns import matching
+from exchange.telemetry.log import logger
 from ordinal.api.errors import ApiError
 from ordinal.api.ledger.responses import Booked, Entry, Transaction
 from ordinal.api.member_messages import STATEMENT_TRANSACTIONS, EntryKind, Statement, StatementEntry
 from ordinal.api.schemas import Request
 from ordinal.api.time_limits import MEMBER_QUERY_TIMEOUT_S
-from ordinal.exchange.fair_queue import FairQueue
-from ordinal.exchange.record_text import to_datetime
-from ordinal.exchange.records.amounts import EXACT
-from ordinal.exchange.records.ledger.names import RESERVED_ACCOUNTS
-from ordinal.exchange.records.trading.reference_data import CalendarSet
-from ordinal.exchange.reference.published_calendar import PublishedCalendar
-from ordinal.exchange.telemetry.log import logger
 from ordinal.http.child_query import QUERIES_PER_HOLDER, QueryRunner
-from ordinal.runtime.patterns import matching
 from ordinal.web.console.log_queries import BalancesQuery, CalendarQuery
 from ordinal.web.console.query_child import answer_log_query
 from ordinal.web.ledger_api.statements import PastBalances

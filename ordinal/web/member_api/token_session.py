@@ -5,23 +5,23 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import NamedTuple, cast
 
+from exchange.record_text import printable
+from exchange.records.trading import trade_tape as tape
+from exchange.runtime.reasons import reason_of
+from exchange.runtime.tasks import log_failure, spawn
+from gateway.fix.codec.fields import MICROSECOND_DECIMALS
+from gateway.fix.codec.messages import Message
+from gateway.fix.dictionary.data_dictionary import DataDictionary
+from gateway.fix.dictionary.tags import Tag
+from gateway.fix.reject_reasons import SessionRejectReason
+from gateway.fix.session.events import Event, LoggedOn, LoggedOut, RejectReceived
+from gateway.fix.session.settings import Limits, SessionSettings
+from gateway.fix.session.state import SequenceState
+from gateway.initiator import Initiator
+from gateway.sessions.credentials import TOKEN_HASH_PREFIX
+from gateway.transport.tunnel import Tunnel
+from gateway.transport.turns import Share, get_turns
 from ordinal.api.errors import ApiError
-from ordinal.exchange.record_text import printable
-from ordinal.exchange.records.trading import trade_tape as tape
-from ordinal.gateway.fix.codec.fields import MICROSECOND_DECIMALS
-from ordinal.gateway.fix.codec.messages import Message
-from ordinal.gateway.fix.dictionary.data_dictionary import DataDictionary
-from ordinal.gateway.fix.dictionary.tags import Tag
-from ordinal.gateway.fix.reject_reasons import SessionRejectReason
-from ordinal.gateway.fix.session.events import Event, LoggedOn, LoggedOut, RejectReceived
-from ordinal.gateway.fix.session.settings import Limits, SessionSettings
-from ordinal.gateway.fix.session.state import SequenceState
-from ordinal.gateway.initiator import Initiator
-from ordinal.gateway.sessions.credentials import TOKEN_HASH_PREFIX
-from ordinal.gateway.transport.tunnel import Tunnel
-from ordinal.gateway.transport.turns import Share, get_turns
-from ordinal.runtime.reasons import reason_of
-from ordinal.runtime.tasks import log_failure, spawn
 from ordinal.web.member_api.gateways import Gateways
 from ordinal.web.member_api.reject_texts import translate
 from ordinal.web.member_api.reports import MemberReports

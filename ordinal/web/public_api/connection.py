@@ -9,17 +9,17 @@ from contextlib import suppress
 
 from aiohttp import WSCloseCode, WSMsgType, web
 
+from exchange.market_data.backlog import MARKET_DATA_BACKLOG_BYTES, SharedOutput
+from exchange.records.trading.entities import Token
+from exchange.runtime.operating_system import set_send_timeout
+from exchange.runtime.pacer import Pacer
+from exchange.runtime.tasks import start_awaited
+from exchange.telemetry.log import logger
 from ordinal.api.errors import ApiError
-from ordinal.exchange.market_data.backlog import MARKET_DATA_BACKLOG_BYTES, SharedOutput
-from ordinal.exchange.operating_system import set_send_timeout
-from ordinal.exchange.pacer import Pacer
-from ordinal.exchange.records.trading.entities import Token
-from ordinal.exchange.telemetry.log import logger
 from ordinal.http.connections import MeteredWebSocket, get_connection, get_share, renew_connection
 from ordinal.http.disconnects import Disconnect, Disconnects
 from ordinal.http.limits import HTTP_PROGRESS_BYTES, HttpLimits
 from ordinal.http.tokens import SUBPROTOCOL, name_holder
-from ordinal.runtime.tasks import start_awaited
 from ordinal.web.public_api.subscriptions import Frame, WebSocketSubscriber, parse_message
 from ordinal.web.public_api.whole_books import WholeBooks
 

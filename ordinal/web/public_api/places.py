@@ -11,8 +11,8 @@ name, and so drive out the viewers that were there before it.
 
 from typing import Generic, TypeVar
 
+from gateway.transport.eviction import ConnectionsByAddress
 from ordinal.api.errors import ApiError
-from ordinal.gateway.transport.eviction import ConnectionsByAddress
 
 KEPT_WEBSOCKETS = 8
 """Market data WebSockets of one token holder that no client without a token can evict or keep out."""

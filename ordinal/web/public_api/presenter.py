@@ -7,22 +7,22 @@ from typing import Any, NamedTuple, cast
 
 from msgspec.structs import asdict, replace
 
+from exchange.market_data.backlog import TRADES_PER_MESSAGE
+from exchange.market_data.state import DisplayedLevel, InstrumentState, MarketState
+from exchange.market_data.summary import CANDLES_KEPT, Candle, TradeSummary
+from exchange.market_data.updates import InstrumentUpdate, LevelChange, UpdateAction
+from exchange.record_text import price_text, quantity_text, time_text
+from exchange.records.codec import decimal_text
+from exchange.records.trading.entities import Units
+from exchange.records.trading.ids import format_trade_id
+from exchange.records.trading.market_data import PublicTrade
+from exchange.records.trading.order_entry import Side
+from exchange.records.trading.phases import TradingPhase
+from exchange.reference.venue_state import VenueState
+from exchange.runtime.times import SECOND_NS
 from ordinal.api import public_messages as messages
 from ordinal.api.errors import ApiError
-from ordinal.exchange.market_data.backlog import TRADES_PER_MESSAGE
-from ordinal.exchange.market_data.state import DisplayedLevel, InstrumentState, MarketState
-from ordinal.exchange.market_data.summary import CANDLES_KEPT, Candle, TradeSummary
-from ordinal.exchange.market_data.updates import InstrumentUpdate, LevelChange, UpdateAction
-from ordinal.exchange.record_text import price_text, quantity_text, time_text
-from ordinal.exchange.records.codec import decimal_text
-from ordinal.exchange.records.trading.entities import Units
-from ordinal.exchange.records.trading.ids import format_trade_id
-from ordinal.exchange.records.trading.market_data import PublicTrade
-from ordinal.exchange.records.trading.order_entry import Side
-from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.http.routes import encode_slice
-from ordinal.runtime.times import SECOND_NS
 
 SLICE_LEVELS = 1_000
 """The most price levels of one side that are presented at once."""

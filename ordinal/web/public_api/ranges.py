@@ -14,14 +14,14 @@ from typing import NamedTuple
 import msgspec
 from msgspec.structs import replace
 
+from exchange.market_data.state import InstrumentState
+from exchange.market_data.summary import RECENT_TRADES
+from exchange.record_text import time_text
+from exchange.records.trading.entities import Units
+from exchange.records.trading.market_data import PublicTrade
+from exchange.runtime.times import SECOND_NS, UtcNs
 from ordinal.api import public_messages as messages
 from ordinal.api.errors import ApiError
-from ordinal.exchange.market_data.state import InstrumentState
-from ordinal.exchange.market_data.summary import RECENT_TRADES
-from ordinal.exchange.record_text import time_text
-from ordinal.exchange.records.trading.entities import Units
-from ordinal.exchange.records.trading.market_data import PublicTrade
-from ordinal.runtime.times import SECOND_NS, UtcNs
 from ordinal.web.public_api.presenter import (
     INTERVALS,
     MarketPresenter,

@@ -8,22 +8,22 @@ from typing import NamedTuple
 
 import msgspec
 
+from exchange.hosting.engine import select_engine
+from exchange.hosting.process_config import ProcessConfig
+from exchange.market_data.decoder import publish_amended_trade, publish_trade
+from exchange.market_data.summary import Candle, TradeSummary, find_period
+from exchange.records.codec import MAX_INT
+from exchange.records.positions import End, Record, StreamPosition
+from exchange.records.trading import reference_data, trade_tape
+from exchange.records.trading.market_data import PublicTrade
+from exchange.records.trading.trade_tape import TapePayload, Trade
+from exchange.reference.amendments import read_amendment_index
+from exchange.runtime.times import UtcNs
+from exchange.streams.api import History, HistoryRemovedError, LogError
+from exchange.streams.search import find_first
+from exchange.streams.venue_time import Timeline
 from ordinal.api import public_messages as messages
-from ordinal.exchange.hosting.engine import select_engine
-from ordinal.exchange.hosting.process_config import ProcessConfig
-from ordinal.exchange.market_data.decoder import publish_amended_trade, publish_trade
-from ordinal.exchange.market_data.summary import Candle, TradeSummary, find_period
-from ordinal.exchange.records.codec import MAX_INT
-from ordinal.exchange.records.positions import End, Record, StreamPosition
-from ordinal.exchange.records.trading import reference_data, trade_tape
-from ordinal.exchange.records.trading.market_data import PublicTrade
-from ordinal.exchange.records.trading.trade_tape import TapePayload, Trade
-from ordinal.exchange.reference.amendments import read_amendment_index
-from ordinal.exchange.streams.api import History, HistoryRemovedError, LogError
-from ordinal.exchange.streams.search import find_first
-from ordinal.exchange.streams.venue_time import Timeline
 from ordinal.history.effects import find_amendment
-from ordinal.runtime.times import UtcNs
 from ordinal.web.public_api.presenter import INTERVALS, present_candle, present_trade
 from ordinal.web.public_api.ranges import Place, TapeQuery, TapeSource
 from ordinal.web.public_api.stored_candles import CheckpointReader, StoredCandles

@@ -16,17 +16,18 @@ from aiohttp import WSCloseCode, web
 from msgspec import Meta
 from msgspec.structs import replace
 
+from exchange.market_data.backlog import SharedOutput
+from exchange.market_data.summary import find_period
+from exchange.market_data.updates import InstrumentUpdate
+from exchange.record_text import UNIX_EPOCH, to_nanoseconds
+from exchange.records.trading.entities import Token
+from exchange.runtime.pacer import Pacer
+from exchange.runtime.times import MonotonicNs
+from gateway.transport.eviction import site_of
 from ordinal.api import public_messages as messages
 from ordinal.api.errors import ApiError
 from ordinal.api.public_messages import Depth, Interval, Settled, Symbol
 from ordinal.api.schemas import Request
-from ordinal.exchange.market_data.backlog import SharedOutput
-from ordinal.exchange.market_data.summary import find_period
-from ordinal.exchange.market_data.updates import InstrumentUpdate
-from ordinal.exchange.pacer import Pacer
-from ordinal.exchange.record_text import UNIX_EPOCH, to_nanoseconds
-from ordinal.exchange.records.trading.entities import Token
-from ordinal.gateway.transport.eviction import site_of
 from ordinal.http.application import add_open_routes, attempt_secret, list_parameters, send_result
 from ordinal.http.connections import get_share, name_client
 from ordinal.http.disconnects import Disconnect, Disconnects
@@ -36,7 +37,6 @@ from ordinal.http.schemas import decode_parameters
 from ordinal.http.search import Search
 from ordinal.http.settled import select_omitted
 from ordinal.http.tokens import Tokens, authenticate, read_handshake_secret
-from ordinal.runtime.times import MonotonicNs
 from ordinal.web.public_api.connection import WebSocketConnection
 from ordinal.web.public_api.places import WebSocketPlaces
 from ordinal.web.public_api.presenter import INTERVALS, MarketPresenter

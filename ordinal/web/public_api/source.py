@@ -5,18 +5,18 @@ import time
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import AsyncExitStack
 
+from exchange.hosting.process_config import ProcessConfig
+from exchange.market_data.feed import Listener, MarketDataFeed, MarketDataLimits
+from exchange.market_data.updates import InstrumentUpdate
+from exchange.reference.venue_state import VenueState
+from exchange.runtime.reasons import kind_and_reason
+from exchange.runtime.tasks import start_awaited
+from exchange.runtime.times import MonotonicNs
+from exchange.streams.api import StreamClient, is_unexpected
+from exchange.telemetry.log import logger
 from ordinal.api.errors import ApiError
 from ordinal.api.time_limits import MEMBER_QUERY_TIMEOUT_S
-from ordinal.exchange.hosting.process_config import ProcessConfig
-from ordinal.exchange.market_data.feed import Listener, MarketDataFeed, MarketDataLimits
-from ordinal.exchange.market_data.updates import InstrumentUpdate
-from ordinal.exchange.reference.venue_state import VenueState
-from ordinal.exchange.streams.api import StreamClient, is_unexpected
-from ordinal.exchange.telemetry.log import logger
 from ordinal.http.child_query import QueryRunner
-from ordinal.runtime.reasons import kind_and_reason
-from ordinal.runtime.tasks import start_awaited
-from ordinal.runtime.times import MonotonicNs
 from ordinal.web.public_api.presenter import MarketPresenter
 from ordinal.web.public_api.ranges import TapeQuery
 from ordinal.web.public_api.run_tape_query import encode_page

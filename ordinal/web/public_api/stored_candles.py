@@ -11,19 +11,19 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import NamedTuple
 
-from ordinal.exchange.decoding.checkpoints.restore import LoggedSnapshots, checkpoints_from
-from ordinal.exchange.market_data.state import MARKET_PART, restore_summary
-from ordinal.exchange.market_data.summary import Candle, find_period
-from ordinal.exchange.records.platform.checkpoints import CHECKPOINTS_KEPT, snapshot_stream
-from ordinal.exchange.records.positions import End
-from ordinal.exchange.records.trading import market_data
-from ordinal.exchange.records.trading.market_data import PublicTradeAmended
-from ordinal.exchange.reference.amendments import AmendmentIndex
-from ordinal.exchange.streams.api import History, LogError
-from ordinal.exchange.streams.search import seek_stream
-from ordinal.exchange.streams.venue_time import Timeline
+from exchange.decoding.checkpoints.restore import LoggedSnapshots, checkpoints_from
+from exchange.market_data.state import MARKET_PART, restore_summary
+from exchange.market_data.summary import Candle, find_period
+from exchange.records.platform.checkpoints import CHECKPOINTS_KEPT, snapshot_stream
+from exchange.records.positions import End
+from exchange.records.trading import market_data
+from exchange.records.trading.market_data import PublicTradeAmended
+from exchange.reference.amendments import AmendmentIndex
+from exchange.runtime.times import UtcNs
+from exchange.streams.api import History, LogError
+from exchange.streams.search import seek_stream
+from exchange.streams.venue_time import Timeline
 from ordinal.history.effects import find_amendment
-from ordinal.runtime.times import UtcNs
 from ordinal.web.public_api.ranges import TapeQuery, TapeSource
 
 

@@ -11,15 +11,15 @@ from typing import NamedTuple
 
 import msgspec
 
+from exchange.market_data.backlog import TRADE_BYTES, TRADES_PER_MESSAGE, Backlog, SharedOutput
+from exchange.market_data.state import FULL_DEPTH
+from exchange.market_data.updates import InstrumentUpdate
+from exchange.record_text import time_text
+from exchange.runtime.reasons import reason_of
+from exchange.runtime.times import UtcNs
+from gateway.transport.eviction import site_of
 from ordinal.api import public_messages as messages
 from ordinal.api.errors import ApiError
-from ordinal.exchange.market_data.backlog import TRADE_BYTES, TRADES_PER_MESSAGE, Backlog, SharedOutput
-from ordinal.exchange.market_data.state import FULL_DEPTH
-from ordinal.exchange.market_data.updates import InstrumentUpdate
-from ordinal.exchange.record_text import time_text
-from ordinal.gateway.transport.eviction import site_of
-from ordinal.runtime.reasons import reason_of
-from ordinal.runtime.times import UtcNs
 from ordinal.web.public_api.presenter import InstrumentPresenter, MarketPresenter
 
 WEBSOCKET_UPDATE_WORK = 20_000

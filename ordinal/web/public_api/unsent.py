@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
-from ordinal.gateway.transport.eviction import site_of
+from gateway.transport.eviction import site_of
 
 _Drop = Callable[[], None]
 

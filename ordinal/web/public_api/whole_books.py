@@ -4,10 +4,10 @@ import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 
-from ordinal.exchange.fair_queue import FairQueue
-from ordinal.exchange.market_data.state import FULL_DEPTH
-from ordinal.gateway.transport.eviction import site_of
-from ordinal.gateway.transport.turns import Share
+from exchange.market_data.state import FULL_DEPTH
+from exchange.runtime.fair_queue import FairQueue
+from gateway.transport.eviction import site_of
+from gateway.transport.turns import Share
 from ordinal.web.public_api.presenter import SLICE_LEVELS, MarketPresenter, Step
 
 

@@ -6,19 +6,19 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 
-from ordinal.exchange.decoding.decisions import NO_DECISIONS, Decisions
-from ordinal.exchange.decoding.decoder import Decoder
-from ordinal.exchange.decoding.driver import DecoderDriver
-from ordinal.exchange.decoding.runner import CheckpointLimits
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.platform.checkpoints import Checkpoint, decode_checkpoint
-from ordinal.exchange.streams.access import Access
-from ordinal.exchange.streams.api import SEQUENCED, Publication, StreamClient
-from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.exchange.streams.local.client import LocalClient
-from ordinal.exchange.streams.local.sequencer import Sequencer
-from ordinal.exchange.streams.local.storage.disk import DISK, Disk
-from ordinal.runtime.times import SECOND_NS
+from exchange.decoding.decisions import NO_DECISIONS, Decisions
+from exchange.decoding.decoder import Decoder
+from exchange.decoding.driver import DecoderDriver
+from exchange.decoding.runner import CheckpointLimits
+from exchange.records.codec import encode
+from exchange.records.platform.checkpoints import Checkpoint, decode_checkpoint
+from exchange.runtime.times import SECOND_NS
+from exchange.streams.access import Access
+from exchange.streams.api import SEQUENCED, Publication, StreamClient
+from exchange.streams.limits import StreamLimits
+from exchange.streams.local.client import LocalClient
+from exchange.streams.local.sequencer import Sequencer
+from exchange.streams.local.storage.disk import DISK, Disk
 from tests.exchange.decoding.echo import Echo
 from tests.kit.local_streams import address, append, sequencer, started
 from tests.kit.waiting import until

@@ -7,13 +7,13 @@ from pathlib import Path
 
 import msgspec
 
-from ordinal.exchange.decoding.decisions import Decisions, VersionRange
-from ordinal.exchange.decoding.decoder import Part
-from ordinal.exchange.records.platform.checkpoints import snapshot_stream
-from ordinal.exchange.records.positions import End, Position, StreamPosition
-from ordinal.exchange.streams.access import AccessTable
-from ordinal.exchange.streams.local.storage.log_table import INDEX_GRAIN
-from ordinal.exchange.streams.local.storage.retainer import free_point
+from exchange.decoding.decisions import Decisions, VersionRange
+from exchange.decoding.decoder import Part
+from exchange.records.platform.checkpoints import snapshot_stream
+from exchange.records.positions import End, Position, StreamPosition
+from exchange.streams.access import AccessTable
+from exchange.streams.local.storage.log_table import INDEX_GRAIN
+from exchange.streams.local.storage.retainer import free_point
 from tests.exchange.decoding.echo import Echo, LaterEcho
 from tests.exchange.decoding.echo_venue import ACCESS, CHECKPOINT_STREAM, EchoVenue, echo_replica, echo_venue
 from tests.kit.disks import HeldDisk

@@ -1,8 +1,8 @@
 """The cut schedule."""
 
-from ordinal.exchange.decoding.runner import CutSchedule
-from ordinal.exchange.records.positions import Position
-from ordinal.runtime.times import LogTimeNs
+from exchange.decoding.runner import CutSchedule
+from exchange.records.positions import Position
+from exchange.runtime.times import LogTimeNs
 
 SECOND = 1_000_000_000
 

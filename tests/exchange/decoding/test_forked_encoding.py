@@ -18,10 +18,10 @@ import pytest
 import zstandard
 from structlog.testing import capture_logs
 
-from ordinal.exchange.decoding.checkpoints import forked_encoding
-from ordinal.exchange.decoding.checkpoints.compression import Compressed
-from ordinal.exchange.decoding.checkpoints.forked_encoding import ChildFailedError, encode_in_child
-from ordinal.exchange.decoding.decoder import Part
+from exchange.decoding.checkpoints import forked_encoding
+from exchange.decoding.checkpoints.compression import Compressed
+from exchange.decoding.checkpoints.forked_encoding import ChildFailedError, encode_in_child
+from exchange.decoding.decoder import Part
 from tests.exchange.decoding.echo import Echo
 from tests.exchange.decoding.echo_venue import echo_replica, echo_venue
 from tests.kit.macos import needs_linux
@@ -29,8 +29,8 @@ from tests.kit.waiting import DEADLINE_S, until
 
 DYING_PARENT = """
 import asyncio, os, signal
-from ordinal.exchange.decoding.checkpoints.forked_encoding import encode_in_child
-from ordinal.exchange.decoding.decoder import Part
+from exchange.decoding.checkpoints.forked_encoding import encode_in_child
+from exchange.decoding.decoder import Part
 
 def kill_parent():
     os.kill(os.getppid(), signal.SIGKILL)

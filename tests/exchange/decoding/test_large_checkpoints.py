@@ -8,15 +8,15 @@ from typing import Any
 
 import pytest
 
-from ordinal.exchange.decoding.checkpoints import checkpointer
-from ordinal.exchange.decoding.checkpoints.checkpointer import encode_in_process
-from ordinal.exchange.decoding.checkpoints.restore import restore_nearest
-from ordinal.exchange.decoding.decoder import Part
-from ordinal.exchange.hosting.engine import open_local_history
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.ledger.operations import Deposit
-from ordinal.exchange.records.positions import End, Outputs
-from ordinal.exchange.streams.access import AccessTable
+from exchange.decoding.checkpoints import checkpointer
+from exchange.decoding.checkpoints.checkpointer import encode_in_process
+from exchange.decoding.checkpoints.restore import restore_nearest
+from exchange.decoding.decoder import Part
+from exchange.hosting.engine import open_local_history
+from exchange.records.codec import encode
+from exchange.records.ledger.operations import Deposit
+from exchange.records.positions import End, Outputs
+from exchange.streams.access import AccessTable
 from tests.exchange.decoding.echo import Echo
 from tests.exchange.decoding.echo_venue import ACCESS, EchoVenue, echo_replica, echo_venue
 from tests.exchange.ledger.risk.contract_venue import ContractVenue

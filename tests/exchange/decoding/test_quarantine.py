@@ -4,11 +4,11 @@ from pathlib import Path
 
 import pytest
 
-from ordinal.exchange.decoding.decisions import NO_DECISIONS, Decisions, VersionRange, decisions_about
-from ordinal.exchange.decoding.runner import under_quarantine
-from ordinal.exchange.records.platform.decoder_commands import DecoderActivated, DecoderSuspended, PositionQuarantined
-from ordinal.exchange.records.positions import End, Position, Record, StreamPosition
-from ordinal.runtime.times import LogTimeNs
+from exchange.decoding.decisions import NO_DECISIONS, Decisions, VersionRange, decisions_about
+from exchange.decoding.runner import under_quarantine
+from exchange.records.platform.decoder_commands import DecoderActivated, DecoderSuspended, PositionQuarantined
+from exchange.records.positions import End, Position, Record, StreamPosition
+from exchange.runtime.times import LogTimeNs
 from tests.exchange.decoding.echo import Echo
 from tests.exchange.decoding.echo_venue import echo_replica, echo_venue
 from tests.kit.decoders import rederive

@@ -2,10 +2,10 @@
 
 import pytest
 
-from ordinal.exchange.decoding.runner import DecoderCrashedError, Output, Runner
-from ordinal.exchange.records.positions import End, Position, Record, StreamPosition
-from ordinal.exchange.streams.api import ReadRun
-from ordinal.runtime.times import LogTimeNs
+from exchange.decoding.runner import DecoderCrashedError, Output, Runner
+from exchange.records.positions import End, Position, Record, StreamPosition
+from exchange.runtime.times import LogTimeNs
+from exchange.streams.api import ReadRun
 from tests.exchange.decoding.echo import Echo
 from tests.kit.decoders import Derived, rederive
 

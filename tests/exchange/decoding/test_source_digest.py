@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from ordinal.exchange.decoding.checkpoints.checkpointer import digest_sources
+from exchange.decoding.checkpoints.checkpointer import digest_sources
 
 
 def test_digest_depends_on_nested_sources_but_not_on_the_location(tmp_path: Path) -> None:

@@ -6,10 +6,10 @@ from typing import Any, cast
 
 import pytest
 
-from ordinal.exchange.hosting import clock_driver
-from ordinal.exchange.hosting.clock_driver import ClockDriver
-from ordinal.exchange.records.positions import StreamEnd
-from ordinal.exchange.streams.local.stream_writer import StreamWriter
+from exchange.hosting import clock_driver
+from exchange.hosting.clock_driver import ClockDriver
+from exchange.records.positions import StreamEnd
+from exchange.streams.local.stream_writer import StreamWriter
 
 MS = 1_000_000
 

@@ -1,7 +1,7 @@
 """Two clock replicas produce the same ticks as one."""
 
-from ordinal.exchange.hosting.clock_driver import Clock
-from ordinal.exchange.records.positions import StreamEnd
+from exchange.hosting.clock_driver import Clock
+from exchange.records.positions import StreamEnd
 
 
 def test_clock_does_not_tick_before_observing_the_stream_end() -> None:

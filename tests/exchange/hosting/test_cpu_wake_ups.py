@@ -6,8 +6,8 @@ from pathlib import Path
 import psutil
 import pytest
 
-from ordinal.exchange.hosting import cpu_wake_ups
-from ordinal.exchange.hosting.cpu_wake_ups import POLL_MS, CpuLatencyGuard
+from exchange.hosting import cpu_wake_ups
+from exchange.hosting.cpu_wake_ups import POLL_MS, CpuLatencyGuard
 
 
 @pytest.fixture

@@ -4,9 +4,9 @@ from dataclasses import replace
 
 import pytest
 
-from ordinal.exchange.decoding.decoder import ReadLevel
-from ordinal.exchange.hosting.decoders import DECODERS, decoder_specs
-from ordinal.exchange.records.platform.projection import ProjectionEntry
+from exchange.decoding.decoder import ReadLevel
+from exchange.hosting.decoders import DECODERS, decoder_specs
+from exchange.records.platform.projection import ProjectionEntry
 from tests.golden import recordings
 from tests.kit.decoders import rederive
 from tests.laws.programs import CASES, Case

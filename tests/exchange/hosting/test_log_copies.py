@@ -11,14 +11,14 @@ from typing import Any
 import pytest
 from structlog.testing import capture_logs
 
+from exchange.hosting.process_config import LimitTable
+from exchange.hosting.run_committer import run_committer
+from exchange.hosting.run_sequencer import run_sequencer
+from exchange.hosting.service import Process, Service
+from exchange.runtime import tasks
+from exchange.streams.local.storage.disk import DISK, Disk
 from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import plan_processes
-from ordinal.exchange.hosting.process_config import LimitTable
-from ordinal.exchange.hosting.run_committer import run_committer
-from ordinal.exchange.hosting.run_sequencer import run_sequencer
-from ordinal.exchange.hosting.service import Process, Service
-from ordinal.exchange.streams.local.storage.disk import DISK, Disk
-from ordinal.runtime import tasks
 from tests.kit.configs import write_demo
 from tests.kit.disks import DeferredDisk
 from tests.kit.logs import write_log

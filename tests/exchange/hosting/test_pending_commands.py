@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from ordinal.exchange.hosting import pending_commands
-from ordinal.exchange.hosting.pending_commands import NotKeptError, PendingCommand, PendingCommands
-from ordinal.exchange.records.trading.operator_commands import InstrumentHalted, KillScope, KillSwitchSet
+from exchange.hosting import pending_commands
+from exchange.hosting.pending_commands import NotKeptError, PendingCommand, PendingCommands
+from exchange.records.trading.operator_commands import InstrumentHalted, KillScope, KillSwitchSet
 from tests.kit.disks import small_file_system
 
 KILL = PendingCommand(KillSwitchSet(KillScope.PARTICIPANT, "ACME", True, "user:ana", "runaway"), "sym-1", 1)

@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from ordinal.exchange.hosting import pending_commands
-from ordinal.exchange.hosting.pending_commands import PendingCommand, PendingCommands
-from ordinal.exchange.hosting.pending_feed import PendingFeed
-from ordinal.exchange.records.trading.operator_commands import InstrumentHalted, KillScope, KillSwitchSet
+from exchange.hosting import pending_commands
+from exchange.hosting.pending_commands import PendingCommand, PendingCommands
+from exchange.hosting.pending_feed import PendingFeed
+from exchange.records.trading.operator_commands import InstrumentHalted, KillScope, KillSwitchSet
 from tests.kit.fix_client import summarize_reports
 from tests.kit.in_process_venue import Venue
 from tests.kit.in_process_venue import venue as in_process_venue

@@ -8,10 +8,10 @@ import pytest
 from aiohttp.test_utils import TestClient, TestServer
 from msgspec.json import encode
 
-from ordinal.exchange.hosting.status_client import StatusClient
-from ordinal.exchange.operating_system import listen_unix
-from ordinal.exchange.records.trading.reference_data import ResultAnnounced
-from ordinal.exchange.streams.api import LogError, StreamClient
+from exchange.hosting.status_client import StatusClient
+from exchange.records.trading.reference_data import ResultAnnounced
+from exchange.runtime.operating_system import listen_unix
+from exchange.streams.api import LogError, StreamClient
 from ordinal.http.limits import HttpLimits
 from ordinal.monitor.monitor import Monitor
 from ordinal.web.application import build_application

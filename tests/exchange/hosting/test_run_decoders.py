@@ -9,14 +9,14 @@ from unittest.mock import Mock
 
 import pytest
 
+from exchange.decoding.checkpoints.checkpointer import FROM_START, Checkpointer, ResumePoint
+from exchange.hosting.process_config import Role
+from exchange.hosting.run_decoders import _build_driver
+from exchange.records.codec import encode
+from exchange.records.trading.reference_data import LimitSet
+from exchange.streams.api import ReadRun
+from exchange.telemetry.status_socket import read_progress_mark
 from ordinal.config.process_plan import plan_processes
-from ordinal.exchange.decoding.checkpoints.checkpointer import FROM_START, Checkpointer, ResumePoint
-from ordinal.exchange.hosting.process_config import Role
-from ordinal.exchange.hosting.run_decoders import _build_driver
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.trading.reference_data import LimitSet
-from ordinal.exchange.streams.api import ReadRun
-from ordinal.exchange.telemetry.status_socket import read_progress_mark
 from tests.kit.configs import demo_venue
 
 

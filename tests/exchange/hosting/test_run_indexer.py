@@ -11,17 +11,17 @@ from types import SimpleNamespace
 
 import pytest
 
-from ordinal.exchange.hosting.creation import save_permit
-from ordinal.exchange.hosting.process_config import LimitTable, PartitionHome, ProcessConfig
-from ordinal.exchange.hosting.run_indexer import run_indexer
-from ordinal.exchange.hosting.service import Process, Service
-from ordinal.exchange.records.positions import StreamPosition
-from ordinal.exchange.streams.address import JETSTREAM, JetStreamAddress
-from ordinal.exchange.streams.jetstream.connection import Connection
-from ordinal.exchange.streams.jetstream.log_admin import build_log_config, call_api, check_venue_id, prepare_logs
-from ordinal.exchange.streams.jetstream.messages import Append, Difference
-from ordinal.exchange.telemetry.status import IndexerStatus, LinkStatus, ReplicaDifference
-from ordinal.runtime.times import LogTimeNs
+from exchange.hosting.creation import save_permit
+from exchange.hosting.process_config import LimitTable, PartitionHome, ProcessConfig
+from exchange.hosting.run_indexer import run_indexer
+from exchange.hosting.service import Process, Service
+from exchange.records.positions import StreamPosition
+from exchange.runtime.times import LogTimeNs
+from exchange.streams.address import JETSTREAM, JetStreamAddress
+from exchange.streams.jetstream.connection import Connection
+from exchange.streams.jetstream.log_admin import build_log_config, call_api, check_venue_id, prepare_logs
+from exchange.streams.jetstream.messages import Append, Difference
+from exchange.telemetry.status import IndexerStatus, LinkStatus, ReplicaDifference
 from ordinal.supervisor.node import write_process_config
 from tests.exchange.streams.jetstream.logs import LogWriter
 from tests.kit.nats_cluster import ADMIN, NatsCluster
@@ -48,9 +48,9 @@ def errors(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     """The reasons with which indexers have exited. Their waits are shortened."""
     reasons: list[str] = []
     log = SimpleNamespace(error=lambda _, reason: reasons.append(reason))
-    monkeypatch.setattr("ordinal.exchange.hosting.run_indexer.log", log)
+    monkeypatch.setattr("exchange.hosting.run_indexer.log", log)
     for name in ("_POLL_S", "_CHECK_S", "_SUSPECT_S", "_SHORTENED_S"):
-        monkeypatch.setattr(f"ordinal.exchange.streams.jetstream.indexer.{name}", 0.05)
+        monkeypatch.setattr(f"exchange.streams.jetstream.indexer.{name}", 0.05)
     return reasons
 
 
@@ -104,7 +104,7 @@ def append(first: int, count: int, tag: str, token: int = 0, stream: str = "tape
 async def test_three_indexers_create_the_logs_together_and_add_partitions(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("ordinal.exchange.streams.jetstream.indexer._SUSPECT_S", 30)
+    monkeypatch.setattr("exchange.streams.jetstream.indexer._SUSPECT_S", 30)
     with NatsCluster(tmp_path, 3).running() as cluster:
         for partitions in (PARTITIONS, (*PARTITIONS, "sym-2")):
             configs = [
@@ -224,7 +224,7 @@ async def test_truncated_or_deleted_log_is_rejected(
 async def test_log_that_is_replaced_by_a_shorter_one_is_rejected(
     admin: Connection, tmp_path: Path, errors: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("ordinal.exchange.streams.jetstream.indexer._SUSPECT_S", 30)
+    monkeypatch.setattr("exchange.streams.jetstream.indexer._SUSPECT_S", 30)
     config, name = configure(tmp_path, admin.address), admin.subjects.log_name("sym-1")
     async with running(config) as code:
         await wait_for_status(config, lambda status: status.ready)
@@ -305,8 +305,8 @@ async def test_rejection_by_the_server_is_not_final(admin: Connection, tmp_path:
 async def test_idle_log_is_stamped_so_that_its_time_keeps_up(
     admin: Connection, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("ordinal.exchange.streams.jetstream.indexer._CHECK_S", 0.05)
-    monkeypatch.setattr("ordinal.exchange.streams.jetstream.indexer._IDLE_S", 0.01)
+    monkeypatch.setattr("exchange.streams.jetstream.indexer._CHECK_S", 0.05)
+    monkeypatch.setattr("exchange.streams.jetstream.indexer._IDLE_S", 0.01)
     config = configure(tmp_path, admin.address)
     async with running(config):
         status = await wait_for_status(config, lambda it: it.ready and all(each.venue_time for each in it.partitions))

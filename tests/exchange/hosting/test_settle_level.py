@@ -3,11 +3,11 @@
 import asyncio
 from pathlib import Path
 
+from exchange.hosting.run_committer import run_committer
+from exchange.hosting.run_sequencer import run_sequencer
+from exchange.hosting.service import Process, Service
 from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import plan_processes
-from ordinal.exchange.hosting.run_committer import run_committer
-from ordinal.exchange.hosting.run_sequencer import run_sequencer
-from ordinal.exchange.hosting.service import Process, Service
 from tests.kit.configs import write_demo
 from tests.kit.local_streams import open_log
 from tests.kit.waiting import until

@@ -11,6 +11,15 @@ from pathlib import Path
 import pytest
 from msgspec import msgpack
 
+from exchange.hosting import polling, status_client
+from exchange.hosting.engine import open_relay
+from exchange.hosting.polling import StatusPoller
+from exchange.hosting.status_client import StatusClient, open_status_client, relay_statuses
+from exchange.ledger.service.limits import LedgerApiLimits
+from exchange.runtime.operating_system import listen_unix
+from exchange.streams.jetstream.connection import Connection
+from exchange.telemetry.status import CommitterStatus, FollowerStatus, HostStatus, ProcessStatus
+from exchange.telemetry.status_socket import serve_status
 from ordinal.admin.maintenance.activation import ReplicaPair, _replica_start_times
 from ordinal.admin.maintenance.quarantine import QuarantineTarget, _check_replicas_paused
 from ordinal.client import ApiError, Deposit, LedgerClient, Outcome, Withdrawal
@@ -19,15 +28,6 @@ from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import OBSERVER, OPERATOR, peer_config, plan_processes
 from ordinal.config.venue import Venue
 from ordinal.errors import UnreachableError, UsageError
-from ordinal.exchange.hosting import polling, status_client
-from ordinal.exchange.hosting.engine import open_relay
-from ordinal.exchange.hosting.polling import StatusPoller
-from ordinal.exchange.hosting.status_client import StatusClient, open_status_client, relay_statuses
-from ordinal.exchange.ledger.service.limits import LedgerApiLimits
-from ordinal.exchange.operating_system import listen_unix
-from ordinal.exchange.streams.jetstream.connection import Connection
-from ordinal.exchange.telemetry.status import CommitterStatus, FollowerStatus, HostStatus, ProcessStatus
-from ordinal.exchange.telemetry.status_socket import serve_status
 from ordinal.http.wrong_tokens import WrongTokens
 from ordinal.supervisor.nats_server import write_server_config
 from ordinal.supervisor.node import check_node_stopped

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from ordinal.exchange.operating_system import unix_address
-from ordinal.exchange.telemetry.status_socket import read_status
+from exchange.runtime.operating_system import unix_address
+from exchange.telemetry.status_socket import read_status
 from tests.kit.macos import needs_linux
 
 

@@ -4,14 +4,14 @@ from typing import Any
 
 from msgspec.structs import astuple
 
-from ordinal.exchange.market_data.decoder import MarketDataDecoder
-from ordinal.exchange.market_data.state import MarketState
-from ordinal.exchange.market_data.updates import InstrumentUpdate, apply_records
-from ordinal.exchange.records.positions import Outputs
-from ordinal.exchange.records.trading.market_data import MarketDataRecord, decode_market_data
-from ordinal.exchange.records.trading.operator_commands import CancelOnBehalf
-from ordinal.exchange.records.trading.order_entry import NewOrder, OrderAttributes, OrderOptions
-from ordinal.exchange.records.trading.rules import LATEST_RULES
+from exchange.market_data.decoder import MarketDataDecoder
+from exchange.market_data.state import MarketState
+from exchange.market_data.updates import InstrumentUpdate, apply_records
+from exchange.records.positions import Outputs
+from exchange.records.trading.market_data import MarketDataRecord, decode_market_data
+from exchange.records.trading.operator_commands import CancelOnBehalf
+from exchange.records.trading.order_entry import NewOrder, OrderAttributes, OrderOptions
+from exchange.records.trading.rules import LATEST_RULES
 from tests.kit.decoders import with_rules
 from tests.kit.records import UNITS
 from tests.kit.symbol_partition import DAY, LIMIT, EmptyPartition

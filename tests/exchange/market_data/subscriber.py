@@ -2,11 +2,11 @@
 
 from itertools import groupby
 
-from ordinal.exchange.market_data.state import DisplayedLevel, InstrumentState
-from ordinal.exchange.market_data.updates import InstrumentUpdate, UpdateAction
-from ordinal.exchange.matching.matcher import Matcher
-from ordinal.exchange.records.trading.order_entry import Side
-from ordinal.exchange.records.trading.phases import TradingPhase
+from exchange.market_data.state import DisplayedLevel, InstrumentState
+from exchange.market_data.updates import InstrumentUpdate, UpdateAction
+from exchange.matching.matcher import Matcher
+from exchange.records.trading.order_entry import Side
+from exchange.records.trading.phases import TradingPhase
 
 Book = tuple[list[DisplayedLevel], list[DisplayedLevel]]
 """Bids and asks, best first."""

@@ -9,20 +9,20 @@ from typing import Any
 import pytest
 from msgspec.structs import astuple
 
-from ordinal.exchange.decoding import trade_window
-from ordinal.exchange.market_data.decoder import MarketDataDecoder
-from ordinal.exchange.market_data.state import restore_state
-from ordinal.exchange.market_data.summary import CANDLES_KEPT, RECENT_TRADES, Candle, TradeSummary
-from ordinal.exchange.records.codec import MAX_INT, encode
-from ordinal.exchange.records.platform.venue_time import ClockAccepted
-from ordinal.exchange.records.trading.clock import MatcherHeartbeat
-from ordinal.exchange.records.trading.entities import Units
-from ordinal.exchange.records.trading.market_data import PublicTrade
-from ordinal.exchange.records.trading.operator_commands import AmendTrade, InstrumentHalted, InstrumentResumed, PhaseSet
-from ordinal.exchange.records.trading.order_entry import NewOrder, OrderAttributes
-from ordinal.exchange.records.trading.phases import UTC, TradingPhase
-from ordinal.exchange.records.trading.reference_data import LimitSet
-from ordinal.exchange.records.trading.trade_tape import Trade, TradeAmended
+from exchange.decoding import trade_window
+from exchange.market_data.decoder import MarketDataDecoder
+from exchange.market_data.state import restore_state
+from exchange.market_data.summary import CANDLES_KEPT, RECENT_TRADES, Candle, TradeSummary
+from exchange.records.codec import MAX_INT, encode
+from exchange.records.platform.venue_time import ClockAccepted
+from exchange.records.trading.clock import MatcherHeartbeat
+from exchange.records.trading.entities import Units
+from exchange.records.trading.market_data import PublicTrade
+from exchange.records.trading.operator_commands import AmendTrade, InstrumentHalted, InstrumentResumed, PhaseSet
+from exchange.records.trading.order_entry import NewOrder, OrderAttributes
+from exchange.records.trading.phases import UTC, TradingPhase
+from exchange.records.trading.reference_data import LimitSet
+from exchange.records.trading.trade_tape import Trade, TradeAmended
 from tests.exchange.market_data.market import STREAM, Market
 from tests.kit.decoders import decode_snapshot, encode_snapshot
 from tests.kit.records import UNITS, amend, calendar_set, instrument_set, participant_set

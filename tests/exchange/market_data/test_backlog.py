@@ -2,7 +2,7 @@
 
 import pytest
 
-from ordinal.exchange.market_data.backlog import MARKET_DATA_BACKLOG_BYTES, Backlog, SharedOutput
+from exchange.market_data.backlog import MARKET_DATA_BACKLOG_BYTES, Backlog, SharedOutput
 
 
 @pytest.mark.parametrize(

@@ -2,9 +2,9 @@
 
 from copy import deepcopy
 
-from ordinal.exchange.records.trading.operator_commands import PhaseSet
-from ordinal.exchange.records.trading.order_entry import ReplaceOrder, Side
-from ordinal.exchange.records.trading.phases import TradingPhase
+from exchange.records.trading.operator_commands import PhaseSet
+from exchange.records.trading.order_entry import ReplaceOrder, Side
+from exchange.records.trading.phases import TradingPhase
 from tests.exchange.market_data.market import STREAM, Market
 from tests.kit.records import UNITS, instrument_set, participant_set, refuse
 from tests.kit.symbol_partition import LIMIT

@@ -4,27 +4,27 @@ import random
 
 import pytest
 
-from ordinal.exchange.market_data.decoder import MarketDataDecoder
-from ordinal.exchange.market_data.state import DisplayedLevel
-from ordinal.exchange.market_data.summary import CANDLES_KEPT, RECENT_TRADES, Candle
-from ordinal.exchange.records.codec import MAX_INT, encode
-from ordinal.exchange.records.trading.clock import MatcherHeartbeat
-from ordinal.exchange.records.trading.market_data import (
+from exchange.market_data.decoder import MarketDataDecoder
+from exchange.market_data.state import DisplayedLevel
+from exchange.market_data.summary import CANDLES_KEPT, RECENT_TRADES, Candle
+from exchange.records.codec import MAX_INT, encode
+from exchange.records.trading.clock import MatcherHeartbeat
+from exchange.records.trading.market_data import (
     BookChanged,
     InputSkipped,
     MarketHeartbeat,
     TradingDayStarted,
     decode_market_data,
 )
-from ordinal.exchange.records.trading.operator_commands import (
+from exchange.records.trading.operator_commands import (
     InstrumentHalted,
     InstrumentResumed,
     KillScope,
     KillSwitchSet,
 )
-from ordinal.exchange.records.trading.order_entry import MassCancel, NewOrder, OrderAttributes
-from ordinal.exchange.records.trading.phases import TradingPhase, ZoneOffsets
-from ordinal.exchange.records.trading.reference_data import LimitSet
+from exchange.records.trading.order_entry import MassCancel, NewOrder, OrderAttributes
+from exchange.records.trading.phases import TradingPhase, ZoneOffsets
+from exchange.records.trading.reference_data import LimitSet
 from tests.exchange.market_data.market import STREAM, Market
 from tests.exchange.market_data.subscriber import SubscriberBook, book_of
 from tests.exchange.matching.oracle import SECOND, SlowMatcher

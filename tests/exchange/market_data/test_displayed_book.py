@@ -8,18 +8,18 @@ from typing import Any
 
 import pytest
 
-from ordinal.exchange.market_data.decoder import MarketDataDecoder
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.trading.clock import MatcherHeartbeat
-from ordinal.exchange.records.trading.market_data import MarketDataRecord
-from ordinal.exchange.records.trading.operator_commands import (
+from exchange.market_data.decoder import MarketDataDecoder
+from exchange.records.codec import encode
+from exchange.records.trading.clock import MatcherHeartbeat
+from exchange.records.trading.market_data import MarketDataRecord
+from exchange.records.trading.operator_commands import (
     OPERATOR_PHASES,
     AmendTrade,
     InstrumentHalted,
     InstrumentResumed,
     PhaseSet,
 )
-from ordinal.exchange.records.trading.order_entry import (
+from exchange.records.trading.order_entry import (
     CancelOrder,
     NewOrder,
     OrderAttributes,
@@ -30,9 +30,9 @@ from ordinal.exchange.records.trading.order_entry import (
     Side,
     TimeInForce,
 )
-from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.records.trading.reference_data import LimitSet
-from ordinal.exchange.records.trading.trade_tape import Trade
+from exchange.records.trading.phases import TradingPhase
+from exchange.records.trading.reference_data import LimitSet
+from exchange.records.trading.trade_tape import Trade
 from tests.exchange.market_data.market import Market
 from tests.exchange.market_data.subscriber import book_of
 from tests.kit.decoders import decode_snapshot, encode_snapshot

@@ -5,21 +5,21 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from ordinal.exchange.market_data.feed import MarketDataFeed, MarketDataLimits, _PartitionReader, select_updates
-from ordinal.exchange.market_data.state import InstrumentState, MarketState
-from ordinal.exchange.market_data.updates import apply_records
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.trading.market_data import (
+from exchange.market_data.feed import MarketDataFeed, MarketDataLimits, _PartitionReader, select_updates
+from exchange.market_data.state import InstrumentState, MarketState
+from exchange.market_data.updates import apply_records
+from exchange.records.codec import encode
+from exchange.records.trading.market_data import (
     BookChanged,
     InstrumentDefined,
     InstrumentRedefined,
     MarketHeartbeat,
     PhaseChanged,
 )
-from ordinal.exchange.records.trading.order_entry import Side
-from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.streams.api import SETTLED, ReadRun
-from ordinal.runtime.times import MonotonicNs
+from exchange.records.trading.order_entry import Side
+from exchange.records.trading.phases import TradingPhase
+from exchange.runtime.times import MonotonicNs
+from exchange.streams.api import SETTLED, ReadRun
 
 SECOND = 10**9
 CENTS = InstrumentDefined("ALFA", (1, 2, 1, 0), 100, None, "ALFA", "USD")
@@ -84,9 +84,9 @@ async def test_staleness_survives_a_wrong_clock(
         reader.on_level(1)
 
     clock = Mock(monotonic=lambda: 0.0, monotonic_ns=lambda: 0)
-    monkeypatch.setattr("ordinal.exchange.market_data.feed.time", clock)
+    monkeypatch.setattr("exchange.market_data.feed.time", clock)
     no_checkpoint = AsyncMock(return_value=(None, Mock(emitted={}, end=0)))
-    monkeypatch.setattr("ordinal.exchange.market_data.feed.restore_latest_parts", no_checkpoint)
+    monkeypatch.setattr("exchange.market_data.feed.restore_latest_parts", no_checkpoint)
     feed = MarketDataFeed({"sym-1": Mock(subscribe=subscribe)}, MarketDataLimits())
     await feed.follow(["sym-1"])
     feed.close()
@@ -101,7 +101,7 @@ async def test_feed_reads_only_settled_records(monkeypatch: pytest.MonkeyPatch) 
 
     levels: list[int] = []
     no_checkpoint = AsyncMock(return_value=(None, Mock(emitted={}, end=0)))
-    monkeypatch.setattr("ordinal.exchange.market_data.feed.restore_latest_parts", no_checkpoint)
+    monkeypatch.setattr("exchange.market_data.feed.restore_latest_parts", no_checkpoint)
     feed = MarketDataFeed({"sym-1": Mock(subscribe=subscribe)}, MarketDataLimits())
     await feed.follow(["sym-1"])
     feed.close()
@@ -112,7 +112,7 @@ async def test_feed_reads_only_settled_records(monkeypatch: pytest.MonkeyPatch) 
 def test_heartbeat_that_waits_to_be_applied_does_not_age_the_state(
     state_s: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("ordinal.exchange.market_data.feed.time", Mock(monotonic_ns=lambda: 0))
+    monkeypatch.setattr("exchange.market_data.feed.time", Mock(monotonic_ns=lambda: 0))
     reader, written = _PartitionReader(MarketState("sym-1", time=state_s * SECOND), 0), 365 * 86_400 * SECOND
     reader.on_records(ReadRun("market-data", 0, 0, 0, written, [encode(MarketHeartbeat(written))]))
     assert reader.measure_age_ns(written + SECOND, MonotonicNs(SECOND)) == SECOND
@@ -121,7 +121,7 @@ def test_heartbeat_that_waits_to_be_applied_does_not_age_the_state(
 
 
 def test_partition_without_a_heartbeat_is_as_old_as_its_first_record(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("ordinal.exchange.market_data.feed.time", Mock(monotonic_ns=lambda: 0))
+    monkeypatch.setattr("exchange.market_data.feed.time", Mock(monotonic_ns=lambda: 0))
     reader, ages = _PartitionReader(MarketState("sym-1"), 0), []
     for position, written in enumerate((1_000 * SECOND, 1_006 * SECOND)):
         reader.on_records(ReadRun("market-data", position, position, 0, written, [encode(CENTS)]))
@@ -136,9 +136,9 @@ async def test_slow_listeners_lengthen_the_conflation_interval(
 ) -> None:
     clock, client = Mock(monotonic=Mock(return_value=0.0), monotonic_ns=lambda: 0), Mock()
     client.subscribe.side_effect = lambda _, reader, *__, **___: (reader.on_subscribed({}), reader.on_level(0))
-    monkeypatch.setattr("ordinal.exchange.market_data.feed.time", clock)
+    monkeypatch.setattr("exchange.market_data.feed.time", clock)
     no_checkpoint = AsyncMock(return_value=(None, Mock(emitted={}, end=0)))
-    monkeypatch.setattr("ordinal.exchange.market_data.feed.restore_latest_parts", no_checkpoint)
+    monkeypatch.setattr("exchange.market_data.feed.restore_latest_parts", no_checkpoint)
     feed = MarketDataFeed({"sym-1": client}, MarketDataLimits())
     with monkeypatch.context() as patch:
         patch.setattr(asyncio.get_running_loop(), "call_later", call_later := Mock())

@@ -2,15 +2,15 @@
 
 import pytest
 
-from ordinal.exchange.market_data.decoder import MarketDataDecoder
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.platform.epochs import RecordsLost
-from ordinal.exchange.records.trading.operator_commands import InstrumentHalted, InstrumentResumed
-from ordinal.exchange.records.trading.order_entry import Side
-from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.records.trading.reference_data import LimitSet
-from ordinal.exchange.records.trading.rules import LATEST_RULES
-from ordinal.exchange.records.trading.trade_tape import InstrumentStateChanged
+from exchange.market_data.decoder import MarketDataDecoder
+from exchange.records.codec import encode
+from exchange.records.platform.epochs import RecordsLost
+from exchange.records.trading.operator_commands import InstrumentHalted, InstrumentResumed
+from exchange.records.trading.order_entry import Side
+from exchange.records.trading.phases import TradingPhase
+from exchange.records.trading.reference_data import LimitSet
+from exchange.records.trading.rules import LATEST_RULES
+from exchange.records.trading.trade_tape import InstrumentStateChanged
 from tests.exchange.market_data.market import Market
 from tests.kit.records import instrument_set, participant_set
 

@@ -4,17 +4,17 @@ from typing import Any
 
 import pytest
 
-from ordinal.exchange.market_data.decoder import MarketDataDecoder
-from ordinal.exchange.market_data.state import restore_state
-from ordinal.exchange.records.codec import MAX_INT
-from ordinal.exchange.records.trading.market_data import MarkChanged
-from ordinal.exchange.records.trading.operator_commands import AmendTrade, InstrumentResumed, PhaseSet
-from ordinal.exchange.records.trading.order_entry import NewOrder, OrderAttributes
-from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.records.trading.reference_data import InstrumentDelisted, LimitSet
-from ordinal.exchange.records.trading.rules import LATEST_RULES, RULES, Rules
-from ordinal.exchange.records.trading.trade_tape import Trade
-from ordinal.runtime.times import SECOND_NS
+from exchange.market_data.decoder import MarketDataDecoder
+from exchange.market_data.state import restore_state
+from exchange.records.codec import MAX_INT
+from exchange.records.trading.market_data import MarkChanged
+from exchange.records.trading.operator_commands import AmendTrade, InstrumentResumed, PhaseSet
+from exchange.records.trading.order_entry import NewOrder, OrderAttributes
+from exchange.records.trading.phases import TradingPhase
+from exchange.records.trading.reference_data import InstrumentDelisted, LimitSet
+from exchange.records.trading.rules import LATEST_RULES, RULES, Rules
+from exchange.records.trading.trade_tape import Trade
+from exchange.runtime.times import SECOND_NS
 from tests.exchange.market_data.market import Market
 from tests.kit.decoders import decode_snapshot, encode_snapshot
 from tests.kit.records import UNITS, instrument_set, participant_set

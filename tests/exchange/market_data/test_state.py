@@ -3,7 +3,7 @@
 import json
 from random import Random
 
-from ordinal.exchange.market_data.state import (
+from exchange.market_data.state import (
     MARKET_PART,
     DisplayedLevel,
     InstrumentState,
@@ -11,8 +11,8 @@ from ordinal.exchange.market_data.state import (
     restore_state,
     snapshot_state,
 )
-from ordinal.exchange.matching.order_book import MAX_RUN_LENGTH
-from ordinal.exchange.records.trading.market_data import InstrumentDefined
+from exchange.matching.order_book import MAX_RUN_LENGTH
+from exchange.records.trading.market_data import InstrumentDefined
 from tests.kit.records import UNITS
 
 

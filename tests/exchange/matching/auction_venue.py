@@ -3,8 +3,8 @@
 from collections.abc import Sequence
 from typing import Any
 
-from ordinal.exchange.records.trading.operator_commands import PhaseSet
-from ordinal.exchange.records.trading.order_entry import (
+from exchange.records.trading.operator_commands import PhaseSet
+from exchange.records.trading.order_entry import (
     CancelOrder,
     NewOrder,
     OrderAttributes,
@@ -12,8 +12,8 @@ from ordinal.exchange.records.trading.order_entry import (
     ReplaceOrder,
     Side,
 )
-from ordinal.exchange.records.trading.phases import UTC, Schedule, TradingPhase
-from ordinal.exchange.records.trading.trade_tape import (
+from exchange.records.trading.phases import UTC, Schedule, TradingPhase
+from exchange.records.trading.trade_tape import (
     AuctionIndicated,
     CancelReason,
     CommandRejected,

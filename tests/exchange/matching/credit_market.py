@@ -2,11 +2,11 @@
 
 from typing import Any
 
-from ordinal.exchange.records.amounts import to_exact
-from ordinal.exchange.records.trading.credit import BudgetRequested
-from ordinal.exchange.records.trading.operator_commands import PhaseSet
-from ordinal.exchange.records.trading.order_entry import OrderOptions
-from ordinal.exchange.records.trading.phases import TradingPhase
+from exchange.records.amounts import to_exact
+from exchange.records.trading.credit import BudgetRequested
+from exchange.records.trading.operator_commands import PhaseSet
+from exchange.records.trading.order_entry import OrderOptions
+from exchange.records.trading.phases import TradingPhase
 from tests.exchange.matching.auction_venue import describe
 from tests.kit.records import new_order
 from tests.kit.symbol_partition import DAY, SCALES, CreditPartition

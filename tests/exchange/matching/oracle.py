@@ -16,17 +16,17 @@ from typing import Any
 
 from msgspec import structs
 
-from ordinal.exchange.records.platform.venue_time import MAX_CLOCK_STEP_NS
-from ordinal.exchange.records.trading.credit import (
+from exchange.records.platform.venue_time import MAX_CLOCK_STEP_NS
+from exchange.records.trading.credit import (
     BlockOrders,
     BudgetInstruction,
     PositionConverted,
     RecallBudget,
     RevokeBudget,
 )
-from ordinal.exchange.records.trading.entities import Participant, parse_decimal
-from ordinal.exchange.records.trading.moved_orders import ClOrdIdsMoved, PositionsMoved
-from ordinal.exchange.records.trading.operator_commands import (
+from exchange.records.trading.entities import Participant, parse_decimal
+from exchange.records.trading.moved_orders import ClOrdIdsMoved, PositionsMoved
+from exchange.records.trading.operator_commands import (
     AmendTrade,
     CancelOnBehalf,
     CloseOut,
@@ -37,7 +37,7 @@ from ordinal.exchange.records.trading.operator_commands import (
     PhaseSet,
     ResetBudgets,
 )
-from ordinal.exchange.records.trading.order_entry import (
+from exchange.records.trading.order_entry import (
     CancelOrder,
     ChangeRequest,
     DisconnectCompleted,
@@ -56,8 +56,8 @@ from ordinal.exchange.records.trading.order_entry import (
     SessionDisconnected,
     StatusRequest,
 )
-from ordinal.exchange.records.trading.phases import TradingPhase, ZoneOffsets
-from ordinal.exchange.records.trading.reference_data import (
+from exchange.records.trading.phases import TradingPhase, ZoneOffsets
+from exchange.records.trading.reference_data import (
     AccountSet,
     CalendarSet,
     InstrumentDelisted,
@@ -68,8 +68,8 @@ from ordinal.exchange.records.trading.reference_data import (
     ResultWithdrawn,
     SafeModeSet,
 )
-from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.exchange.records.trading.trade_tape import (
+from exchange.records.trading.reject_reasons import RejectReason
+from exchange.records.trading.trade_tape import (
     AuctionIndicated,
     CancelReason,
     CancelRejected,

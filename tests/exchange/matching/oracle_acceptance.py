@@ -4,9 +4,9 @@ from collections.abc import Callable, Iterator
 
 from msgspec import structs
 
-from ordinal.exchange.records.trading.order_entry import OrderAttributes, OrderOptions, ReplaceOrder
-from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.records.trading.reject_reasons import RejectReason
+from exchange.records.trading.order_entry import OrderAttributes, OrderOptions, ReplaceOrder
+from exchange.records.trading.phases import TradingPhase
+from exchange.records.trading.reject_reasons import RejectReason
 from tests.exchange.matching.oracle_books import (
     AT_THE_CLOSE,
     AT_THE_OPENING,

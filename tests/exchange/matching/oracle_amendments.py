@@ -5,9 +5,9 @@ from typing import Any
 
 from msgspec import structs
 
-from ordinal.exchange.records.trading.operator_commands import AmendTrade
-from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.exchange.records.trading.trade_tape import TradeAmended
+from exchange.records.trading.operator_commands import AmendTrade
+from exchange.records.trading.reject_reasons import RejectReason
+from exchange.records.trading.trade_tape import TradeAmended
 from tests.exchange.matching.oracle_books import CANCELED, FILLED, SlowOrder, SlowTrade
 from tests.exchange.matching.oracle_credit import SlowCredit, reprice
 

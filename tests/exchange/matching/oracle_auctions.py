@@ -5,10 +5,10 @@ from typing import Any
 
 from msgspec import structs
 
-from ordinal.exchange.records.trading.operator_commands import PhaseSet
-from ordinal.exchange.records.trading.phases import Schedule, TradingPhase
-from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.exchange.records.trading.trade_tape import AuctionIndicated, CancelReason
+from exchange.records.trading.operator_commands import PhaseSet
+from exchange.records.trading.phases import Schedule, TradingPhase
+from exchange.records.trading.reject_reasons import RejectReason
+from exchange.records.trading.trade_tape import AuctionIndicated, CancelReason
 from tests.exchange.matching.oracle_books import (
     AT_THE_CLOSE,
     AT_THE_OPENING,

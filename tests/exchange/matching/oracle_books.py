@@ -10,11 +10,11 @@ from unittest.mock import ANY
 
 from msgspec import structs
 
-from ordinal.exchange.records.trading.entities import Instrument, Units
-from ordinal.exchange.records.trading.order_entry import OrderAttributes, OrderOptions
-from ordinal.exchange.records.trading.phases import TradingPhase, ZoneOffsets
-from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.exchange.records.trading.trade_tape import (
+from exchange.records.trading.entities import Instrument, Units
+from exchange.records.trading.order_entry import OrderAttributes, OrderOptions
+from exchange.records.trading.phases import TradingPhase, ZoneOffsets
+from exchange.records.trading.reject_reasons import RejectReason
+from exchange.records.trading.trade_tape import (
     CancelReason,
     CommandRejected,
     InstrumentStateChanged,

@@ -13,14 +13,14 @@ from typing import Any, NamedTuple
 
 from msgspec import structs
 
-from ordinal.exchange.matching.quotas import VISITS_PER_RECORD
-from ordinal.exchange.records.trading.credit import GrantBudget, RevokeBudget
-from ordinal.exchange.records.trading.entities import Units
-from ordinal.exchange.records.trading.fees import Fee, SymmetricRate
-from ordinal.exchange.records.trading.order_entry import NewOrder, ReplaceOrder, SelfTradeMode
-from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.exchange.records.trading.trade_tape import CancelReason, OrderAccepted, OrderCanceled, OrderExpired, Trade
+from exchange.matching.quotas import VISITS_PER_RECORD
+from exchange.records.trading.credit import GrantBudget, RevokeBudget
+from exchange.records.trading.entities import Units
+from exchange.records.trading.fees import Fee, SymmetricRate
+from exchange.records.trading.order_entry import NewOrder, ReplaceOrder, SelfTradeMode
+from exchange.records.trading.phases import TradingPhase
+from exchange.records.trading.reject_reasons import RejectReason
+from exchange.records.trading.trade_tape import CancelReason, OrderAccepted, OrderCanceled, OrderExpired, Trade
 from tests.exchange.matching.oracle_books import (
     ANY_TEXT,
     BUY,

@@ -7,12 +7,12 @@ from typing import Any
 
 from msgspec import structs
 
-from ordinal.exchange.records.trading.entities import Units
-from ordinal.exchange.records.trading.moved_orders import PositionsMoved
-from ordinal.exchange.records.trading.order_entry import SelfTradeMode
-from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.exchange.records.trading.trade_tape import CancelReason, OrderCapped, Trade
+from exchange.records.trading.entities import Units
+from exchange.records.trading.moved_orders import PositionsMoved
+from exchange.records.trading.order_entry import SelfTradeMode
+from exchange.records.trading.phases import TradingPhase
+from exchange.records.trading.reject_reasons import RejectReason
+from exchange.records.trading.trade_tape import CancelReason, OrderCapped, Trade
 from tests.exchange.matching.oracle_books import (
     AT_THE_CLOSE,
     BUY,

@@ -5,9 +5,9 @@ from typing import Any
 
 from msgspec import structs
 
-from ordinal.exchange.records.trading.order_entry import SelfTradeMode
-from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.records.trading.trade_tape import CancelReason, OrderReduced, OrderTriggered
+from exchange.records.trading.order_entry import SelfTradeMode
+from exchange.records.trading.phases import TradingPhase
+from exchange.records.trading.trade_tape import CancelReason, OrderReduced, OrderTriggered
 from tests.exchange.matching.oracle_books import (
     AT_THE_CLOSE,
     AUCTIONS,

@@ -11,12 +11,12 @@ from typing import Any
 
 from msgspec import structs
 
-from ordinal.exchange.record_text import price_text, time_text
-from ordinal.exchange.records.kinds import Kind
-from ordinal.exchange.records.platform.epochs import EpochBegan
-from ordinal.exchange.records.trading.credit import BlockOrders, GrantBudget, RecallBudget, RevokeBudget
-from ordinal.exchange.records.trading.moved_orders import ClOrdIdsMoved, PositionsMoved
-from ordinal.exchange.records.trading.operator_commands import (
+from exchange.record_text import price_text, time_text
+from exchange.records.kinds import Kind
+from exchange.records.platform.epochs import EpochBegan
+from exchange.records.trading.credit import BlockOrders, GrantBudget, RecallBudget, RevokeBudget
+from exchange.records.trading.moved_orders import ClOrdIdsMoved, PositionsMoved
+from exchange.records.trading.operator_commands import (
     OPERATOR_PHASES,
     AmendTrade,
     CancelOnBehalf,
@@ -28,7 +28,7 @@ from ordinal.exchange.records.trading.operator_commands import (
     ResetBudgets,
     SessionReset,
 )
-from ordinal.exchange.records.trading.order_entry import (
+from exchange.records.trading.order_entry import (
     NO_ORDER,
     CancelOrder,
     DisconnectCompleted,
@@ -53,8 +53,8 @@ from ordinal.exchange.records.trading.order_entry import (
     gateway_stream,
     order_stream,
 )
-from ordinal.exchange.records.trading.phases import Schedule, TradingPhase, ZoneOffsets
-from ordinal.exchange.records.trading.reference_data import (
+from exchange.records.trading.phases import Schedule, TradingPhase, ZoneOffsets
+from exchange.records.trading.reference_data import (
     InstrumentDelisted,
     InstrumentSet,
     LimitSet,
@@ -63,7 +63,7 @@ from ordinal.exchange.records.trading.reference_data import (
     ResultWithdrawn,
     SafeModeSet,
 )
-from ordinal.exchange.records.trading.reject_reasons import RejectReason
+from exchange.records.trading.reject_reasons import RejectReason
 from tests.exchange.matching.oracle import GATEWAY_REFUSALS, SlowMatcher
 from tests.exchange.matching.oracle_books import (
     AT_THE_CLOSE,

@@ -4,10 +4,10 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from ordinal.exchange.matching.matcher import Matcher
-from ordinal.exchange.records.trading.order_entry import OrderType, TimeInForce
-from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.records.trading.trade_tape import (
+from exchange.matching.matcher import Matcher
+from exchange.records.trading.order_entry import OrderType, TimeInForce
+from exchange.records.trading.phases import TradingPhase
+from exchange.records.trading.trade_tape import (
     AuctionIndicated,
     CancelReason,
     CancelRejected,

@@ -4,13 +4,13 @@ from typing import Any
 
 import pytest
 
-from ordinal.exchange.decoding import trade_window
-from ordinal.exchange.partitioners.user_partitioner import split_amendment
-from ordinal.exchange.records.trading.operator_commands import AmendTrade, PhaseSet
-from ordinal.exchange.records.trading.order_entry import NewOrder, OrderAttributes, OrderOptions, OrderType
-from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.records.trading.reference_data import InstrumentDelisted, LimitSet
-from ordinal.exchange.records.trading.trade_tape import CommandRejected, OrderAccepted, OrderTriggered, Trade
+from exchange.decoding import trade_window
+from exchange.partitioners.user_partitioner import split_amendment
+from exchange.records.trading.operator_commands import AmendTrade, PhaseSet
+from exchange.records.trading.order_entry import NewOrder, OrderAttributes, OrderOptions, OrderType
+from exchange.records.trading.phases import TradingPhase
+from exchange.records.trading.reference_data import InstrumentDelisted, LimitSet
+from exchange.records.trading.trade_tape import CommandRejected, OrderAccepted, OrderTriggered, Trade
 from tests.kit.records import UNITS, instrument_set, participant_set
 from tests.kit.symbol_partition import BUY, DAY, IOC, MARKET, SELL, SymbolPartition
 

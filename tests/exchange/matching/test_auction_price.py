@@ -2,7 +2,7 @@
 
 import pytest
 
-from ordinal.exchange.matching.auctions import Interest, find_auction_price
+from exchange.matching.auctions import Interest, find_auction_price
 
 
 @pytest.mark.parametrize(

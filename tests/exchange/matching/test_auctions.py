@@ -2,9 +2,9 @@
 
 from msgspec import structs
 
-from ordinal.exchange.records.trading.operator_commands import AmendTrade, InstrumentHalted, InstrumentResumed, PhaseSet
-from ordinal.exchange.records.trading.order_entry import TimeInForce
-from ordinal.exchange.records.trading.phases import TradingPhase
+from exchange.records.trading.operator_commands import AmendTrade, InstrumentHalted, InstrumentResumed, PhaseSet
+from exchange.records.trading.order_entry import TimeInForce
+from exchange.records.trading.phases import TradingPhase
 from tests.exchange.matching.auction_venue import HOUR, SCHEDULE, Venue, describe, scheduled_venue
 from tests.kit.records import UNITS, calendar_set, instrument_set
 from tests.kit.symbol_partition import BUY, DAY, GTC, SELL, SymbolPartition

@@ -3,8 +3,8 @@
 import msgspec
 import pytest
 
-from ordinal.exchange.matching import cl_ord_ids
-from ordinal.exchange.matching.cl_ord_ids import (
+from exchange.matching import cl_ord_ids
+from exchange.matching.cl_ord_ids import (
     MOVED_ORDER,
     PAGE,
     AmendedTotals,
@@ -13,9 +13,9 @@ from ordinal.exchange.matching.cl_ord_ids import (
     Generation,
     GenerationSnapshot,
 )
-from ordinal.exchange.matching.order_book import Order
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.trading.order_entry import NO_ORDER, OrdStatus
+from exchange.matching.order_book import Order
+from exchange.records.codec import encode
+from exchange.records.trading.order_entry import NO_ORDER, OrdStatus
 from tests.kit.symbol_partition import make_order
 
 

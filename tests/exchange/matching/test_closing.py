@@ -4,23 +4,23 @@ from typing import Any
 
 import pytest
 
-from ordinal.exchange.matching.matcher import Matcher
-from ordinal.exchange.record_text import time_text
-from ordinal.exchange.records.platform import venue_time
-from ordinal.exchange.records.platform.venue_time import ClockAccepted
-from ordinal.exchange.records.trading.operator_commands import AmendTrade, InstrumentHalted, InstrumentResumed, PhaseSet
-from ordinal.exchange.records.trading.order_entry import NewOrder, OrderAttributes
-from ordinal.exchange.records.trading.phases import UTC, Schedule, TradingPhase
-from ordinal.exchange.records.trading.reference_data import (
+from exchange.matching.matcher import Matcher
+from exchange.record_text import time_text
+from exchange.records.platform import venue_time
+from exchange.records.platform.venue_time import ClockAccepted
+from exchange.records.trading.operator_commands import AmendTrade, InstrumentHalted, InstrumentResumed, PhaseSet
+from exchange.records.trading.order_entry import NewOrder, OrderAttributes
+from exchange.records.trading.phases import UTC, Schedule, TradingPhase
+from exchange.records.trading.reference_data import (
     InstrumentDelisted,
     LimitSet,
     PaymentHeld,
     ResultAnnounced,
     ResultWithdrawn,
 )
-from ordinal.exchange.records.trading.rules import LATEST_RULES, RULES, Rules
-from ordinal.exchange.records.trading.terms import Terms
-from ordinal.runtime.times import DAY_NS, SECOND_NS
+from exchange.records.trading.rules import LATEST_RULES, RULES, Rules
+from exchange.records.trading.terms import Terms
+from exchange.runtime.times import DAY_NS, SECOND_NS
 from tests.exchange.market_data.market import Market
 from tests.kit.records import UNITS, calendar_set, instrument_set, participant_set
 from tests.kit.symbol_partition import BUY, DAY, LIMIT, MARKET, SELL, time_of

@@ -5,10 +5,10 @@ from typing import Any
 import pytest
 from msgspec import structs
 
-from ordinal.exchange.matching.connection_tracker import MAX_TRACKED_CONNECTIONS
-from ordinal.exchange.records.kinds import Kind
-from ordinal.exchange.records.platform.epochs import EpochBegan
-from ordinal.exchange.records.trading.order_entry import (
+from exchange.matching.connection_tracker import MAX_TRACKED_CONNECTIONS
+from exchange.records.kinds import Kind
+from exchange.records.platform.epochs import EpochBegan
+from exchange.records.trading.order_entry import (
     GATEWAY_TIMEOUT_TICKS,
     DisconnectCompleted,
     GatewayAlive,
@@ -16,8 +16,8 @@ from ordinal.exchange.records.trading.order_entry import (
     SessionConnected,
     SessionDisconnected,
 )
-from ordinal.exchange.records.trading.reference_data import LimitSet
-from ordinal.exchange.records.trading.trade_tape import (
+from exchange.records.trading.reference_data import LimitSet
+from exchange.records.trading.trade_tape import (
     CancelReason,
     ConnectionStateReported,
     InputRejected,

@@ -5,9 +5,9 @@ from fractions import Fraction
 
 import pytest
 
-from ordinal.exchange.records.trading.credit import BudgetRequested, BudgetReturned, BudgetsClosed, RecallBudget
-from ordinal.exchange.records.trading.operator_commands import KillScope, KillSwitchSet
-from ordinal.exchange.records.trading.order_entry import (
+from exchange.records.trading.credit import BudgetRequested, BudgetReturned, BudgetsClosed, RecallBudget
+from exchange.records.trading.operator_commands import KillScope, KillSwitchSet
+from exchange.records.trading.order_entry import (
     MassCancel,
     NewOrder,
     OrderAttributes,
@@ -15,7 +15,7 @@ from ordinal.exchange.records.trading.order_entry import (
     SessionConnected,
     SessionDisconnected,
 )
-from ordinal.runtime.times import DAY_NS, SECOND_NS
+from exchange.runtime.times import DAY_NS, SECOND_NS
 from tests.exchange.matching.credit_market import ORDERS, CreditMarket, texts
 from tests.kit.records import UNITS, day_end_at, instrument_set, participant_set
 from tests.kit.symbol_partition import BUY, FOK, IOC, SELL, CreditPartition, exact, outcomes, shortfall

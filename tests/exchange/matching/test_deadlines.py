@@ -4,10 +4,10 @@ from typing import Any
 
 import pytest
 
-from ordinal.exchange.records.trading.credit import RecallBudget
-from ordinal.exchange.records.trading.operator_commands import InstrumentHalted, InstrumentResumed
-from ordinal.exchange.records.trading.order_entry import TimeInForce
-from ordinal.exchange.records.trading.scripts import RestateOrder
+from exchange.records.trading.credit import RecallBudget
+from exchange.records.trading.operator_commands import InstrumentHalted, InstrumentResumed
+from exchange.records.trading.order_entry import TimeInForce
+from exchange.records.trading.scripts import RestateOrder
 from tests.exchange.matching.auction_venue import HOUR, Venue, at, scheduled_venue
 from tests.kit.records import calendar_set, participant_set
 from tests.kit.symbol_partition import BUY, DAY, FOK, GTC, LIMIT, SELL

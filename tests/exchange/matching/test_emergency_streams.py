@@ -2,12 +2,12 @@
 
 from pathlib import Path
 
+from exchange.hosting.process_config import build_retention
+from exchange.records.codec import encode
+from exchange.records.trading.operator_commands import InstrumentHalted
+from exchange.records.trading.reject_reasons import RejectReason
+from exchange.records.trading.trade_tape import CommandRejected, decode_tape
 from ordinal.config.process_plan import plan_processes
-from ordinal.exchange.hosting.process_config import build_retention
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.trading.operator_commands import InstrumentHalted
-from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.exchange.records.trading.trade_tape import CommandRejected, decode_tape
 from tests.kit.configs import demo_venue
 from tests.kit.symbol_partition import SymbolPartition
 

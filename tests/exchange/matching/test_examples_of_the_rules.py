@@ -2,8 +2,8 @@
 
 import pytest
 
-from ordinal.exchange.matching.auctions import Interest, find_auction_price
-from ordinal.exchange.records.trading.order_entry import SelfTradeMode, TimeInForce
+from exchange.matching.auctions import Interest, find_auction_price
+from exchange.records.trading.order_entry import SelfTradeMode, TimeInForce
 from tests.exchange.matching.auction_venue import Venue
 from tests.kit.symbol_partition import BUY, SELL
 

@@ -6,12 +6,12 @@ from typing import Any
 import pytest
 from msgspec import structs
 
-from ordinal.exchange.records.trading.credit import GrantBudget
-from ordinal.exchange.records.trading.fees import Fee
-from ordinal.exchange.records.trading.operator_commands import AmendTrade, PhaseSet
-from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.records.trading.rules import Rules
-from ordinal.exchange.records.trading.trade_tape import Trade, TradeAmended
+from exchange.records.trading.credit import GrantBudget
+from exchange.records.trading.fees import Fee
+from exchange.records.trading.operator_commands import AmendTrade, PhaseSet
+from exchange.records.trading.phases import TradingPhase
+from exchange.records.trading.rules import Rules
+from exchange.records.trading.trade_tape import Trade, TradeAmended
 from tests.exchange.matching.credit_market import CreditMarket
 from tests.kit.records import instrument_set, participant_set
 from tests.kit.symbol_partition import BUY, FOK, IOC, MARKET, SELL, CreditPartition, shortfall

@@ -4,11 +4,11 @@ import tracemalloc
 
 import pytest
 
-from ordinal.exchange.records.platform.venue_time import ClockAccepted
-from ordinal.exchange.records.trading.moved_orders import ClOrdIdsMoved
-from ordinal.exchange.records.trading.order_entry import StatusRequest
-from ordinal.exchange.records.trading.reference_data import LimitSet
-from ordinal.exchange.records.trading.rules import Rules
+from exchange.records.platform.venue_time import ClockAccepted
+from exchange.records.trading.moved_orders import ClOrdIdsMoved
+from exchange.records.trading.order_entry import StatusRequest
+from exchange.records.trading.reference_data import LimitSet
+from exchange.records.trading.rules import Rules
 from tests.exchange.matching.auction_venue import Venue, at, scheduled_venue, stream_of
 from tests.kit.records import participant_set
 from tests.kit.symbol_partition import BUY, GTC, IOC

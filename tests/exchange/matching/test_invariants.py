@@ -6,12 +6,12 @@ from pathlib import Path
 import pytest
 from msgspec import structs
 
-from ordinal.exchange.matching.market import Market
-from ordinal.exchange.matching.matcher import Matcher
-from ordinal.exchange.matching.order_book import Order
-from ordinal.exchange.records.positions import Record
-from ordinal.exchange.records.trading.order_entry import OrderOptions, OrderType
-from ordinal.exchange.records.trading.phases import TradingPhase
+from exchange.matching.market import Market
+from exchange.matching.matcher import Matcher
+from exchange.matching.order_book import Order
+from exchange.records.positions import Record
+from exchange.records.trading.order_entry import OrderOptions, OrderType
+from exchange.records.trading.phases import TradingPhase
 from tests.exchange.matching.credit_market import CreditMarket
 from tests.golden.recordings import CASES, DIRECTORY, QUARANTINE_INTERVAL, load_inputs
 from tests.kit.records import instrument_set

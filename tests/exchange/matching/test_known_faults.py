@@ -5,8 +5,8 @@ from typing import Any
 
 import pytest
 
-from ordinal.exchange.records.trading.order_entry import InvalidCancel, InvalidOrder, InvalidReplace
-from ordinal.exchange.records.trading.reject_reasons import RejectReason
+from exchange.records.trading.order_entry import InvalidCancel, InvalidOrder, InvalidReplace
+from exchange.records.trading.reject_reasons import RejectReason
 from tests.kit.records import day_end_at
 from tests.kit.symbol_partition import BUY, FOK, GTC, IOC, MARKET, SELL, SymbolPartition, outcomes, trades
 

@@ -1,7 +1,7 @@
 """The matcher acknowledges ticks, and rejects orders that were sequenced too late."""
 
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.trading.reference_data import LimitSet
+from exchange.records.codec import encode
+from exchange.records.trading.reference_data import LimitSet
 from tests.kit.symbol_partition import BUY, SELL, SymbolPartition, outcomes
 
 

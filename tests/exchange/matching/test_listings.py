@@ -2,10 +2,10 @@
 
 from msgspec import structs
 
-from ordinal.exchange.records.trading.moved_orders import ClOrdIdsMoved
-from ordinal.exchange.records.trading.order_entry import InvalidOrder, ScopedStatusRequest, StatusRequest
-from ordinal.exchange.records.trading.reference_data import InstrumentDelisted
-from ordinal.exchange.records.trading.reject_reasons import RejectReason
+from exchange.records.trading.moved_orders import ClOrdIdsMoved
+from exchange.records.trading.order_entry import InvalidOrder, ScopedStatusRequest, StatusRequest
+from exchange.records.trading.reference_data import InstrumentDelisted
+from exchange.records.trading.reject_reasons import RejectReason
 from tests.exchange.matching.auction_venue import Venue, stream_of
 from tests.kit.records import instrument_set
 from tests.kit.symbol_partition import BUY, SELL, SymbolPartition, outcomes

@@ -2,13 +2,13 @@
 
 import pytest
 
-from ordinal.exchange.matching import executor
-from ordinal.exchange.records.trading.credit import BudgetRequested, GrantBudget
-from ordinal.exchange.records.trading.operator_commands import PhaseSet
-from ordinal.exchange.records.trading.order_entry import SelfTradeMode, TimeInForce
-from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.records.trading.reference_data import LimitSet
-from ordinal.runtime.times import SECOND_NS
+from exchange.matching import executor
+from exchange.records.trading.credit import BudgetRequested, GrantBudget
+from exchange.records.trading.operator_commands import PhaseSet
+from exchange.records.trading.order_entry import SelfTradeMode, TimeInForce
+from exchange.records.trading.phases import TradingPhase
+from exchange.records.trading.reference_data import LimitSet
+from exchange.runtime.times import SECOND_NS
 from tests.exchange.matching.credit_market import CreditMarket, texts
 from tests.kit.records import instrument_set, participant_set
 from tests.kit.symbol_partition import BUY, FOK, IOC, MARKET, SELL, SymbolPartition, exact, shortfall

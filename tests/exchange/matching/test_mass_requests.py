@@ -1,8 +1,8 @@
 """Mass cancel and mass status requests, and their tape records."""
 
-from ordinal.exchange.records.trading.order_entry import InvalidOrder, MassCancel, MassStatusRequest, OrderAttributes
-from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.exchange.records.trading.trade_tape import (
+from exchange.records.trading.order_entry import InvalidOrder, MassCancel, MassStatusRequest, OrderAttributes
+from exchange.records.trading.reject_reasons import RejectReason
+from exchange.records.trading.trade_tape import (
     CancelReason,
     MassCanceled,
     MassStatusReported,

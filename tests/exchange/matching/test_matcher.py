@@ -4,21 +4,21 @@ import msgspec
 import pytest
 from msgspec import structs
 
-from ordinal.exchange.matching.matcher import Matcher
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.trading.operator_commands import SessionReset
-from ordinal.exchange.records.trading.order_entry import (
+from exchange.matching.matcher import Matcher
+from exchange.records.codec import encode
+from exchange.records.trading.operator_commands import SessionReset
+from exchange.records.trading.order_entry import (
     CancelOrder,
     InvalidCancel,
     InvalidOrder,
     NewOrder,
     OrderAttributes,
 )
-from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.records.trading.reference_data import LimitSet
-from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.exchange.records.trading.rules import Rules
-from ordinal.exchange.records.trading.trade_tape import (
+from exchange.records.trading.phases import TradingPhase
+from exchange.records.trading.reference_data import LimitSet
+from exchange.records.trading.reject_reasons import RejectReason
+from exchange.records.trading.rules import Rules
+from exchange.records.trading.trade_tape import (
     CancelReason,
     CancelRejected,
     CommandRejected,

@@ -13,18 +13,18 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from ordinal.exchange.matching import connection_tracker, executor, self_trade
-from ordinal.exchange.matching.handlers import credit, stops
-from ordinal.exchange.records.kinds import Kind
-from ordinal.exchange.records.platform.venue_time import MAX_CLOCK_STEP_NS
-from ordinal.exchange.records.trading.credit import (
+from exchange.matching import connection_tracker, executor, self_trade
+from exchange.matching.handlers import credit, stops
+from exchange.records.kinds import Kind
+from exchange.records.platform.venue_time import MAX_CLOCK_STEP_NS
+from exchange.records.trading.credit import (
     BudgetReturned,
     BudgetsClosed,
 )
-from ordinal.exchange.records.trading.order_entry import SelfTradeMode
-from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.exchange.records.trading.trade_tape import CancelReason
+from exchange.records.trading.order_entry import SelfTradeMode
+from exchange.records.trading.phases import TradingPhase
+from exchange.records.trading.reject_reasons import RejectReason
+from exchange.records.trading.trade_tape import CancelReason
 from tests.exchange.matching import oracle, oracle_credit, oracle_trading
 from tests.exchange.matching.oracle import SlowMatcher
 from tests.exchange.matching.oracle_books import SECOND

@@ -12,23 +12,23 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from ordinal.admin.entities.risk_controls import CONTROLS, OWN_TERMS
-from ordinal.exchange.records.trading.credit import GrantBudget, RevokeBudget
-from ordinal.exchange.records.trading.entities import Instrument, Participant
-from ordinal.exchange.records.trading.operator_commands import KillScope, KillSwitchSet, PhaseSet
-from ordinal.exchange.records.trading.order_entry import (
+from exchange.records.trading.credit import GrantBudget, RevokeBudget
+from exchange.records.trading.entities import Instrument, Participant
+from exchange.records.trading.operator_commands import KillScope, KillSwitchSet, PhaseSet
+from exchange.records.trading.order_entry import (
     OrderOptions,
     OrderType,
     PossDupRequest,
     ReplaceOrder,
     TimeInForce,
 )
-from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.records.trading.reference_data import LimitSet, SafeModeSet
-from ordinal.exchange.records.trading.rules import Rules
-from ordinal.exchange.records.trading.scripts import STREAM as SCRIPT
-from ordinal.exchange.records.trading.scripts import ReleaseRequest
-from ordinal.exchange.records.trading.trade_tape import CancelReason, OrderCanceled
+from exchange.records.trading.phases import TradingPhase
+from exchange.records.trading.reference_data import LimitSet, SafeModeSet
+from exchange.records.trading.rules import Rules
+from exchange.records.trading.scripts import STREAM as SCRIPT
+from exchange.records.trading.scripts import ReleaseRequest
+from exchange.records.trading.trade_tape import CancelReason, OrderCanceled
+from ordinal.admin.entities.risk_controls import CONTROLS, OWN_TERMS
 from tests.kit.records import UNITS, account_set, instrument_set, new_order, participant_set
 from tests.kit.symbol_partition import BUY, DAY, FOK, IOC, SCALES, SELL, SymbolPartition, exact, trades
 

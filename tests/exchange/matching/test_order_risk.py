@@ -4,15 +4,15 @@ from typing import Any
 
 import pytest
 
-from ordinal.exchange.matching.order_types import AT_THE_CLOSE, MARKET_TO_LIMIT
-from ordinal.exchange.records.amounts import to_exact
-from ordinal.exchange.records.trading.credit import GrantBudget
-from ordinal.exchange.records.trading.fees import Fee, SymmetricRate
-from ordinal.exchange.records.trading.operator_commands import AmendTrade
-from ordinal.exchange.records.trading.order_entry import NewOrder, OrderAttributes
-from ordinal.exchange.records.trading.reference_data import RECORDS_PER_S, LimitSet
-from ordinal.exchange.records.trading.rules import Rules
-from ordinal.exchange.records.trading.trade_tape import Trade, TradeAmended
+from exchange.matching.order_types import AT_THE_CLOSE, MARKET_TO_LIMIT
+from exchange.records.amounts import to_exact
+from exchange.records.trading.credit import GrantBudget
+from exchange.records.trading.fees import Fee, SymmetricRate
+from exchange.records.trading.operator_commands import AmendTrade
+from exchange.records.trading.order_entry import NewOrder, OrderAttributes
+from exchange.records.trading.reference_data import RECORDS_PER_S, LimitSet
+from exchange.records.trading.rules import Rules
+from exchange.records.trading.trade_tape import Trade, TradeAmended
 from tests.exchange.matching.auction_venue import Venue, stream_of
 from tests.kit.records import UNITS, instrument_set, participant_set
 from tests.kit.symbol_partition import BUY, DAY, LIMIT, MARKET, SELL

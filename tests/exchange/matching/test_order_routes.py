@@ -2,10 +2,10 @@
 
 from typing import Any
 
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.kinds import Kind
-from ordinal.exchange.records.trading.operator_commands import CancelOnBehalf
-from ordinal.exchange.records.trading.order_entry import (
+from exchange.records.codec import encode
+from exchange.records.kinds import Kind
+from exchange.records.trading.operator_commands import CancelOnBehalf
+from exchange.records.trading.order_entry import (
     CancelOrder,
     MassCancel,
     MassStatusRequest,
@@ -15,7 +15,7 @@ from ordinal.exchange.records.trading.order_entry import (
     ReplaceOrder,
     StatusRequest,
 )
-from ordinal.exchange.records.trading.trade_tape import Trade, decode_tape
+from exchange.records.trading.trade_tape import Trade, decode_tape
 from tests.kit.records import UNITS, day_end_at
 from tests.kit.symbol_partition import BUY, DAY, GTC, IOC, LIMIT, SELL, SEQ_INDEX, SymbolPartition
 

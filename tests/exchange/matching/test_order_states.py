@@ -10,9 +10,9 @@ from typing import Any
 
 import pytest
 
-from ordinal.exchange.records.trading.order_entry import OrderAttributes
-from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.exchange.records.trading.trade_tape import (
+from exchange.records.trading.order_entry import OrderAttributes
+from exchange.records.trading.reject_reasons import RejectReason
+from exchange.records.trading.trade_tape import (
     CancelRejected,
     OrderAccepted,
     OrderCanceled,

@@ -4,20 +4,20 @@ from typing import Any
 
 import pytest
 
-from ordinal.exchange.records.platform.epochs import RecordsLost
-from ordinal.exchange.records.trading.operator_commands import InstrumentResumed, KillScope, KillSwitchSet
-from ordinal.exchange.records.trading.order_entry import (
+from exchange.records.platform.epochs import RecordsLost
+from exchange.records.trading.operator_commands import InstrumentResumed, KillScope, KillSwitchSet
+from exchange.records.trading.order_entry import (
     NewOrder,
     OrderAttributes,
     OrderOptions,
     ReplaceOrder,
     SelfTradeMode,
 )
-from ordinal.exchange.records.trading.reference_data import InstrumentDelisted
-from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.exchange.records.trading.rules import Rules
-from ordinal.exchange.records.trading.trade_tape import CancelReason, OrderCanceled, OrderTriggered, Trade
-from ordinal.runtime.times import DAY_NS
+from exchange.records.trading.reference_data import InstrumentDelisted
+from exchange.records.trading.reject_reasons import RejectReason
+from exchange.records.trading.rules import Rules
+from exchange.records.trading.trade_tape import CancelReason, OrderCanceled, OrderTriggered, Trade
+from exchange.runtime.times import DAY_NS
 from tests.kit.records import UNITS, day_end_at, instrument_set, participant_set
 from tests.kit.symbol_partition import (
     BUY,

@@ -4,8 +4,8 @@ from dataclasses import dataclass
 
 import pytest
 
-from ordinal.exchange.matching.order_validation import validate_order_attributes, validate_replace_attributes
-from ordinal.exchange.records.trading.reject_reasons import RejectReason
+from exchange.matching.order_validation import validate_order_attributes, validate_replace_attributes
+from exchange.records.trading.reject_reasons import RejectReason
 
 
 @dataclass

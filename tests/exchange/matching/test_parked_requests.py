@@ -5,12 +5,12 @@ from typing import Any
 
 import pytest
 
-from ordinal.exchange.matching.handlers import credit
-from ordinal.exchange.records.platform.epochs import RecordsLost
-from ordinal.exchange.records.trading import scripts
-from ordinal.exchange.records.trading.credit import RecallBudget
-from ordinal.exchange.records.trading.operator_commands import CancelOnBehalf, KillScope, KillSwitchSet
-from ordinal.exchange.records.trading.order_entry import (
+from exchange.matching.handlers import credit
+from exchange.records.platform.epochs import RecordsLost
+from exchange.records.trading import scripts
+from exchange.records.trading.credit import RecallBudget
+from exchange.records.trading.operator_commands import CancelOnBehalf, KillScope, KillSwitchSet
+from exchange.records.trading.order_entry import (
     MassCancel,
     MassStatusRequest,
     OrdStatus,
@@ -19,8 +19,8 @@ from ordinal.exchange.records.trading.order_entry import (
     SessionDisconnected,
     TimeInForce,
 )
-from ordinal.exchange.records.trading.reference_data import InstrumentDelisted, LimitSet, ResultAnnounced
-from ordinal.runtime.times import DAY_NS, SECOND_NS
+from exchange.records.trading.reference_data import InstrumentDelisted, LimitSet, ResultAnnounced
+from exchange.runtime.times import DAY_NS, SECOND_NS
 from tests.exchange.matching.credit_market import ORDERS, CreditMarket, texts
 from tests.kit.records import day_end_at, instrument_set, new_order, participant_set
 from tests.kit.symbol_partition import BUY, DAY, GTC, IOC, LIMIT, SELL

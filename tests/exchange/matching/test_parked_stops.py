@@ -2,15 +2,15 @@
 
 import pytest
 
-from ordinal.exchange.records.trading.operator_commands import (
+from exchange.records.trading.operator_commands import (
     InstrumentHalted,
     InstrumentResumed,
     KillScope,
     KillSwitchSet,
 )
-from ordinal.exchange.records.trading.order_entry import OrdStatus
-from ordinal.exchange.records.trading.rules import Rules
-from ordinal.runtime.times import SECOND_NS
+from exchange.records.trading.order_entry import OrdStatus
+from exchange.records.trading.rules import Rules
+from exchange.runtime.times import SECOND_NS
 from tests.exchange.matching.credit_market import CreditMarket, texts
 from tests.kit.records import participant_set
 from tests.kit.symbol_partition import BUY, DAY, FOK, SELL

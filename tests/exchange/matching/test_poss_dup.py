@@ -5,9 +5,9 @@ from typing import Any
 import pytest
 from msgspec import structs
 
-from ordinal.exchange.records.platform.epochs import RecordsLost
-from ordinal.exchange.records.platform.venue_time import ClockAccepted
-from ordinal.exchange.records.trading.order_entry import (
+from exchange.records.platform.epochs import RecordsLost
+from exchange.records.platform.venue_time import ClockAccepted
+from exchange.records.trading.order_entry import (
     DisconnectCompleted,
     InvalidOrder,
     InvalidReplace,
@@ -18,8 +18,8 @@ from ordinal.exchange.records.trading.order_entry import (
     SessionConnected,
     SessionDisconnected,
 )
-from ordinal.exchange.records.trading.reject_reasons import ADMISSION_REJECTS, RejectReason
-from ordinal.exchange.records.trading.trade_tape import OrderRejected, OrderStatus
+from exchange.records.trading.reject_reasons import ADMISSION_REJECTS, RejectReason
+from exchange.records.trading.trade_tape import OrderRejected, OrderStatus
 from tests.kit.records import UNITS
 from tests.kit.symbol_partition import BUY, DAY, LIMIT, SELL, SEQ_INDEX, SymbolPartition, outcomes
 

@@ -4,11 +4,11 @@ from typing import Any
 
 import pytest
 
-from ordinal.exchange.matching.handlers import stops
-from ordinal.exchange.records.platform.epochs import EpochBegan
-from ordinal.exchange.records.trading.operator_commands import AmendTrade, InstrumentHalted, InstrumentResumed
-from ordinal.exchange.records.trading.order_entry import TimeInForce
-from ordinal.exchange.records.trading.rules import Rules
+from exchange.matching.handlers import stops
+from exchange.records.platform.epochs import EpochBegan
+from exchange.records.trading.operator_commands import AmendTrade, InstrumentHalted, InstrumentResumed
+from exchange.records.trading.order_entry import TimeInForce
+from exchange.records.trading.rules import Rules
 from tests.exchange.matching.auction_venue import HOUR, SCHEDULE, Venue, at
 from tests.exchange.matching.credit_market import CreditMarket, texts
 from tests.kit.records import UNITS, calendar_set, instrument_set, new_order

@@ -21,13 +21,13 @@ from typing import Any
 
 import pytest
 
-from ordinal.exchange.records.trading.operator_commands import (
+from exchange.records.trading.operator_commands import (
     OPERATOR_PHASES,
     InstrumentHalted,
     InstrumentResumed,
     PhaseSet,
 )
-from ordinal.exchange.records.trading.order_entry import (
+from exchange.records.trading.order_entry import (
     CancelOrder,
     InvalidReplace,
     OrderOptions,
@@ -38,11 +38,11 @@ from ordinal.exchange.records.trading.order_entry import (
     TimeInForce,
     order_stream,
 )
-from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.records.trading.reference_data import LimitSet
-from ordinal.exchange.records.trading.reject_reasons import REFUSALS, RejectReason
-from ordinal.exchange.records.trading.rules import LATEST_RULES, Rules
-from ordinal.exchange.records.trading.trade_tape import (
+from exchange.records.trading.phases import TradingPhase
+from exchange.records.trading.reference_data import LimitSet
+from exchange.records.trading.reject_reasons import REFUSALS, RejectReason
+from exchange.records.trading.rules import LATEST_RULES, Rules
+from exchange.records.trading.trade_tape import (
     InstrumentStateChanged,
     OrderAccepted,
     OrderCanceled,
@@ -52,7 +52,7 @@ from ordinal.exchange.records.trading.trade_tape import (
     Trade,
     TradeHalf,
 )
-from ordinal.runtime.times import SECOND_NS
+from exchange.runtime.times import SECOND_NS
 from tests.kit.records import UNITS, instrument_set, new_order, participant_set
 from tests.kit.symbol_partition import BUY, DAY, IOC, LIMIT, MARKET, SELL, SEQ_INDEX, EmptyPartition
 

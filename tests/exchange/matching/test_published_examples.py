@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from ordinal.exchange.records.trading.operator_commands import PhaseSet
-from ordinal.exchange.records.trading.order_entry import (
+from exchange.records.trading.operator_commands import PhaseSet
+from exchange.records.trading.order_entry import (
     NewOrder,
     OrderAttributes,
     OrderOptions,
@@ -17,8 +17,8 @@ from ordinal.exchange.records.trading.order_entry import (
     SelfTradeMode,
     order_stream,
 )
-from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.records.trading.trade_tape import (
+from exchange.records.trading.phases import TradingPhase
+from exchange.records.trading.trade_tape import (
     AuctionIndicated,
     CancelReason,
     OrderAccepted,

@@ -4,9 +4,9 @@ from typing import Any
 
 import pytest
 
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.registry import decode_record
-from ordinal.exchange.records.trading.order_entry import CancelOrder, MassCancel, SessionDisconnected
+from exchange.records.codec import encode
+from exchange.records.registry import decode_record
+from exchange.records.trading.order_entry import CancelOrder, MassCancel, SessionDisconnected
 from tests.kit.symbol_partition import BUY, SymbolPartition, outcomes
 
 ORDERS = "orders/ACME/ACME-1"

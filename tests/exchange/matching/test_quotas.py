@@ -4,14 +4,14 @@ from typing import Any
 
 import pytest
 
-from ordinal.exchange.records.trading.order_entry import (
+from exchange.records.trading.order_entry import (
     MassCancel,
     MassScope,
     MassStatusRequest,
     ScopedStatusRequest,
     SelfTradeMode,
 )
-from ordinal.exchange.records.trading.reference_data import LimitSet
+from exchange.records.trading.reference_data import LimitSet
 from tests.exchange.matching.auction_venue import Venue, stream_of
 from tests.kit.records import new_order, participant_set
 from tests.kit.symbol_partition import BUY, DAY, FOK, LIMIT, SELL, outcomes

@@ -6,8 +6,8 @@ from typing import Any
 import pytest
 from msgspec import structs
 
-from ordinal.exchange.matching import cl_ord_ids
-from ordinal.exchange.records.trading.order_entry import (
+from exchange.matching import cl_ord_ids
+from exchange.records.trading.order_entry import (
     CancelOrder,
     InvalidReplace,
     OrderOptions,
@@ -18,10 +18,10 @@ from ordinal.exchange.records.trading.order_entry import (
     ReplaceOrder,
     TimeInForce,
 )
-from ordinal.exchange.records.trading.reference_data import LimitSet, SafeModeSet
-from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.exchange.records.trading.rules import Rules
-from ordinal.runtime.times import DAY_NS, SECOND_NS
+from exchange.records.trading.reference_data import LimitSet, SafeModeSet
+from exchange.records.trading.reject_reasons import RejectReason
+from exchange.records.trading.rules import Rules
+from exchange.runtime.times import DAY_NS, SECOND_NS
 from tests.exchange.matching.auction_venue import Venue, at, scheduled_venue, stream_of
 from tests.exchange.matching.credit_market import ORDERS, CreditMarket, texts
 from tests.kit.records import UNITS

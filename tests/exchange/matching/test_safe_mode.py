@@ -2,15 +2,15 @@
 
 import pytest
 
-from ordinal.exchange.records.trading.operator_commands import (
+from exchange.records.trading.operator_commands import (
     InstrumentHalted,
     InstrumentResumed,
     KillScope,
     KillSwitchSet,
 )
-from ordinal.exchange.records.trading.order_entry import TimeInForce
-from ordinal.exchange.records.trading.reference_data import SafeModeSet
-from ordinal.exchange.records.trading.reject_reasons import RejectReason
+from exchange.records.trading.order_entry import TimeInForce
+from exchange.records.trading.reference_data import SafeModeSet
+from exchange.records.trading.reject_reasons import RejectReason
 from tests.exchange.matching.auction_venue import HOUR, Venue, at, scheduled_venue
 from tests.kit.records import calendar_set
 from tests.kit.symbol_partition import BUY, DAY, GTC, LIMIT, SELL, CreditPartition, trades
@@ -108,7 +108,7 @@ def test_orders_expire_as_usual() -> None:
 
 
 def test_triggered_stop_waits(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("ordinal.exchange.matching.handlers.stops.MAX_STOPS_PER_RECORD", 1)
+    monkeypatch.setattr("exchange.matching.handlers.stops.MAX_STOPS_PER_RECORD", 1)
     venue = Venue()
     venue.order("A", SELL, 3, 100, GTC)
     for name in "st":

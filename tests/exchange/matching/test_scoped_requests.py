@@ -4,8 +4,8 @@ from typing import Any
 
 import pytest
 
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.trading.order_entry import (
+from exchange.records.codec import encode
+from exchange.records.trading.order_entry import (
     MassCancel,
     MassStatusRequest,
     NewOrder,
@@ -13,8 +13,8 @@ from ordinal.exchange.records.trading.order_entry import (
     ScopedStatusRequest,
     StatusRequest,
 )
-from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.exchange.records.trading.trade_tape import StatusUnknown, decode_tape
+from exchange.records.trading.reject_reasons import RejectReason
+from exchange.records.trading.trade_tape import StatusUnknown, decode_tape
 from tests.kit.records import UNITS
 from tests.kit.symbol_partition import BUY, SELL, SEQ_INDEX, SymbolPartition, outcomes
 

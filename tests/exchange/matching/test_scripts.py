@@ -5,8 +5,8 @@ from typing import Any
 
 import pytest
 
-from ordinal.exchange.records.trading.operator_commands import AmendTrade, KillScope, KillSwitchSet
-from ordinal.exchange.records.trading.order_entry import (
+from exchange.records.trading.operator_commands import AmendTrade, KillScope, KillSwitchSet
+from exchange.records.trading.order_entry import (
     CancelOrder,
     InvalidOrder,
     MassCancel,
@@ -17,10 +17,10 @@ from ordinal.exchange.records.trading.order_entry import (
     ReplaceOrder,
     StatusRequest,
 )
-from ordinal.exchange.records.trading.reference_data import InstrumentDelisted, LimitSet
-from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.exchange.records.trading.rules import RULES, Rules
-from ordinal.exchange.records.trading.scripts import (
+from exchange.records.trading.reference_data import InstrumentDelisted, LimitSet
+from exchange.records.trading.reject_reasons import RejectReason
+from exchange.records.trading.rules import RULES, Rules
+from exchange.records.trading.scripts import (
     LATEST_ORDER,
     AmendFill,
     EndOrder,

@@ -4,8 +4,8 @@ import tracemalloc
 
 import pytest
 
-from ordinal.exchange.matching import matcher
-from ordinal.exchange.records.trading.order_entry import Side
+from exchange.matching import matcher
+from exchange.records.trading.order_entry import Side
 from tests.kit.symbol_partition import SymbolPartition
 
 ORDERS = 1_000

@@ -2,11 +2,11 @@
 
 import pytest
 
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.trading.credit import BudgetsClosed, RecallBudget, RevokeBudget
-from ordinal.exchange.records.trading.operator_commands import ResetBudgets, SuspendBudgets
-from ordinal.exchange.records.trading.rules import Rules
-from ordinal.exchange.records.trading.trade_tape import decode_tape
+from exchange.records.codec import encode
+from exchange.records.trading.credit import BudgetsClosed, RecallBudget, RevokeBudget
+from exchange.records.trading.operator_commands import ResetBudgets, SuspendBudgets
+from exchange.records.trading.rules import Rules
+from exchange.records.trading.trade_tape import decode_tape
 from tests.exchange.matching.credit_market import CreditMarket, texts
 from tests.kit.records import participant_set
 from tests.kit.symbol_partition import BUY, SELL

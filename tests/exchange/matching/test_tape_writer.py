@@ -2,11 +2,11 @@
 
 from decimal import Decimal
 
-from ordinal.exchange.matching.fee_rates import NO_FEES
-from ordinal.exchange.matching.instrument import TradedInstrument
-from ordinal.exchange.matching.tape_writer import TapeWriter
-from ordinal.exchange.matching.trade_history import TradeHistory
-from ordinal.exchange.records.trading.trade_tape import CancelReason, decode_tape
+from exchange.matching.fee_rates import NO_FEES
+from exchange.matching.instrument import TradedInstrument
+from exchange.matching.tape_writer import TapeWriter
+from exchange.matching.trade_history import TradeHistory
+from exchange.records.trading.trade_tape import CancelReason, decode_tape
 from tests.kit.records import UNITS
 from tests.kit.symbol_partition import BUY, SymbolPartition, make_order
 

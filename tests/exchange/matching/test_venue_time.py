@@ -1,7 +1,7 @@
 """The matcher while the system clock is not accepted, and after the operator has set venue time back."""
 
-from ordinal.exchange.records.platform.venue_time import ClockAccepted
-from ordinal.exchange.records.trading.order_entry import TimeInForce
+from exchange.records.platform.venue_time import ClockAccepted
+from exchange.records.trading.order_entry import TimeInForce
 from tests.exchange.matching.auction_venue import HOUR, Venue, at, scheduled_venue
 from tests.kit.symbol_partition import BUY, DAY, LIMIT, SELL
 

@@ -4,10 +4,10 @@ from typing import Any
 
 import pytest
 
-from ordinal.exchange.records.codec import MAX_INT
-from ordinal.exchange.records.trading.credit import GrantBudget
-from ordinal.exchange.records.trading.operator_commands import InstrumentHalted
-from ordinal.exchange.records.trading.order_entry import (
+from exchange.records.codec import MAX_INT
+from exchange.records.trading.credit import GrantBudget
+from exchange.records.trading.operator_commands import InstrumentHalted
+from exchange.records.trading.order_entry import (
     NewOrder,
     OrderAttributes,
     OrderOptions,
@@ -15,8 +15,8 @@ from ordinal.exchange.records.trading.order_entry import (
     SelfTradeMode,
     TimeInForce,
 )
-from ordinal.exchange.records.trading.phases import UTC, Schedule
-from ordinal.exchange.records.trading.reference_data import LimitSet
+from exchange.records.trading.phases import UTC, Schedule
+from exchange.records.trading.reference_data import LimitSet
 from tests.exchange.matching.auction_venue import HOUR, Venue, at, stream_of
 from tests.kit.records import UNITS, calendar_set, day_end_at, participant_set
 from tests.kit.symbol_partition import BUY, DAY, FOK, GTC, IOC, LIMIT, SELL, exact

@@ -3,9 +3,9 @@
 import pytest
 from msgspec.structs import replace
 
-from ordinal.exchange.partitioners.clearing_partitioner import ClearingPartitioner
-from ordinal.exchange.records.codec import Payload, encode
-from ordinal.exchange.records.ledger.trades import (
+from exchange.partitioners.clearing_partitioner import ClearingPartitioner
+from exchange.records.codec import Payload, encode
+from exchange.records.ledger.trades import (
     InstrumentListed,
     MarketRecord,
     SettleContract,
@@ -15,12 +15,12 @@ from ordinal.exchange.records.ledger.trades import (
     TradeNotCleared,
     decode_market_record,
 )
-from ordinal.exchange.records.positions import Outputs
-from ordinal.exchange.records.trading.credit import BudgetRequested
-from ordinal.exchange.records.trading.operator_commands import AmendTrade
-from ordinal.exchange.records.trading.order_entry import Side
-from ordinal.exchange.records.trading.reference_data import InstrumentDelisted
-from ordinal.exchange.records.trading.trade_tape import BudgetReported
+from exchange.records.positions import Outputs
+from exchange.records.trading.credit import BudgetRequested
+from exchange.records.trading.operator_commands import AmendTrade
+from exchange.records.trading.order_entry import Side
+from exchange.records.trading.reference_data import InstrumentDelisted
+from exchange.records.trading.trade_tape import BudgetReported
 from tests.kit.records import instrument_set, participant_set
 from tests.kit.symbol_partition import BUY, SELL, SymbolPartition, time_of
 

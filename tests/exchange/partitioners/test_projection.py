@@ -5,17 +5,17 @@ from collections import Counter
 import pytest
 from msgspec.structs import asdict
 
-from ordinal.exchange.partitioners.projection import Projection
-from ordinal.exchange.records.codec import Payload, encode
-from ordinal.exchange.records.kinds import Kind
-from ordinal.exchange.records.platform.projection import FilterChanged, InstrumentMoved, Projected, ProjectionEntry
-from ordinal.exchange.records.positions import Position, Record, StreamPosition
-from ordinal.exchange.records.registry import decode_record
-from ordinal.exchange.records.trading.order_entry import CancelOrder, PossDupRequest, ReplaceOrder
-from ordinal.exchange.records.trading.reference_data import InstrumentDelisted, LimitSet
-from ordinal.exchange.records.trading.trade_tape import Trade, decode_tape
-from ordinal.exchange.records.trading.user_feed import Fill
-from ordinal.runtime.times import LogTimeNs
+from exchange.partitioners.projection import Projection
+from exchange.records.codec import Payload, encode
+from exchange.records.kinds import Kind
+from exchange.records.platform.projection import FilterChanged, InstrumentMoved, Projected, ProjectionEntry
+from exchange.records.positions import Position, Record, StreamPosition
+from exchange.records.registry import decode_record
+from exchange.records.trading.order_entry import CancelOrder, PossDupRequest, ReplaceOrder
+from exchange.records.trading.reference_data import InstrumentDelisted, LimitSet
+from exchange.records.trading.trade_tape import Trade, decode_tape
+from exchange.records.trading.user_feed import Fill
+from exchange.runtime.times import LogTimeNs
 from tests.kit.records import TRADE, half, new_order, refuse
 from tests.laws.programs import apply_all, program
 

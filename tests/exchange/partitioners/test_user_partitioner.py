@@ -5,13 +5,13 @@ from typing import Any
 
 import pytest
 
-from ordinal.exchange.partitioners.user_partitioner import UserPartitioner
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.positions import Outputs, Record
-from ordinal.exchange.records.trading.clock import MatcherHeartbeat
-from ordinal.exchange.records.trading.order_entry import InvalidOrder, OrderAttributes
-from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.exchange.records.trading.user_feed import FeedHeartbeat, Fill, Liquidity, decode_user_feed
+from exchange.partitioners.user_partitioner import UserPartitioner
+from exchange.records.codec import encode
+from exchange.records.positions import Outputs, Record
+from exchange.records.trading.clock import MatcherHeartbeat
+from exchange.records.trading.order_entry import InvalidOrder, OrderAttributes
+from exchange.records.trading.reject_reasons import RejectReason
+from exchange.records.trading.user_feed import FeedHeartbeat, Fill, Liquidity, decode_user_feed
 from tests.kit.decoders import with_rules
 from tests.kit.records import TRADE, UNITS, amend, participant_set
 from tests.kit.symbol_partition import BUY, DAY, GTC, LIMIT, SELL, SymbolPartition, time_of

@@ -7,9 +7,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ordinal.exchange.records.codec import MAX_INT, MAX_PAYLOAD_BYTES, encode, try_decode
-from ordinal.exchange.records.trading.order_entry import decode_order_stream, is_request, unwrap
-from ordinal.exchange.records.trading.reject_reasons import RejectReason
+from exchange.records.codec import MAX_INT, MAX_PAYLOAD_BYTES, encode, try_decode
+from exchange.records.trading.order_entry import decode_order_stream, is_request, unwrap
+from exchange.records.trading.reject_reasons import RejectReason
 
 ATTRIBUTES = ("HOUSE", "ALFA", 1, 2, 0, 10, 990, None)
 ORDER = (10, 1, 2, b"", "A1", ATTRIBUTES, (1, 2, 1, 0))

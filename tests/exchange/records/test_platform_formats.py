@@ -3,10 +3,10 @@
 import msgpack
 import pytest
 
-from ordinal.exchange.record_text import payload_text
-from ordinal.exchange.records.codec import DECODE_ERRORS, encode
-from ordinal.exchange.records.platform.decoder_commands import decode_decision
-from ordinal.exchange.records.registry import decode_record
+from exchange.record_text import payload_text
+from exchange.records.codec import DECODE_ERRORS, encode
+from exchange.records.platform.decoder_commands import decode_decision
+from exchange.records.registry import decode_record
 
 LAYOUTS = [
     ([1, 4, "tape"], "stream_bound number=4 name=tape"),

@@ -1,7 +1,7 @@
 """The registry covers every record kind."""
 
-from ordinal.exchange.records.kinds import Kind
-from ordinal.exchange.records.registry import SCHEMAS
+from exchange.records.kinds import Kind
+from exchange.records.registry import SCHEMAS
 
 
 def test_every_kind_has_one_schema_of_the_same_name() -> None:

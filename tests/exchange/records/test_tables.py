@@ -2,8 +2,8 @@
 
 import pytest
 
-from ordinal.exchange.records.tables import InvalidKeysError, merge_patch, read_row, read_table
-from ordinal.exchange.records.trading.entities import Identifiers, Instrument, Session
+from exchange.records.tables import InvalidKeysError, merge_patch, read_row, read_table
+from exchange.records.trading.entities import Identifiers, Instrument, Session
 
 TERMS = {"tick": "0.01", "lot": "1", "largest_order": "100"}
 

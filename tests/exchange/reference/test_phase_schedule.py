@@ -5,8 +5,8 @@ from datetime import datetime
 import pytest
 from msgspec import structs
 
-from ordinal.exchange.records.trading.phases import Schedule, ZoneOffsets
-from ordinal.exchange.reference.trading_calendar import find_period
+from exchange.records.trading.phases import Schedule, ZoneOffsets
+from exchange.reference.trading_calendar import find_period
 
 HOUR = 3600
 

@@ -7,14 +7,14 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from exchange.matching.trading_day import TradingDay
+from exchange.records.codec import encode
+from exchange.records.kinds import Kind
+from exchange.records.trading.phases import ZoneOffsets
+from exchange.records.trading.reference_data import CalendarSet, decode_reference_data
+from exchange.reference.trading_calendar import TradingCalendar, to_date_number
+from exchange.runtime.times import DAY_NS
 from ordinal.config.time_zones import resolve_offsets
-from ordinal.exchange.matching.trading_day import TradingDay
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.kinds import Kind
-from ordinal.exchange.records.trading.phases import ZoneOffsets
-from ordinal.exchange.records.trading.reference_data import CalendarSet, decode_reference_data
-from ordinal.exchange.reference.trading_calendar import TradingCalendar, to_date_number
-from ordinal.runtime.times import DAY_NS
 from tests.kit.records import calendar_set
 
 HOUR = DAY_NS // 24

@@ -9,8 +9,8 @@ import pytest
 import trustme
 from cryptography.hazmat.primitives import serialization
 
-from ordinal.exchange.streams.certificate import Certificate
-from ordinal.exchange.streams.tls import TlsEntry
+from exchange.streams.certificate import Certificate
+from exchange.streams.tls import TlsEntry
 
 NOW = datetime.now(UTC)
 DAY = timedelta(days=1)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from ordinal.exchange.streams.checksums import add_checksum, strip_checksum
+from exchange.streams.checksums import add_checksum, strip_checksum
 
 STORED = b"\x26\x39\xf4\xcb123456789"
 

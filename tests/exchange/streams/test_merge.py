@@ -7,8 +7,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ordinal.exchange.streams.api import ReadRun
-from ordinal.exchange.streams.merge import Merge
+from exchange.streams.api import ReadRun
+from exchange.streams.merge import Merge
 
 Partitions = dict[str, list[ReadRun]]
 Key = tuple[int, str, int]

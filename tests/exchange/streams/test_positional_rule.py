@@ -4,8 +4,8 @@ from enum import Enum
 
 import pytest
 
-from ordinal.exchange.records.positions import Count, StreamEnd, StreamPosition
-from ordinal.exchange.streams.positional_rule import absorbed_count
+from exchange.records.positions import Count, StreamEnd, StreamPosition
+from exchange.streams.positional_rule import absorbed_count
 
 
 class Verdict(Enum):

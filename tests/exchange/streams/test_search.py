@@ -2,8 +2,8 @@
 
 import pytest
 
-from ordinal.exchange.streams.api import HistoryRemovedError
-from ordinal.exchange.streams.search import LogSearch, find_first
+from exchange.streams.api import HistoryRemovedError
+from exchange.streams.search import LogSearch, find_first
 
 
 @pytest.mark.parametrize(

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 import trustme
 
-from ordinal.exchange.streams.tls import TlsEntry, check_streams_certificate, read_validity, streams_context
+from exchange.streams.tls import TlsEntry, check_streams_certificate, read_validity, streams_context
 
 
 def certificate(authority: trustme.CA, file: Path) -> TlsEntry:

@@ -3,22 +3,22 @@
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.positions import StreamEnd
-from ordinal.exchange.records.trading.user_feed import FeedHeartbeat, Liquidity, NotDelivered
-from ordinal.exchange.reference.drop_copy_scope import Scope, ScopeHistory
-from ordinal.gateway.drop_copy.application_replay import (
+from exchange.records.codec import encode
+from exchange.records.positions import StreamEnd
+from exchange.records.trading.user_feed import FeedHeartbeat, Liquidity, NotDelivered
+from exchange.reference.drop_copy_scope import Scope, ScopeHistory
+from gateway.drop_copy.application_replay import (
     COPIES_PER_READ,
     ApplicationReplay,
     ReplayedCopies,
     create_application_replay,
 )
-from ordinal.gateway.drop_copy.encoder import DropCopyEncoder
-from ordinal.gateway.drop_copy.feed_state import DropCopyFeedState
-from ordinal.gateway.fix.codec.fields import FieldViolation
-from ordinal.gateway.fix.codec.messages import ApplicationMessage, Message
-from ordinal.gateway.fix.codec.parser import split_fields
-from ordinal.gateway.messages.dictionary.wire_format import Dialect
+from gateway.drop_copy.encoder import DropCopyEncoder
+from gateway.drop_copy.feed_state import DropCopyFeedState
+from gateway.fix.codec.fields import FieldViolation
+from gateway.fix.codec.messages import ApplicationMessage, Message
+from gateway.fix.codec.parser import split_fields
+from gateway.messages.dictionary.wire_format import Dialect
 from tests.kit.records import amend
 from tests.kit.reports import (
     ACCEPTED,

@@ -7,16 +7,16 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.positions import StreamEnd
-from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.exchange.reference.drop_copy_scope import Scope, ScopeHistory
-from ordinal.gateway.drop_copy.application_replay import ApplicationReplay, ReplayedCopies, create_application_replay
-from ordinal.gateway.drop_copy.encoder import DropCopyEncoder
-from ordinal.gateway.fix.codec.fields import FieldViolation
-from ordinal.gateway.fix.codec.parser import split_fields
-from ordinal.gateway.messages.application_sequencing import ApplicationRejectReason
-from ordinal.gateway.messages.dictionary.wire_format import Dialect
+from exchange.records.codec import encode
+from exchange.records.positions import StreamEnd
+from exchange.records.trading.reject_reasons import RejectReason
+from exchange.reference.drop_copy_scope import Scope, ScopeHistory
+from gateway.drop_copy.application_replay import ApplicationReplay, ReplayedCopies, create_application_replay
+from gateway.drop_copy.encoder import DropCopyEncoder
+from gateway.fix.codec.fields import FieldViolation
+from gateway.fix.codec.parser import split_fields
+from gateway.messages.application_sequencing import ApplicationRejectReason
+from gateway.messages.dictionary.wire_format import Dialect
 from tests.gateway.drop_copy.feeds import (
     COPIED,
     NOT_COPIED,

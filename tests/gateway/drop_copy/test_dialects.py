@@ -7,9 +7,9 @@ from itertools import groupby
 
 import pytest
 
-from ordinal.gateway.clock import instant
-from ordinal.gateway.sessions.delivery.report_delivery import ReportDelivery
-from ordinal.gateway.sessions.journal_reader import read_runs_from
+from gateway.clock import instant
+from gateway.sessions.delivery.report_delivery import ReportDelivery
+from gateway.sessions.journal_reader import read_runs_from
 from tests.gateway.drop_copy.copies import HEADER, as_resent, trade
 from tests.kit.fix_client import FixClient, numbers, utc_now, values
 from tests.kit.in_process_venue import COPIES, Venue

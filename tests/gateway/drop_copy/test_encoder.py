@@ -7,28 +7,28 @@ import quickfix
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ordinal.exchange.partitioners.user_partitioner import UserPartitioner
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.trading.order_entry import OrderAttributes
-from ordinal.exchange.records.trading.reject_reasons import ADMISSION_REJECTS, RejectReason
-from ordinal.exchange.records.trading.trade_tape import MassCanceled, OrderReport
-from ordinal.exchange.records.trading.user_feed import UserFeedPayload, decode_user_feed
-from ordinal.exchange.reference.drop_copy_scope import Scope
-from ordinal.gateway.drop_copy.encoder import (
+from exchange.partitioners.user_partitioner import UserPartitioner
+from exchange.records.codec import encode
+from exchange.records.trading.order_entry import OrderAttributes
+from exchange.records.trading.reject_reasons import ADMISSION_REJECTS, RejectReason
+from exchange.records.trading.trade_tape import MassCanceled, OrderReport
+from exchange.records.trading.user_feed import UserFeedPayload, decode_user_feed
+from exchange.reference.drop_copy_scope import Scope
+from gateway.drop_copy.encoder import (
     DROP_COPY_REQUEST_TYPES,
     DropCopyEncoder,
     MassCancelCopies,
     build_business_reject,
     resolve_participant,
 )
-from ordinal.gateway.fix.codec.framing import FrameEncoder
-from ordinal.gateway.fix.codec.messages import ApplicationMessage, Message
-from ordinal.gateway.fix.dictionary.tags import POSS_RESEND
-from ordinal.gateway.messages.dictionary.wire_format import Dialect
-from ordinal.gateway.messages.execution_report import render
-from ordinal.gateway.messages.rejects import GatewayRejectReason
-from ordinal.gateway.sessions.delivery.dispatcher import ControlReport, recipients
-from ordinal.gateway.sessions.delivery.mass_requests import MAX_STATE_BYTES
+from gateway.fix.codec.framing import FrameEncoder
+from gateway.fix.codec.messages import ApplicationMessage, Message
+from gateway.fix.dictionary.tags import POSS_RESEND
+from gateway.messages.dictionary.wire_format import Dialect
+from gateway.messages.execution_report import render
+from gateway.messages.rejects import GatewayRejectReason
+from gateway.sessions.delivery.dispatcher import ControlReport, recipients
+from gateway.sessions.delivery.mass_requests import MAX_STATE_BYTES
 from tests.gateway.drop_copy.feeds import ACCOUNT, COPIED, NOT_COPIED, SESSION_2, STREAM, WHOLE, always, copy_at
 from tests.kit.dictionaries import ExtendedDictionaries, validate_extended, validate_stock
 from tests.kit.records import amend

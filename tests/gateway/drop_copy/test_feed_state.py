@@ -7,16 +7,16 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.exchange.records.trading.trade_tape import OrderAccepted
-from ordinal.exchange.records.trading.user_feed import UserFeedPayload, decode_user_feed
-from ordinal.exchange.reference.drop_copy_scope import OrderEvent, Scope, ScopeHistory
-from ordinal.gateway.drop_copy.encoder import DropCopyEncoder
-from ordinal.gateway.drop_copy.feed_state import DropCopyFeedState
-from ordinal.gateway.fix.codec.messages import Message
-from ordinal.gateway.messages.dictionary.wire_format import Dialect
-from ordinal.gateway.messages.news import RunningTotals
-from ordinal.gateway.sessions.delivery.dispatcher import RejectReport, ReportBatch
+from exchange.records.trading.reject_reasons import RejectReason
+from exchange.records.trading.trade_tape import OrderAccepted
+from exchange.records.trading.user_feed import UserFeedPayload, decode_user_feed
+from exchange.reference.drop_copy_scope import OrderEvent, Scope, ScopeHistory
+from gateway.drop_copy.encoder import DropCopyEncoder
+from gateway.drop_copy.feed_state import DropCopyFeedState
+from gateway.fix.codec.messages import Message
+from gateway.messages.dictionary.wire_format import Dialect
+from gateway.messages.news import RunningTotals
+from gateway.sessions.delivery.dispatcher import RejectReport, ReportBatch
 from tests.kit.records import amend
 from tests.laws.programs import user_program
 

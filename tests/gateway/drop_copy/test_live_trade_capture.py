@@ -8,15 +8,15 @@ from unittest.mock import Mock
 
 import pytest
 
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.trading.operator_commands import AmendTrade, PhaseSet
-from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.gateway.drop_copy import trade_replay
-from ordinal.gateway.fix.dictionary.tags import Version
-from ordinal.gateway.messages.dictionary.wire_format import Dialect
-from ordinal.gateway.sessions.delivery.feed_reader import CommitLevels
-from ordinal.gateway.sessions.owned_session import OwnedSession
-from ordinal.runtime.times import DAY_NS
+from exchange.records.codec import encode
+from exchange.records.trading.operator_commands import AmendTrade, PhaseSet
+from exchange.records.trading.phases import TradingPhase
+from exchange.runtime.times import DAY_NS
+from gateway.drop_copy import trade_replay
+from gateway.fix.dictionary.tags import Version
+from gateway.messages.dictionary.wire_format import Dialect
+from gateway.sessions.delivery.feed_reader import CommitLevels
+from gateway.sessions.owned_session import OwnedSession
 from tests.gateway.drop_copy.copies import as_resent, report, trade
 from tests.kit.dictionaries import own_dictionaries, stock_dictionaries, validate_frame
 from tests.kit.fix_client import LOGON, FixClient, numbers, values

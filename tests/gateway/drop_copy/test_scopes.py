@@ -2,11 +2,11 @@
 
 import re
 
-from ordinal.exchange.records.trading.reference_data import SessionRemoved
-from ordinal.exchange.records.trading.user_feed import NotDelivered
-from ordinal.exchange.reference.drop_copy_scope import Scope, ScopeHistory
-from ordinal.gateway.drop_copy.feed_state import DropCopyFeedState
-from ordinal.gateway.messages.dictionary.wire_format import Dialect
+from exchange.records.trading.reference_data import SessionRemoved
+from exchange.records.trading.user_feed import NotDelivered
+from exchange.reference.drop_copy_scope import Scope, ScopeHistory
+from gateway.drop_copy.feed_state import DropCopyFeedState
+from gateway.messages.dictionary.wire_format import Dialect
 from tests.gateway.drop_copy.copies import as_resent, original, set_desk_scope, trade
 from tests.kit.fix_client import values
 from tests.kit.in_process_venue import COPIES, Venue

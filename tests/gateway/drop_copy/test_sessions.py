@@ -5,10 +5,10 @@ import re
 import pytest
 from msgspec import structs
 
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.partitions import SESSION
-from ordinal.exchange.records.platform.session_journal import SessionState, StateChangeReason, decode_journal_record
-from ordinal.gateway.transport.held_input import PauseReason
+from exchange.records.codec import encode
+from exchange.records.partitions import SESSION
+from exchange.records.platform.session_journal import SessionState, StateChangeReason, decode_journal_record
+from gateway.transport.held_input import PauseReason
 from tests.gateway.drop_copy.copies import HOP, as_resent, original, report, totals, trade
 from tests.gateway.sessions.delivery.segments import remove, report_only_segments, reports_in_closed_segments
 from tests.kit.fix_client import FixClient, numbers, utc_now, values

@@ -4,16 +4,16 @@ from zlib import crc32
 
 import pytest
 
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.positions import StreamEnd
-from ordinal.exchange.records.trading.trade_tape import ContractSettled
-from ordinal.exchange.reference.drop_copy_scope import ScopeHistory
-from ordinal.gateway.drop_copy.feed_state import DropCopyFeedState
-from ordinal.gateway.drop_copy.trade_replay import TradeReplay
-from ordinal.gateway.fix.dictionary.tags import Version
-from ordinal.gateway.messages.dictionary.wire_format import Dialect
-from ordinal.gateway.messages.trade_capture import TradeRequest
-from ordinal.gateway.messages.value_texts import UTC_DATES
+from exchange.records.codec import encode
+from exchange.records.positions import StreamEnd
+from exchange.records.trading.trade_tape import ContractSettled
+from exchange.reference.drop_copy_scope import ScopeHistory
+from gateway.drop_copy.feed_state import DropCopyFeedState
+from gateway.drop_copy.trade_replay import TradeReplay
+from gateway.fix.dictionary.tags import Version
+from gateway.messages.dictionary.wire_format import Dialect
+from gateway.messages.trade_capture import TradeRequest
+from gateway.messages.value_texts import UTC_DATES
 from tests.gateway.drop_copy.feeds import ACCOUNT, WHOLE, always, run_replay
 from tests.kit.dictionaries import ExtendedDictionaries, translate, validate_extended, validate_in
 from tests.kit.reports import FILL, TIME

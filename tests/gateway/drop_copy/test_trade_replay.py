@@ -10,29 +10,29 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 from msgspec.structs import astuple
 
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.positions import StreamEnd
-from ordinal.exchange.records.trading.operator_commands import AmendTrade
-from ordinal.exchange.records.trading.order_entry import OrdStatus
-from ordinal.exchange.records.trading.user_feed import FillAmended, Liquidity, NotDelivered
-from ordinal.exchange.reference.amendments import AmendmentIndex
-from ordinal.exchange.reference.drop_copy_scope import Scope
-from ordinal.gateway.drop_copy.trade_replay import (
+from exchange.records.codec import encode
+from exchange.records.positions import StreamEnd
+from exchange.records.trading.operator_commands import AmendTrade
+from exchange.records.trading.order_entry import OrdStatus
+from exchange.records.trading.user_feed import FillAmended, Liquidity, NotDelivered
+from exchange.reference.amendments import AmendmentIndex
+from exchange.reference.drop_copy_scope import Scope
+from gateway.drop_copy.trade_replay import (
     NO_INDEXES,
     RECORDS_PER_READ,
     Amendments,
     TradeReplay,
     create_trade_replay,
 )
-from ordinal.gateway.fix.codec.fields import Fields, FieldViolation
-from ordinal.gateway.fix.codec.messages import Message
-from ordinal.gateway.fix.codec.parser import split_fields
-from ordinal.gateway.fix.dictionary.tags import Version
-from ordinal.gateway.fix.session.inbound_gap import InboundMessage
-from ordinal.gateway.fix.session.validator import MessageValidator
-from ordinal.gateway.messages.dictionary.wire_format import Dialect
-from ordinal.gateway.messages.trade_capture import TradeRejectReason
-from ordinal.gateway.messages.venue_session import create_session
+from gateway.fix.codec.fields import Fields, FieldViolation
+from gateway.fix.codec.messages import Message
+from gateway.fix.codec.parser import split_fields
+from gateway.fix.dictionary.tags import Version
+from gateway.fix.session.inbound_gap import InboundMessage
+from gateway.fix.session.validator import MessageValidator
+from gateway.messages.dictionary.wire_format import Dialect
+from gateway.messages.trade_capture import TradeRejectReason
+from gateway.messages.venue_session import create_session
 from tests.gateway.drop_copy.feeds import ACCOUNT, FEED, NEXT, NEXT_DAY, SECOND, SESSION_2, STREAMS, WHOLE, always
 from tests.kit.dictionaries import translate, validate_in, validate_stock
 from tests.kit.records import amend

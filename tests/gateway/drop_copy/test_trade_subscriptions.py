@@ -3,15 +3,15 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.positions import StreamEnd
-from ordinal.exchange.records.trading.user_feed import UserFeedPayload
-from ordinal.gateway.drop_copy.trade_subscriptions import TradeSubscriptions
-from ordinal.gateway.fix.codec.fields import FieldViolation
-from ordinal.gateway.fix.codec.messages import Message
-from ordinal.gateway.fix.codec.parser import split_fields
-from ordinal.gateway.messages.dictionary.wire_format import Dialect
-from ordinal.gateway.messages.value_texts import UTC_DATES
+from exchange.records.codec import encode
+from exchange.records.positions import StreamEnd
+from exchange.records.trading.user_feed import UserFeedPayload
+from gateway.drop_copy.trade_subscriptions import TradeSubscriptions
+from gateway.fix.codec.fields import FieldViolation
+from gateway.fix.codec.messages import Message
+from gateway.fix.codec.parser import split_fields
+from gateway.messages.dictionary.wire_format import Dialect
+from gateway.messages.value_texts import UTC_DATES
 from tests.gateway.drop_copy.feeds import WHOLE, always
 from tests.kit.fix_client import values
 from tests.kit.records import amend

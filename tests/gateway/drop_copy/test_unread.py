@@ -4,17 +4,17 @@ import time
 
 import pytest
 
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.trading.entities import Calendar, TradingHours
-from ordinal.exchange.records.trading.operator_commands import AmendTrade, SessionReset
-from ordinal.exchange.records.trading.phases import UTC
-from ordinal.exchange.records.trading.reference_data import CalendarSet, SessionDisabled
-from ordinal.exchange.streams.api import LogError
-from ordinal.exchange.telemetry.status import UnreadReports
-from ordinal.gateway.clock import instant
-from ordinal.gateway.drop_copy import unread
-from ordinal.gateway.run_gateway import Gateway
-from ordinal.runtime.times import DAY_NS, SECOND_NS, Instant
+from exchange.records.codec import encode
+from exchange.records.trading.entities import Calendar, TradingHours
+from exchange.records.trading.operator_commands import AmendTrade, SessionReset
+from exchange.records.trading.phases import UTC
+from exchange.records.trading.reference_data import CalendarSet, SessionDisabled
+from exchange.runtime.times import DAY_NS, SECOND_NS, Instant
+from exchange.streams.api import LogError
+from exchange.telemetry.status import UnreadReports
+from gateway.clock import instant
+from gateway.drop_copy import unread
+from gateway.run_gateway import Gateway
 from tests.gateway.drop_copy.copies import trade
 from tests.gateway.sessions.delivery.segments import remove, report_only_segments, reports_in_closed_segments
 from tests.kit.fix_client import FixClient, values

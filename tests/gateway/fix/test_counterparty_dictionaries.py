@@ -5,14 +5,14 @@ from pathlib import Path
 
 import pytest
 
-from ordinal.gateway.fix.codec.fields import Fields, group_entries
-from ordinal.gateway.fix.codec.messages import ApplicationMessage
-from ordinal.gateway.fix.dictionary.data_dictionary import DataDictionary
-from ordinal.gateway.fix.dictionary.quickfix_xml import DictionaryError, load_dictionary
-from ordinal.gateway.fix.session.events import Event, LoggedOn, MessageReceived
-from ordinal.gateway.fix.session.session import Session
-from ordinal.gateway.fix.session.settings import SessionSettings
-from ordinal.gateway.fix.session.state import SequenceState
+from gateway.fix.codec.fields import Fields, group_entries
+from gateway.fix.codec.messages import ApplicationMessage
+from gateway.fix.dictionary.data_dictionary import DataDictionary
+from gateway.fix.dictionary.quickfix_xml import DictionaryError, load_dictionary
+from gateway.fix.session.events import Event, LoggedOn, MessageReceived
+from gateway.fix.session.session import Session
+from gateway.fix.session.settings import SessionSettings
+from gateway.fix.session.state import SequenceState
 from tests.kit.dictionaries import SPECS
 from tests.kit.wire import at, framed, from_venue, stamp, text
 

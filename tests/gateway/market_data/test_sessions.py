@@ -9,13 +9,13 @@ from unittest.mock import patch
 import pytest
 from structlog.testing import capture_logs
 
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.trading import clock, operator_commands, reference_data
-from ordinal.exchange.records.trading.operator_commands import InstrumentHalted
-from ordinal.gateway.market_data import application
-from ordinal.gateway.run_gateway import Gateway
-from ordinal.gateway.sessions.message_store import MessageStore
-from ordinal.runtime.times import SECOND_NS, Instant
+from exchange.records.codec import encode
+from exchange.records.trading import clock, operator_commands, reference_data
+from exchange.records.trading.operator_commands import InstrumentHalted
+from exchange.runtime.times import SECOND_NS, Instant
+from gateway.market_data import application
+from gateway.run_gateway import Gateway
+from gateway.sessions.message_store import MessageStore
 from tests.gateway.market_data.books import BID, RebuiltBook, parse_refresh
 from tests.kit.fix_client import FixClient, numbers, values
 from tests.kit.in_process_venue import NEVER_STALE_MS, PASSWORD_HASH, Venue, venue

@@ -10,11 +10,11 @@ from unittest.mock import patch
 import pytest
 import quickfix
 
-from ordinal.exchange.market_data.backlog import SharedOutput
-from ordinal.exchange.market_data.state import MarketState
-from ordinal.exchange.market_data.updates import apply_records
-from ordinal.exchange.records.trading.entities import Identifiers, Units
-from ordinal.exchange.records.trading.market_data import (
+from exchange.market_data.backlog import SharedOutput
+from exchange.market_data.state import MarketState
+from exchange.market_data.updates import apply_records
+from exchange.records.trading.entities import Identifiers, Units
+from exchange.records.trading.market_data import (
     BookChanged,
     HaltExplained,
     IndicationChanged,
@@ -28,22 +28,22 @@ from ordinal.exchange.records.trading.market_data import (
     TermsChanged,
     TradingDayStarted,
 )
-from ordinal.exchange.records.trading.order_entry import Side
-from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.records.trading.terms import Terms
-from ordinal.gateway.fix.codec.fields import FieldViolation
-from ordinal.gateway.fix.codec.framing import FrameEncoder
-from ordinal.gateway.fix.codec.messages import ApplicationMessage, Message
-from ordinal.gateway.fix.codec.parser import split_fields
-from ordinal.gateway.fix.dictionary.tags import LAST_FIX_4_4_TAG, Version
-from ordinal.gateway.limits import DEFAULT_GATEWAY_LIMITS
-from ordinal.gateway.market_data.encoder import MarketDataEncoder
-from ordinal.gateway.market_data.requests import RequestRejectedError
-from ordinal.gateway.market_data.subscriber import FixSubscriber, SharedMarket, render_reject
-from ordinal.gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
-from ordinal.gateway.messages.dictionary.message_table import Port
-from ordinal.gateway.messages.dictionary.translation import translate_message
-from ordinal.gateway.messages.dictionary.wire_format import Dialect, select_wire_format
+from exchange.records.trading.order_entry import Side
+from exchange.records.trading.phases import TradingPhase
+from exchange.records.trading.terms import Terms
+from gateway.fix.codec.fields import FieldViolation
+from gateway.fix.codec.framing import FrameEncoder
+from gateway.fix.codec.messages import ApplicationMessage, Message
+from gateway.fix.codec.parser import split_fields
+from gateway.fix.dictionary.tags import LAST_FIX_4_4_TAG, Version
+from gateway.limits import DEFAULT_GATEWAY_LIMITS
+from gateway.market_data.encoder import MarketDataEncoder
+from gateway.market_data.requests import RequestRejectedError
+from gateway.market_data.subscriber import FixSubscriber, SharedMarket, render_reject
+from gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
+from gateway.messages.dictionary.message_table import Port
+from gateway.messages.dictionary.translation import translate_message
+from gateway.messages.dictionary.wire_format import Dialect, select_wire_format
 from tests.gateway.market_data.books import BID, OFFER, RebuiltBook, parse_refresh
 from tests.kit.dictionaries import Dictionaries, own_dictionaries, stock_dictionaries, stock_of
 
@@ -220,7 +220,7 @@ def test_full_refreshes_and_conflated_updates_are_not_rendered_with_the_update()
     client.request("V", f"262=M1|263=1|264=0|265=0|{BOOK}{ALFA}")
     client.request("V", f"262=M2|263=1|264=0|265=1|{BOOK}146=1|55=BETA|")
     client.publish(level(Side.BUY, 980, 1, "BETA"), room_bytes=0)
-    with patch("ordinal.gateway.market_data.encoder._format_level", side_effect=AssertionError):
+    with patch("gateway.market_data.encoder._format_level", side_effect=AssertionError):
         updates = apply_records(client.state, [level(Side.BUY, 990, 1)])
         assert client.subscriber.on_updates(updates, 2**30, NOW) == []
         assert client.publish(level(Side.BUY, 980, 2, "BETA"), room_bytes=0) == []

@@ -7,8 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from ordinal.cli.app import run_command
-from ordinal.gateway.message_log.files import (
+from gateway.message_log.files import (
     HEADER,
     ChunkKind,
     RotatingLog,
@@ -17,6 +16,7 @@ from ordinal.gateway.message_log.files import (
     log_directory,
     read_chunks,
 )
+from ordinal.cli.app import run_command
 from tests.kit.configs import DEMO
 
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from ordinal.gateway.message_log.redaction import Redactor
+from gateway.message_log.redaction import Redactor
 from tests.kit.fix_client import framed
 
 HEARTBEAT = framed("35=0|34=2|")

@@ -4,8 +4,8 @@ import re
 import shutil
 from dataclasses import replace
 
-from ordinal.gateway.message_log.files import ChunkKind, read_session
-from ordinal.gateway.run_gateway import Gateway
+from gateway.message_log.files import ChunkKind, read_session
+from gateway.run_gateway import Gateway
 from ordinal.history.messages import format_entry, search_messages
 from tests.kit.fix_client import framed, utc_now
 from tests.kit.in_process_venue import Venue, venue

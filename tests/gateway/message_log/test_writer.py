@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from ordinal.gateway.message_log.writer import MessageLog, MessageLogLimits
+from gateway.message_log.writer import MessageLog, MessageLogLimits
 from tests.kit.waiting import until
 
 

@@ -7,9 +7,9 @@ from typing import NamedTuple
 import pytest
 import quickfix
 
-from ordinal.gateway.fix.dictionary.tags import ADMIN_MSG_TYPES, Version
-from ordinal.gateway.messages.dictionary.message_table import Port, inbound_messages, messages
-from ordinal.gateway.messages.dictionary.wire_format import Dialect
+from gateway.fix.dictionary.tags import ADMIN_MSG_TYPES, Version
+from gateway.messages.dictionary.message_table import Port, inbound_messages, messages
+from gateway.messages.dictionary.wire_format import Dialect
 from tests.gateway.messages.tour import Frame, take_tour
 from tests.kit.dictionaries import Members, own_dictionaries, stock_dictionaries, stock_of
 from tests.kit.quickfixn import load_quickfixn

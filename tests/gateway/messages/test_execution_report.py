@@ -9,14 +9,14 @@ import quickfix
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.exchange.records.trading.trade_tape import CancelReason, Report
-from ordinal.exchange.records.trading.user_feed import FeedHeartbeat, FillAmended, Liquidity, decode_user_feed
-from ordinal.gateway.fix.codec.framing import FrameEncoder
-from ordinal.gateway.messages import value_texts
-from ordinal.gateway.messages.execution_report import render
-from ordinal.gateway.messages.value_texts import average_price
+from exchange.records.codec import encode
+from exchange.records.trading.reject_reasons import RejectReason
+from exchange.records.trading.trade_tape import CancelReason, Report
+from exchange.records.trading.user_feed import FeedHeartbeat, FillAmended, Liquidity, decode_user_feed
+from gateway.fix.codec.framing import FrameEncoder
+from gateway.messages import value_texts
+from gateway.messages.execution_report import render
+from gateway.messages.value_texts import average_price
 from tests.gateway.messages.mass_answers import ANSWERS
 from tests.kit.dictionaries import validate_stock
 from tests.kit.records import amend

@@ -4,15 +4,15 @@ from pathlib import Path
 
 import pytest
 
-from ordinal.exchange.records.trading.fees import Fee
-from ordinal.exchange.records.trading.order_entry import OrdStatus
-from ordinal.exchange.records.trading.user_feed import FillAmended, Liquidity
-from ordinal.gateway.fix.codec.framing import FrameEncoder
-from ordinal.gateway.fix.dictionary.tags import Version
-from ordinal.gateway.messages.dictionary.translation import translate_message
-from ordinal.gateway.messages.dictionary.wire_format import Dialect, WireFormat
-from ordinal.gateway.messages.execution_report import render
-from ordinal.gateway.messages.trade_capture import TradeRequest, trade_capture_report
+from exchange.records.trading.fees import Fee
+from exchange.records.trading.order_entry import OrdStatus
+from exchange.records.trading.user_feed import FillAmended, Liquidity
+from gateway.fix.codec.framing import FrameEncoder
+from gateway.fix.dictionary.tags import Version
+from gateway.messages.dictionary.translation import translate_message
+from gateway.messages.dictionary.wire_format import Dialect, WireFormat
+from gateway.messages.execution_report import render
+from gateway.messages.trade_capture import TradeRequest, trade_capture_report
 from tests.kit.dictionaries import FILES, own_dictionaries, validate_frame, validate_in
 from tests.kit.records import amend
 from tests.kit.reports import FILL, ORDER_41, REBATED_FILL, TIME

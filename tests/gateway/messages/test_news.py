@@ -9,10 +9,10 @@ import quickfix
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.trading.user_feed import NotDelivered
-from ordinal.exchange.reference.drop_copy_scope import Scope
-from ordinal.gateway.messages.news import (
+from exchange.records.codec import encode
+from exchange.records.trading.user_feed import NotDelivered
+from exchange.reference.drop_copy_scope import Scope
+from gateway.messages.news import (
     LostRange,
     RunningTotals,
     TotalsState,

@@ -6,15 +6,15 @@ from pathlib import Path
 import pytest
 import quickfix
 
-from ordinal.exchange.records.trading.order_entry import OrderOptions, OrderType, SelfTradeMode, TimeInForce
-from ordinal.exchange.records.trading.trade_tape import Report
-from ordinal.exchange.reference.drop_copy_scope import Scope
-from ordinal.gateway.drop_copy.encoder import DropCopyEncoder
-from ordinal.gateway.fix.dictionary.tags import Version
-from ordinal.gateway.messages.dictionary.translation import translate_message
-from ordinal.gateway.messages.dictionary.wire_format import Dialect, select_wire_format
-from ordinal.gateway.messages.execution_report import render
-from ordinal.gateway.messages.trade_capture import TradeRequest, trade_capture_report
+from exchange.records.trading.order_entry import OrderOptions, OrderType, SelfTradeMode, TimeInForce
+from exchange.records.trading.trade_tape import Report
+from exchange.reference.drop_copy_scope import Scope
+from gateway.drop_copy.encoder import DropCopyEncoder
+from gateway.fix.dictionary.tags import Version
+from gateway.messages.dictionary.translation import translate_message
+from gateway.messages.dictionary.wire_format import Dialect, select_wire_format
+from gateway.messages.execution_report import render
+from gateway.messages.trade_capture import TradeRequest, trade_capture_report
 from tests.kit.dictionaries import own_dictionaries, stock_dictionaries
 from tests.kit.records import amend
 from tests.kit.reports import ACCEPTED, AUCTION_FILL, EXPIRED, REDUCED, RESTRICTED, TOO_LARGE, TRIGGERED

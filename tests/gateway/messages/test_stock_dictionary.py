@@ -8,10 +8,10 @@ from collections.abc import Iterable, Iterator
 import pytest
 import quickfix
 
-from ordinal.gateway.fix.dictionary.tags import Version
-from ordinal.gateway.messages.dictionary.message_table import HEADER, TRAILER, MessagePart, fields, messages, parts
-from ordinal.gateway.messages.dictionary.wire_format import Dialect
-from ordinal.gateway.messages.execution_report import render
+from gateway.fix.dictionary.tags import Version
+from gateway.messages.dictionary.message_table import HEADER, TRAILER, MessagePart, fields, messages, parts
+from gateway.messages.dictionary.wire_format import Dialect
+from gateway.messages.execution_report import render
 from tests.gateway.rejects import LOGONS, LOGOUTS, REJECTS, small_venue
 from tests.kit.dictionaries import Members, stock_of, validate_frame
 from tests.kit.reports import ACCEPTED

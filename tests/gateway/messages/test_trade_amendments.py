@@ -5,10 +5,10 @@ Unlike the matrices, a bust gives no quantity back to the order.
 
 import pytest
 
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.trading.operator_commands import AmendTrade
-from ordinal.exchange.records.trading.reference_data import LimitSet
-from ordinal.gateway.fix.dictionary.tags import BY_BEGIN_STRING
+from exchange.records.codec import encode
+from exchange.records.trading.operator_commands import AmendTrade
+from exchange.records.trading.reference_data import LimitSet
+from gateway.fix.dictionary.tags import BY_BEGIN_STRING
 from tests.kit.dictionaries import validate_report
 from tests.kit.records import instrument_set
 from tests.kit.sans_io_venue import SansIoVenue

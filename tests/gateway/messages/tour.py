@@ -6,9 +6,9 @@ from functools import cache
 import uvloop
 from msgspec import structs
 
-from ordinal.exchange.records.codec import Payload, encode
-from ordinal.exchange.records.trading.clock import TICK_PAYLOAD
-from ordinal.exchange.records.trading.operator_commands import (
+from exchange.records.codec import Payload, encode
+from exchange.records.trading.clock import TICK_PAYLOAD
+from exchange.records.trading.operator_commands import (
     AmendTrade,
     CancelOnBehalf,
     CloseOut,
@@ -17,12 +17,12 @@ from ordinal.exchange.records.trading.operator_commands import (
     KillSwitchSet,
     PhaseSet,
 )
-from ordinal.exchange.records.trading.order_entry import Side
-from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.records.trading.reference_data import LimitSet
-from ordinal.gateway.fix.dictionary.tags import Version
-from ordinal.gateway.messages.dictionary.message_table import fields
-from ordinal.gateway.messages.dictionary.wire_format import Dialect
+from exchange.records.trading.order_entry import Side
+from exchange.records.trading.phases import TradingPhase
+from exchange.records.trading.reference_data import LimitSet
+from gateway.fix.dictionary.tags import Version
+from gateway.messages.dictionary.message_table import fields
+from gateway.messages.dictionary.wire_format import Dialect
 from tests.exchange.matching.random_programs import A_DAY
 from tests.kit.fix_client import FixClient, utc_now, values
 from tests.kit.in_process_venue import NEVER_STALE_MS, Venue, venue

@@ -1,6 +1,6 @@
 """Sample requests, and the reference data to convert them with."""
 
-from ordinal.exchange.reference.venue_state import VenueState
+from exchange.reference.venue_state import VenueState
 from tests.kit.records import instrument_set, new_order, rules_set
 
 Units = tuple[int, int, int, int]

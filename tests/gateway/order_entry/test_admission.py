@@ -2,13 +2,13 @@
 
 import pytest
 
-from ordinal.exchange.records.trading.order_entry import InvalidOrder, InvalidReplace, PossDupRequest, RefusedReplace
-from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.exchange.records.trading.rules import Rules
-from ordinal.gateway.fix.codec.messages import ApplicationMessage, SlowPathRequest
-from ordinal.gateway.limits import GatewayLimits
-from ordinal.gateway.order_entry.admission import Throttle, admit
-from ordinal.gateway.order_entry.converter import RequestConverter, SessionReject
+from exchange.records.trading.order_entry import InvalidOrder, InvalidReplace, PossDupRequest, RefusedReplace
+from exchange.records.trading.reject_reasons import RejectReason
+from exchange.records.trading.rules import Rules
+from gateway.fix.codec.messages import ApplicationMessage, SlowPathRequest
+from gateway.limits import GatewayLimits
+from gateway.order_entry.admission import Throttle, admit
+from gateway.order_entry.converter import RequestConverter, SessionReject
 from tests.gateway.order_entry.requests import ENTERED, FIELDS, SECOND, Reference
 from tests.kit.records import rules_set, session_set
 from tests.kit.wire import NINE_O_CLOCK

@@ -5,20 +5,20 @@ from collections.abc import Iterator
 
 import pytest
 
-from ordinal.exchange.matching import connection_tracker
-from ordinal.exchange.matching.matcher import Matcher
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.kinds import Kind
-from ordinal.exchange.records.registry import decode_record
-from ordinal.exchange.records.trading.order_entry import (
+from exchange.matching import connection_tracker
+from exchange.matching.matcher import Matcher
+from exchange.records.codec import encode
+from exchange.records.kinds import Kind
+from exchange.records.registry import decode_record
+from exchange.records.trading.order_entry import (
     DisconnectCompleted,
     GatewayAlive,
     SessionConnected,
     SessionDisconnected,
 )
-from ordinal.exchange.records.trading.trade_tape import ConnectionStateReported, OrderAccepted, OrderCanceled
-from ordinal.gateway.order_entry.connection_state import DisconnectSettings, SessionConnectionState
-from ordinal.gateway.sessions.handler import ConnectionEnd
+from exchange.records.trading.trade_tape import ConnectionStateReported, OrderAccepted, OrderCanceled
+from gateway.order_entry.connection_state import DisconnectSettings, SessionConnectionState
+from gateway.sessions.handler import ConnectionEnd
 from tests.kit.decoders import with_rules
 from tests.kit.records import instrument_set, new_order, participant_set
 

@@ -7,9 +7,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.kinds import Kind
-from ordinal.exchange.records.trading.order_entry import (
+from exchange.records.codec import encode
+from exchange.records.kinds import Kind
+from exchange.records.trading.order_entry import (
     CancelOrder,
     InvalidCancel,
     InvalidOrder,
@@ -21,10 +21,10 @@ from ordinal.exchange.records.trading.order_entry import (
     StatusRequest,
     decode_order_stream,
 )
-from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.gateway.fix.codec.messages import ApplicationMessage, SlowPathRequest
-from ordinal.gateway.fix.reject_reasons import SessionRejectReason
-from ordinal.gateway.order_entry.converter import RequestConverter, SessionReject
+from exchange.records.trading.reject_reasons import RejectReason
+from gateway.fix.codec.messages import ApplicationMessage, SlowPathRequest
+from gateway.fix.reject_reasons import SessionRejectReason
+from gateway.order_entry.converter import RequestConverter, SessionReject
 from tests.gateway.order_entry.requests import CANCEL, ENTERED, FIELDS, ORDER, REPLACE, SECOND, STATUS, Reference
 from tests.kit.records import UNITS, instrument_set, new_order
 from tests.kit.wire import NINE_O_CLOCK

@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from ordinal.gateway.fix.dictionary.tags import Version
-from ordinal.gateway.messages.dictionary.wire_format import Dialect
+from gateway.fix.dictionary.tags import Version
+from gateway.messages.dictionary.wire_format import Dialect
 from tests.kit.dictionaries import own_dictionaries, stock_dictionaries, validate_frame
 from tests.kit.fix_client import FixClient, summarize_reports, utc_now, values
 from tests.kit.in_process_venue import Venue

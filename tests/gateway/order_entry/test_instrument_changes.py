@@ -2,10 +2,10 @@
 
 import pytest
 
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.trading.entities import Units
-from ordinal.exchange.records.trading.operator_commands import InstrumentResumed
-from ordinal.exchange.records.trading.reference_data import InstrumentDelisted
+from exchange.records.codec import encode
+from exchange.records.trading.entities import Units
+from exchange.records.trading.operator_commands import InstrumentResumed
+from exchange.records.trading.reference_data import InstrumentDelisted
 from tests.kit.records import instrument_set
 from tests.kit.sans_io_venue import CENT, SansIoVenue
 from tests.kit.wire import split_tags, stamp

@@ -1,9 +1,9 @@
 """What members see while a kill switch is active."""
 
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.trading.operator_commands import KillScope, KillSwitchSet
-from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.exchange.records.trading.trade_tape import KillSwitchChanged, OrderAccepted, OrderRejected
+from exchange.records.codec import encode
+from exchange.records.trading.operator_commands import KillScope, KillSwitchSet
+from exchange.records.trading.reject_reasons import RejectReason
+from exchange.records.trading.trade_tape import KillSwitchChanged, OrderAccepted, OrderRejected
 from tests.kit.fix_client import utc_now, values
 from tests.kit.in_process_venue import Venue
 from tests.kit.records import participant_set

@@ -8,11 +8,11 @@ import pytest
 from msgspec import structs
 from structlog.testing import capture_logs
 
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.trading.clock import TICK_PAYLOAD
-from ordinal.exchange.records.trading.order_entry import MassCancel
-from ordinal.gateway.limits import GatewayLimits
-from ordinal.gateway.transport.fix_connection import FixConnection
+from exchange.records.codec import encode
+from exchange.records.trading.clock import TICK_PAYLOAD
+from exchange.records.trading.order_entry import MassCancel
+from gateway.limits import GatewayLimits
+from gateway.transport.fix_connection import FixConnection
 from tests.kit.fix_client import FixClient, utc_now, values
 from tests.kit.in_process_venue import SYMBOL_PARTITIONS, Venue, session_with, tick, venue
 from tests.kit.waiting import until
@@ -246,7 +246,7 @@ async def test_lost_client_is_not_logged_as_a_gateway_timeout(running: Venue) ->
 async def test_gateway_heartbeats_continue_while_another_partition_is_down(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("ordinal.gateway.order_entry.cancel_on_disconnect._HEARTBEAT_INTERVAL_S", 0.001)
+    monkeypatch.setattr("gateway.order_entry.cancel_on_disconnect._HEARTBEAT_INTERVAL_S", 0.001)
     async with venue() as running:
         session_with(running, cancel_on_disconnect=True)
         await running.logged_on()

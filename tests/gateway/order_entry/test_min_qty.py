@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from ordinal.gateway.fix.dictionary.tags import Version
+from gateway.fix.dictionary.tags import Version
 from tests.gateway.order_entry.validating_client import Client
 from tests.kit.sans_io_venue import SansIoVenue
 

@@ -4,13 +4,13 @@ from pathlib import Path
 
 import pytest
 
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.trading.news import NewsDelivered, NewsPublished
-from ordinal.gateway.fix.dictionary.tags import Version
-from ordinal.gateway.messages.dictionary.message_table import Port
-from ordinal.gateway.messages.dictionary.translation import translate_message
-from ordinal.gateway.messages.dictionary.wire_format import Dialect, WireFormat
-from ordinal.gateway.messages.news import halt_news, operator_news
+from exchange.records.codec import encode
+from exchange.records.trading.news import NewsDelivered, NewsPublished
+from gateway.fix.dictionary.tags import Version
+from gateway.messages.dictionary.message_table import Port
+from gateway.messages.dictionary.translation import translate_message
+from gateway.messages.dictionary.wire_format import Dialect, WireFormat
+from gateway.messages.news import halt_news, operator_news
 from tests.kit.dictionaries import own_dictionaries, validate_frame, validate_in
 from tests.kit.fix_client import framed, numbers, values
 from tests.kit.in_process_venue import Venue, venue

@@ -2,11 +2,11 @@
 
 import pytest
 
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.trading import clock, operator_commands, reference_data
-from ordinal.exchange.records.trading.operator_commands import PhaseSet
-from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.gateway.fix.dictionary.tags import Version
+from exchange.records.codec import encode
+from exchange.records.trading import clock, operator_commands, reference_data
+from exchange.records.trading.operator_commands import PhaseSet
+from exchange.records.trading.phases import TradingPhase
+from gateway.fix.dictionary.tags import Version
 from tests.gateway.rejects import ORDER_TYPE_REJECTS
 from tests.kit.dictionaries import validate_report
 from tests.kit.records import instrument_set, participant_set

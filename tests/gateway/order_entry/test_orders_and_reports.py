@@ -5,7 +5,7 @@ import socket
 
 import pytest
 
-from ordinal.exchange.records.trading.order_entry import NewOrder, decode_order_stream
+from exchange.records.trading.order_entry import NewOrder, decode_order_stream
 from tests.kit.fix_client import FixClient, numbers, utc_now, values
 from tests.kit.in_process_venue import Venue, venue
 from tests.kit.waiting import until
@@ -260,8 +260,8 @@ async def test_unread_reports_are_sent_again_after_a_client_reset(running: Venue
 async def test_records_replayed_ahead_of_the_subscription_are_sent_once(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("ordinal.gateway.sessions.replayer._RECORDS_PER_BATCH", 100_000)
-    monkeypatch.setattr("ordinal.gateway.transport.intake.MIN_WINDOW", 100_000)
+    monkeypatch.setattr("gateway.sessions.replayer._RECORDS_PER_BATCH", 100_000)
+    monkeypatch.setattr("gateway.transport.intake.MIN_WINDOW", 100_000)
     async with venue(reader_buffer_bytes=20_000) as running:
         acme, bolt = await running.logged_on(), await running.logged_on("BOLT-1")
         await acme.order("A1", "buy 9000 ALFA 9.90")

@@ -2,8 +2,8 @@
 
 import pytest
 
-from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.gateway.fix.dictionary.tags import Version
+from exchange.records.trading.reject_reasons import RejectReason
+from gateway.fix.dictionary.tags import Version
 from tests.kit.dictionaries import validate_report
 from tests.kit.fix_client import LOGON, utc_now, values
 from tests.kit.in_process_venue import venue

@@ -4,12 +4,12 @@ from itertools import product
 
 import pytest
 
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.trading.operator_commands import PhaseSet
-from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.gateway.fix.dictionary.tags import Version
-from ordinal.gateway.messages.dictionary.message_table import fields, inbound_messages
-from ordinal.gateway.messages.dictionary.wire_format import Dialect
+from exchange.records.codec import encode
+from exchange.records.trading.operator_commands import PhaseSet
+from exchange.records.trading.phases import TradingPhase
+from gateway.fix.dictionary.tags import Version
+from gateway.messages.dictionary.message_table import fields, inbound_messages
+from gateway.messages.dictionary.wire_format import Dialect
 from tests.kit.sans_io_venue import SansIoVenue
 from tests.kit.wire import stamp
 

@@ -4,7 +4,7 @@ import re
 
 from msgspec import structs
 
-from ordinal.gateway.sessions.delivery.mass_requests import MassRequests
+from gateway.sessions.delivery.mass_requests import MassRequests
 from tests.gateway.drop_copy.copies import HEADER, HOP
 from tests.kit.fix_client import FixClient, utc_now, values
 from tests.kit.in_process_venue import Venue, venue

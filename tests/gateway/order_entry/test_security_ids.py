@@ -2,8 +2,8 @@
 
 import pytest
 
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.trading.reference_data import InstrumentDelisted
+from exchange.records.codec import encode
+from exchange.records.trading.reference_data import InstrumentDelisted
 from tests.kit.records import instrument_set
 from tests.kit.sans_io_venue import SansIoVenue
 from tests.kit.wire import split_tags, stamp

@@ -1,6 +1,6 @@
 """The effect of a stall on one connection."""
 
-from ordinal.gateway.order_entry.admission import CutOffDetector, StallGate
+from gateway.order_entry.admission import CutOffDetector, StallGate
 from tests.gateway.sessions.delivery.detector import MS, make_detector
 
 

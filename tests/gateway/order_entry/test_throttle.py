@@ -1,8 +1,8 @@
 """The throttle's rate limit, logout and ban."""
 
-from ordinal.gateway.limits import GatewayLimits
-from ordinal.gateway.messages.rejects import GatewayRejectReason
-from ordinal.gateway.order_entry.admission import Throttle, Verdict
+from gateway.limits import GatewayLimits
+from gateway.messages.rejects import GatewayRejectReason
+from gateway.order_entry.admission import Throttle, Verdict
 
 ADMITTED, REJECTED, LOGOUT = Verdict.ADMITTED, Verdict.REJECTED, Verdict.REJECTED_WITH_LOGOUT
 MS = 1_000_000

@@ -4,10 +4,10 @@ from collections.abc import Iterator
 
 import pytest
 
-from ordinal.gateway.fix.codec.parser import split_fields
-from ordinal.gateway.fix.dictionary.tags import DATA_TAGS, Version
-from ordinal.gateway.messages.dictionary.group_table import GROUPS
-from ordinal.gateway.messages.dictionary.inbound import ORDER_TAGS
+from gateway.fix.codec.parser import split_fields
+from gateway.fix.dictionary.tags import DATA_TAGS, Version
+from gateway.messages.dictionary.group_table import GROUPS
+from gateway.messages.dictionary.inbound import ORDER_TAGS
 from tests.gateway.order_entry.validating_client import BODIES, TIME, Client
 from tests.kit.dictionaries import Members, stock_of
 from tests.kit.wire import FIX44, Venue, from_client, soh

@@ -1,6 +1,6 @@
 """A member of the sans-I/O venue that validates every reply with QuickFIX."""
 
-from ordinal.gateway.fix.dictionary.tags import Version
+from gateway.fix.dictionary.tags import Version
 from tests.kit.dictionaries import validate_report
 from tests.kit.sans_io_venue import SansIoVenue
 from tests.kit.wire import fields_of

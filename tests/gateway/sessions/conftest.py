@@ -2,9 +2,9 @@
 
 import pytest
 
-from ordinal.gateway import run_gateway
-from ordinal.gateway.clock import instant
-from ordinal.runtime.times import Instant
+from exchange.runtime.times import Instant
+from gateway import run_gateway
+from gateway.clock import instant
 
 _A_DAY_NS = 86_400 * 1_000_000_000
 

@@ -9,8 +9,8 @@ from contextlib import closing, suppress
 
 import pytest
 
-from ordinal.exchange.operating_system import USES_LINUX_CALLS
-from ordinal.gateway.sessions.credentials import Authenticator, HashingPool, WrongCredentialsError, hashed_password
+from exchange.runtime.operating_system import USES_LINUX_CALLS
+from gateway.sessions.credentials import Authenticator, HashingPool, WrongCredentialsError, hashed_password
 from tests.kit.macos import needs_linux
 
 
@@ -39,7 +39,7 @@ async def test_many_addresses_share_one_budget_of_guesses() -> None:
 
 
 async def test_budget_of_guesses_is_renewed(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("ordinal.gateway.sessions.credentials.FAILED_LOGONS_S", 0)
+    monkeypatch.setattr("gateway.sessions.credentials.FAILED_LOGONS_S", 0)
     assert await list_priorities([("guesser", False)] * 5) == ["normal"] * 5
 
 
@@ -47,7 +47,7 @@ async def test_budget_of_guesses_is_renewed(monkeypatch: pytest.MonkeyPatch) -> 
 def test_password_threads_start_in_a_process_of_the_lowest_priority() -> None:
     """Only root may raise a priority, so an attempt would fail every Logon of a venue that runs under `nice`."""
     program = (
-        "import os; from ordinal.gateway.sessions.credentials import HashingPool; os.nice(39); "
+        "import os; from gateway.sessions.credentials import HashingPool; os.nice(39); "
         "print(HashingPool()._background.submit(os.nice, 0).result())"
     )
     assert subprocess.check_output([sys.executable, "-c", program], text=True) == "19\n"

@@ -4,9 +4,9 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.trading.operator_commands import SessionReset
-from ordinal.gateway.sessions.credentials import hashed_password
+from exchange.records.codec import encode
+from exchange.records.trading.operator_commands import SessionReset
+from gateway.sessions.credentials import hashed_password
 from tests.kit.fix_client import FixClient, values
 from tests.kit.in_process_venue import Venue, venue
 from tests.kit.waiting import until

@@ -7,12 +7,12 @@ from itertools import count
 
 import pytest
 
-from ordinal.exchange.records.partitions import SESSION
-from ordinal.exchange.streams.address import SequencerAddress
-from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.exchange.streams.local.client import LocalClient
-from ordinal.gateway.clock import instant
-from ordinal.gateway.order_entry.admission import CutOffDetector
+from exchange.records.partitions import SESSION
+from exchange.streams.address import SequencerAddress
+from exchange.streams.limits import StreamLimits
+from exchange.streams.local.client import LocalClient
+from gateway.clock import instant
+from gateway.order_entry.admission import CutOffDetector
 from tests.kit.fix_client import FixClient, values
 from tests.kit.in_process_venue import PARTITIONS, Venue, session_with, venue
 from tests.kit.waiting import until

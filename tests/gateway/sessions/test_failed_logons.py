@@ -3,7 +3,7 @@
 import pytest
 from structlog.testing import capture_logs
 
-from ordinal.gateway.sessions.credentials import hashed_password
+from gateway.sessions.credentials import hashed_password
 from tests.kit.fix_client import framed, utc_now, values
 from tests.kit.in_process_venue import Venue, blocked_password_checks, rejected_logons, venue
 from tests.kit.waiting import until

@@ -2,7 +2,7 @@
 
 import pytest
 
-from ordinal.gateway.sessions.credentials import hashed_password
+from gateway.sessions.credentials import hashed_password
 from tests.kit.fix_client import values
 from tests.kit.in_process_venue import Venue, rejected_logons
 from tests.kit.waiting import until

@@ -4,8 +4,8 @@ import select
 
 import pytest
 
-from ordinal.exchange.records.partitions import SESSION
-from ordinal.gateway.clock import instant
+from exchange.records.partitions import SESSION
+from gateway.clock import instant
 from tests.kit.fix_client import FixClient, values
 from tests.kit.in_process_venue import Venue
 from tests.kit.waiting import until

@@ -2,9 +2,9 @@
 
 import pytest
 
-from ordinal.exchange.records.platform.session_journal import JournalRange, MessagesSent, decode_journal_record
-from ordinal.gateway.fix.session.sent_messages import AdministrativeSent, ReportsSent, StoredMessageSent
-from ordinal.gateway.sessions.journal import JournalState, SessionJournal, recover
+from exchange.records.platform.session_journal import JournalRange, MessagesSent, decode_journal_record
+from gateway.fix.session.sent_messages import AdministrativeSent, ReportsSent, StoredMessageSent
+from gateway.sessions.journal import JournalState, SessionJournal, recover
 
 
 def test_large_report_batch_is_split_across_records() -> None:

@@ -2,8 +2,8 @@
 
 import pytest
 
-from ordinal.gateway.limits import GatewayLimits
-from ordinal.gateway.sessions.journal_lag import find_pauses
+from gateway.limits import GatewayLimits
+from gateway.sessions.journal_lag import find_pauses
 
 LIMITS = GatewayLimits(unsettled_seq_nums=1_000, outbound_bytes=65_536)
 

@@ -4,12 +4,12 @@ import asyncio
 
 import pytest
 
-from ordinal.gateway.sessions.context import SessionContext
-from ordinal.gateway.sessions.credentials import is_address_allowed
-from ordinal.gateway.sessions.handler import SessionHandler
-from ordinal.gateway.sessions.owned_session import OwnedSession
-from ordinal.gateway.sessions.ports.logon import LogonHandler
-from ordinal.gateway.transport.held_input import PauseReason
+from gateway.sessions.context import SessionContext
+from gateway.sessions.credentials import is_address_allowed
+from gateway.sessions.handler import SessionHandler
+from gateway.sessions.owned_session import OwnedSession
+from gateway.sessions.ports.logon import LogonHandler
+from gateway.transport.held_input import PauseReason
 from tests.kit.fix_client import framed, numbers, utc_now, values
 from tests.kit.in_process_venue import COPIES, PASSWORD_HASH, Venue, blocked_password_checks, rejected_logons, venue
 from tests.kit.records import session_set
@@ -252,7 +252,7 @@ async def test_logon_burst_neither_times_out_nor_blocks_trading(monkeypatch: pyt
             await live.order("A1", "buy 10 ALFA 9.90")
             assert values(await live.frames(1), 150) == ["0"]
             # The queue has outlasted the timeout. How long the sessions now take to acquire depends on the machine.
-            monkeypatch.setattr("ordinal.gateway.sessions.ports.logon.LogonHandler._restart_timer", lambda _: None)
+            monkeypatch.setattr("gateway.sessions.ports.logon.LogonHandler._restart_timer", lambda _: None)
             resume.set()
             answers = [await member.frames(1) for member in members]
         assert answers == [[f"35=A|49=ORDINAL|56={name}|34=1|52=T|98=0|108=30|"] for name in names]

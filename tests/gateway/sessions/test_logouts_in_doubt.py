@@ -2,11 +2,11 @@
 
 import pytest
 
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.trading.operator_commands import SessionReset
-from ordinal.exchange.records.trading.reference_data import SessionDisabled
-from ordinal.gateway.clock import instant
-from ordinal.runtime.times import SECOND_NS
+from exchange.records.codec import encode
+from exchange.records.trading.operator_commands import SessionReset
+from exchange.records.trading.reference_data import SessionDisabled
+from exchange.runtime.times import SECOND_NS
+from gateway.clock import instant
 from tests.kit.fix_client import FixClient, values
 from tests.kit.in_process_venue import Venue, venue
 from tests.kit.waiting import until

@@ -4,11 +4,11 @@ import asyncio
 
 import pytest
 
-from ordinal.exchange.pacer import Pacer
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.trading.news import NewsPublished
-from ordinal.exchange.records.trading.reference_data import InstrumentDelisted
-from ordinal.exchange.telemetry.status import count_rejected_reports
+from exchange.records.codec import encode
+from exchange.records.trading.news import NewsPublished
+from exchange.records.trading.reference_data import InstrumentDelisted
+from exchange.runtime.pacer import Pacer
+from exchange.telemetry.status import count_rejected_reports
 from tests.kit.fix_client import FixClient, numbers
 from tests.kit.in_process_venue import Venue
 from tests.kit.records import instrument_set

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ordinal.gateway.sessions.reset_schedule import ResetSchedule, ScheduledResets
+from gateway.sessions.reset_schedule import ResetSchedule, ScheduledResets
 
 _A_DAY = 86_400
 

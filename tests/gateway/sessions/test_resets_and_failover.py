@@ -7,10 +7,10 @@ from itertools import product
 
 import pytest
 
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.platform.epochs import RecordsLost
-from ordinal.exchange.records.trading.operator_commands import InstrumentResumed, SessionReset
-from ordinal.gateway.fix.codec.fields import timestamp_text
+from exchange.records.codec import encode
+from exchange.records.platform.epochs import RecordsLost
+from exchange.records.trading.operator_commands import InstrumentResumed, SessionReset
+from gateway.fix.codec.fields import timestamp_text
 from tests.gateway.sessions.conftest import Days
 from tests.kit.fix_client import FixClient, framed, numbers, utc_now, values
 from tests.kit.in_process_venue import NEVER_STALE_MS, Venue, set_schedule, venue

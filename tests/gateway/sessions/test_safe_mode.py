@@ -1,7 +1,7 @@
 """What a FIX member can do in safe mode."""
 
-from ordinal.exchange.hosting.safe_mode_request import SafeModeRequest, save_request
-from ordinal.exchange.records.trading.reference_data import SafeModeSet
+from exchange.hosting.safe_mode_request import SafeModeRequest, save_request
+from exchange.records.trading.reference_data import SafeModeSet
 from tests.kit.in_process_venue import venue
 
 LOGON = "98=0|108=30|141=Y|554=demo|925=mine-from-now-on|"

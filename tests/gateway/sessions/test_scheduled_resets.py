@@ -3,10 +3,10 @@
 import pytest
 from msgspec import structs
 
-from ordinal.exchange.records.partitions import SESSION
-from ordinal.gateway import run_gateway
-from ordinal.gateway.clock import instant
-from ordinal.runtime.times import Instant
+from exchange.records.partitions import SESSION
+from exchange.runtime.times import Instant
+from gateway import run_gateway
+from gateway.clock import instant
 from tests.gateway.sessions.conftest import Days
 from tests.kit.fix_client import FixClient, numbers, utc_now, values
 from tests.kit.in_process_venue import Venue, session_with, set_schedule, tick, venue

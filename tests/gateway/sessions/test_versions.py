@@ -3,7 +3,7 @@
 import pytest
 from msgspec import structs
 
-from ordinal.gateway.fix.dictionary.tags import Version
+from gateway.fix.dictionary.tags import Version
 from tests.kit.fix_client import FixClient, utc_now, values
 from tests.kit.in_process_venue import Venue, venue
 

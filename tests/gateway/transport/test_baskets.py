@@ -5,13 +5,13 @@ from collections.abc import Callable
 
 import pytest
 
-from ordinal.exchange.operating_system import USES_LINUX_CALLS
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.trading.reference_data import LimitSet
-from ordinal.gateway.clock import instant
-from ordinal.gateway.order_entry.admission import CutOffDetector
-from ordinal.gateway.transport.held_input import PauseReason
-from ordinal.runtime.times import SECOND_NS, Instant
+from exchange.records.codec import encode
+from exchange.records.trading.reference_data import LimitSet
+from exchange.runtime.operating_system import USES_LINUX_CALLS
+from exchange.runtime.times import SECOND_NS, Instant
+from gateway.clock import instant
+from gateway.order_entry.admission import CutOffDetector
+from gateway.transport.held_input import PauseReason
 from tests.kit.fix_client import FixClient, utc_now, values
 from tests.kit.in_process_venue import Venue, venue
 from tests.kit.waiting import until

@@ -2,8 +2,8 @@
 
 import pytest
 
-from ordinal.gateway.transport.held_input import HeldInput, PauseReason
-from ordinal.runtime.times import Instant, MonotonicNs, UtcNs
+from exchange.runtime.times import Instant, MonotonicNs, UtcNs
+from gateway.transport.held_input import HeldInput, PauseReason
 
 NOW = Instant(monotonic=MonotonicNs(900), wall=UtcNs(0))
 

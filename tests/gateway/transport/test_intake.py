@@ -5,14 +5,14 @@ import socket
 
 import pytest
 
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.trading.operator_commands import SessionReset
-from ordinal.gateway.clock import instant
-from ordinal.gateway.order_entry.admission import CutOffDetector
-from ordinal.gateway.sessions.handler import ConnectionEnd
-from ordinal.gateway.transport.intake import Intake
-from ordinal.gateway.transport.ledger_brake import LedgerBrake
-from ordinal.gateway.transport.turns import Turns
+from exchange.records.codec import encode
+from exchange.records.trading.operator_commands import SessionReset
+from gateway.clock import instant
+from gateway.order_entry.admission import CutOffDetector
+from gateway.sessions.handler import ConnectionEnd
+from gateway.transport.intake import Intake
+from gateway.transport.ledger_brake import LedgerBrake
+from gateway.transport.turns import Turns
 from tests.kit.fix_client import FixClient, utc_now, values
 from tests.kit.in_process_venue import Venue, venue
 from tests.kit.waiting import until
@@ -150,7 +150,7 @@ async def test_member_that_dies_with_a_queue_is_disconnected_before_the_queue_is
     count: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     if count > 1_000:  # only a dead host can then be told from a client that is still writing
-        monkeypatch.setattr("ordinal.gateway.transport.fix_connection.is_host_answering", lambda _: False)
+        monkeypatch.setattr("gateway.transport.fix_connection.is_host_answering", lambda _: False)
     async with venue(messages_per_s=50) as running:
         acme = await running.logged_on(heart_bt_int=1, receive_buffer=1_024)
         fix = running.fix()
@@ -164,7 +164,7 @@ async def test_member_that_dies_with_a_queue_is_disconnected_before_the_queue_is
 async def test_member_that_closes_with_a_queue_is_disconnected_before_the_queue_is_processed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("ordinal.gateway.transport.fix_connection.LINGER_S", 0.05)
+    monkeypatch.setattr("gateway.transport.fix_connection.LINGER_S", 0.05)
     async with venue(messages_per_s=50) as running:
         acme = await running.logged_on()
         fix = running.fix()
@@ -201,7 +201,7 @@ async def test_silence_counts_from_the_arrival_of_a_queue_and_not_from_its_end()
 
 
 async def test_long_and_old_queue_ends_the_session(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("ordinal.gateway.order_entry.application.LONGEST_QUEUE_S", 0)
+    monkeypatch.setattr("gateway.order_entry.application.LONGEST_QUEUE_S", 0)
     async with venue(messages_per_s=50) as running:
         acme = await running.logged_on()
         await flood(acme, 3_000)
@@ -214,7 +214,7 @@ async def test_long_and_old_queue_ends_the_session(monkeypatch: pytest.MonkeyPat
 async def test_reset_waits_for_a_queue_or_else_cancels_on_disconnect(
     wait_s: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("ordinal.gateway.sessions.ports.registry.RESET_WAIT_S", wait_s)
+    monkeypatch.setattr("gateway.sessions.ports.registry.RESET_WAIT_S", wait_s)
     async with venue(in_flight_orders=1) as running:
         acme = await running.logged_on()
         owned = running.session().owned

@@ -6,13 +6,13 @@ from dataclasses import dataclass, field
 import pytest
 from msgspec.structs import asdict
 
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.ledger.operations import Deposit
-from ordinal.exchange.records.ledger.trades import TradeExecuted
-from ordinal.exchange.records.ledger.transactions import Status, Transaction
-from ordinal.exchange.records.trading.user_feed import FeedHeartbeat, Fill
-from ordinal.exchange.streams.api import StreamSample
-from ordinal.gateway.transport.ledger_brake import BACKLOG_CHECK_MS, LedgerBrake
+from exchange.records.codec import encode
+from exchange.records.ledger.operations import Deposit
+from exchange.records.ledger.trades import TradeExecuted
+from exchange.records.ledger.transactions import Status, Transaction
+from exchange.records.trading.user_feed import FeedHeartbeat, Fill
+from exchange.streams.api import StreamSample
+from gateway.transport.ledger_brake import BACKLOG_CHECK_MS, LedgerBrake
 from tests.kit.records import half
 
 MS = 1_000_000

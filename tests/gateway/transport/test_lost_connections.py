@@ -9,9 +9,9 @@ from unittest.mock import Mock
 import pytest
 import uvloop
 
-from ordinal.gateway.sessions.journal import SessionJournal
-from ordinal.gateway.transport.fix_connection import FixConnection
-from ordinal.gateway.transport.held_input import PauseReason
+from gateway.sessions.journal import SessionJournal
+from gateway.transport.fix_connection import FixConnection
+from gateway.transport.held_input import PauseReason
 from tests.kit.fix_client import FixClient, numbers, utc_now, values
 from tests.kit.in_process_venue import USER_PARTITIONS, Venue, venue
 from tests.kit.waiting import until

@@ -3,9 +3,9 @@
 import pytest
 from structlog.testing import CapturingLogger
 
-from ordinal.exchange.telemetry.status import RejectedLogon
-from ordinal.gateway.transport import reject_history
-from ordinal.runtime.times import SECOND_NS
+from exchange.runtime.times import SECOND_NS
+from exchange.telemetry.status import RejectedLogon
+from gateway.transport import reject_history
 
 
 def test_log_lines_are_bounded_for_each_session_and_code(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -4,12 +4,12 @@ import asyncio
 
 import pytest
 
-from ordinal.gateway.clock import instant
-from ordinal.gateway.messages.rejects import GatewayRejectReason
-from ordinal.gateway.sessions.handler import ConnectionEnd
-from ordinal.gateway.transport.fix_connection import FixConnection
-from ordinal.gateway.transport.held_input import PauseReason
-from ordinal.runtime.times import SECOND_NS, Instant
+from exchange.runtime.times import SECOND_NS, Instant
+from gateway.clock import instant
+from gateway.messages.rejects import GatewayRejectReason
+from gateway.sessions.handler import ConnectionEnd
+from gateway.transport.fix_connection import FixConnection
+from gateway.transport.held_input import PauseReason
 from tests.kit.fix_client import FixClient, numbers, utc_now, values
 from tests.kit.in_process_venue import Venue, venue
 from tests.kit.waiting import until
@@ -89,7 +89,7 @@ async def test_gateway_survives_a_burst_of_rejects(running: Venue) -> None:
 
 
 async def test_gateway_survives_thousands_of_open_mass_requests(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("ordinal.gateway.transport.intake.MIN_WINDOW", 10**6)
+    monkeypatch.setattr("gateway.transport.intake.MIN_WINDOW", 10**6)
     async with venue(in_flight_orders=5_000) as running:
         client = await running.logged_on()
         await running.stop_client("matcher")
@@ -107,7 +107,7 @@ async def test_gateway_survives_thousands_of_open_mass_requests(monkeypatch: pyt
 async def test_lingering_connection_does_not_block_the_next_logon(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("ordinal.gateway.transport.fix_connection.LINGER_S", 1_000)
+    monkeypatch.setattr("gateway.transport.fix_connection.LINGER_S", 1_000)
     async with venue(outbound_bytes=LIMIT) as running:
         stuck = await end_with_megabytes_unsent(running)
         again = await running.logging_on(number=running.session().numbers[0])
@@ -116,7 +116,7 @@ async def test_lingering_connection_does_not_block_the_next_logon(
 
 
 async def test_lingering_connection_is_aborted(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("ordinal.gateway.transport.fix_connection.LINGER_S", 0.01)
+    monkeypatch.setattr("gateway.transport.fix_connection.LINGER_S", 0.01)
     async with venue(outbound_bytes=LIMIT) as running:
         stuck = await end_with_megabytes_unsent(running)
         await until(lambda: stuck not in running.fix_port().acceptor.connections)
@@ -210,9 +210,9 @@ async def cancel_all_on_a_held_disk(running: Venue, client: FixClient, open_orde
 async def test_mass_cancel_reports_respect_unsettled_seq_nums(
     is_live: bool, run_records: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("ordinal.exchange.streams.local.stream_writer._RUN_RECORDS", run_records)
+    monkeypatch.setattr("exchange.streams.local.stream_writer._RUN_RECORDS", run_records)
     if is_live:  # as for a block of reports with different causes
-        monkeypatch.setattr("ordinal.gateway.sessions.delivery.dispatcher._BULK_RECORDS", 10_000)
+        monkeypatch.setattr("gateway.sessions.delivery.dispatcher._BULK_RECORDS", 10_000)
     async with venue(unsettled_seq_nums=8_200) as running:
         client = await running.logged_on()
         for start in range(0, 9_000, 3_000):
@@ -235,7 +235,7 @@ async def test_mass_cancel_reports_respect_unsettled_seq_nums(
 async def test_live_reports_respect_a_small_unsettled_seq_nums(
     run_records: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("ordinal.exchange.streams.local.stream_writer._RUN_RECORDS", run_records)
+    monkeypatch.setattr("exchange.streams.local.stream_writer._RUN_RECORDS", run_records)
     async with venue(unsettled_seq_nums=40) as running:
         client = await running.logged_on()
         ids = [f"A{number}" for number in range(90)]  # too few for their mass cancel to count as bulk reports

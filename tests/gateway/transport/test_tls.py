@@ -8,7 +8,7 @@ from pathlib import Path
 
 import trustme
 
-from ordinal.exchange.streams.tls import TlsEntry, client_context, server_context
+from exchange.streams.tls import TlsEntry, client_context, server_context
 from tests.kit.in_process_venue import Venue, enable_mutual_tls
 from tests.kit.waiting import until
 

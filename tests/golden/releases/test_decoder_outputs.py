@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from ordinal.exchange.records.positions import Record
+from exchange.records.positions import Record
 from tests.golden.recordings import CASES, load, load_inputs, path_of, run_decoder
 
 RELEASE = Path(__file__).parent / "1.0.0"

@@ -18,14 +18,14 @@ from typing import Literal, get_args, get_origin
 import msgspec
 import pytest
 
+from exchange.hosting.engine import open_local_history
+from exchange.records.codec import encode
+from exchange.records.registry import decode_record
+from exchange.records.tables import Table, flatten_annotation, list_keys
+from exchange.records.trading import entities
+from exchange.records.trading.additions import find_required_rules, list_gates
+from exchange.runtime.times import DAY_NS
 from ordinal.cli.app import run_command
-from ordinal.exchange.hosting.engine import open_local_history
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.registry import decode_record
-from ordinal.exchange.records.tables import Table, flatten_annotation, list_keys
-from ordinal.exchange.records.trading import entities
-from ordinal.exchange.records.trading.additions import find_required_rules, list_gates
-from ordinal.runtime.times import DAY_NS
 from ordinal.web.public_api import run_tape_query
 from ordinal.web.public_api.ranges import PageQuery, Place, TapeQuery, TapeSource
 from tests.golden.releases.recorder import RELEASES, copy_as_data, unpack, using

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from ordinal.exchange import operating_system
+from exchange.runtime import operating_system
 from tests.kit.macos.sitecustomize import imitate_macos
 
 needs_linux = pytest.mark.skipif(sys.platform != "linux", reason="needs Linux, such as its /proc or 127.0.0.2")

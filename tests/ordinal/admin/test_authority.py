@@ -9,6 +9,8 @@ from typing import Any
 
 import pytest
 
+from exchange.hosting.pending_commands import PendingCommands
+from exchange.records.trading.operator_commands import KillScope, KillSwitchSet
 from ordinal import AsyncClient
 from ordinal.admin.controls.emergency import run_emergency_command
 from ordinal.admin.operator_peer import Confirmation, OperatorPeer, operator_peer
@@ -17,8 +19,6 @@ from ordinal.api.admin_messages import PREFIX, AdminCall, CorrectTrade
 from ordinal.client import AdminClient, ApiError, Instrument, Token, connect_admin
 from ordinal.config.deployment import load_deployment
 from ordinal.errors import UnreachableError
-from ordinal.exchange.hosting.pending_commands import PendingCommands
-from ordinal.exchange.records.trading.operator_commands import KillScope, KillSwitchSet
 from tests.kit.configs import DISTANT_DAY_END, deploy_stopped_demo, write_demo
 from tests.kit.running_venue import RunningVenue, running_venue
 from tests.kit.waiting import wait_for

@@ -9,17 +9,17 @@ from types import SimpleNamespace
 import pytest
 from msgspec import structs
 
+from exchange.records.codec import encode
+from exchange.records.trading.reject_reasons import RejectReason
+from exchange.records.trading.trade_tape import CommandRejected
+from exchange.streams.api import ReadRun
+from exchange.telemetry.status_socket import serve_status
 from ordinal.admin import operator_peer as peers
 from ordinal.admin.operator_peer import Confirmation, operator_peer
 from ordinal.admin.service import OperatorService
 from ordinal.client import AdminClient, ApiError, SetPhase
 from ordinal.config.deployment import resolve_deployment
 from ordinal.errors import UnreachableError
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.exchange.records.trading.trade_tape import CommandRejected
-from ordinal.exchange.streams.api import ReadRun
-from ordinal.exchange.telemetry.status_socket import serve_status
 from tests.kit.configs import demo_venue
 from tests.kit.running_venue import RunningVenue
 from tests.ordinal.monitor.demo_status import ACME_SESSION, hosted, process_status

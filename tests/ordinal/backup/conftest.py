@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from ordinal.exchange.matching.matcher import Matcher
+from exchange.matching.matcher import Matcher
 from tests.kit.configs import write_demo
 from tests.ordinal.backup.days import activate, run_day
 from tests.ordinal.backup.nights import REMOVES, Operator

@@ -5,25 +5,25 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
-from ordinal.exchange.decoding.checkpoints.checkpointer import encode_in_process
-from ordinal.exchange.decoding.decoder import Decoder
-from ordinal.exchange.decoding.driver import DecoderDriver
-from ordinal.exchange.decoding.runner import CheckpointLimits
-from ordinal.exchange.hosting.engine import open_local_history
-from ordinal.exchange.matching.matcher import Matcher
-from ordinal.exchange.partitioners.user_partitioner import UserPartitioner
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.platform.checkpoints import Checkpoint, decode_checkpoint
-from ordinal.exchange.records.platform.decoder_commands import DecoderActivated
-from ordinal.exchange.records.trading.order_entry import OrderType, Side, TimeInForce
-from ordinal.exchange.streams.access import Access
-from ordinal.exchange.streams.api import COMMITTED_1
-from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.exchange.streams.local.replication.repair import load_accepted_loss
-from ordinal.exchange.streams.local.storage.disk import DISK
-from ordinal.exchange.streams.local.storage.retainer import retain
-from ordinal.exchange.streams.local.storage.segment import list_segments
-from ordinal.exchange.streams.retention import Retention
+from exchange.decoding.checkpoints.checkpointer import encode_in_process
+from exchange.decoding.decoder import Decoder
+from exchange.decoding.driver import DecoderDriver
+from exchange.decoding.runner import CheckpointLimits
+from exchange.hosting.engine import open_local_history
+from exchange.matching.matcher import Matcher
+from exchange.partitioners.user_partitioner import UserPartitioner
+from exchange.records.codec import encode
+from exchange.records.platform.checkpoints import Checkpoint, decode_checkpoint
+from exchange.records.platform.decoder_commands import DecoderActivated
+from exchange.records.trading.order_entry import OrderType, Side, TimeInForce
+from exchange.streams.access import Access
+from exchange.streams.api import COMMITTED_1
+from exchange.streams.limits import StreamLimits
+from exchange.streams.local.replication.repair import load_accepted_loss
+from exchange.streams.local.storage.disk import DISK
+from exchange.streams.local.storage.retainer import retain
+from exchange.streams.local.storage.segment import list_segments
+from exchange.streams.retention import Retention
 from tests.kit.configs import demo_venue
 from tests.kit.local_streams import append, client, sequencer
 from tests.kit.logs import REFDATA

@@ -13,19 +13,17 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from ordinal.backup.manifest import hash_files
-from ordinal.cli.app import run_command
-from ordinal.exchange.hosting.engine import open_local_history
-from ordinal.exchange.hosting.local_storage import find_unaccepted_damage
-from ordinal.exchange.matching.matcher import Matcher
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.platform.checkpoints import Checkpoint, OutputEnd
-from ordinal.exchange.records.platform.decoder_commands import PositionQuarantined
-from ordinal.exchange.records.positions import Outputs
-from ordinal.exchange.streams.local.protocol.block import HEADER_SIZE
-from ordinal.exchange.streams.local.storage.disk import DISK
-from ordinal.exchange.streams.local.storage.log_table import SegmentIndex
-from ordinal.exchange.streams.local.storage.segment import (
+from exchange.hosting.engine import open_local_history
+from exchange.hosting.local_storage import find_unaccepted_damage
+from exchange.matching.matcher import Matcher
+from exchange.records.codec import encode
+from exchange.records.platform.checkpoints import Checkpoint, OutputEnd
+from exchange.records.platform.decoder_commands import PositionQuarantined
+from exchange.records.positions import Outputs
+from exchange.streams.local.protocol.block import HEADER_SIZE
+from exchange.streams.local.storage.disk import DISK
+from exchange.streams.local.storage.log_table import SegmentIndex
+from exchange.streams.local.storage.segment import (
     SEGMENT_HEADER_SIZE,
     SegmentBytes,
     encode_index,
@@ -34,7 +32,9 @@ from ordinal.exchange.streams.local.storage.segment import (
     read_blocks,
     write_archive,
 )
-from ordinal.exchange.streams.retention import ARCHIVE, REMOVE
+from exchange.streams.retention import ARCHIVE, REMOVE
+from ordinal.backup.manifest import hash_files
+from ordinal.cli.app import run_command
 from tests.kit.configs import write_demo
 from tests.ordinal.backup.days import CHECKPOINTS, DATA, activate, apply_retention, list_checkpoints, run_day
 from tests.ordinal.backup.nights import REMOVES

@@ -10,16 +10,16 @@ from types import SimpleNamespace
 
 import pytest
 
+from exchange.hosting import local_storage
+from exchange.hosting.engine import open_local_history
+from exchange.streams.limits import StreamLimits
+from exchange.streams.local.replication.repair import load_accepted_loss, open_own_log
+from exchange.streams.retention import ARCHIVE, REMOVE
+from exchange.telemetry.status import PartitionStatus
 from ordinal.backup.manifest import hash_files
 from ordinal.cli.app import run_command
 from ordinal.config.loader import load_venue
 from ordinal.errors import UnreachableError
-from ordinal.exchange.hosting import local_storage
-from ordinal.exchange.hosting.engine import open_local_history
-from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.exchange.streams.local.replication.repair import load_accepted_loss, open_own_log
-from ordinal.exchange.streams.retention import ARCHIVE, REMOVE
-from ordinal.exchange.telemetry.status import PartitionStatus
 from ordinal.supervisor.node import lock_data_dir
 from tests.exchange.streams.local.storage import sealed_log
 from tests.kit.configs import NO_SERVERS, write_cluster, write_demo

@@ -8,13 +8,13 @@ from typing import Any
 
 import pytest
 
+from exchange.hosting.engine import open_local_history
+from exchange.hosting.last_backup import load_backup_time
+from exchange.streams.api import HistoryRemovedError
+from exchange.streams.retention import REMOVE
 from ordinal.backup import commands
 from ordinal.backup.manifest import hash_files
 from ordinal.config.loader import load_venue
-from ordinal.exchange.hosting.engine import open_local_history
-from ordinal.exchange.hosting.last_backup import load_backup_time
-from ordinal.exchange.streams.api import HistoryRemovedError
-from ordinal.exchange.streams.retention import REMOVE
 from tests.kit.configs import write_cluster, write_demo
 from tests.kit.disks import small_file_system
 from tests.kit.ports import CLUSTER_PORT_OFFSETS, free_port_base

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from ordinal.exchange.telemetry.status_socket import fetch_status
+from exchange.telemetry.status_socket import fetch_status
 from tests.kit.configs import DISTANT_DAY_END, write_cluster, write_demo
 from tests.kit.disks import small_file_system
 from tests.kit.fix_client import values

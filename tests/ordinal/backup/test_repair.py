@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
+from exchange.hosting.local_storage import find_unaccepted_damage, hash_file
+from exchange.streams.retention import ARCHIVE, REMOVE
 from ordinal.backup.manifest import hash_files
-from ordinal.exchange.hosting.local_storage import find_unaccepted_damage, hash_file
-from ordinal.exchange.streams.retention import ARCHIVE, REMOVE
 from tests.ordinal.backup.days import apply_retention, run_day
 from tests.ordinal.backup.nights import Operator, remove_parity, rot
 

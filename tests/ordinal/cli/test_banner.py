@@ -2,8 +2,8 @@
 
 import pytest
 
+from exchange.telemetry.status import SafeModeStatus
 from ordinal.cli.venue_command import print_banner
-from ordinal.exchange.telemetry.status import SafeModeStatus
 
 
 def test_venue_in_safe_mode_is_not_called_open(capsys: pytest.CaptureFixture[str]) -> None:

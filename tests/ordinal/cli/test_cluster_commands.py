@@ -17,15 +17,15 @@ from typing import Any
 
 import pytest
 
+from exchange.records.partitions import COMMAND
+from exchange.records.trading import plans
+from exchange.streams.jetstream.client import Ownership
+from exchange.telemetry.log import structlog
 from ordinal.admin.operator_peer import operator_peer
 from ordinal.cli.app import run_command
 from ordinal.client import connect_admin
 from ordinal.client.ledger import connect
 from ordinal.config.loader import load_venue
-from ordinal.exchange.records.partitions import COMMAND
-from ordinal.exchange.records.trading import plans
-from ordinal.exchange.streams.jetstream.client import Ownership
-from ordinal.exchange.telemetry.log import structlog
 from tests.kit.configs import CLUSTER, write_cluster
 from tests.kit.ports import free_port_base
 from tests.kit.program import ordinal

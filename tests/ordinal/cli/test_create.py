@@ -4,11 +4,11 @@ from pathlib import Path
 
 import pytest
 
+from exchange.hosting.pending_commands import PendingCommands
 from ordinal.cli.app import run_command
 from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import default_data_dir
 from ordinal.errors import CheckFailedError, UsageError
-from ordinal.exchange.hosting.pending_commands import PendingCommands
 from ordinal.supervisor.data_directory import prepare_start
 from tests.kit.configs import write_cluster, write_demo
 from tests.kit.operations import edit_config

@@ -26,9 +26,9 @@ HOLD_STREAMS = """
 import asyncio, pathlib, sys
 from ordinal.config.deployment import load_deployment
 from ordinal.config.process_plan import OPERATOR, peer_config
-from ordinal.exchange.hosting.engine import select_engine
-from ordinal.exchange.records.trading.plans import REQUESTS
-from ordinal.exchange.telemetry.log import set_up_logging
+from exchange.hosting.engine import select_engine
+from exchange.records.trading.plans import REQUESTS
+from exchange.telemetry.log import set_up_logging
 
 async def hold():
     deployment = load_deployment(pathlib.Path(sys.argv[1]))

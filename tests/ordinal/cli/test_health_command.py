@@ -7,8 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from ordinal.cli.health_command import run_command
-from ordinal.exchange.telemetry.status import (
+from exchange.telemetry.status import (
     Check,
     ChildStatus,
     Health,
@@ -20,7 +19,8 @@ from ordinal.exchange.telemetry.status import (
     ProcessStatus,
     ServiceFailure,
 )
-from ordinal.exchange.telemetry.status_socket import serve_status
+from exchange.telemetry.status_socket import serve_status
+from ordinal.cli.health_command import run_command
 
 CHILDREN = [ChildStatus(name, 1, ProcessState.RUNNING, 0, None) for name in ("matcher-a", "monitor")]
 OPEN = {"node": NodeStatus(CHILDREN, open=True, ready=True)}

@@ -7,12 +7,12 @@ from pathlib import Path
 
 import pytest
 
+from exchange.records.ledger.transactions import Status
 from ordinal.cli import ledger_commands
 from ordinal.cli.app import run_command
 from ordinal.client.ledger import connect
 from ordinal.config.loader import load_venue
 from ordinal.errors import ConfigError
-from ordinal.exchange.records.ledger.transactions import Status
 from ordinal.web.ledger_api.routes import ERROR_CODES, ROUTES
 from tests.kit.configs import CONFIGS, DEMO, LEDGER
 from tests.kit.running_venue import running_venue

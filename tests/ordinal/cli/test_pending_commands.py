@@ -9,6 +9,9 @@ from pathlib import Path
 
 import pytest
 
+from exchange.hosting import pending_commands
+from exchange.hosting.pending_commands import PendingCommand, PendingCommands
+from exchange.records.trading.operator_commands import KillScope, KillSwitchSet
 from ordinal.admin import operator_peer as peers
 from ordinal.admin.controls import emergency, pending
 from ordinal.admin.controls.emergency import run_emergency_command
@@ -16,9 +19,6 @@ from ordinal.cli.app import run_command
 from ordinal.config.deployment import resolve_deployment
 from ordinal.config.loader import load_venue
 from ordinal.errors import CheckFailedError, UnreachableError
-from ordinal.exchange.hosting import pending_commands
-from ordinal.exchange.hosting.pending_commands import PendingCommand, PendingCommands
-from ordinal.exchange.records.trading.operator_commands import KillScope, KillSwitchSet
 from ordinal.monitor.pending_rows import list_pending_commands
 from tests.kit.configs import DISTANT_DAY_END, deploy_stopped_demo, write_cluster, write_demo
 from tests.kit.fix_client import summarize_reports

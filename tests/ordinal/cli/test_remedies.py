@@ -8,12 +8,12 @@ from pathlib import Path
 
 import pytest
 
+from exchange.runtime.remedies import CommandTarget, format_command, set_command_target
 from ordinal.cli import dropcopy_commands
 from ordinal.cli.app import run_command
 from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import build_command_target, default_data_dir
 from ordinal.errors import CommandError
-from ordinal.runtime.remedies import CommandTarget, format_command, set_command_target
 from tests.kit.configs import CLUSTER, CONFIGS, SINGLE
 from tests.kit.ports import HOST, HTTP_OFFSET, PORT_OFFSETS, free_port_base
 from tests.kit.program import ORDINAL, ordinal

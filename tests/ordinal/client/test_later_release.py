@@ -3,10 +3,10 @@
 import msgspec
 import pytest
 
+from exchange.records.trading.rules import LATEST_RULES
 from ordinal.api.admin_messages import AdminCall
 from ordinal.client import AdminClient
 from ordinal.client.http import create_session
-from ordinal.exchange.records.trading.rules import LATEST_RULES
 
 NEW = {"added_later": {"any": 1}}
 INSTRUMENT = {"symbol": "ALFA", "tick": "0.01", "lot": "1", "largest_order": "10", "identifiers": NEW} | NEW

@@ -11,11 +11,11 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
+from exchange.ledger.service.limits import LedgerServiceLimits
 from ordinal.api.errors import ApiError
 from ordinal.api.time_limits import MEMBER_QUERY_TIMEOUT_S, PAGE_TIMEOUT_S, QUERY_TIMEOUT_S
 from ordinal.client import connect, connect_admin
 from ordinal.client.member import AsyncClient
-from ordinal.exchange.ledger.service.limits import LedgerServiceLimits
 from tests.tidy.sources import ROOT
 
 LEDGER_S = LedgerServiceLimits().ledger_timeout_ms / 1000

@@ -5,12 +5,12 @@ from pathlib import Path
 
 import pytest
 
+from exchange.hosting.process_config import load_process_config
+from exchange.streams.access import Access
+from exchange.streams.address import SequencerAddress
 from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import access_table, peer_config, plan_processes
 from ordinal.errors import UsageError
-from ordinal.exchange.hosting.process_config import load_process_config
-from ordinal.exchange.streams.access import Access
-from ordinal.exchange.streams.address import SequencerAddress
 from tests.kit.configs import demo_venue, write_demo
 from tests.kit.operations import add_credentials
 

@@ -5,11 +5,11 @@ from pathlib import Path
 
 import pytest
 
+from exchange.hosting.second_disk import accept_disk, explain_unknown_disk
 from ordinal.cli.app import run_command
 from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import plan_processes
 from ordinal.errors import CheckFailedError, ConfigError
-from ordinal.exchange.hosting.second_disk import accept_disk, explain_unknown_disk
 from ordinal.supervisor.data_directory import prepare_start
 from tests.kit.configs import write_cluster, write_demo
 from tests.kit.operations import edit_config

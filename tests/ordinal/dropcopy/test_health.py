@@ -4,9 +4,9 @@ from dataclasses import replace
 
 import pytest
 
+from exchange.runtime.times import SECOND_NS
 from ordinal.dropcopy.endpoints import render_metrics
 from ordinal.dropcopy.health import ConsumerFacts, Facts, OpenHole, SourceFacts, assess_health, report_outage
-from ordinal.runtime.times import SECOND_NS
 from tests.ordinal.dropcopy.rig import NOW, make_config
 
 OLD = NOW - 11 * SECOND_NS

@@ -5,12 +5,12 @@ from typing import NamedTuple
 
 import pytest
 
+from exchange.runtime.times import SECOND_NS
 from ordinal.dropcopy.booking.reconcile import reconcile
 from ordinal.dropcopy.consumers.accept_loss import accept_hole
 from ordinal.dropcopy.health import assess_health, read_facts
 from ordinal.dropcopy.recorder.batch import Batch
 from ordinal.dropcopy.recorder.recorder import commit_batch
-from ordinal.runtime.times import SECOND_NS
 from tests.ordinal.dropcopy.booking.books import Books
 from tests.ordinal.dropcopy.recorder.harness import Harness
 from tests.ordinal.dropcopy.rig import NOW

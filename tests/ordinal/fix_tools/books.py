@@ -1,7 +1,7 @@
 """Reads the books of a running venue."""
 
+from exchange.hosting.engine import open_local_history
 from ordinal.config.loader import load_venue
-from ordinal.exchange.hosting.engine import open_local_history
 from ordinal.history.book import view_book
 from tests.kit.running_venue import RunningVenue
 

@@ -10,12 +10,12 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from exchange.hosting.engine import open_local_history
+from exchange.records.codec import try_decode
+from exchange.records.trading.trade_tape import Trade
 from ordinal.cli.app import run_command
 from ordinal.config.loader import check_self_contained, load_venue
 from ordinal.errors import ConfigError
-from ordinal.exchange.hosting.engine import open_local_history
-from ordinal.exchange.records.codec import try_decode
-from ordinal.exchange.records.trading.trade_tape import Trade
 from ordinal.supervisor.supervision import pid_of
 from tests.kit.configs import DEMO, write_demo
 from tests.kit.operations import admin

@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
+from exchange.runtime.times import SECOND_NS
 from ordinal.errors import UnreachableError, UsageError
 from ordinal.fix_tools.certify import Certification, play_all, render_record
 from ordinal.fix_tools.transcript import Placeholders, TranscriptError, compare_messages, frame_to_send, read_transcript
-from ordinal.runtime.times import SECOND_NS
 from tests.kit.fix_client import framed
 from tests.kit.ports import free_port
 from tests.kit.program import ordinal

@@ -4,11 +4,11 @@ from random import Random
 
 import pytest
 
+from gateway.fix.codec.fields import Fields
 from ordinal.fix_tools.bots.market_model import BotInstrument, MarketModel
 from ordinal.fix_tools.bots.strategies import Strategy, make_market, take_liquidity
 from ordinal.fix_tools.bots.trader import Trader
 from ordinal.fix_tools.requests import Cancel, FixSide, FixTimeInForce, NewOrderSingle, Request
-from ordinal.gateway.fix.codec.fields import Fields
 
 INSTRUMENT = BotInstrument("DLTA", (1, 2, 1, 0), 10**6, price=1000, volatility=1.0, size=10)
 

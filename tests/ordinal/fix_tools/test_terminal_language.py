@@ -6,8 +6,8 @@ import pytest
 from rich.console import Console
 from rich.table import Table
 
+from gateway.fix.codec.fields import Fields
 from ordinal.fix_tools.terminal_language import HELP, InvalidCommandError, Terminal, list_completions
-from ordinal.gateway.fix.codec.fields import Fields
 
 NOON = 1_700_000_000_000_000_000
 SENT = "60=20231114-22:13:20.000000"

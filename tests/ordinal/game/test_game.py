@@ -12,10 +12,10 @@ from typing import Any
 
 import pytest
 
+from exchange.hosting.safe_mode_request import SafeModeRequest, save_request
 from ordinal import ApiError
 from ordinal.client.local_book import Book
 from ordinal.client.member import AsyncClient
-from ordinal.exchange.hosting.safe_mode_request import SafeModeRequest, save_request
 from ordinal.game.case import Bot, parse_case
 from ordinal.game.draws import Estimate
 from ordinal.game.house import HouseBot, Market

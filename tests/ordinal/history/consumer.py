@@ -8,9 +8,9 @@ from typing import Any
 import msgspec
 import pytest
 
+from exchange.hosting.engine import open_local_history
+from exchange.records.positions import End, Epoch
 from ordinal.api.errors import ApiError
-from ordinal.exchange.hosting.engine import open_local_history
-from ordinal.exchange.records.positions import End, Epoch
 from ordinal.history.pages import PageQuery, PageReader, SettledEnd
 
 

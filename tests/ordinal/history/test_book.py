@@ -7,12 +7,11 @@ import pytest
 from msgspec import json
 from rich.console import Console
 
-from ordinal.errors import UnreachableError, UsageError
-from ordinal.exchange.hosting.book_socket import BookView, PriceLevel
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.positions import End
-from ordinal.exchange.records.trading.operator_commands import InstrumentHalted, PhaseSet
-from ordinal.exchange.records.trading.order_entry import (
+from exchange.hosting.book_socket import BookView, PriceLevel
+from exchange.records.codec import encode
+from exchange.records.positions import End
+from exchange.records.trading.operator_commands import InstrumentHalted, PhaseSet
+from exchange.records.trading.order_entry import (
     NewOrder,
     OrderAttributes,
     OrderOptions,
@@ -20,7 +19,8 @@ from ordinal.exchange.records.trading.order_entry import (
     Side,
     TimeInForce,
 )
-from ordinal.exchange.records.trading.phases import TradingPhase
+from exchange.records.trading.phases import TradingPhase
+from ordinal.errors import UnreachableError, UsageError
 from ordinal.history.book import print_book, view_book
 from ordinal.history.venue_log import observer_config, read_log
 from tests.kit.configs import demo_venue

@@ -10,26 +10,26 @@ import msgspec
 import pytest
 from msgspec import inspect
 
-from ordinal.exchange.hosting.engine import open_local_history
-from ordinal.exchange.records.codec import Payload, encode
-from ordinal.exchange.records.kinds import Kind
-from ordinal.exchange.records.ledger.operations import (
+from exchange.hosting.engine import open_local_history
+from exchange.records.codec import Payload, encode
+from exchange.records.kinds import Kind
+from exchange.records.ledger.operations import (
     RegisterFunction,
     RemoveFunction,
     Submission,
     SubmissionWithOptions,
 )
-from ordinal.exchange.records.ledger.transactions import Status, Transaction
-from ordinal.exchange.records.platform.passwords import PasswordSet
-from ordinal.exchange.records.platform.projection import Projected
-from ordinal.exchange.records.positions import End, Epoch
-from ordinal.exchange.records.registry import SCHEMAS
-from ordinal.exchange.records.trading.entities import Participant, Token
-from ordinal.exchange.records.trading.news import NewsDelivered, NewsPublished
-from ordinal.exchange.records.trading.order_entry import HeldRequest
-from ordinal.exchange.records.trading.reference_data import JoiningOpened, TokenSet
-from ordinal.exchange.records.trading.scripts import SendMessage
-from ordinal.exchange.records.trading.trade_tape import ScriptedMessage
+from exchange.records.ledger.transactions import Status, Transaction
+from exchange.records.platform.passwords import PasswordSet
+from exchange.records.platform.projection import Projected
+from exchange.records.positions import End, Epoch
+from exchange.records.registry import SCHEMAS
+from exchange.records.trading.entities import Participant, Token
+from exchange.records.trading.news import NewsDelivered, NewsPublished
+from exchange.records.trading.order_entry import HeldRequest
+from exchange.records.trading.reference_data import JoiningOpened, TokenSet
+from exchange.records.trading.scripts import SendMessage
+from exchange.records.trading.trade_tape import ScriptedMessage
 from ordinal.history.pages import PageQuery, PageReader, SettledEnd
 from tests.kit.logs import write_log
 from tests.kit.records import new_order, session_set

@@ -8,14 +8,14 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from ordinal.exchange.hosting.engine import open_local_history
-from ordinal.exchange.record_text import record_to_json
-from ordinal.exchange.records.positions import Record
-from ordinal.exchange.streams.local.replication.repair import AcceptedLoss
-from ordinal.exchange.streams.retention import ARCHIVE, REMOVE
+from exchange.hosting.engine import open_local_history
+from exchange.record_text import record_to_json
+from exchange.records.positions import Record
+from exchange.runtime.times import LogTimeNs
+from exchange.streams.local.replication.repair import AcceptedLoss
+from exchange.streams.retention import ARCHIVE, REMOVE
 from ordinal.history import pages
 from ordinal.history.pages import PageReader
-from ordinal.runtime.times import LogTimeNs
 from tests.exchange.streams.contract.conftest import engine
 from tests.exchange.streams.contract.engines import STREAM, Engine, LocalEngine
 from tests.exchange.streams.local.storage import sealed_log

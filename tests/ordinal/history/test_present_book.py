@@ -9,10 +9,10 @@ from contextlib import ExitStack
 import pytest
 import structlog
 
+from exchange.hosting.book_socket import MAX_CONNECTIONS
+from exchange.hosting.status_client import locate_book_socket
+from exchange.runtime.operating_system import unix_address
 from ordinal.cli.app import run_command
-from ordinal.exchange.hosting.book_socket import MAX_CONNECTIONS
-from ordinal.exchange.hosting.status_client import locate_book_socket
-from ordinal.exchange.operating_system import unix_address
 from ordinal.history import book
 from tests.kit.configs import write_demo
 from tests.kit.fix_client import utc_now

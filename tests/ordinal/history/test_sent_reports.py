@@ -2,8 +2,8 @@
 
 import pytest
 
-from ordinal.exchange.hosting.engine import open_local_history
-from ordinal.exchange.records.platform.session_journal import STATE_EVERY
+from exchange.hosting.engine import open_local_history
+from exchange.records.platform.session_journal import STATE_EVERY
 from ordinal.history.sent_reports import JournalSearch
 from ordinal.history.trace import trace_order
 from tests.gateway.drop_copy.copies import set_desk_scope

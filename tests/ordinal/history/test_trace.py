@@ -6,12 +6,11 @@ from pathlib import Path
 import pytest
 from rich.console import Console
 
-from ordinal.errors import CheckFailedError, UsageError
-from ordinal.exchange.hosting.engine import open_local_history
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.positions import End
-from ordinal.exchange.records.trading.operator_commands import AmendTrade, CancelOnBehalf
-from ordinal.exchange.records.trading.order_entry import (
+from exchange.hosting.engine import open_local_history
+from exchange.records.codec import encode
+from exchange.records.positions import End
+from exchange.records.trading.operator_commands import AmendTrade, CancelOnBehalf
+from exchange.records.trading.order_entry import (
     CancelOrder,
     OrderType,
     PossDupRequest,
@@ -21,10 +20,11 @@ from ordinal.exchange.records.trading.order_entry import (
     TimeInForce,
     decode_order_stream,
 )
-from ordinal.exchange.records.trading.reference_data import LimitSet
-from ordinal.exchange.streams.api import HistoryRemovedError, LogError, RecordsLostError
-from ordinal.exchange.streams.local.history import LocalHistory
-from ordinal.exchange.streams.retention import REMOVE
+from exchange.records.trading.reference_data import LimitSet
+from exchange.streams.api import HistoryRemovedError, LogError, RecordsLostError
+from exchange.streams.local.history import LocalHistory
+from exchange.streams.retention import REMOVE
+from ordinal.errors import CheckFailedError, UsageError
 from ordinal.history.order_search import find_orders
 from ordinal.history.trace import TraceEntry, print_trace, trace_order
 from ordinal.history.venue_log import observer_config, read_log

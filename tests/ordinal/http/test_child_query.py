@@ -9,9 +9,9 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from exchange.hosting.process_config import LimitTable, ProcessConfig
+from exchange.streams.api import LogError
 from ordinal.api.errors import ApiError
-from ordinal.exchange.hosting.process_config import LimitTable, ProcessConfig
-from ordinal.exchange.streams.api import LogError
 from ordinal.http import child_query
 from ordinal.http.child_query import QueryRunner
 from tests.kit.waiting import DEADLINE_S, until

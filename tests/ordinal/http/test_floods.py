@@ -15,8 +15,8 @@ import structlog
 import trustme
 from aiohttp import web
 
-from ordinal.exchange.records.trading.entities import Token
-from ordinal.gateway.transport.turns import Lane, Share, get_turns
+from exchange.records.trading.entities import Token
+from gateway.transport.turns import Lane, Share, get_turns
 from ordinal.http.connections import HttpConnection, MeteredWebSocket, get_share
 from ordinal.http.disconnects import Disconnects
 from ordinal.http.limits import ListenerLimits
@@ -60,8 +60,8 @@ class WorkClock:
 
 @pytest.fixture(autouse=True)
 def use_work_clock(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("ordinal.gateway.transport.turns.time", WorkClock)
-    monkeypatch.setattr("ordinal.gateway.transport.turns._PREEMPTION_NS", 0)
+    monkeypatch.setattr("gateway.transport.turns.time", WorkClock)
+    monkeypatch.setattr("gateway.transport.turns._PREEMPTION_NS", 0)
 
 
 @dataclass

@@ -5,8 +5,8 @@ from pathlib import Path
 import pytest
 import trustme
 
+from exchange.streams.tls import TlsEntry
 from ordinal.api.errors import ApiError
-from ordinal.exchange.streams.tls import TlsEntry
 from ordinal.http.sites import Site, check_fetch_site, check_site, list_hosts
 
 SITE = Site(list_hosts(["0.0.0.0", "Venue.example.com"]))

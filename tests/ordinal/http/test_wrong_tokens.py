@@ -8,9 +8,9 @@ import aiohttp
 import pytest
 from structlog.testing import capture_logs
 
+from exchange.records.trading.entities import Token
+from gateway.transport import failed_logons
 from ordinal.api.schemas import Request
-from ordinal.exchange.records.trading.entities import Token
-from ordinal.gateway.transport import failed_logons
 from ordinal.http import wrong_tokens
 from ordinal.http.application import Defences, TokenGuard, create_application
 from ordinal.http.limits import ListenerLimits, RequestLimits

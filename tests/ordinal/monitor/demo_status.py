@@ -2,12 +2,11 @@
 
 from pathlib import Path
 
-from ordinal.config.process_plan import plan_processes
-from ordinal.exchange.hosting.polling import NOT_POLLED, PollResult
-from ordinal.exchange.hosting.process_config import ProcessConfig, Role
-from ordinal.exchange.hosting.status_client import NODE
-from ordinal.exchange.records.trading.rules import LATEST_RULES
-from ordinal.exchange.telemetry.status import (
+from exchange.hosting.polling import NOT_POLLED, PollResult
+from exchange.hosting.process_config import ProcessConfig, Role
+from exchange.hosting.status_client import NODE
+from exchange.records.trading.rules import LATEST_RULES
+from exchange.telemetry.status import (
     DecoderHostStatus,
     DecoderStatus,
     GatewayCounters,
@@ -24,6 +23,7 @@ from ordinal.exchange.telemetry.status import (
     SequencerStatus,
     SessionStatus,
 )
+from ordinal.config.process_plan import plan_processes
 from tests.kit.configs import demo_venue
 
 ACME_SESSION = SessionStatus("ACME-1", "gateway-1", "ACME", "order_entry", "sym-1", False, None, None, 0)

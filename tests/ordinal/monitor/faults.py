@@ -5,13 +5,13 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from exchange.hosting.safe_mode_request import SafeModeRequest, save_request
+from exchange.hosting.status_client import name_supervisor
+from exchange.records.trading.reference_data import ResultAnnounced
+from exchange.records.trading.rules import LATEST_RULES
+from exchange.telemetry import status as documents
+from exchange.telemetry.status import HostStatus, LinkStatus, NodeStatus, PartitionStatus
 from ordinal.config.venue import Venue
-from ordinal.exchange.hosting.safe_mode_request import SafeModeRequest, save_request
-from ordinal.exchange.hosting.status_client import name_supervisor
-from ordinal.exchange.records.trading.reference_data import ResultAnnounced
-from ordinal.exchange.records.trading.rules import LATEST_RULES
-from ordinal.exchange.telemetry import status as documents
-from ordinal.exchange.telemetry.status import HostStatus, LinkStatus, NodeStatus, PartitionStatus
 from ordinal.monitor.monitor import Monitor
 from tests.ordinal.monitor.demo_status import decoder_status, process_status, sequencer_status
 

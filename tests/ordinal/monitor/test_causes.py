@@ -11,13 +11,13 @@ from typing import Any
 
 import pytest
 
+from exchange.hosting.process_config import ProcessConfig
+from exchange.records.trading.phases import TradingPhase
+from exchange.telemetry.problems import Code
+from exchange.telemetry.status import TradingStatus
 from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import plan_processes
 from ordinal.config.venue import Venue
-from ordinal.exchange.hosting.process_config import ProcessConfig
-from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.telemetry.problems import Code
-from ordinal.exchange.telemetry.status import TradingStatus
 from ordinal.monitor import monitor as monitor_module
 from ordinal.monitor.monitor import Monitor
 from tests.kit.configs import CLUSTER, MONITORING, write_demo

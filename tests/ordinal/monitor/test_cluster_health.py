@@ -7,10 +7,8 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from ordinal.config.loader import load_venue
-from ordinal.config.process_plan import plan_processes
-from ordinal.exchange.hosting.polling import PollResult
-from ordinal.exchange.telemetry.status import (
+from exchange.hosting.polling import PollResult
+from exchange.telemetry.status import (
     ChildStatus,
     DecoderHostStatus,
     DiskStall,
@@ -31,6 +29,8 @@ from ordinal.exchange.telemetry.status import (
     StallResponse,
     StoreStatus,
 )
+from ordinal.config.loader import load_venue
+from ordinal.config.process_plan import plan_processes
 from ordinal.monitor.health import HealthEvaluator
 from ordinal.monitor.metrics import VenueCollector
 from ordinal.monitor.pipeline import PipelineObserver

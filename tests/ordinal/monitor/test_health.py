@@ -8,10 +8,10 @@ from functools import partial
 import pytest
 from msgspec import convert, structs, to_builtins
 
-from ordinal.exchange.hosting.polling import PollResult
-from ordinal.exchange.hosting.process_config import CommitterEntry, Role
-from ordinal.exchange.hosting.status_client import NODE
-from ordinal.exchange.telemetry.status import (
+from exchange.hosting.polling import PollResult
+from exchange.hosting.process_config import CommitterEntry, Role
+from exchange.hosting.status_client import NODE
+from exchange.telemetry.status import (
     Check,
     CheckpointStatus,
     ChildStatus,

@@ -3,8 +3,8 @@
 import pytest
 from structlog.testing import capture_logs
 
-from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.status import Health
+from exchange.telemetry.log import logger
+from exchange.telemetry.status import Health
 from ordinal.monitor import monitor
 from ordinal.monitor.monitor import HealthLog
 

@@ -5,11 +5,9 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from ordinal.config.loader import load_venue
-from ordinal.config.process_plan import plan_processes
-from ordinal.exchange.hosting.polling import PollResult
-from ordinal.exchange.records.ledger.names import SYSTEM_ACCOUNTS
-from ordinal.exchange.telemetry.status import (
+from exchange.hosting.polling import PollResult
+from exchange.records.ledger.names import SYSTEM_ACCOUNTS
+from exchange.telemetry.status import (
     DecoderHostStatus,
     Health,
     LedgerIndexes,
@@ -17,6 +15,8 @@ from ordinal.exchange.telemetry.status import (
     LinkStatus,
     PartitionStatus,
 )
+from ordinal.config.loader import load_venue
+from ordinal.config.process_plan import plan_processes
 from ordinal.monitor.health import HealthEvaluator
 from ordinal.monitor.metrics import VenueCollector
 from tests.kit.configs import LEDGER, demo_venue

@@ -6,8 +6,8 @@ import pytest
 from msgspec.structs import replace
 from prometheus_client import CollectorRegistry, generate_latest
 
-from ordinal.exchange.hosting.polling import PollResult
-from ordinal.exchange.telemetry.status import (
+from exchange.hosting.polling import PollResult
+from exchange.telemetry.status import (
     CheckpointStatus,
     DecoderHostStatus,
     DecoderStatus,
@@ -16,7 +16,7 @@ from ordinal.exchange.telemetry.status import (
     TradingStatus,
     UnreadReports,
 )
-from ordinal.gateway.messages.rejects import CODES
+from gateway.messages.rejects import CODES
 from ordinal.monitor.health import HealthEvaluator
 from ordinal.monitor.metrics import VenueCollector
 from tests.ordinal.monitor.demo_status import ACME_SESSION, monitor_config, round_at

@@ -6,15 +6,15 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
+from exchange.hosting.polling import NOT_POLLED, PollResult
+from exchange.hosting.process_config import ProcessConfig
+from exchange.hosting.status_client import NODE
+from exchange.runtime.times import DAY_NS
+from exchange.telemetry.status import Check, ChildStatus, Health, KillSwitchStatus, NodeStatus, ProcessState
 from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import plan_processes
-from ordinal.exchange.hosting.polling import NOT_POLLED, PollResult
-from ordinal.exchange.hosting.process_config import ProcessConfig
-from ordinal.exchange.hosting.status_client import NODE
-from ordinal.exchange.telemetry.status import Check, ChildStatus, Health, KillSwitchStatus, NodeStatus, ProcessState
 from ordinal.monitor.health import HealthEvaluator
 from ordinal.monitor.pipeline import Component, Pipeline, PipelineObserver
-from ordinal.runtime.times import DAY_NS
 from tests.kit.configs import CLEARING_DEMO, LEDGER, PROJECTIONS, write_demo
 from tests.ordinal.monitor.demo_status import ACME_SESSION, monitor_config, round_at, sequencer_status
 

@@ -15,7 +15,7 @@ from typing import NamedTuple
 import psycopg
 import pytest
 
-from ordinal.exchange.telemetry.status import OVERDUE_MS
+from exchange.telemetry.status import OVERDUE_MS
 from tests.kit.configs import MONITORING, replace_once, write_demo
 from tests.kit.fix_client import FixClient, utc_now
 from tests.kit.operations import administer, edit_config

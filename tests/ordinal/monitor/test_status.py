@@ -4,7 +4,7 @@ from io import StringIO
 
 from rich.console import Console
 
-from ordinal.exchange.telemetry.status import Cause, Check, HaltedInstrument, Health, RejectedLogon
+from exchange.telemetry.status import Cause, Check, HaltedInstrument, Health, RejectedLogon
 from ordinal.monitor.status import DecoderRow, RetentionRow, SessionSummary, VenueStatus, print_status
 
 

@@ -2,11 +2,11 @@
 
 from decimal import Decimal
 
-from ordinal.exchange.decoding.driver import DecoderDriver
-from ordinal.exchange.decoding.runner import CheckpointLimits
-from ordinal.exchange.matching.matcher import Matcher
-from ordinal.exchange.streams.api import SEQUENCED, ReadRun
-from ordinal.exchange.telemetry.status import DecoderHostStatus, DecoderStatus, TradingStatus
+from exchange.decoding.driver import DecoderDriver
+from exchange.decoding.runner import CheckpointLimits
+from exchange.matching.matcher import Matcher
+from exchange.streams.api import SEQUENCED, ReadRun
+from exchange.telemetry.status import DecoderHostStatus, DecoderStatus, TradingStatus
 from ordinal.monitor.trading import PartitionTotals, update_totals
 from tests.kit.in_process_venue import PARTITIONS, venue
 from tests.kit.waiting import until

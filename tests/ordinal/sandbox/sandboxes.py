@@ -8,8 +8,8 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
+from gateway.fix.dictionary.tags import BY_BEGIN_STRING
 from ordinal.client.sandbox import call_sandbox
-from ordinal.gateway.fix.dictionary.tags import BY_BEGIN_STRING
 from ordinal.testing import TemporaryVenue
 from tests.kit.dictionaries import stock_dictionaries, validate_frame
 from tests.kit.fix_client import FixClient, utc_now, values

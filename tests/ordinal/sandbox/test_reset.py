@@ -398,8 +398,8 @@ async def test_a_restart_keeps_the_numbers_the_orders_and_the_rules(sandbox: Run
 _LATE_MARKET_DATA = """
 import asyncio
 from ordinal.cli.console_script import main
-from ordinal.exchange.market_data.feed import MarketDataFeed
-from ordinal.gateway.market_data import application
+from exchange.market_data.feed import MarketDataFeed
+from gateway.market_data import application
 
 async def follow_late(*arguments, follow=MarketDataFeed.follow):
     await asyncio.sleep(1)

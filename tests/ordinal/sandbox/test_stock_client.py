@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from ordinal.gateway.fix.dictionary.tags import Version
+from gateway.fix.dictionary.tags import Version
 from tests.kit.stock_quickfix import StockClient
 from tests.ordinal.sandbox.sandboxes import RunningSandbox, rule
 from tests.soak import soak_after

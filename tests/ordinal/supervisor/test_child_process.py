@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from ordinal.exchange.operating_system import open_pidfd
+from exchange.runtime.operating_system import open_pidfd
 from ordinal.supervisor.child_process import ChildProcess, command_line, describe_exit
 from tests.kit.macos import needs_linux
 from tests.kit.waiting import until
@@ -41,8 +41,8 @@ def test_exit_status_is_formatted() -> None:
 
 
 def test_nothing_is_imported_from_the_working_directory() -> None:
-    assert command_line("ordinal.exchange.hosting.run_sequencer", Path("run/s.json")) == [
-        sys.executable, "-P", "-m", "ordinal.exchange.hosting.run_sequencer", "run/s.json",
+    assert command_line("exchange.hosting.run_sequencer", Path("run/s.json")) == [
+        sys.executable, "-P", "-m", "exchange.hosting.run_sequencer", "run/s.json",
     ]  # fmt: skip
 
 
@@ -54,7 +54,7 @@ time.sleep(60)
 """
 CHILD = """
 import os, time
-from ordinal.exchange.hosting.termination import exit_with_supervisor
+from exchange.hosting.termination import exit_with_supervisor
 parent = os.getppid()
 if {started}:
     exit_with_supervisor()

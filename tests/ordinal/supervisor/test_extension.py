@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
+from gateway.sessions.credentials import hashed_password
 from ordinal.config.loader import load_venue
-from ordinal.gateway.sessions.credentials import hashed_password
 from tests.kit.configs import CLEARING_DEMO, SYM_3, write_demo
 from tests.kit.fix_client import trade_once
 from tests.kit.operations import add_credentials, apply

@@ -15,7 +15,7 @@ from typing import BinaryIO
 
 import pytest
 
-from ordinal.exchange.telemetry.status_socket import fetch_status
+from exchange.telemetry.status_socket import fetch_status
 from tests.kit.configs import DEMO, PASSWORD_HASH
 from tests.kit.fix_client import FixClient, values
 from tests.kit.ports import PORT_OFFSETS, free_port_base

@@ -10,13 +10,13 @@ from pathlib import Path
 import pytest
 import trustme
 
+from exchange.streams.address import JetStreamAddress
+from exchange.streams.api import StreamClientError
+from exchange.streams.jetstream.connection import Connection, NoRespondersError
 from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import OBSERVER, OPERATOR, peer_config, plan_processes
 from ordinal.config.venue import Venue
 from ordinal.errors import ConfigError, UsageError
-from ordinal.exchange.streams.address import JetStreamAddress
-from ordinal.exchange.streams.api import StreamClientError
-from ordinal.exchange.streams.jetstream.connection import Connection, NoRespondersError
 from ordinal.supervisor import nats_server
 from ordinal.supervisor.nats_server import find_server, write_server_config
 from tests.kit.configs import EXTERNAL_SERVERS, NO_SERVERS, write_cluster

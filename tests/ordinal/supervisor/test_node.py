@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
+from exchange.hosting.engine import open_local_history
+from exchange.records.partitions import STATE, VENUE_PARTITIONS
+from exchange.runtime.operating_system import open_pidfd
 from ordinal import Client
-from ordinal.exchange.hosting.engine import open_local_history
-from ordinal.exchange.operating_system import open_pidfd
-from ordinal.exchange.records.partitions import STATE, VENUE_PARTITIONS
 from tests.kit.configs import DEMO, SINGLE, write_demo
 from tests.kit.local_streams import open_log
 from tests.kit.macos import imitate_in_new_processes, needs_linux

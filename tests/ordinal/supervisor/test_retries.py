@@ -10,11 +10,11 @@ from pathlib import Path
 
 import pytest
 
+from exchange.hosting.process_config import ProcessConfig
+from exchange.hosting.service import Service
+from exchange.telemetry.status import DecoderHostStatus
 from ordinal.cli.app import run_command
 from ordinal.config.process_plan import plan_processes
-from ordinal.exchange.hosting.process_config import ProcessConfig
-from ordinal.exchange.hosting.service import Service
-from ordinal.exchange.telemetry.status import DecoderHostStatus
 from ordinal.supervisor import restarts
 from ordinal.supervisor.crash_count import CrashCount
 from ordinal.supervisor.host import Host

@@ -9,12 +9,12 @@ from typing import Any
 import pytest
 from structlog.testing import capture_logs
 
+from exchange.hosting.process_config import ProcessConfig
+from exchange.hosting.service import Service
+from exchange.runtime import tasks
+from exchange.telemetry.status import DecoderHostStatus, LinkStatus, ServiceFailure
 from ordinal.config.process_plan import plan_processes
 from ordinal.errors import CheckFailedError
-from ordinal.exchange.hosting.process_config import ProcessConfig
-from ordinal.exchange.hosting.service import Service
-from ordinal.exchange.telemetry.status import DecoderHostStatus, LinkStatus, ServiceFailure
-from ordinal.runtime import tasks
 from ordinal.supervisor import host, slow_start, supervision
 from ordinal.supervisor.node import run_venue
 from ordinal.supervisor.slow_start import explain_unready

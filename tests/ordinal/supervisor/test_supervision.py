@@ -13,8 +13,8 @@ from pathlib import Path
 import pytest
 from msgspec import to_builtins
 
-from ordinal.exchange.telemetry.status import ProcessState, ProcessStatus
-from ordinal.exchange.telemetry.status_socket import serve_status
+from exchange.telemetry.status import ProcessState, ProcessStatus
+from exchange.telemetry.status_socket import serve_status
 from ordinal.supervisor import restarts
 from ordinal.supervisor.restarts import RestartPolicy
 from ordinal.supervisor.supervision import SupervisedProcess
@@ -25,8 +25,8 @@ pytestmark = pytest.mark.long
 STATUS_SERVER = """
     import asyncio, signal, sys
     from pathlib import Path
-    from ordinal.exchange.telemetry.status import ProcessStatus
-    from ordinal.exchange.telemetry.status_socket import serve_status
+    from exchange.telemetry.status import ProcessStatus
+    from exchange.telemetry.status_socket import serve_status
 
     async def main():
         server = await serve_status(Path(sys.argv[1]), "child", lambda: ProcessStatus(ready=True))

@@ -6,10 +6,10 @@ from pathlib import Path
 
 from aiohttp import ClientSession, web
 
+from exchange.hosting.status_client import StatusClient
+from exchange.records.trading.entities import Token
 from ordinal.admin.service import OperatorService
 from ordinal.config.deployment import Deployment
-from ordinal.exchange.hosting.status_client import StatusClient
-from ordinal.exchange.records.trading.entities import Token
 from ordinal.http.limits import HttpLimits, ListenerLimits
 from ordinal.http.listener import HttpListener, bind_tcp
 from ordinal.http.tokens import hash_token

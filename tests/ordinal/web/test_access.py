@@ -4,9 +4,9 @@ from dataclasses import replace
 
 import pytest
 
+from exchange.hosting.process_config import MonitorEntry
+from exchange.records.trading.entities import Token
 from ordinal.api.errors import ApiError
-from ordinal.exchange.hosting.process_config import MonitorEntry
-from ordinal.exchange.records.trading.entities import Token
 from ordinal.http.tokens import hash_token
 from ordinal.web.access import identify_viewer
 

@@ -5,8 +5,8 @@ from pathlib import Path
 
 from aiohttp import web
 
-from ordinal.exchange.records.trading.entities import Participant, Token
-from ordinal.exchange.records.trading.reference_data import JoiningOpened, ParticipantSet
+from exchange.records.trading.entities import Participant, Token
+from exchange.records.trading.reference_data import JoiningOpened, ParticipantSet
 from ordinal.http.connections import IS_INVITED
 from ordinal.http.tokens import hash_token
 from tests.ordinal.web.applications import build, create_monitor, list_routes, serve

@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 from aiohttp import web
 
-from ordinal.exchange.hosting.safe_mode_request import SafeModeRequest, save_request
-from ordinal.exchange.hosting.status_client import StatusClient
-from ordinal.exchange.records.trading.entities import Token
-from ordinal.exchange.records.trading.reference_data import SafeModeSet
+from exchange.hosting.safe_mode_request import SafeModeRequest, save_request
+from exchange.hosting.status_client import StatusClient
+from exchange.records.trading.entities import Token
+from exchange.records.trading.reference_data import SafeModeSet
 from ordinal.game import routes as game
 from ordinal.http.routes import Route
 from ordinal.http.tokens import hash_token

@@ -8,15 +8,15 @@ from typing import Any
 
 import pytest
 
+from exchange.market_data.state import InstrumentState, MarketState
+from exchange.records.trading.market_data import InstrumentDefined, MarkChanged, PublicTrade
+from exchange.records.trading.phases import TradingPhase
+from exchange.records.trading.reference_data import InstrumentDelisted, ResultAnnounced
+from exchange.records.trading.rules import LATEST_RULES, Rules
+from exchange.records.trading.terms import Terms
+from exchange.reference.venue_state import VenueState
 from ordinal.api.admin_messages import Position, Standing, Valuation
 from ordinal.api.ledger.responses import Balance
-from ordinal.exchange.market_data.state import InstrumentState, MarketState
-from ordinal.exchange.records.trading.market_data import InstrumentDefined, MarkChanged, PublicTrade
-from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.records.trading.reference_data import InstrumentDelisted, ResultAnnounced
-from ordinal.exchange.records.trading.rules import LATEST_RULES, Rules
-from ordinal.exchange.records.trading.terms import Terms
-from ordinal.exchange.reference.venue_state import VenueState
 from ordinal.web.valuation import (
     Prices,
     find_prices,

@@ -10,12 +10,12 @@ could have freed. A balance that falls beyond its line raises an alert. A settle
 from collections import Counter, deque
 from fractions import Fraction
 
-from ordinal.exchange.records.ledger.operations import Chain, Reversal
-from ordinal.exchange.records.ledger.trades import ConvertPositions, SettleContract, TradeExecuted
-from ordinal.exchange.records.ledger.transactions import OWN_SOURCE, Status, Transaction
-from ordinal.exchange.records.partitions import CLEARING
-from ordinal.exchange.records.trading.credit import BudgetRequested, BudgetReturned, GrantBudget, RevokeBudget
-from ordinal.exchange.records.trading.trade_tape import ContractSettled, Trade, TradeAmended
+from exchange.records.ledger.operations import Chain, Reversal
+from exchange.records.ledger.trades import ConvertPositions, SettleContract, TradeExecuted
+from exchange.records.ledger.transactions import OWN_SOURCE, Status, Transaction
+from exchange.records.partitions import CLEARING
+from exchange.records.trading.credit import BudgetRequested, BudgetReturned, GrantBudget, RevokeBudget
+from exchange.records.trading.trade_tape import ContractSettled, Trade, TradeAmended
 from tests.simulation.checkers.evidence import Evidence
 from tests.simulation.checkers.reference_ledger import SETTLEMENT, Key, SlowLedger
 from tests.simulation.ledger_clients import HISTORY_LIMIT, Reading

@@ -6,15 +6,15 @@ those of every running matcher.
 Malformed input is not covered: the load has none.
 """
 
-from ordinal.exchange.matching.matcher import Matcher
-from ordinal.exchange.records.platform.epochs import STREAM as EPOCHS
-from ordinal.exchange.records.registry import decode_record
-from ordinal.exchange.records.trading.credit import CREDIT
-from ordinal.exchange.records.trading.operator_commands import is_command_stream
-from ordinal.exchange.records.trading.order_entry import GATEWAY_STREAMS
-from ordinal.exchange.records.trading.reference_data import STREAM as REFERENCE_DATA
-from ordinal.exchange.records.trading.reference_data import decode_reference_data
-from ordinal.exchange.records.trading.trade_tape import BudgetReported, OpenInterestCounted, TermsSet
+from exchange.matching.matcher import Matcher
+from exchange.records.platform.epochs import STREAM as EPOCHS
+from exchange.records.registry import decode_record
+from exchange.records.trading.credit import CREDIT
+from exchange.records.trading.operator_commands import is_command_stream
+from exchange.records.trading.order_entry import GATEWAY_STREAMS
+from exchange.records.trading.reference_data import STREAM as REFERENCE_DATA
+from exchange.records.trading.reference_data import decode_reference_data
+from exchange.records.trading.trade_tape import BudgetReported, OpenInterestCounted, TermsSet
 from tests.exchange.matching.oracle import SlowMatcher
 from tests.simulation.checkers.evidence import Evidence
 

@@ -8,15 +8,15 @@ orders within budgets, and the balances checker keeps budgets within funds.
 from collections.abc import Iterator
 from typing import Any
 
-from ordinal.exchange.ledger.transactor.transactor import Transactor
-from ordinal.exchange.matching.matcher import Matcher
-from ordinal.exchange.records.ledger.names import TRANSACTIONS, trades_stream
-from ordinal.exchange.records.ledger.trades import TradeExecuted
-from ordinal.exchange.records.partitions import CLEARING
-from ordinal.exchange.records.registry import decode_record
-from ordinal.exchange.records.trading.credit import CREDIT, BudgetReport, RelayedEffect
-from ordinal.exchange.records.trading.trade_tape import STREAM as TAPE
-from ordinal.exchange.records.trading.trade_tape import BudgetReported, Trade, TradeAmended
+from exchange.ledger.transactor.transactor import Transactor
+from exchange.matching.matcher import Matcher
+from exchange.records.ledger.names import TRANSACTIONS, trades_stream
+from exchange.records.ledger.trades import TradeExecuted
+from exchange.records.partitions import CLEARING
+from exchange.records.registry import decode_record
+from exchange.records.trading.credit import CREDIT, BudgetReport, RelayedEffect
+from exchange.records.trading.trade_tape import STREAM as TAPE
+from exchange.records.trading.trade_tape import BudgetReported, Trade, TradeAmended
 from tests.simulation.checkers.evidence import Evidence
 
 _Event = tuple[Any, tuple[int, int]]

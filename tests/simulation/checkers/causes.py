@@ -1,6 +1,6 @@
 """Checks that every tape record refers to an earlier input record in the same partition."""
 
-from ordinal.exchange.records.trading.trade_tape import STREAM as TAPE
+from exchange.records.trading.trade_tape import STREAM as TAPE
 from tests.simulation.checkers.evidence import Evidence
 
 

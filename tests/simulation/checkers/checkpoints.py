@@ -6,8 +6,8 @@ Every position in a checkpoint must lie below that offset.
 The derivation checker covers the checkpointed state, through the output of decoders restored from it.
 """
 
-from ordinal.exchange.records.partitions import COMMAND, STATE
-from ordinal.exchange.records.platform.checkpoints import STREAMS, decode_checkpoint
+from exchange.records.partitions import COMMAND, STATE
+from exchange.records.platform.checkpoints import STREAMS, decode_checkpoint
 from tests.simulation.checkers.evidence import Evidence
 
 

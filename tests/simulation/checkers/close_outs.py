@@ -7,11 +7,11 @@ collateralized position, and takes no more cash than the command states. The bud
 from collections import Counter
 from fractions import Fraction
 
-from ordinal.exchange.records.registry import decode_record
-from ordinal.exchange.records.trading.entities import CLOSE_OUT_SESSIONS
-from ordinal.exchange.records.trading.operator_commands import CloseOut
-from ordinal.exchange.records.trading.order_entry import Side
-from ordinal.exchange.records.trading.trade_tape import Report, Trade, TradeAmended, TradeHalf
+from exchange.records.registry import decode_record
+from exchange.records.trading.entities import CLOSE_OUT_SESSIONS
+from exchange.records.trading.operator_commands import CloseOut
+from exchange.records.trading.order_entry import Side
+from exchange.records.trading.trade_tape import Report, Trade, TradeAmended, TradeHalf
 from tests.simulation.checkers.evidence import Evidence
 from tests.simulation.checkers.payments import CountedPositions
 from tests.simulation.hosting import QUOTE

@@ -12,18 +12,18 @@ from collections import Counter, defaultdict
 from dataclasses import dataclass, field
 from fractions import Fraction
 
-from ordinal.exchange.records.ledger.operations import Forced, Reversal
-from ordinal.exchange.records.ledger.trades import SettleContract, TradeBusted, TradeCorrected, TradeExecuted
-from ordinal.exchange.records.ledger.transactions import (
+from exchange.records.ledger.operations import Forced, Reversal
+from exchange.records.ledger.trades import SettleContract, TradeBusted, TradeCorrected, TradeExecuted
+from exchange.records.ledger.transactions import (
     ENTRIES_BEFORE_FEES,
     AlertReason,
     Hold,
     HoldClosed,
     Transaction,
 )
-from ordinal.exchange.records.trading.order_entry import Side
-from ordinal.exchange.records.trading.reference_data import InstrumentSet, ParticipantSet
-from ordinal.exchange.records.trading.trade_tape import Trade, TradeAmended
+from exchange.records.trading.order_entry import Side
+from exchange.records.trading.reference_data import InstrumentSet, ParticipantSet
+from exchange.records.trading.trade_tape import Trade, TradeAmended
 from tests.simulation.checkers.close_outs import is_close_out
 from tests.simulation.checkers.evidence import Evidence
 from tests.simulation.checkers.payments import CountedPositions, ListedTerms, read_fee

@@ -11,15 +11,15 @@ from collections import Counter
 from itertools import pairwise
 from typing import Any
 
-from ordinal.exchange.records.ledger.trades import ConvertPositions
-from ordinal.exchange.records.trading.order_entry import (
+from exchange.records.ledger.trades import ConvertPositions
+from exchange.records.trading.order_entry import (
     MassScope,
     MassStatusRequest,
     decode_order_stream,
     is_request,
     unwrap,
 )
-from ordinal.exchange.records.trading.trade_tape import (
+from exchange.records.trading.trade_tape import (
     MassStatusReported,
     OrderCanceled,
     OrderReplaced,
@@ -27,8 +27,8 @@ from ordinal.exchange.records.trading.trade_tape import (
     Report,
     Trade,
 )
-from ordinal.exchange.records.trading.user_feed import Fill
-from ordinal.gateway.sessions.delivery.dispatcher import recipients
+from exchange.records.trading.user_feed import Fill
+from gateway.sessions.delivery.dispatcher import recipients
 from tests.simulation.checkers.close_outs import is_close_out
 from tests.simulation.checkers.evidence import Evidence
 

@@ -16,17 +16,17 @@ from dataclasses import dataclass, field
 from fractions import Fraction
 from typing import NamedTuple
 
-from ordinal.exchange.records.ledger.trades import TradeExecuted
-from ordinal.exchange.records.ledger.transactions import ENTRIES_BEFORE_FEES, Transaction
-from ordinal.exchange.records.trading.credit import (
+from exchange.records.ledger.trades import TradeExecuted
+from exchange.records.ledger.transactions import ENTRIES_BEFORE_FEES, Transaction
+from exchange.records.trading.credit import (
     BudgetRequested,
     BudgetReturned,
     BudgetsClosed,
     GrantBudget,
     RevokeBudget,
 )
-from ordinal.exchange.records.trading.reference_data import InstrumentSet, ParticipantSet
-from ordinal.exchange.records.trading.trade_tape import (
+from exchange.records.trading.reference_data import InstrumentSet, ParticipantSet
+from exchange.records.trading.trade_tape import (
     BudgetReported,
     OrderAccepted,
     OrderReplaced,

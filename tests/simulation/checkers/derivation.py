@@ -9,14 +9,14 @@ The replay uses the product's decoders, so it cannot detect a wrong rule. The bo
 from collections.abc import Iterator
 from functools import partial
 
-from ordinal.exchange.records.ledger.names import OPERATIONS_PREFIX, TRANSACTIONS
-from ordinal.exchange.records.partitions import CLEARING
-from ordinal.exchange.records.trading.clock import HEARTBEAT_STREAM as HEARTBEAT
-from ordinal.exchange.records.trading.credit import CREDIT
-from ordinal.exchange.records.trading.market_data import STREAM as MARKET_DATA
-from ordinal.exchange.records.trading.operator_commands import EMERGENCY_STREAMS
-from ordinal.exchange.records.trading.order_entry import GATEWAY_STREAMS
-from ordinal.exchange.records.trading.trade_tape import STREAM as TAPE
+from exchange.records.ledger.names import OPERATIONS_PREFIX, TRANSACTIONS
+from exchange.records.partitions import CLEARING
+from exchange.records.trading.clock import HEARTBEAT_STREAM as HEARTBEAT
+from exchange.records.trading.credit import CREDIT
+from exchange.records.trading.market_data import STREAM as MARKET_DATA
+from exchange.records.trading.operator_commands import EMERGENCY_STREAMS
+from exchange.records.trading.order_entry import GATEWAY_STREAMS
+from exchange.records.trading.trade_tape import STREAM as TAPE
 from tests.kit.decoders import rederive
 from tests.simulation.checkers.evidence import Evidence
 from tests.simulation.hosting import simulated_venue

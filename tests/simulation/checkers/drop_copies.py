@@ -9,15 +9,15 @@ No order is defined between different streams.
 
 from collections.abc import Iterator
 
-from ordinal.exchange.records.trading.entities import find_recipient
-from ordinal.exchange.records.trading.reference_data import STREAM as REFERENCE_DATA
-from ordinal.exchange.records.trading.reference_data import SessionSet, decode_reference_data
-from ordinal.exchange.records.trading.trade_tape import ContractSettled, MassCanceled
-from ordinal.exchange.records.trading.user_feed import decode_user_feed
-from ordinal.exchange.reference.drop_copy_scope import Scope
-from ordinal.gateway.messages.execution_report import render
-from ordinal.gateway.messages.news import settlement_news
-from ordinal.gateway.sessions.delivery.dispatcher import ControlReport, recipients
+from exchange.records.trading.entities import find_recipient
+from exchange.records.trading.reference_data import STREAM as REFERENCE_DATA
+from exchange.records.trading.reference_data import SessionSet, decode_reference_data
+from exchange.records.trading.trade_tape import ContractSettled, MassCanceled
+from exchange.records.trading.user_feed import decode_user_feed
+from exchange.reference.drop_copy_scope import Scope
+from gateway.messages.execution_report import render
+from gateway.messages.news import settlement_news
+from gateway.sessions.delivery.dispatcher import ControlReport, recipients
 from tests.simulation.checkers.evidence import Evidence
 from tests.simulation.drop_copy_clients import is_mass_cancel_report
 from tests.simulation.fix_client import ReportBody, body_of

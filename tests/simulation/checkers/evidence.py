@@ -6,24 +6,24 @@ from fractions import Fraction
 from functools import cached_property
 from typing import Any
 
-from ordinal.exchange.decoding.decoder import Decoder
-from ordinal.exchange.ledger.state import LedgerState
-from ordinal.exchange.records.ledger.names import TRANSACTIONS
-from ordinal.exchange.records.ledger.transactions import Transaction, decode_transaction
-from ordinal.exchange.records.partitions import CLEARING
-from ordinal.exchange.records.positions import Record
-from ordinal.exchange.records.registry import decode_record
-from ordinal.exchange.records.trading.credit import CREDIT
-from ordinal.exchange.records.trading.entities import find_recipient
-from ordinal.exchange.records.trading.reference_data import STREAM as REFERENCE_DATA
-from ordinal.exchange.records.trading.reference_data import InstrumentSet
-from ordinal.exchange.records.trading.trade_tape import STREAM as TAPE
-from ordinal.exchange.records.trading.trade_tape import TapePayload, Trade, decode_tape
-from ordinal.exchange.records.trading.user_feed import UserFeedPayload, decode_user_feed
-from ordinal.exchange.streams.local.storage.log_reader import LogReader
-from ordinal.exchange.streams.local.storage.segment import read_blocks
-from ordinal.gateway.messages.execution_report import render
-from ordinal.gateway.sessions.delivery.dispatcher import ControlReport, recipients
+from exchange.decoding.decoder import Decoder
+from exchange.ledger.state import LedgerState
+from exchange.records.ledger.names import TRANSACTIONS
+from exchange.records.ledger.transactions import Transaction, decode_transaction
+from exchange.records.partitions import CLEARING
+from exchange.records.positions import Record
+from exchange.records.registry import decode_record
+from exchange.records.trading.credit import CREDIT
+from exchange.records.trading.entities import find_recipient
+from exchange.records.trading.reference_data import STREAM as REFERENCE_DATA
+from exchange.records.trading.reference_data import InstrumentSet
+from exchange.records.trading.trade_tape import STREAM as TAPE
+from exchange.records.trading.trade_tape import TapePayload, Trade, decode_tape
+from exchange.records.trading.user_feed import UserFeedPayload, decode_user_feed
+from exchange.streams.local.storage.log_reader import LogReader
+from exchange.streams.local.storage.segment import read_blocks
+from gateway.messages.execution_report import render
+from gateway.sessions.delivery.dispatcher import ControlReport, recipients
 from tests.simulation.drop_copy_clients import DropCopyClient
 from tests.simulation.fix_client import ReportBody, body_of
 from tests.simulation.ledger_clients import LedgerUser

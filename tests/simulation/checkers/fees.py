@@ -11,8 +11,8 @@ from fractions import Fraction
 from math import floor, trunc
 from typing import NamedTuple
 
-from ordinal.exchange.records.trading.order_entry import Side
-from ordinal.exchange.records.trading.trade_tape import Trade, TradeAmended, TradeHalf
+from exchange.records.trading.order_entry import Side
+from exchange.records.trading.trade_tape import Trade, TradeAmended, TradeHalf
 from tests.simulation.checkers.evidence import Evidence
 from tests.simulation.checkers.payments import EXACT, ListedTerms, read_fee, read_quantity, read_value
 

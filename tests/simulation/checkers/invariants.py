@@ -5,8 +5,8 @@ Unlike a replay of the final log, this also sees restored replicas, and input th
 
 from collections.abc import Iterator
 
-from ordinal.exchange.decoding.decoder import Part
-from ordinal.exchange.matching.matcher import Matcher
+from exchange.decoding.decoder import Part
+from exchange.matching.matcher import Matcher
 from tests.simulation.checkers.evidence import Evidence
 from tests.simulation.hosting import Replacement
 

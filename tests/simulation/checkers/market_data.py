@@ -1,7 +1,7 @@
 """Checks that every book that the subscriber built equals the matcher's book at the same position of the final log."""
 
-from ordinal.exchange.matching.matcher import Matcher
-from ordinal.exchange.records.trading import trade_tape
+from exchange.matching.matcher import Matcher
+from exchange.records.trading import trade_tape
 from tests.exchange.market_data.subscriber import book_of
 from tests.simulation.checkers.evidence import Evidence
 

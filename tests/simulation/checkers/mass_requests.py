@@ -9,10 +9,10 @@ about to close.
 The reports checker covers the reports on individual orders.
 """
 
-from ordinal.exchange.records.registry import decode_record
-from ordinal.exchange.records.trading.order_entry import MassScope, SessionConnected, is_request, unwrap
-from ordinal.exchange.records.trading.trade_tape import STREAM as TAPE
-from ordinal.exchange.records.trading.trade_tape import ConnectionStateReported, MassResponse
+from exchange.records.registry import decode_record
+from exchange.records.trading.order_entry import MassScope, SessionConnected, is_request, unwrap
+from exchange.records.trading.trade_tape import STREAM as TAPE
+from exchange.records.trading.trade_tape import ConnectionStateReported, MassResponse
 from tests.simulation.checkers.evidence import Evidence
 
 

@@ -7,9 +7,9 @@ that the order could close. The reference matcher checks the rules for closing o
 from collections import Counter
 from fractions import Fraction
 
-from ordinal.exchange.records.trading.entities import Instrument
-from ordinal.exchange.records.trading.order_entry import OrderType, Side
-from ordinal.exchange.records.trading.trade_tape import OrderAccepted, OrderReplaced, Trade, TradeAmended, TradeHalf
+from exchange.records.trading.entities import Instrument
+from exchange.records.trading.order_entry import OrderType, Side
+from exchange.records.trading.trade_tape import OrderAccepted, OrderReplaced, Trade, TradeAmended, TradeHalf
 from tests.simulation.checkers.close_outs import is_close_out
 from tests.simulation.checkers.evidence import Evidence
 from tests.simulation.checkers.payments import CountedPositions, ListedTerms, read_quantity, read_value

@@ -9,13 +9,13 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from fractions import Fraction
 
-from ordinal.exchange.matching.matcher import Matcher
-from ordinal.exchange.records.ledger.operations import Forced
-from ordinal.exchange.records.ledger.trades import SettleContract
-from ordinal.exchange.records.ledger.transactions import OWN_SOURCE, AlertReason, Transaction
-from ordinal.exchange.records.trading.credit import BlockOrders, BudgetsClosed, GrantBudget
-from ordinal.exchange.records.trading.reference_data import ParticipantSet
-from ordinal.exchange.records.trading.trade_tape import OrderAccepted, Trade
+from exchange.matching.matcher import Matcher
+from exchange.records.ledger.operations import Forced
+from exchange.records.ledger.trades import SettleContract
+from exchange.records.ledger.transactions import OWN_SOURCE, AlertReason, Transaction
+from exchange.records.trading.credit import BlockOrders, BudgetsClosed, GrantBudget
+from exchange.records.trading.reference_data import ParticipantSet
+from exchange.records.trading.trade_tape import OrderAccepted, Trade
 from tests.simulation.checkers.close_outs import is_close_out
 from tests.simulation.checkers.evidence import Evidence
 from tests.simulation.checkers.takings import list_before_intervention

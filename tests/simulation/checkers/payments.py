@@ -3,10 +3,10 @@
 from collections import defaultdict
 from fractions import Fraction
 
-from ordinal.exchange.records.trading.entities import Instrument, Participant
-from ordinal.exchange.records.trading.order_entry import Side
-from ordinal.exchange.records.trading.reference_data import InstrumentSet, ParticipantSet
-from ordinal.exchange.records.trading.trade_tape import Trade, TradeAmended, TradeHalf
+from exchange.records.trading.entities import Instrument, Participant
+from exchange.records.trading.order_entry import Side
+from exchange.records.trading.reference_data import InstrumentSet, ParticipantSet
+from exchange.records.trading.trade_tape import Trade, TradeAmended, TradeHalf
 from tests.simulation.hosting import QUOTE
 
 EXACT = Fraction(1, 10**36)

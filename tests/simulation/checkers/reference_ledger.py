@@ -12,13 +12,13 @@ from fractions import Fraction
 from math import ceil
 from typing import Any
 
-from ordinal.exchange.records.ledger import operations as op
-from ordinal.exchange.records.ledger.operations import CallFunction, RegisterFunction, RemoveFunction
-from ordinal.exchange.records.ledger.transactions import ExpireHold
-from ordinal.exchange.records.trading import credit
-from ordinal.exchange.records.trading.entities import Participant
-from ordinal.exchange.records.trading.reference_data import InstrumentSet, ParticipantSet
-from ordinal.exchange.records.trading.trade_tape import ContractSettled, Trade, TradeAmended
+from exchange.records.ledger import operations as op
+from exchange.records.ledger.operations import CallFunction, RegisterFunction, RemoveFunction
+from exchange.records.ledger.transactions import ExpireHold
+from exchange.records.trading import credit
+from exchange.records.trading.entities import Participant
+from exchange.records.trading.reference_data import InstrumentSet, ParticipantSet
+from exchange.records.trading.trade_tape import ContractSettled, Trade, TradeAmended
 from tests.simulation.checkers.payments import EXACT, CountedPositions, list_payments, read_fee, read_value
 from tests.simulation.hosting import QUOTE
 from tests.simulation.world import SECOND

@@ -5,8 +5,8 @@ Compares the snapshots of the replicas running at the end, and the digests of al
 Replicas with the same error pass. The derivation and books checkers detect those.
 """
 
-from ordinal.exchange.records.partitions import COMMAND
-from ordinal.exchange.records.platform.checkpoints import STREAMS, decode_checkpoint
+from exchange.records.partitions import COMMAND
+from exchange.records.platform.checkpoints import STREAMS, decode_checkpoint
 from tests.kit.decoders import encode_snapshot
 from tests.simulation.checkers.evidence import Evidence
 

@@ -4,7 +4,7 @@ A mass request appears once in each target partition. Every request in the membe
 member resends it on demand. Requests sent before the store was lost, or answered with a Reject, appear at most once.
 """
 
-from ordinal.exchange.records.trading.order_entry import (
+from exchange.records.trading.order_entry import (
     MassRequest,
     StatusRequest,
     decode_order_stream,

@@ -10,12 +10,12 @@ A result that is due must be paid in the end, and the tape must show what the pl
 from collections.abc import Iterator
 from decimal import Decimal
 
-from ordinal.exchange.records.partitions import COMMAND
-from ordinal.exchange.records.positions import Record
-from ordinal.exchange.records.registry import decode_record
-from ordinal.exchange.records.trading import plans
-from ordinal.exchange.records.trading.operator_commands import KillSwitchSet, is_command_stream
-from ordinal.exchange.records.trading.reference_data import (
+from exchange.records.partitions import COMMAND
+from exchange.records.positions import Record
+from exchange.records.registry import decode_record
+from exchange.records.trading import plans
+from exchange.records.trading.operator_commands import KillSwitchSet, is_command_stream
+from exchange.records.trading.reference_data import (
     CONFIG,
     InstrumentDelisted,
     PaymentHeld,
@@ -23,8 +23,8 @@ from ordinal.exchange.records.trading.reference_data import (
     ResultWithdrawn,
     SafeModeSet,
 )
-from ordinal.exchange.records.trading.terms import NO_TERMS
-from ordinal.exchange.records.trading.trade_tape import TermsSet
+from exchange.records.trading.terms import NO_TERMS
+from exchange.records.trading.trade_tape import TermsSet
 from tests.simulation.checkers.evidence import Evidence
 from tests.simulation.hosting import CONTRACT
 

@@ -7,11 +7,11 @@ submitted has no transaction. Provisional answers promise nothing and are not ch
 
 from collections import Counter
 
-from ordinal.exchange.records.ledger.names import EXTERNAL
-from ordinal.exchange.records.ledger.operations import Chain, Forced, Operation, Reversal, decode_submission
-from ordinal.exchange.records.ledger.trades import ConvertPositions, TradeExecuted
-from ordinal.exchange.records.ledger.transactions import OWN_SOURCE, Status, Transaction
-from ordinal.exchange.records.partitions import CLEARING
+from exchange.records.ledger.names import EXTERNAL
+from exchange.records.ledger.operations import Chain, Forced, Operation, Reversal, decode_submission
+from exchange.records.ledger.trades import ConvertPositions, TradeExecuted
+from exchange.records.ledger.transactions import OWN_SOURCE, Status, Transaction
+from exchange.records.partitions import CLEARING
 from tests.simulation.checkers.evidence import Evidence
 from tests.simulation.ledger_clients import LedgerUser
 

@@ -9,15 +9,15 @@ from collections.abc import Iterator
 from fractions import Fraction
 from itertools import takewhile
 
-from ordinal.exchange.records.ledger.names import TRANSACTIONS
-from ordinal.exchange.records.ledger.operations import Forced, FreezeAccount, RegisterFunction
-from ordinal.exchange.records.ledger.trades import SettleContract, TradeBusted, TradeCorrected
-from ordinal.exchange.records.ledger.transactions import Transaction
-from ordinal.exchange.records.partitions import CLEARING
-from ordinal.exchange.records.trading.entities import Participant
-from ordinal.exchange.records.trading.reference_data import STREAM as REFERENCE_DATA
-from ordinal.exchange.records.trading.reference_data import InstrumentSet, ParticipantSet, decode_reference_data
-from ordinal.exchange.records.trading.trade_tape import Trade
+from exchange.records.ledger.names import TRANSACTIONS
+from exchange.records.ledger.operations import Forced, FreezeAccount, RegisterFunction
+from exchange.records.ledger.trades import SettleContract, TradeBusted, TradeCorrected
+from exchange.records.ledger.transactions import Transaction
+from exchange.records.partitions import CLEARING
+from exchange.records.trading.entities import Participant
+from exchange.records.trading.reference_data import STREAM as REFERENCE_DATA
+from exchange.records.trading.reference_data import InstrumentSet, ParticipantSet, decode_reference_data
+from exchange.records.trading.trade_tape import Trade
 from tests.simulation.checkers.evidence import Evidence
 from tests.simulation.checkers.payments import list_payments, read_fee, read_value
 from tests.simulation.hosting import QUOTE

@@ -7,18 +7,18 @@ stand in each member's FIX reports and the trades of the public feed are those t
 from collections.abc import Iterable
 from fractions import Fraction
 
-from ordinal.exchange.market_data.decoder import MarketDataDecoder
-from ordinal.exchange.records.trading.entities import find_recipient
-from ordinal.exchange.records.trading.order_entry import Side, TimeInForce
-from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.records.trading.reference_data import (
+from exchange.market_data.decoder import MarketDataDecoder
+from exchange.records.trading.entities import find_recipient
+from exchange.records.trading.order_entry import Side, TimeInForce
+from exchange.records.trading.phases import TradingPhase
+from exchange.records.trading.reference_data import (
     InstrumentSet,
     ResultAnnounced,
     ResultWithdrawn,
     SafeModeSet,
     decode_reference_data,
 )
-from ordinal.exchange.records.trading.trade_tape import InstrumentStateChanged, Trade, TradeAmended
+from exchange.records.trading.trade_tape import InstrumentStateChanged, Trade, TradeAmended
 from tests.simulation.checkers.evidence import Evidence
 from tests.simulation.checkers.payments import read_fee, read_quantity
 from tests.simulation.fix_client import ReportBody

@@ -11,12 +11,12 @@ from typing import Annotated
 
 import msgspec
 
-from ordinal.exchange.records.codec import MAX_INT
-from ordinal.exchange.records.platform.bindings import StreamBound, decode_binding
-from ordinal.exchange.records.positions import Count, End, Epoch, Position, StreamEnd, StreamPosition
-from ordinal.exchange.streams.api import ReadGapError, ReadRun
-from ordinal.runtime.reasons import reason_of
-from ordinal.runtime.times import LogTimeNs
+from exchange.records.codec import MAX_INT
+from exchange.records.platform.bindings import StreamBound, decode_binding
+from exchange.records.positions import Count, End, Epoch, Position, StreamEnd, StreamPosition
+from exchange.runtime.reasons import reason_of
+from exchange.runtime.times import LogTimeNs
+from exchange.streams.api import ReadGapError, ReadRun
 
 FORMAT_VERSION = 1
 BINDING_STREAM = "streams"

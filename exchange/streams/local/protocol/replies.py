@@ -5,8 +5,8 @@
 
 import msgspec
 
-from ordinal.exchange.records.positions import End, Epoch, Position, StreamEnd
-from ordinal.exchange.streams.api import PartitionState
+from exchange.records.positions import End, Epoch, Position, StreamEnd
+from exchange.streams.api import PartitionState
 
 
 class Body(msgspec.Struct, array_like=True):

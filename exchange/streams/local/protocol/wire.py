@@ -12,8 +12,8 @@ from typing import Any, ClassVar
 import msgpack
 import msgspec
 
-from ordinal.exchange.records.positions import Position
-from ordinal.exchange.streams.local.protocol.block import BlockHeader, Run
+from exchange.records.positions import Position
+from exchange.streams.local.protocol.block import BlockHeader, Run
 
 PROTOCOL_VERSION = 8
 _FRAME = struct.Struct("<IB")

@@ -7,11 +7,13 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Protocol, cast
 
-from ordinal.exchange.operating_system import unix_address
-from ordinal.exchange.records.positions import End
-from ordinal.exchange.streams.api import LogError
-from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.exchange.streams.local.protocol.wire import (
+from exchange.records.positions import End
+from exchange.runtime.operating_system import unix_address
+from exchange.runtime.reasons import reason_of, system_reason_of
+from exchange.runtime.tasks import spawn
+from exchange.streams.api import LogError
+from exchange.streams.limits import StreamLimits
+from exchange.streams.local.protocol.wire import (
     LOG_BATCH_BYTES,
     PROTOCOL_VERSION,
     FrameSplitter,
@@ -21,11 +23,9 @@ from ordinal.exchange.streams.local.protocol.wire import (
     log_frame,
     typed_fields,
 )
-from ordinal.exchange.streams.local.storage.log_table import LogState, SequencerStart, explain_conflict, shared_end
-from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.status import CommitterLinkStatus
-from ordinal.runtime.reasons import reason_of, system_reason_of
-from ordinal.runtime.tasks import spawn
+from exchange.streams.local.storage.log_table import LogState, SequencerStart, explain_conflict, shared_end
+from exchange.telemetry.log import logger
+from exchange.telemetry.status import CommitterLinkStatus
 
 _FIRST_RETRY_S = 0.02
 _MAX_RETRY_S = 0.5

@@ -7,11 +7,11 @@ from collections import deque
 from pathlib import Path
 from typing import cast
 
-from ordinal.exchange.records.positions import End
-from ordinal.exchange.streams.api import LogError
-from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.exchange.streams.local.protocol.block import DamagedBlockError, split_blocks
-from ordinal.exchange.streams.local.protocol.wire import (
+from exchange.records.positions import End
+from exchange.streams.api import LogError
+from exchange.streams.limits import StreamLimits
+from exchange.streams.local.protocol.block import DamagedBlockError, split_blocks
+from exchange.streams.local.protocol.wire import (
     LOG_BATCH_BYTES,
     PROTOCOL_VERSION,
     FrameSplitter,
@@ -21,11 +21,11 @@ from ordinal.exchange.streams.local.protocol.wire import (
     log_frame,
     typed_fields,
 )
-from ordinal.exchange.streams.local.storage.committer import Committed
-from ordinal.exchange.streams.local.storage.disk import DISK, Disk
-from ordinal.exchange.streams.local.storage.log import Log, truncate_stale_tail
-from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.status import CommitterStatus, FollowerStatus
+from exchange.streams.local.storage.committer import Committed
+from exchange.streams.local.storage.disk import DISK, Disk
+from exchange.streams.local.storage.log import Log, truncate_stale_tail
+from exchange.telemetry.log import logger
+from exchange.telemetry.status import CommitterStatus, FollowerStatus
 
 UNSYNCED_BYTES = 2 * 1024 * 1024
 """Reading pauses above this amount. The sequencer sees progress only after a sync, so none may take long."""

@@ -23,34 +23,34 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Protocol
 
-from ordinal.exchange.records.positions import End
-from ordinal.exchange.streams.api import LogError
-from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.exchange.streams.local.protocol.block import split_blocks
-from ordinal.exchange.streams.local.replication.committer_link import CommitterLink, report_copy
-from ordinal.exchange.streams.local.replication.settled_mark import MARK_FILE, SettledMark
-from ordinal.exchange.streams.local.storage.committer import write_file
-from ordinal.exchange.streams.local.storage.disk import DISK, Disk
-from ordinal.exchange.streams.local.storage.log import (
+from exchange.records.positions import End
+from exchange.runtime.tasks import limit_time, report_long_wait
+from exchange.runtime.times import MICROSECOND_NS, SECOND_NS, LogTimeNs, UtcNs
+from exchange.streams.api import LogError
+from exchange.streams.limits import StreamLimits
+from exchange.streams.local.protocol.block import split_blocks
+from exchange.streams.local.replication.committer_link import CommitterLink, report_copy
+from exchange.streams.local.replication.settled_mark import MARK_FILE, SettledMark
+from exchange.streams.local.storage.committer import write_file
+from exchange.streams.local.storage.disk import DISK, Disk
+from exchange.streams.local.storage.log import (
     Log,
     is_complete,
     load_venue_id,
     truncate_stale_tail,
 )
-from ordinal.exchange.streams.local.storage.log_reader import load_log, log_directory
-from ordinal.exchange.streams.local.storage.log_table import (
+from exchange.streams.local.storage.log_reader import load_log, log_directory
+from exchange.streams.local.storage.log_table import (
     LogState,
     explain_conflict,
     is_same_venue,
     latest,
     shared_end,
 )
-from ordinal.exchange.streams.local.storage.sealed_segments import check_sealed_segments
-from ordinal.exchange.streams.venue_id import derive_venue_id, explain_other_venue
-from ordinal.exchange.streams.venue_time import TOLERANCE_NS
-from ordinal.exchange.telemetry.log import logger
-from ordinal.runtime.tasks import limit_time, report_long_wait
-from ordinal.runtime.times import MICROSECOND_NS, SECOND_NS, LogTimeNs, UtcNs
+from exchange.streams.local.storage.sealed_segments import check_sealed_segments
+from exchange.streams.venue_id import derive_venue_id, explain_other_venue
+from exchange.streams.venue_time import TOLERANCE_NS
+from exchange.telemetry.log import logger
 
 CHECK_COMMITTER = "check its disk and its errors"
 _ACCEPTED_LOSS = "loss-accepted.json"

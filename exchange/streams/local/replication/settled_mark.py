@@ -14,10 +14,10 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from ordinal.exchange.streams.checksums import add_checksum, strip_checksum
-from ordinal.exchange.streams.local.storage.committer import write_file
-from ordinal.exchange.streams.local.storage.disk import Disk
-from ordinal.exchange.streams.local.storage.log_table import LogState, SequencerStart
+from exchange.streams.checksums import add_checksum, strip_checksum
+from exchange.streams.local.storage.committer import write_file
+from exchange.streams.local.storage.disk import Disk
+from exchange.streams.local.storage.log_table import LogState, SequencerStart
 
 MARK_FILE = "has-run"
 _INTERVAL_S = 0.25

@@ -9,10 +9,10 @@ from collections.abc import Iterable
 
 import msgspec
 
-from ordinal.exchange.records.partitions import SESSION
-from ordinal.exchange.streams.local.storage.log_table import SegmentIndex, StreamKey
-from ordinal.exchange.streams.local.storage.segment import Range
-from ordinal.exchange.streams.retention import matches_any
+from exchange.records.partitions import SESSION
+from exchange.streams.local.storage.log_table import SegmentIndex, StreamKey
+from exchange.streams.local.storage.segment import Range
+from exchange.streams.retention import matches_any
 
 
 class _Entries(msgspec.Struct, array_like=True):

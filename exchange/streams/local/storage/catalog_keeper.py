@@ -5,15 +5,15 @@ from pathlib import Path
 
 import msgspec
 
-from ordinal.exchange.streams.api import LogError
-from ordinal.exchange.streams.local.storage.catalog import Catalog
-from ordinal.exchange.streams.local.storage.hints import load_hint, save_hint
-from ordinal.exchange.streams.local.storage.log import Log
-from ordinal.exchange.streams.local.storage.log_reader import LogReader
-from ordinal.exchange.streams.local.storage.log_table import SequencerStart
-from ordinal.exchange.telemetry.failure_streak import FailureStreak
-from ordinal.exchange.telemetry.log import logger
-from ordinal.runtime.reasons import reason_of
+from exchange.runtime.reasons import reason_of
+from exchange.streams.api import LogError
+from exchange.streams.local.storage.catalog import Catalog
+from exchange.streams.local.storage.hints import load_hint, save_hint
+from exchange.streams.local.storage.log import Log
+from exchange.streams.local.storage.log_reader import LogReader
+from exchange.streams.local.storage.log_table import SequencerStart
+from exchange.telemetry.failure_streak import FailureStreak
+from exchange.telemetry.log import logger
 
 CATALOG_FILE = "catalog"
 _POLL_S = 10.0

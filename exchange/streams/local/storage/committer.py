@@ -13,8 +13,8 @@ from pathlib import Path
 
 import msgspec
 
-from ordinal.exchange.streams.local.storage.disk import Disk
-from ordinal.runtime.times import SECOND_NS
+from exchange.runtime.times import SECOND_NS
+from exchange.streams.local.storage.disk import Disk
 
 
 class Written(msgspec.Struct, frozen=True, gc=False):

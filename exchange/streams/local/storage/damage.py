@@ -11,11 +11,12 @@ import re
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from ordinal.exchange.streams.api import HistoryRemovedError, LogError
-from ordinal.exchange.streams.local.protocol.block import MAGIC, BlockHeader, DamagedBlockError
-from ordinal.exchange.streams.local.storage.committer import write_file
-from ordinal.exchange.streams.local.storage.disk import Disk
-from ordinal.exchange.streams.local.storage.segment import (
+from exchange.runtime.reasons import reason_of
+from exchange.streams.api import HistoryRemovedError, LogError
+from exchange.streams.local.protocol.block import MAGIC, BlockHeader, DamagedBlockError
+from exchange.streams.local.storage.committer import write_file
+from exchange.streams.local.storage.disk import Disk
+from exchange.streams.local.storage.segment import (
     SEGMENT_HEADER_SIZE,
     Archive,
     Segment,
@@ -23,7 +24,6 @@ from ordinal.exchange.streams.local.storage.segment import (
     read_blocks,
     segment_header,
 )
-from ordinal.runtime.reasons import reason_of
 
 _SEARCH_BYTES = 64 * 1024
 _MARKER = re.compile(r"\.lost-(?P<offset>\d+)-(?P<end>\d+)")

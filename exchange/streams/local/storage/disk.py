@@ -11,8 +11,8 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from ordinal.exchange.operating_system import sync_data
-from ordinal.runtime.files import make_directory, sync_directory
+from exchange.runtime.files import make_directory, sync_directory
+from exchange.runtime.operating_system import sync_data
 
 
 class Worker:

@@ -8,9 +8,9 @@ from typing import TypeVar
 
 import msgspec
 
-from ordinal.exchange.streams.checksums import add_checksum, strip_checksum
-from ordinal.exchange.streams.local.storage.committer import write_all
-from ordinal.exchange.streams.local.storage.disk import Disk
+from exchange.streams.checksums import add_checksum, strip_checksum
+from exchange.streams.local.storage.committer import write_all
+from exchange.streams.local.storage.disk import Disk
 
 _Hint = TypeVar("_Hint", bound=msgspec.Struct)
 

@@ -5,16 +5,17 @@ from pathlib import Path
 
 import msgpack
 
-from ordinal.exchange.records.partitions import has_consumers
-from ordinal.exchange.records.positions import Count, End, Epoch, Position
-from ordinal.exchange.streams.api import LogError
-from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.exchange.streams.local.protocol.block import HEADER_SIZE, BlockHeader, Run, parse_header, seal_block
-from ordinal.exchange.streams.local.storage.committer import Committed, Committer, Job, Seal, Written, write_file
-from ordinal.exchange.streams.local.storage.disk import DISK, Disk
-from ordinal.exchange.streams.local.storage.log_reader import LoadedLog, LogReader, TornTail, load_log, log_directory
-from ordinal.exchange.streams.local.storage.log_table import LogState, SequencerStart
-from ordinal.exchange.streams.local.storage.segment import (
+from exchange.records.partitions import has_consumers
+from exchange.records.positions import Count, End, Epoch, Position
+from exchange.runtime.times import LogTimeNs
+from exchange.streams.api import LogError
+from exchange.streams.limits import StreamLimits
+from exchange.streams.local.protocol.block import HEADER_SIZE, BlockHeader, Run, parse_header, seal_block
+from exchange.streams.local.storage.committer import Committed, Committer, Job, Seal, Written, write_file
+from exchange.streams.local.storage.disk import DISK, Disk
+from exchange.streams.local.storage.log_reader import LoadedLog, LogReader, TornTail, load_log, log_directory
+from exchange.streams.local.storage.log_table import LogState, SequencerStart
+from exchange.streams.local.storage.segment import (
     SEGMENT_HEADER_SIZE,
     Segment,
     encode_index,
@@ -23,8 +24,7 @@ from ordinal.exchange.streams.local.storage.segment import (
     segment_header,
     segment_path,
 )
-from ordinal.exchange.telemetry.log import logger
-from ordinal.runtime.times import LogTimeNs
+from exchange.telemetry.log import logger
 
 RESTORING_MARKER = "filling"
 """A marker file that exists while a log is being restored from another disk."""

@@ -11,14 +11,15 @@ from dataclasses import dataclass
 from itertools import chain, groupby, pairwise
 from pathlib import Path
 
-from ordinal.exchange.records.positions import End, Position, Record, StreamPosition
-from ordinal.exchange.streams.api import HistoryRemovedError, LogError, RecordsLostError
-from ordinal.exchange.streams.local.protocol.block import HEADER_SIZE, BlockHeader, DamagedBlockError, parse_runs
-from ordinal.exchange.streams.local.storage.catalog import Catalog
-from ordinal.exchange.streams.local.storage.committer import write_file
-from ordinal.exchange.streams.local.storage.damage import Damage, LoggedBlock, salvage_blocks
-from ordinal.exchange.streams.local.storage.disk import DISK, Disk
-from ordinal.exchange.streams.local.storage.log_table import (
+from exchange.records.positions import End, Position, Record, StreamPosition
+from exchange.runtime.reasons import reason_of
+from exchange.streams.api import HistoryRemovedError, LogError, RecordsLostError
+from exchange.streams.local.protocol.block import HEADER_SIZE, BlockHeader, DamagedBlockError, parse_runs
+from exchange.streams.local.storage.catalog import Catalog
+from exchange.streams.local.storage.committer import write_file
+from exchange.streams.local.storage.damage import Damage, LoggedBlock, salvage_blocks
+from exchange.streams.local.storage.disk import DISK, Disk
+from exchange.streams.local.storage.log_table import (
     INDEX_GRAIN,
     LoggedPartition,
     LogTable,
@@ -26,7 +27,7 @@ from ordinal.exchange.streams.local.storage.log_table import (
     SegmentIndex,
     StreamKey,
 )
-from ordinal.exchange.streams.local.storage.segment import (
+from exchange.streams.local.storage.segment import (
     IndexFile,
     Range,
     Segment,
@@ -42,7 +43,6 @@ from ordinal.exchange.streams.local.storage.segment import (
     read_blocks,
     read_index_file,
 )
-from ordinal.runtime.reasons import reason_of
 
 TURN_COST = 512 * 1024
 """The `read_cost` after which the sequencer interrupts one reader, and serves the others."""

@@ -18,10 +18,10 @@ from typing import Any, NamedTuple
 import msgpack
 import msgspec
 
-from ordinal.exchange.records.platform.bindings import StreamOwned, decode_binding
-from ordinal.exchange.records.positions import End, Epoch, Position, StreamEnd, StreamPosition, skip_lost
-from ordinal.exchange.streams.local.protocol.block import BINDING_NUMBER, BINDING_STREAM, HEADER_SIZE, BlockHeader, Run
-from ordinal.runtime.times import LogTimeNs
+from exchange.records.platform.bindings import StreamOwned, decode_binding
+from exchange.records.positions import End, Epoch, Position, StreamEnd, StreamPosition, skip_lost
+from exchange.runtime.times import LogTimeNs
+from exchange.streams.local.protocol.block import BINDING_NUMBER, BINDING_STREAM, HEADER_SIZE, BlockHeader, Run
 
 INDEX_GRAIN = 64 * 1024
 """An index has at most one entry per partition or stream in this many bytes of log."""

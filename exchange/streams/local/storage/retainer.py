@@ -10,17 +10,19 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from functools import partial
 
-from ordinal.exchange.records.partitions import COMMAND, SESSION, STATE
-from ordinal.exchange.records.platform.checkpoints import CHECKPOINTS_KEPT
-from ordinal.exchange.records.positions import Position, StreamPosition
-from ordinal.exchange.streams.api import LogError
-from ordinal.exchange.streams.local.protocol.block import BINDING_NUMBER, DamagedBlockError
-from ordinal.exchange.streams.local.storage.committer import write_file
-from ordinal.exchange.streams.local.storage.disk import Disk, Worker
-from ordinal.exchange.streams.local.storage.log import Log
-from ordinal.exchange.streams.local.storage.log_reader import LogReader
-from ordinal.exchange.streams.local.storage.log_table import LoggedStream, LogTable, SegmentIndex
-from ordinal.exchange.streams.local.storage.segment import (
+from exchange.records.partitions import COMMAND, SESSION, STATE
+from exchange.records.platform.checkpoints import CHECKPOINTS_KEPT
+from exchange.records.positions import Position, StreamPosition
+from exchange.runtime.reasons import reason_of
+from exchange.runtime.times import SECOND_NS, UtcNs
+from exchange.streams.api import LogError
+from exchange.streams.local.protocol.block import BINDING_NUMBER, DamagedBlockError
+from exchange.streams.local.storage.committer import write_file
+from exchange.streams.local.storage.disk import Disk, Worker
+from exchange.streams.local.storage.log import Log
+from exchange.streams.local.storage.log_reader import LogReader
+from exchange.streams.local.storage.log_table import LoggedStream, LogTable, SegmentIndex
+from exchange.streams.local.storage.segment import (
     SEGMENT_HEADER_SIZE,
     Segment,
     SegmentBytes,
@@ -29,7 +31,7 @@ from ordinal.exchange.streams.local.storage.segment import (
     read_blocks,
     write_archive,
 )
-from ordinal.exchange.streams.retention import (
+from exchange.streams.retention import (
     KEEP,
     REMOVE,
     Retention,
@@ -37,10 +39,8 @@ from ordinal.exchange.streams.retention import (
     find_pin,
     parse_checkpoint_stream,
 )
-from ordinal.exchange.telemetry.log import logger
-from ordinal.exchange.telemetry.status import RetentionStatus
-from ordinal.runtime.reasons import reason_of
-from ordinal.runtime.times import SECOND_NS, UtcNs
+from exchange.telemetry.log import logger
+from exchange.telemetry.status import RetentionStatus
 
 POLL_S = 10.0
 log = logger()

@@ -13,14 +13,14 @@ from pathlib import Path
 
 import msgspec
 
-from ordinal.exchange.streams.local.storage.damage import Damage, verify_segment
-from ordinal.exchange.streams.local.storage.disk import Disk
-from ordinal.exchange.streams.local.storage.hints import load_hint, save_hint
-from ordinal.exchange.streams.local.storage.log_reader import LogReader
-from ordinal.exchange.streams.local.storage.segment import Segment
-from ordinal.exchange.telemetry.log import logger
-from ordinal.runtime.reasons import kind_and_reason
-from ordinal.runtime.tasks import wait_for_first
+from exchange.runtime.reasons import kind_and_reason
+from exchange.runtime.tasks import wait_for_first
+from exchange.streams.local.storage.damage import Damage, verify_segment
+from exchange.streams.local.storage.disk import Disk
+from exchange.streams.local.storage.hints import load_hint, save_hint
+from exchange.streams.local.storage.log_reader import LogReader
+from exchange.streams.local.storage.segment import Segment
+from exchange.telemetry.log import logger
 
 _STEP_BYTES = 8 * 1024
 """Bytes verified between pauses. The scrub shares its loop with the order path."""

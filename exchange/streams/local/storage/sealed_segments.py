@@ -9,12 +9,12 @@ from collections.abc import Sequence
 from contextlib import suppress
 from itertools import pairwise
 
-from ordinal.exchange.streams.api import LogError
-from ordinal.exchange.streams.local.protocol.block import HEADER_SIZE, DamagedBlockError, parse_header
-from ordinal.exchange.streams.local.storage.disk import Disk
-from ordinal.exchange.streams.local.storage.log_reader import LogReader
-from ordinal.exchange.streams.local.storage.segment import SEGMENT_HEADER_SIZE, Segment, read_blocks, read_index_file
-from ordinal.runtime.times import LogTimeNs
+from exchange.runtime.times import LogTimeNs
+from exchange.streams.api import LogError
+from exchange.streams.local.protocol.block import HEADER_SIZE, DamagedBlockError, parse_header
+from exchange.streams.local.storage.disk import Disk
+from exchange.streams.local.storage.log_reader import LogReader
+from exchange.streams.local.storage.segment import SEGMENT_HEADER_SIZE, Segment, read_blocks, read_index_file
 
 _REMEDY = "put the right file back (docs/venue/troubleshooting.md, A start that refuses its log)"
 

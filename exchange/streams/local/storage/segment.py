@@ -21,9 +21,9 @@ import msgpack
 import msgspec
 import zstandard
 
-from ordinal.exchange.streams.api import HistoryRemovedError, LogError
-from ordinal.exchange.streams.checksums import CHECKSUM_BYTES, add_checksum, strip_checksum
-from ordinal.exchange.streams.local.protocol.block import (
+from exchange.streams.api import HistoryRemovedError, LogError
+from exchange.streams.checksums import CHECKSUM_BYTES, add_checksum, strip_checksum
+from exchange.streams.local.protocol.block import (
     HEADER_SIZE,
     MAGIC,
     BlockHeader,
@@ -32,9 +32,9 @@ from ordinal.exchange.streams.local.protocol.block import (
     parse_header,
     skip_other_partitions,
 )
-from ordinal.exchange.streams.local.storage.committer import write_all
-from ordinal.exchange.streams.local.storage.disk import Disk
-from ordinal.exchange.streams.local.storage.log_table import LogTable, SegmentEnds, SegmentIndex, SequencerStart
+from exchange.streams.local.storage.committer import write_all
+from exchange.streams.local.storage.disk import Disk
+from exchange.streams.local.storage.log_table import LogTable, SegmentEnds, SegmentIndex, SequencerStart
 
 SEGMENT_VERSION = 5
 _INDEX_VERSION = 5

@@ -2,8 +2,8 @@
 
 from pathlib import Path
 
-from ordinal.exchange.ledger.functions.host import IMPORTS
-from ordinal.exchange.ledger.functions.sandbox import assemble
+from exchange.ledger.functions.host import IMPORTS
+from exchange.ledger.functions.sandbox import assemble
 
 EXAMPLES = Path(__file__).parents[4] / "config" / "functions"
 

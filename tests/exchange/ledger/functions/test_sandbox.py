@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from ordinal.exchange.ledger.functions.host import HostCall, OutOfFuelError, StateKey, TrapError
-from ordinal.exchange.ledger.functions.sandbox import Sandbox
+from exchange.ledger.functions.host import HostCall, OutOfFuelError, StateKey, TrapError
+from exchange.ledger.functions.sandbox import Sandbox
 from tests.exchange.ledger.functions.modules import OK, build_module, call, load_example
 
 COUNT_DOWN = "(br_if 0 (i32.wrap_i64 (local.tee 0 (i64.sub (local.get 0) (i64.const 1)))))"

@@ -7,8 +7,8 @@ import sys
 
 import pytest
 
-from ordinal.exchange.ledger.functions.host import InvalidFunctionError
-from ordinal.exchange.ledger.functions.registry import validate_function
+from exchange.ledger.functions.host import InvalidFunctionError
+from exchange.ledger.functions.registry import validate_function
 from tests.exchange.ledger.functions.modules import EXAMPLES, OK, build_module, load_example
 from tests.kit.macos import needs_linux
 
@@ -146,8 +146,8 @@ def test_damaged_module_raises_no_other_error(count: int) -> None:
 def test_wasmtime_is_imported_on_first_use_and_starts_no_thread() -> None:
     script = f"""
 import os, sys
-import ordinal.exchange.hosting.decoders
-from ordinal.exchange.ledger.functions.registry import validate_function
+import exchange.hosting.decoders
+from exchange.ledger.functions.registry import validate_function
 assert "wasmtime" not in sys.modules
 validate_function({load_example("tiered_fee")!r})
 assert len(os.listdir("/proc/self/task")) == 1

@@ -3,9 +3,9 @@
 import random
 from collections.abc import Collection
 
-from ordinal.exchange.ledger.state import LedgerState
-from ordinal.exchange.records.codec import Payload
-from ordinal.exchange.records.ledger.operations import (
+from exchange.ledger.state import LedgerState
+from exchange.records.codec import Payload
+from exchange.records.ledger.operations import (
     DefineAsset,
     Deposit,
     FreezeAccount,
@@ -13,10 +13,10 @@ from ordinal.exchange.records.ledger.operations import (
     UnfreezeAccount,
     Withdrawal,
 )
-from ordinal.exchange.records.ledger.transactions import Transaction, decode_transaction
-from ordinal.exchange.records.trading.entities import Units
-from ordinal.exchange.records.trading.operator_commands import AmendTrade, InstrumentResumed, PhaseSet
-from ordinal.exchange.records.trading.order_entry import (
+from exchange.records.ledger.transactions import Transaction, decode_transaction
+from exchange.records.trading.entities import Units
+from exchange.records.trading.operator_commands import AmendTrade, InstrumentResumed, PhaseSet
+from exchange.records.trading.order_entry import (
     CancelOrder,
     NewOrder,
     OrderAttributes,
@@ -24,9 +24,9 @@ from ordinal.exchange.records.trading.order_entry import (
     ReplaceOrder,
     SelfTradeMode,
 )
-from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.records.trading.reference_data import InstrumentDelisted, InstrumentSet, LimitSet
-from ordinal.exchange.records.trading.trade_tape import (
+from exchange.records.trading.phases import TradingPhase
+from exchange.records.trading.reference_data import InstrumentDelisted, InstrumentSet, LimitSet
+from exchange.records.trading.trade_tape import (
     CommandRejected,
     OrderCanceled,
     OrderRejected,

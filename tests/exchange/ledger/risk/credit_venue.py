@@ -4,10 +4,10 @@ import random
 from collections import defaultdict
 from collections.abc import Collection
 
-from ordinal.exchange.decoding.decoder import ReadLevel
-from ordinal.exchange.hosting.decoders import decoder_specs
-from ordinal.exchange.records.codec import Payload, encode
-from ordinal.exchange.records.ledger.operations import (
+from exchange.decoding.decoder import ReadLevel
+from exchange.hosting.decoders import decoder_specs
+from exchange.records.codec import Payload, encode
+from exchange.records.ledger.operations import (
     DefineAsset,
     Deposit,
     Operation,
@@ -16,8 +16,8 @@ from ordinal.exchange.records.ledger.operations import (
     Transfer,
     Withdrawal,
 )
-from ordinal.exchange.records.positions import Destination, Record
-from ordinal.exchange.records.trading.order_entry import (
+from exchange.records.positions import Destination, Record
+from exchange.records.trading.order_entry import (
     CancelOrder,
     MassCancel,
     NewOrder,
@@ -25,8 +25,8 @@ from ordinal.exchange.records.trading.order_entry import (
     OrderOptions,
     ReplaceOrder,
 )
-from ordinal.exchange.records.trading.reference_data import LimitSet
-from ordinal.exchange.records.trading.rules import LATEST_RULES, RULES
+from exchange.records.trading.reference_data import LimitSet
+from exchange.records.trading.rules import LATEST_RULES, RULES
 from tests.kit.records import instrument_set, participant_set
 
 SYMBOL_PARTITIONS = ("sym-1", "sym-2")

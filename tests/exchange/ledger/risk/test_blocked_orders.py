@@ -4,15 +4,15 @@ from collections.abc import Collection
 
 import pytest
 
-from ordinal.exchange.ledger.transactor import transactor
-from ordinal.exchange.records.ledger.operations import Deposit, Forced, FreezeAccount, Operation, Withdrawal
-from ordinal.exchange.records.ledger.transactions import Transaction, decode_transaction
-from ordinal.exchange.records.trading.operator_commands import AmendTrade, PhaseSet
-from ordinal.exchange.records.trading.order_entry import NewOrder, OrderAttributes, OrderOptions, ReplaceOrder
-from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.records.trading.reference_data import InstrumentDelisted, LimitSet
-from ordinal.exchange.records.trading.rules import LATEST_RULES, RULES, Rules
-from ordinal.exchange.records.trading.trade_tape import (
+from exchange.ledger.transactor import transactor
+from exchange.records.ledger.operations import Deposit, Forced, FreezeAccount, Operation, Withdrawal
+from exchange.records.ledger.transactions import Transaction, decode_transaction
+from exchange.records.trading.operator_commands import AmendTrade, PhaseSet
+from exchange.records.trading.order_entry import NewOrder, OrderAttributes, OrderOptions, ReplaceOrder
+from exchange.records.trading.phases import TradingPhase
+from exchange.records.trading.reference_data import InstrumentDelisted, LimitSet
+from exchange.records.trading.rules import LATEST_RULES, RULES, Rules
+from exchange.records.trading.trade_tape import (
     OrderAccepted,
     OrderCanceled,
     OrderRejected,

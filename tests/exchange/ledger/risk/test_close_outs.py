@@ -5,10 +5,10 @@ from collections.abc import Callable
 import pytest
 from msgspec import structs
 
-from ordinal.exchange.records.codec import Payload
-from ordinal.exchange.records.ledger.names import EXTERNAL
-from ordinal.exchange.records.ledger.operations import Deposit, Forced, FreezeAccount, Leg, Reversal, Withdrawal
-from ordinal.exchange.records.trading.operator_commands import (
+from exchange.records.codec import Payload
+from exchange.records.ledger.names import EXTERNAL
+from exchange.records.ledger.operations import Deposit, Forced, FreezeAccount, Leg, Reversal, Withdrawal
+from exchange.records.trading.operator_commands import (
     CloseOut,
     InstrumentHalted,
     KillScope,
@@ -17,11 +17,11 @@ from ordinal.exchange.records.trading.operator_commands import (
     ResetBudgets,
     SuspendBudgets,
 )
-from ordinal.exchange.records.trading.order_entry import CancelOrder, Side
-from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.records.trading.reference_data import LimitSet, ResultAnnounced, SafeModeSet
-from ordinal.exchange.records.trading.rules import RULES, Rules
-from ordinal.exchange.records.trading.trade_tape import InputRejected, decode_tape
+from exchange.records.trading.order_entry import CancelOrder, Side
+from exchange.records.trading.phases import TradingPhase
+from exchange.records.trading.reference_data import LimitSet, ResultAnnounced, SafeModeSet
+from exchange.records.trading.rules import RULES, Rules
+from exchange.records.trading.trade_tape import InputRejected, decode_tape
 from tests.exchange.ledger.risk.contract_venue import ContractVenue
 from tests.kit.symbol_partition import BUY, SELL
 

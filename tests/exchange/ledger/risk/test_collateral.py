@@ -4,11 +4,11 @@ import cProfile
 
 import pytest
 
-from ordinal.exchange.records.ledger.operations import Deposit, FreezeAccount, UnfreezeAccount, Withdrawal
-from ordinal.exchange.records.trading.operator_commands import PhaseSet, ResetBudgets
-from ordinal.exchange.records.trading.order_entry import NewOrder, OrderOptions, ReplaceOrder
-from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.records.trading.trade_tape import PositionSettled, decode_tape
+from exchange.records.ledger.operations import Deposit, FreezeAccount, UnfreezeAccount, Withdrawal
+from exchange.records.trading.operator_commands import PhaseSet, ResetBudgets
+from exchange.records.trading.order_entry import NewOrder, OrderOptions, ReplaceOrder
+from exchange.records.trading.phases import TradingPhase
+from exchange.records.trading.trade_tape import PositionSettled, decode_tape
 from tests.exchange.ledger.risk.contract_venue import CENTS, ContractVenue
 from tests.exchange.ledger.risk.credit_venue import INSTRUMENTS
 from tests.kit.records import instrument_set

@@ -6,10 +6,10 @@ from itertools import product
 
 import pytest
 
-from ordinal.exchange.records.amounts import to_exact
-from ordinal.exchange.records.ledger.operations import UnfreezeAccount, Withdrawal
-from ordinal.exchange.records.ledger.trades import TradeExecuted
-from ordinal.exchange.records.trading.order_entry import MassCancel
+from exchange.records.amounts import to_exact
+from exchange.records.ledger.operations import UnfreezeAccount, Withdrawal
+from exchange.records.ledger.trades import TradeExecuted
+from exchange.records.trading.order_entry import MassCancel
 from tests.exchange.ledger.risk.contract_venue import (
     CONTRACTS,
     MEMBERS,

@@ -6,10 +6,10 @@ from itertools import product
 
 import pytest
 
-from ordinal.exchange.decoding.decoder import ReadLevel
-from ordinal.exchange.records.ledger.operations import Deposit, Withdrawal
-from ordinal.exchange.records.ledger.transactions import Status, decode_transaction
-from ordinal.exchange.records.trading.credit import BudgetReturned, GrantBudget
+from exchange.decoding.decoder import ReadLevel
+from exchange.records.ledger.operations import Deposit, Withdrawal
+from exchange.records.ledger.transactions import Status, decode_transaction
+from exchange.records.trading.credit import BudgetReturned, GrantBudget
 from tests.exchange.ledger.risk.credit_venue import (
     ASSETS,
     CHECKED,

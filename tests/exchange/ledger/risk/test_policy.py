@@ -7,11 +7,10 @@ from typing import Any
 
 import pytest
 
-from ordinal.admin.controls.budgets import list_affected
-from ordinal.exchange.ledger.state import LedgerState
-from ordinal.exchange.ledger.transactor.plain import build_plain_movement
-from ordinal.exchange.records.amounts import to_exact
-from ordinal.exchange.records.ledger.operations import (
+from exchange.ledger.state import LedgerState
+from exchange.ledger.transactor.plain import build_plain_movement
+from exchange.records.amounts import to_exact
+from exchange.records.ledger.operations import (
     Chain,
     DefineAsset,
     Deposit,
@@ -23,16 +22,17 @@ from ordinal.exchange.records.ledger.operations import (
     UnfreezeAccount,
     Withdrawal,
 )
-from ordinal.exchange.records.ledger.transactions import Entry, Status, Transaction, decode_transaction
-from ordinal.exchange.records.positions import Record
-from ordinal.exchange.records.trading.credit import BudgetReturned, GrantBudget
-from ordinal.exchange.records.trading.operator_commands import AmendTrade, PhaseSet, ResetBudgets, SuspendBudgets
-from ordinal.exchange.records.trading.order_entry import NewOrder, OrderAttributes, OrderOptions
-from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.records.trading.reference_data import InstrumentDelisted, LimitSet, decode_reference_data
-from ordinal.exchange.records.trading.rules import RULES, Rules
-from ordinal.exchange.records.trading.trade_tape import OrderCanceled, OrderRejected, Report, Trade, decode_tape
-from ordinal.exchange.reference.venue_state import VenueState
+from exchange.records.ledger.transactions import Entry, Status, Transaction, decode_transaction
+from exchange.records.positions import Record
+from exchange.records.trading.credit import BudgetReturned, GrantBudget
+from exchange.records.trading.operator_commands import AmendTrade, PhaseSet, ResetBudgets, SuspendBudgets
+from exchange.records.trading.order_entry import NewOrder, OrderAttributes, OrderOptions
+from exchange.records.trading.phases import TradingPhase
+from exchange.records.trading.reference_data import InstrumentDelisted, LimitSet, decode_reference_data
+from exchange.records.trading.rules import RULES, Rules
+from exchange.records.trading.trade_tape import OrderCanceled, OrderRejected, Report, Trade, decode_tape
+from exchange.reference.venue_state import VenueState
+from ordinal.admin.controls.budgets import list_affected
 from tests.exchange.ledger.functions.modules import load_example
 from tests.exchange.ledger.risk.credit_venue import INSTRUMENTS, SYMBOL_PARTITIONS, CreditVenue
 from tests.kit.records import instrument_set
@@ -429,7 +429,7 @@ def test_quarantine_at_the_crash_also_rejects_the_queued_poison_operation(
         assert operation != Deposit("DUNE", "USD", 666), "poison"
         return build_plain_movement(state, operation)
 
-    monkeypatch.setattr("ordinal.exchange.ledger.transactor.transactor.build_plain_movement", build)
+    monkeypatch.setattr("exchange.ledger.transactor.transactor.build_plain_movement", build)
     send(venue, "BETA", BUY, 100)
     for operation in (Withdrawal("DUNE", "USD", 900), Deposit("DUNE", "USD", 666)):
         submit(venue, operation, ["matcher:sym-2"])

@@ -7,17 +7,15 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 from pathlib import Path
 
-from ordinal.config.loader import load_venue
-from ordinal.config.process_plan import access_table
-from ordinal.exchange.decoding.checkpoints.stored_snapshot import EncodedPart, Reusable, encode_part
-from ordinal.exchange.decoding.decoder import Part
-from ordinal.exchange.decoding.driver import DecoderDriver
-from ordinal.exchange.decoding.runner import CheckpointLimits
-from ordinal.exchange.ledger.service.limits import LedgerServiceLimits
-from ordinal.exchange.ledger.service.service import LedgerService
-from ordinal.exchange.ledger.transactor.transactor import Transactor
-from ordinal.exchange.records.codec import Payload, encode
-from ordinal.exchange.records.ledger.operations import (
+from exchange.decoding.checkpoints.stored_snapshot import EncodedPart, Reusable, encode_part
+from exchange.decoding.decoder import Part
+from exchange.decoding.driver import DecoderDriver
+from exchange.decoding.runner import CheckpointLimits
+from exchange.ledger.service.limits import LedgerServiceLimits
+from exchange.ledger.service.service import LedgerService
+from exchange.ledger.transactor.transactor import Transactor
+from exchange.records.codec import Payload, encode
+from exchange.records.ledger.operations import (
     DefineAsset,
     Deposit,
     OpenAccount,
@@ -25,16 +23,18 @@ from ordinal.exchange.records.ledger.operations import (
     Submission,
     Transfer,
 )
-from ordinal.exchange.records.ledger.transactions import Transaction
-from ordinal.exchange.records.trading.reference_data import LimitSet
-from ordinal.exchange.records.trading.rules import LATEST_RULES, RULES
-from ordinal.exchange.streams.access import Access
-from ordinal.exchange.streams.api import SEQUENCED, StreamClient
-from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.exchange.streams.local.storage.disk import DISK
-from ordinal.exchange.streams.local.storage.retainer import retain
-from ordinal.exchange.streams.local.storage.segment import list_segments
-from ordinal.exchange.streams.retention import Retention
+from exchange.records.ledger.transactions import Transaction
+from exchange.records.trading.reference_data import LimitSet
+from exchange.records.trading.rules import LATEST_RULES, RULES
+from exchange.streams.access import Access
+from exchange.streams.api import SEQUENCED, StreamClient
+from exchange.streams.limits import StreamLimits
+from exchange.streams.local.storage.disk import DISK
+from exchange.streams.local.storage.retainer import retain
+from exchange.streams.local.storage.segment import list_segments
+from exchange.streams.retention import Retention
+from ordinal.config.loader import load_venue
+from ordinal.config.process_plan import access_table
 from tests.kit.clearing_partition import START_TIME
 from tests.kit.configs import LEDGER
 from tests.kit.disks import HeldDisk

@@ -6,23 +6,22 @@ from pathlib import Path
 import pytest
 from structlog.testing import capture_logs
 
-from ordinal.exchange.decoding.decoder import Part
-from ordinal.exchange.fair_queue import PacedQueue
-from ordinal.exchange.hosting.engine import open_local_history
-from ordinal.exchange.ledger.service import follower
-from ordinal.exchange.ledger.service.errors import (
+from exchange.decoding.decoder import Part
+from exchange.hosting.engine import open_local_history
+from exchange.ledger.service import follower
+from exchange.ledger.service.errors import (
     HistoryUnavailableError,
     InvalidRequestError,
     NotFoundError,
     UnavailableError,
 )
-from ordinal.exchange.ledger.service.limits import LedgerServiceLimits
-from ordinal.exchange.ledger.service.pipeline import WaitLevel
-from ordinal.exchange.ledger.service.queries import LedgerQueries, PacedReader, QueryPage, open_stored_queries
-from ordinal.exchange.ledger.service.view import LedgerView
-from ordinal.exchange.ledger.state import LedgerState
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.ledger.operations import (
+from exchange.ledger.service.limits import LedgerServiceLimits
+from exchange.ledger.service.pipeline import WaitLevel
+from exchange.ledger.service.queries import LedgerQueries, PacedReader, QueryPage, open_stored_queries
+from exchange.ledger.service.view import LedgerView
+from exchange.ledger.state import LedgerState
+from exchange.records.codec import encode
+from exchange.records.ledger.operations import (
     DefineAsset,
     Deposit,
     PlaceHold,
@@ -31,9 +30,10 @@ from ordinal.exchange.records.ledger.operations import (
     Submission,
     Transfer,
 )
-from ordinal.exchange.records.ledger.transactions import FunctionChanged
-from ordinal.exchange.streams.api import ReadGapError
-from ordinal.exchange.telemetry.log import logger
+from exchange.records.ledger.transactions import FunctionChanged
+from exchange.runtime.fair_queue import PacedQueue
+from exchange.streams.api import ReadGapError
+from exchange.telemetry.log import logger
 from tests.exchange.ledger.service.harness import LedgerVenue, funded_venue, transfers
 from tests.kit.clearing_partition import OPERATIONS, TRADE, funded, totals
 from tests.kit.local_streams import client

@@ -5,11 +5,11 @@ from types import SimpleNamespace
 
 import pytest
 
-from ordinal.exchange.ledger.service.errors import LedgerError, OutcomeUnknownError, OverloadedError, UnavailableError
-from ordinal.exchange.ledger.service.limits import LedgerServiceLimits
-from ordinal.exchange.ledger.service.pipeline import SubmissionPipeline, WaitLevel
-from ordinal.exchange.ledger.service.service import Receipt
-from ordinal.exchange.records.ledger.operations import (
+from exchange.ledger.service.errors import LedgerError, OutcomeUnknownError, OverloadedError, UnavailableError
+from exchange.ledger.service.limits import LedgerServiceLimits
+from exchange.ledger.service.pipeline import SubmissionPipeline, WaitLevel
+from exchange.ledger.service.service import Receipt
+from exchange.records.ledger.operations import (
     Chain,
     Deposit,
     FreezeAccount,
@@ -19,10 +19,10 @@ from ordinal.exchange.records.ledger.operations import (
     Submission,
     Withdrawal,
 )
-from ordinal.exchange.records.ledger.transactions import Status, Transaction
-from ordinal.exchange.records.trading.credit import BudgetRequested, BudgetReturned
-from ordinal.exchange.streams.api import ReadGapError
-from ordinal.exchange.telemetry.status import LedgerIndexes
+from exchange.records.ledger.transactions import Status, Transaction
+from exchange.records.trading.credit import BudgetRequested, BudgetReturned
+from exchange.streams.api import ReadGapError
+from exchange.telemetry.status import LedgerIndexes
 from tests.exchange.ledger.service.harness import LedgerVenue, transfers
 from tests.kit.clearing_partition import SECOND, TRADES, totals
 from tests.kit.symbol_partition import exact

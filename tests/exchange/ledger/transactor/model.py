@@ -3,7 +3,7 @@
 from copy import deepcopy
 from dataclasses import dataclass, field
 
-from ordinal.exchange.records.ledger.operations import (
+from exchange.records.ledger.operations import (
     Chain,
     Deposit,
     OpenAccount,

@@ -4,9 +4,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from ordinal.exchange.ledger.state import LedgerState, restore_state
-from ordinal.exchange.records.amounts import MAX_AMOUNT, pack_amount
-from ordinal.exchange.records.ledger.operations import (
+from exchange.ledger.state import LedgerState, restore_state
+from exchange.records.amounts import MAX_AMOUNT, pack_amount
+from exchange.records.ledger.operations import (
     Chain,
     Deposit,
     OpenAccount,
@@ -18,7 +18,7 @@ from ordinal.exchange.records.ledger.operations import (
     Transfer,
     Withdrawal,
 )
-from ordinal.exchange.records.trading.rules import LATEST_RULES
+from exchange.records.trading.rules import LATEST_RULES
 from tests.exchange.ledger.transactor.model import Model
 from tests.kit.clearing_partition import ClearingPartition, funded
 

@@ -3,8 +3,8 @@
 import pytest
 from msgspec.structs import replace
 
-from ordinal.exchange.records.amounts import Amount
-from ordinal.exchange.records.ledger.operations import (
+from exchange.records.amounts import Amount
+from exchange.records.ledger.operations import (
     DefineAsset,
     Deposit,
     FreezeAccount,
@@ -15,8 +15,8 @@ from ordinal.exchange.records.ledger.operations import (
     Transfer,
     Withdrawal,
 )
-from ordinal.exchange.records.ledger.transactions import Status, Transaction
-from ordinal.exchange.records.trading.credit import BudgetRequested, BudgetReturned, GrantBudget, RevokeBudget
+from exchange.records.ledger.transactions import Status, Transaction
+from exchange.records.trading.credit import BudgetRequested, BudgetReturned, GrantBudget, RevokeBudget
 from tests.exchange.ledger.functions.modules import load_example
 from tests.kit.clearing_partition import OPERATIONS, SECOND, TRADE, TRADES, ClearingPartition, funded
 from tests.kit.records import participant_set

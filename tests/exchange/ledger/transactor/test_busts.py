@@ -2,9 +2,9 @@
 
 from msgspec.structs import astuple, replace
 
-from ordinal.exchange.records.ledger.operations import RemoveFunction
-from ordinal.exchange.records.ledger.trades import TradeBusted, TradeCorrected
-from ordinal.exchange.records.ledger.transactions import Status
+from exchange.records.ledger.operations import RemoveFunction
+from exchange.records.ledger.trades import TradeBusted, TradeCorrected
+from exchange.records.ledger.transactions import Status
 from tests.exchange.ledger.functions.modules import load_example
 from tests.kit.clearing_partition import TRADE, alerts, amend_trade, amounts, funded, with_function
 

@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from ordinal.exchange.ledger.transactor.transactor import Transactor
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.ledger.operations import (
+from exchange.ledger.transactor.transactor import Transactor
+from exchange.records.codec import encode
+from exchange.records.ledger.operations import (
     Chain,
     Deposit,
     PlaceHold,
@@ -22,10 +22,10 @@ from ordinal.exchange.records.ledger.operations import (
     Transfer,
     Withdrawal,
 )
-from ordinal.exchange.records.ledger.transactions import Status, Transaction
-from ordinal.exchange.records.platform.venue_time import ClockAccepted
-from ordinal.exchange.records.trading.credit import BudgetRequested
-from ordinal.exchange.records.trading.rules import RULES, Rules
+from exchange.records.ledger.transactions import Status, Transaction
+from exchange.records.platform.venue_time import ClockAccepted
+from exchange.records.trading.credit import BudgetRequested
+from exchange.records.trading.rules import RULES, Rules
 from tests.kit.clearing_partition import OPERATIONS, SECOND, START_TIME, TRADE, TRADES, ClearingPartition, funded
 
 PAY = Transfer("A", "B", "USD", 100)
@@ -246,7 +246,7 @@ def test_quarantine_uses_an_id_and_the_reference() -> None:
 @pytest.fixture
 def few_buckets(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let the index of references reach its fixed size at once."""
-    monkeypatch.setattr("ordinal.exchange.ledger.state.REFERENCE_BUCKETS", 4)
+    monkeypatch.setattr("exchange.ledger.state.REFERENCE_BUCKETS", 4)
 
 
 @pytest.mark.usefixtures("few_buckets")

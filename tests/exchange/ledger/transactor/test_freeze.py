@@ -1,6 +1,6 @@
 """Frozen accounts."""
 
-from ordinal.exchange.records.ledger.operations import (
+from exchange.records.ledger.operations import (
     CallFunction,
     Chain,
     Deposit,
@@ -12,8 +12,8 @@ from ordinal.exchange.records.ledger.operations import (
     UnfreezeAccount,
     Withdrawal,
 )
-from ordinal.exchange.records.ledger.transactions import Status
-from ordinal.exchange.records.trading.rules import RULES, Rules
+from exchange.records.ledger.transactions import Status
+from exchange.records.trading.rules import RULES, Rules
 from tests.exchange.ledger.functions.modules import load_example
 from tests.kit.clearing_partition import funded, with_function
 

@@ -5,9 +5,9 @@ from hashlib import sha256
 import pytest
 from msgspec.structs import replace
 
-from ordinal.exchange.ledger.transactor.transactor import Transactor
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.ledger.operations import (
+from exchange.ledger.transactor.transactor import Transactor
+from exchange.records.codec import encode
+from exchange.records.ledger.operations import (
     CallFunction,
     Chain,
     Deposit,
@@ -17,7 +17,7 @@ from ordinal.exchange.records.ledger.operations import (
     RemoveFunction,
     Transfer,
 )
-from ordinal.exchange.records.ledger.transactions import (
+from exchange.records.ledger.transactions import (
     MAX_TRANSACTION_BYTES,
     AlertReason,
     FunctionChanged,

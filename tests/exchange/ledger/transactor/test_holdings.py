@@ -6,13 +6,13 @@ from itertools import count
 import pytest
 from msgspec.structs import astuple, replace
 
+from exchange.ledger.service.queries import LedgerQueries
+from exchange.records.ledger.operations import DefineAsset, Deposit, Withdrawal
+from exchange.records.ledger.trades import SettleContract, TradeBusted, TradeCorrected, TradeExecuted
+from exchange.records.trading.entities import Token
+from exchange.records.trading.rules import LATEST_RULES, RULES, Rules
 from ordinal.api.admin_messages import Position
 from ordinal.api.ledger.presenter import Presenter
-from ordinal.exchange.ledger.service.queries import LedgerQueries
-from ordinal.exchange.records.ledger.operations import DefineAsset, Deposit, Withdrawal
-from ordinal.exchange.records.ledger.trades import SettleContract, TradeBusted, TradeCorrected, TradeExecuted
-from ordinal.exchange.records.trading.entities import Token
-from ordinal.exchange.records.trading.rules import LATEST_RULES, RULES, Rules
 from ordinal.web.valuation import Prices, value_balances
 from tests.kit.clearing_partition import TRADE, TRADES, funded
 from tests.kit.records import instrument_set

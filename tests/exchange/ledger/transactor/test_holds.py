@@ -1,8 +1,8 @@
 """Holds. The first two examples follow TigerBeetle's documentation of two-phase transfers."""
 
-from ordinal.exchange.records.ledger.operations import Chain, PlaceHold, PostHold, ReleaseHold, Transfer
-from ordinal.exchange.records.ledger.transactions import Entry, ExpireHold, Status
-from ordinal.exchange.records.platform.venue_time import ClockAccepted
+from exchange.records.ledger.operations import Chain, PlaceHold, PostHold, ReleaseHold, Transfer
+from exchange.records.ledger.transactions import Entry, ExpireHold, Status
+from exchange.records.platform.venue_time import ClockAccepted
 from tests.kit.clearing_partition import SECOND, funded
 
 

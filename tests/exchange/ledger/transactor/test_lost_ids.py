@@ -2,14 +2,14 @@
 
 import pytest
 
-from ordinal.exchange.ledger.service.errors import NotFoundError
-from ordinal.exchange.ledger.service.queries import LedgerQueries
-from ordinal.exchange.ledger.service.view import LedgerView
-from ordinal.exchange.ledger.state import LedgerState
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.ledger.operations import Deposit, Leg, Reversal
-from ordinal.exchange.records.ledger.transactions import Status
-from ordinal.exchange.records.platform.epochs import RecordsLost
+from exchange.ledger.service.errors import NotFoundError
+from exchange.ledger.service.queries import LedgerQueries
+from exchange.ledger.service.view import LedgerView
+from exchange.ledger.state import LedgerState
+from exchange.records.codec import encode
+from exchange.records.ledger.operations import Deposit, Leg, Reversal
+from exchange.records.ledger.transactions import Status
+from exchange.records.platform.epochs import RecordsLost
 from ordinal.history.audit.bookkeeping import BookkeepingAudit
 from tests.kit.clearing_partition import ClearingPartition, funded
 

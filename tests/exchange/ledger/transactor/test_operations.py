@@ -6,11 +6,11 @@ from itertools import product
 import pytest
 from msgspec.structs import replace
 
-from ordinal.exchange.ledger.transactor import transactor
-from ordinal.exchange.ledger.transactor.builder import TransactionBuilder
-from ordinal.exchange.records.amounts import pack_amount
-from ordinal.exchange.records.codec import Payload
-from ordinal.exchange.records.ledger.operations import (
+from exchange.ledger.transactor import transactor
+from exchange.ledger.transactor.builder import TransactionBuilder
+from exchange.records.amounts import pack_amount
+from exchange.records.codec import Payload
+from exchange.records.ledger.operations import (
     CallFunction,
     Chain,
     DefineAsset,
@@ -27,8 +27,8 @@ from ordinal.exchange.records.ledger.operations import (
     Transfer,
     Withdrawal,
 )
-from ordinal.exchange.records.ledger.transactions import AccountOpened, Details, Entry, Status, Transaction
-from ordinal.exchange.records.trading.reference_data import LimitSet
+from exchange.records.ledger.transactions import AccountOpened, Details, Entry, Status, Transaction
+from exchange.records.trading.reference_data import LimitSet
 from tests.kit.clearing_partition import OPERATIONS, START_TIME, TRADE, TRADES, funded
 from tests.kit.records import instrument_set
 

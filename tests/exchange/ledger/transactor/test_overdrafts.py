@@ -5,8 +5,8 @@ from collections.abc import Callable
 import pytest
 from msgspec.structs import astuple, replace
 
-from ordinal.exchange.ledger.transactor import transactor
-from ordinal.exchange.records.ledger.operations import (
+from exchange.ledger.transactor import transactor
+from exchange.records.ledger.operations import (
     CallFunction,
     Chain,
     DefineAsset,
@@ -22,9 +22,9 @@ from ordinal.exchange.records.ledger.operations import (
     Transfer,
     Withdrawal,
 )
-from ordinal.exchange.records.ledger.trades import SettleContract, TradeBusted, TradeCorrected, TradeExecuted
-from ordinal.exchange.records.ledger.transactions import Status, Transaction
-from ordinal.exchange.records.trading.rules import LATEST_RULES, RULES, Rules
+from exchange.records.ledger.trades import SettleContract, TradeBusted, TradeCorrected, TradeExecuted
+from exchange.records.ledger.transactions import Status, Transaction
+from exchange.records.trading.rules import LATEST_RULES, RULES, Rules
 from tests.exchange.ledger.functions.modules import load_example
 from tests.kit.clearing_partition import TRADE, TRADES, ClearingPartition, alerts, amend_trade, amounts
 from tests.kit.records import instrument_set, participant_set

@@ -9,11 +9,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import astuple, replace
 
+from exchange.records.ledger.operations import DefineAsset, Transfer, Withdrawal
+from exchange.records.ledger.trades import TradeBusted, TradeCorrected, TradeExecuted
+from exchange.records.ledger.transactions import Status
+from exchange.records.trading.entities import Token
 from ordinal.api.ledger.presenter import Presenter
-from ordinal.exchange.records.ledger.operations import DefineAsset, Transfer, Withdrawal
-from ordinal.exchange.records.ledger.trades import TradeBusted, TradeCorrected, TradeExecuted
-from ordinal.exchange.records.ledger.transactions import Status
-from ordinal.exchange.records.trading.entities import Token
 from tests.exchange.ledger.functions.modules import load_example
 from tests.kit.clearing_partition import TRADE, ClearingPartition, amend_trade, amounts, funded, with_function
 

@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from ordinal.exchange.records.ledger.operations import (
+from exchange.records.ledger.operations import (
     CallFunction,
     Chain,
     DefineAsset,
@@ -25,8 +25,8 @@ from ordinal.exchange.records.ledger.operations import (
     UnfreezeAccount,
     Withdrawal,
 )
-from ordinal.exchange.records.trading.credit import BudgetRequested, BudgetReturned, GrantBudget, RecallBudget
-from ordinal.exchange.records.trading.rules import LATEST_RULES, RULES, Rules
+from exchange.records.trading.credit import BudgetRequested, BudgetReturned, GrantBudget, RecallBudget
+from exchange.records.trading.rules import LATEST_RULES, RULES, Rules
 from tests.exchange.ledger.functions.modules import load_example
 from tests.kit.clearing_partition import OPERATIONS, TRADES, funded
 from tests.kit.symbol_partition import exact

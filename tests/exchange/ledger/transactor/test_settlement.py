@@ -3,8 +3,8 @@
 import pytest
 from msgspec.structs import astuple, replace
 
-from ordinal.exchange.ledger.transactor import transactor
-from ordinal.exchange.records.ledger.operations import (
+from exchange.ledger.transactor import transactor
+from exchange.records.ledger.operations import (
     DefineAsset,
     Deposit,
     Operation,
@@ -13,10 +13,10 @@ from ordinal.exchange.records.ledger.operations import (
     Transfer,
     Withdrawal,
 )
-from ordinal.exchange.records.ledger.trades import SettleContract, TradeBusted, TradeCorrected
-from ordinal.exchange.records.ledger.transactions import Status
-from ordinal.exchange.records.trading.credit import PositionConverted
-from ordinal.exchange.records.trading.rules import RULES, Rules
+from exchange.records.ledger.trades import SettleContract, TradeBusted, TradeCorrected
+from exchange.records.ledger.transactions import Status
+from exchange.records.trading.credit import PositionConverted
+from exchange.records.trading.rules import RULES, Rules
 from tests.exchange.ledger.functions.modules import OK, build_module, call
 from tests.kit.clearing_partition import TRADE, TRADES, ClearingPartition, alerts, amounts, funded
 from tests.kit.records import instrument_set

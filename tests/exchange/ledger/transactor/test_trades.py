@@ -5,9 +5,9 @@ import random
 import pytest
 from msgspec.structs import replace
 
-from ordinal.exchange.ledger.transactor import transactor
-from ordinal.exchange.records.codec import Payload
-from ordinal.exchange.records.ledger.operations import (
+from exchange.ledger.transactor import transactor
+from exchange.records.codec import Payload
+from exchange.records.ledger.operations import (
     Chain,
     DefineAsset,
     Deposit,
@@ -16,8 +16,8 @@ from ordinal.exchange.records.ledger.operations import (
     Transfer,
     Withdrawal,
 )
-from ordinal.exchange.records.ledger.trades import InstrumentListed, TradeNotCleared
-from ordinal.exchange.records.ledger.transactions import (
+from exchange.records.ledger.trades import InstrumentListed, TradeNotCleared
+from exchange.records.ledger.transactions import (
     Alert,
     AlertReason,
     AssetDefined,

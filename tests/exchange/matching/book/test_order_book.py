@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from ordinal.exchange.matching.order_book import MAX_RUN_LENGTH, Book, BookSide, Order, PriceLadder
+from exchange.matching.order_book import MAX_RUN_LENGTH, Book, BookSide, Order, PriceLadder
 from tests.kit.symbol_partition import make_order
 
 

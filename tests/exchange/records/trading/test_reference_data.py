@@ -5,11 +5,11 @@ from typing import Any
 import msgpack
 import pytest
 
-from ordinal.exchange.record_text import payload_text
-from ordinal.exchange.records.codec import MAX_INT, MAX_PAYLOAD_BYTES, encode
-from ordinal.exchange.records.trading.entities import Asset, InstrumentDefaults, Token
-from ordinal.exchange.records.trading.phases import UTC, Schedule
-from ordinal.exchange.records.trading.reference_data import (
+from exchange.record_text import payload_text
+from exchange.records.codec import MAX_INT, MAX_PAYLOAD_BYTES, encode
+from exchange.records.trading.entities import Asset, InstrumentDefaults, Token
+from exchange.records.trading.phases import UTC, Schedule
+from exchange.records.trading.reference_data import (
     AssetSet,
     InstrumentDefaultsSet,
     JoiningClosed,
@@ -23,7 +23,7 @@ from ordinal.exchange.records.trading.reference_data import (
     TokenSet,
     decode_reference_data,
 )
-from ordinal.exchange.records.trading.rules import Rules
+from exchange.records.trading.rules import Rules
 from tests.kit.records import account_set, calendar_set, instrument_set, participant_set, session_set
 
 ALFA = instrument_set("ALFA", name="Alfa plc", identifiers={"isin": "GB00BH4HKS39"})

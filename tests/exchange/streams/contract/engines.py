@@ -1,4 +1,4 @@
-"""The engines under test. The contract tests use only `Engine` and `ordinal.exchange.streams.api`."""
+"""The engines under test. The contract tests use only `Engine` and `exchange.streams.api`."""
 
 import os
 from collections.abc import AsyncIterator, Callable
@@ -9,19 +9,19 @@ from typing import Protocol
 
 import pytest
 
-from ordinal.exchange.hosting.engine import open_local_history
-from ordinal.exchange.streams.api import (
+from exchange.hosting.engine import open_local_history
+from exchange.streams.api import (
     ClaimRejectedError,
     ClaimRejectReason,
     ExclusivePublication,
     History,
     StreamClient,
 )
-from ordinal.exchange.streams.jetstream.client import JetStreamClient
-from ordinal.exchange.streams.jetstream.history import JetStreamHistory
-from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.exchange.streams.local.client import LocalClient
-from ordinal.exchange.streams.local.memory import MemoryServer
+from exchange.streams.jetstream.client import JetStreamClient
+from exchange.streams.jetstream.history import JetStreamHistory
+from exchange.streams.limits import StreamLimits
+from exchange.streams.local.client import LocalClient
+from exchange.streams.local.memory import MemoryServer
 from tests.kit.disks import HeldDisk
 from tests.kit.local_streams import ACCESS, address, sequencer, started, written_size
 from tests.kit.nats_cluster import NatsCluster

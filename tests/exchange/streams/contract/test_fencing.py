@@ -4,8 +4,8 @@ import asyncio
 
 import pytest
 
-from ordinal.exchange.records.positions import Position
-from ordinal.exchange.streams.api import SEQUENCED, ClaimRejectedError, ClaimRejectReason, StreamClient
+from exchange.records.positions import Position
+from exchange.streams.api import SEQUENCED, ClaimRejectedError, ClaimRejectReason, StreamClient
 from tests.exchange.streams.contract.engines import STREAM, Engine, own, reject_reason
 from tests.kit.local_streams import Recorder
 from tests.kit.waiting import until

@@ -2,9 +2,9 @@
 
 import pytest
 
-from ordinal.exchange.records.positions import End, Position, StreamPosition
-from ordinal.exchange.streams.api import SETTLED, StreamClient
-from ordinal.runtime.times import LogTimeNs
+from exchange.records.positions import End, Position, StreamPosition
+from exchange.runtime.times import LogTimeNs
+from exchange.streams.api import SETTLED, StreamClient
 from tests.exchange.streams.contract.engines import Engine
 from tests.kit.local_streams import Recorder
 

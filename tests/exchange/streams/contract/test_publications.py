@@ -4,8 +4,8 @@ import asyncio
 
 import pytest
 
-from ordinal.exchange.records.positions import Position, StreamPosition
-from ordinal.exchange.streams.api import COMMITTED_1, SEQUENCED, SETTLED, StreamClientError
+from exchange.records.positions import Position, StreamPosition
+from exchange.streams.api import COMMITTED_1, SEQUENCED, SETTLED, StreamClientError
 from tests.exchange.streams.contract.engines import Engine
 from tests.kit.local_streams import Recorder
 from tests.kit.waiting import until

@@ -2,8 +2,8 @@
 
 import pytest
 
-from ordinal.exchange.records.positions import Position, StreamPosition
-from ordinal.exchange.streams.api import SEQUENCED, SETTLED
+from exchange.records.positions import Position, StreamPosition
+from exchange.streams.api import SEQUENCED, SETTLED
 from tests.exchange.streams.contract.engines import Engine
 from tests.kit.local_streams import Recorder
 from tests.kit.waiting import until

@@ -5,8 +5,8 @@ from collections.abc import AsyncIterator, Iterator
 
 import pytest
 
-from ordinal.exchange.streams.jetstream.connection import Connection
-from ordinal.exchange.streams.jetstream.log_admin import prepare_logs
+from exchange.streams.jetstream.connection import Connection
+from exchange.streams.jetstream.log_admin import prepare_logs
 from tests.exchange.streams.jetstream.logs import PARTITIONS, Venue
 from tests.kit.nats_cluster import NatsCluster
 

@@ -10,25 +10,25 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
-from ordinal.exchange.hosting.cluster_storage import restore_logs, save_logs
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.platform.checkpoints import Checkpoint
-from ordinal.exchange.records.platform.epochs import LossAccepted
-from ordinal.exchange.records.positions import Record, StreamPosition
-from ordinal.exchange.streams.access import Access
-from ordinal.exchange.streams.address import JetStreamAddress
-from ordinal.exchange.streams.api import retry_until_connected
-from ordinal.exchange.streams.jetstream.client import JetStreamClient
-from ordinal.exchange.streams.jetstream.connection import Connection
-from ordinal.exchange.streams.jetstream.fold import PartitionFold, StreamFold, encode_index_entry
-from ordinal.exchange.streams.jetstream.log_reader import NatsLogReader
-from ordinal.exchange.streams.jetstream.messages import Append, Attempt, Claim, NatsLogEntry, encode_attempt
-from ordinal.exchange.streams.jetstream.retainer import NatsRetainer
-from ordinal.exchange.streams.jetstream.saved_file import SavedFile, SavedFileWriter
-from ordinal.exchange.streams.jetstream.tailer import LogTailer
-from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.exchange.streams.retention import REMOVE, Retention
-from ordinal.runtime.times import LogTimeNs
+from exchange.hosting.cluster_storage import restore_logs, save_logs
+from exchange.records.codec import encode
+from exchange.records.platform.checkpoints import Checkpoint
+from exchange.records.platform.epochs import LossAccepted
+from exchange.records.positions import Record, StreamPosition
+from exchange.runtime.times import LogTimeNs
+from exchange.streams.access import Access
+from exchange.streams.address import JetStreamAddress
+from exchange.streams.api import retry_until_connected
+from exchange.streams.jetstream.client import JetStreamClient
+from exchange.streams.jetstream.connection import Connection
+from exchange.streams.jetstream.fold import PartitionFold, StreamFold, encode_index_entry
+from exchange.streams.jetstream.log_reader import NatsLogReader
+from exchange.streams.jetstream.messages import Append, Attempt, Claim, NatsLogEntry, encode_attempt
+from exchange.streams.jetstream.retainer import NatsRetainer
+from exchange.streams.jetstream.saved_file import SavedFile, SavedFileWriter
+from exchange.streams.jetstream.tailer import LogTailer
+from exchange.streams.limits import StreamLimits
+from exchange.streams.retention import REMOVE, Retention
 from tests.kit.narrow_link import NarrowLink, narrow_link
 from tests.kit.nats_cluster import ADMIN
 from tests.kit.waiting import until

@@ -13,15 +13,15 @@ from typing import Any, NamedTuple, cast
 
 from nats.aio.msg import Msg
 
-from ordinal.exchange.records.positions import Record
-from ordinal.exchange.streams.address import JetStreamAddress
-from ordinal.exchange.streams.jetstream.connection import Connection, Headers
-from ordinal.exchange.streams.jetstream.fold import PartitionFold, copy_fold, encode_index_entry
-from ordinal.exchange.streams.jetstream.log_info import INFO_API
-from ordinal.exchange.streams.jetstream.log_reader import Floor, encode_floor, log_metadata
-from ordinal.exchange.streams.jetstream.messages import Attempt, NatsLogEntry, decode_attempt, encode_attempt
-from ordinal.exchange.streams.jetstream.subjects import DIRECT_GET_API, Subjects
-from ordinal.runtime.times import SECOND_NS, LogTimeNs
+from exchange.records.positions import Record
+from exchange.runtime.times import SECOND_NS, LogTimeNs
+from exchange.streams.address import JetStreamAddress
+from exchange.streams.jetstream.connection import Connection, Headers
+from exchange.streams.jetstream.fold import PartitionFold, copy_fold, encode_index_entry
+from exchange.streams.jetstream.log_info import INFO_API
+from exchange.streams.jetstream.log_reader import Floor, encode_floor, log_metadata
+from exchange.streams.jetstream.messages import Attempt, NatsLogEntry, decode_attempt, encode_attempt
+from exchange.streams.jetstream.subjects import DIRECT_GET_API, Subjects
 
 PARTITION = "sym-1"
 ADDRESS = JetStreamAddress("memory", ("nats://memory",), replicas=1)

@@ -9,10 +9,11 @@ from random import Random
 
 import pytest
 
-from ordinal.exchange.records.platform.epochs import LOSS_STREAM
-from ordinal.exchange.records.positions import End, Position, Record, StreamEnd, StreamPosition
-from ordinal.exchange.streams.access import Access
-from ordinal.exchange.streams.api import (
+from exchange.records.platform.epochs import LOSS_STREAM
+from exchange.records.positions import End, Position, Record, StreamEnd, StreamPosition
+from exchange.runtime.times import SECOND_NS, LogTimeNs
+from exchange.streams.access import Access
+from exchange.streams.api import (
     NEXT_TOKEN,
     SETTLED,
     ClaimRejectedError,
@@ -24,14 +25,13 @@ from ordinal.exchange.streams.api import (
     ReadRun,
     retry_until_connected,
 )
-from ordinal.exchange.streams.jetstream import client as client_module
-from ordinal.exchange.streams.jetstream import tailer
-from ordinal.exchange.streams.jetstream.client import JetStreamClient
-from ordinal.exchange.streams.jetstream.fold import PartitionFold, StreamFold
-from ordinal.exchange.streams.jetstream.messages import Append, Claim, Skip
-from ordinal.exchange.streams.jetstream.subjects import Subjects
-from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.runtime.times import SECOND_NS, LogTimeNs
+from exchange.streams.jetstream import client as client_module
+from exchange.streams.jetstream import tailer
+from exchange.streams.jetstream.client import JetStreamClient
+from exchange.streams.jetstream.fold import PartitionFold, StreamFold
+from exchange.streams.jetstream.messages import Append, Claim, Skip
+from exchange.streams.jetstream.subjects import Subjects
+from exchange.streams.limits import StreamLimits
 from tests.exchange.streams.jetstream.memory_server import (
     ADDRESS,
     PARTITION,

@@ -14,19 +14,19 @@ from typing import Any
 import pytest
 from nats.aio.msg import Msg
 
-from ordinal.exchange.records.positions import Position, StreamPosition
-from ordinal.exchange.streams.access import Access
-from ordinal.exchange.streams.api import SETTLED, ClaimRejectedError, ClaimRejectReason, LogError, StreamClientError
-from ordinal.exchange.streams.jetstream import client as client_module
-from ordinal.exchange.streams.jetstream import client as jetstream_client
-from ordinal.exchange.streams.jetstream import connection, outbox, servers, subscription
-from ordinal.exchange.streams.jetstream.client import JetStreamClient
-from ordinal.exchange.streams.jetstream.connection import Connection, Headers
-from ordinal.exchange.streams.jetstream.log_reader import NatsLogReader
-from ordinal.exchange.streams.jetstream.messages import Append, Attempt, Difference, encode_attempt
-from ordinal.exchange.streams.jetstream.publication import JetStreamPublication
-from ordinal.exchange.streams.jetstream.tailer import LogTailer
-from ordinal.exchange.streams.limits import StreamLimits
+from exchange.records.positions import Position, StreamPosition
+from exchange.streams.access import Access
+from exchange.streams.api import SETTLED, ClaimRejectedError, ClaimRejectReason, LogError, StreamClientError
+from exchange.streams.jetstream import client as client_module
+from exchange.streams.jetstream import client as jetstream_client
+from exchange.streams.jetstream import connection, outbox, servers, subscription
+from exchange.streams.jetstream.client import JetStreamClient
+from exchange.streams.jetstream.connection import Connection, Headers
+from exchange.streams.jetstream.log_reader import NatsLogReader
+from exchange.streams.jetstream.messages import Append, Attempt, Difference, encode_attempt
+from exchange.streams.jetstream.publication import JetStreamPublication
+from exchange.streams.jetstream.tailer import LogTailer
+from exchange.streams.limits import StreamLimits
 from tests.kit.local_streams import Recorder, started
 from tests.kit.nats_cluster import NatsCluster
 from tests.kit.waiting import until

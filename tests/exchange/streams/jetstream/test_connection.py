@@ -9,10 +9,10 @@ from pathlib import Path
 import pytest
 from nats.aio.msg import Msg
 
-from ordinal.exchange.streams.jetstream.connection import Connection
-from ordinal.exchange.streams.jetstream.log_reader import NatsLogReader
-from ordinal.exchange.streams.jetstream.messages import NatsLogEntry
-from ordinal.exchange.streams.jetstream.tailer import LogTailer
+from exchange.streams.jetstream.connection import Connection
+from exchange.streams.jetstream.log_reader import NatsLogReader
+from exchange.streams.jetstream.messages import NatsLogEntry
+from exchange.streams.jetstream.tailer import LogTailer
 from tests.exchange.streams.jetstream.logs import (
     PARTITIONS,
     Venue,

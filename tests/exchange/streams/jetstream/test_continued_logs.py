@@ -6,14 +6,14 @@ from pathlib import Path
 import psutil
 import pytest
 
-from ordinal.exchange.hosting.cluster_storage import compare_saved_logs, verify_saved_logs
-from ordinal.exchange.hosting.engine import open_saved_history
-from ordinal.exchange.records.positions import Position
-from ordinal.exchange.streams.api import LogChangedError, LogError, ignore_progress
-from ordinal.exchange.streams.jetstream import log_transfer, saved_log
-from ordinal.exchange.streams.jetstream.history import JetStreamHistory
-from ordinal.exchange.streams.jetstream.log_admin import call_api
-from ordinal.exchange.streams.jetstream.saved_file import SavedFile
+from exchange.hosting.cluster_storage import compare_saved_logs, verify_saved_logs
+from exchange.hosting.engine import open_saved_history
+from exchange.records.positions import Position
+from exchange.streams.api import LogChangedError, LogError, ignore_progress
+from exchange.streams.jetstream import log_transfer, saved_log
+from exchange.streams.jetstream.history import JetStreamHistory
+from exchange.streams.jetstream.log_admin import call_api
+from exchange.streams.jetstream.saved_file import SavedFile
 from tests.exchange.streams.jetstream.logs import (
     HOUR_NS,
     PARTITIONS,

@@ -6,10 +6,10 @@ from itertools import pairwise
 
 import pytest
 
-from ordinal.exchange.records.positions import StreamPosition
-from ordinal.exchange.streams.jetstream.cut import READINGS, Writers, find_crossing, select_ends
-from ordinal.exchange.streams.jetstream.messages import Append, Claim, NatsLogEntry
-from ordinal.runtime.times import LogTimeNs
+from exchange.records.positions import StreamPosition
+from exchange.runtime.times import LogTimeNs
+from exchange.streams.jetstream.cut import READINGS, Writers, find_crossing, select_ends
+from exchange.streams.jetstream.messages import Append, Claim, NatsLogEntry
 
 PARTITIONS = ("command", "state", "session", "sym-1", "sym-2", "user-1", "clearing")
 INPUTS = {"tape": "sym-1", "reports": "sym-1", "trades": "sym-1", "credit": "clearing"}

@@ -9,15 +9,15 @@ from pathlib import Path
 import pytest
 from structlog.testing import capture_logs
 
-from ordinal.exchange.records.positions import Position, StreamPosition
-from ordinal.exchange.streams.api import SETTLED, LogError, retry_until_connected
-from ordinal.exchange.streams.jetstream.history import JetStreamHistory
-from ordinal.exchange.streams.jetstream.indexer import Indexer
-from ordinal.exchange.streams.jetstream.log_admin import call_api
-from ordinal.exchange.streams.jetstream.messages import Append, Claim
-from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.exchange.streams.retention import Retention
-from ordinal.runtime.times import LogTimeNs
+from exchange.records.positions import Position, StreamPosition
+from exchange.runtime.times import LogTimeNs
+from exchange.streams.api import SETTLED, LogError, retry_until_connected
+from exchange.streams.jetstream.history import JetStreamHistory
+from exchange.streams.jetstream.indexer import Indexer
+from exchange.streams.jetstream.log_admin import call_api
+from exchange.streams.jetstream.messages import Append, Claim
+from exchange.streams.limits import StreamLimits
+from exchange.streams.retention import Retention
 from tests.exchange.streams.jetstream.logs import LogWriter, reading_client
 from tests.kit.local_streams import Recorder
 from tests.kit.nats_cluster import ADMIN, NatsCluster, flip_bit
@@ -99,7 +99,7 @@ async def test_damage_is_avoided_named_and_repaired_while_an_intact_copy_exists(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for name in ("_REST_S", "_REVIEW_S", "_IDLE_S", "_PAUSE_S"):
-        monkeypatch.setattr(f"ordinal.exchange.streams.jetstream.store_checks.{name}", 0.2)
+        monkeypatch.setattr(f"exchange.streams.jetstream.store_checks.{name}", 0.2)
     with NatsCluster(tmp_path, 3).running() as cluster:
         for partition in PARTITIONS:
             await cluster.create_log(partition)

@@ -5,11 +5,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ordinal.exchange.records.platform import decoder_commands, venue_time
-from ordinal.exchange.records.trading import operator_commands, reference_data
-from ordinal.exchange.streams.jetstream.fold import PartitionFold, decode_index_entry, encode_index_entry
-from ordinal.exchange.streams.jetstream.log_reader import parse_time
-from ordinal.exchange.streams.jetstream.messages import (
+from exchange.records.platform import decoder_commands, venue_time
+from exchange.records.trading import operator_commands, reference_data
+from exchange.streams.jetstream.fold import PartitionFold, decode_index_entry, encode_index_entry
+from exchange.streams.jetstream.log_reader import parse_time
+from exchange.streams.jetstream.messages import (
     Append,
     Attempt,
     Claim,
@@ -20,7 +20,7 @@ from ordinal.exchange.streams.jetstream.messages import (
     decode_attempt,
     encode_attempt,
 )
-from ordinal.exchange.streams.jetstream.subjects import PERMANENT_PREFIX, PERMANENT_STREAMS, Subjects
+from exchange.streams.jetstream.subjects import PERMANENT_PREFIX, PERMANENT_STREAMS, Subjects
 
 
 def append(stream: str, first: int, *runs: str, token: int = 0, tag: str | None = None) -> Append:

@@ -7,10 +7,10 @@ from dataclasses import dataclass, field
 import msgspec
 import pytest
 
-from ordinal.exchange.streams.jetstream import guard_events as events
-from ordinal.exchange.streams.jetstream.guard_policy import GuardPolicy
-from ordinal.exchange.streams.jetstream.log_info import LogInfo
-from ordinal.exchange.telemetry.status import DiskStall, SlowCause, SlowServer, StallResponse
+from exchange.streams.jetstream import guard_events as events
+from exchange.streams.jetstream.guard_policy import GuardPolicy
+from exchange.streams.jetstream.log_info import LogInfo
+from exchange.telemetry.status import DiskStall, SlowCause, SlowServer, StallResponse
 
 SERVERS = ("n1", "n2", "n3")
 PARTITION = "sym-1"

@@ -8,13 +8,13 @@ from pathlib import Path
 
 import pytest
 
-from ordinal.exchange.records.positions import End, Position, StreamPosition
-from ordinal.exchange.streams.api import LogError, LogNotFoundError
-from ordinal.exchange.streams.jetstream.connection import Connection
-from ordinal.exchange.streams.jetstream.history import JetStreamHistory
-from ordinal.exchange.streams.jetstream.log_admin import call_api, prepare_logs
-from ordinal.exchange.streams.jetstream.log_reader import NatsLogReader
-from ordinal.exchange.streams.jetstream.messages import NatsLogEntry
+from exchange.records.positions import End, Position, StreamPosition
+from exchange.streams.api import LogError, LogNotFoundError
+from exchange.streams.jetstream.connection import Connection
+from exchange.streams.jetstream.history import JetStreamHistory
+from exchange.streams.jetstream.log_admin import call_api, prepare_logs
+from exchange.streams.jetstream.log_reader import NatsLogReader
+from exchange.streams.jetstream.messages import NatsLogEntry
 from tests.exchange.streams.jetstream.logs import LogWriter, reading_client
 from tests.kit.nats_cluster import ADMIN, NatsCluster
 
@@ -33,7 +33,7 @@ async def write_log(admin: Connection, rounds: int) -> LogWriter:
 
 @pytest.fixture(autouse=True)
 def _small_batches(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("ordinal.exchange.streams.jetstream.log_reader.BATCH_MESSAGES", 7)
+    monkeypatch.setattr("exchange.streams.jetstream.log_reader.BATCH_MESSAGES", 7)
 
 
 async def test_reads_from_any_position_equal_a_fold_from_the_start(admin: Connection) -> None:

@@ -7,16 +7,16 @@ from pathlib import Path
 
 import pytest
 
-from ordinal.exchange.hosting.cluster_storage import compare_saved_logs, verify_saved_logs
-from ordinal.exchange.hosting.engine import open_saved_history
-from ordinal.exchange.hosting.local_storage import NotApplicableError
-from ordinal.exchange.records.platform.epochs import decode_records_lost
-from ordinal.exchange.records.positions import Position, StreamPosition
-from ordinal.exchange.streams.api import HistoryRemovedError, LogError, ignore_progress
-from ordinal.exchange.streams.jetstream import log_transfer
-from ordinal.exchange.streams.jetstream.connection import Connection
-from ordinal.exchange.streams.jetstream.history import JetStreamHistory
-from ordinal.exchange.streams.jetstream.log_admin import prepare_logs
+from exchange.hosting.cluster_storage import compare_saved_logs, verify_saved_logs
+from exchange.hosting.engine import open_saved_history
+from exchange.hosting.local_storage import NotApplicableError
+from exchange.records.platform.epochs import decode_records_lost
+from exchange.records.positions import Position, StreamPosition
+from exchange.streams.api import HistoryRemovedError, LogError, ignore_progress
+from exchange.streams.jetstream import log_transfer
+from exchange.streams.jetstream.connection import Connection
+from exchange.streams.jetstream.history import JetStreamHistory
+from exchange.streams.jetstream.log_admin import prepare_logs
 from tests.exchange.streams.jetstream.logs import (
     HOUR_NS,
     PARTITIONS,

@@ -13,21 +13,21 @@ import pytest
 import zstandard
 from nats.aio.msg import Msg
 
-from ordinal.exchange.hosting.cluster_storage import verify_saved_logs
-from ordinal.exchange.hosting.engine import open_saved_history
-from ordinal.exchange.records.positions import Position, Record, StreamEnd, StreamPosition
-from ordinal.exchange.records.trading import plans
-from ordinal.exchange.streams.api import SETTLED, ReadRun, StreamClient
-from ordinal.exchange.streams.jetstream import fold, log_reader
-from ordinal.exchange.streams.jetstream.connection import Connection
-from ordinal.exchange.streams.jetstream.fold import PartitionFold
-from ordinal.exchange.streams.jetstream.history import JetStreamHistory
-from ordinal.exchange.streams.jetstream.indexer import Indexer
-from ordinal.exchange.streams.jetstream.messages import Append, Share
-from ordinal.exchange.streams.jetstream.retainer import NatsRetainer
-from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.exchange.streams.retention import REMOVE, Retention
-from ordinal.runtime.times import LogTimeNs
+from exchange.hosting.cluster_storage import verify_saved_logs
+from exchange.hosting.engine import open_saved_history
+from exchange.records.positions import Position, Record, StreamEnd, StreamPosition
+from exchange.records.trading import plans
+from exchange.runtime.times import LogTimeNs
+from exchange.streams.api import SETTLED, ReadRun, StreamClient
+from exchange.streams.jetstream import fold, log_reader
+from exchange.streams.jetstream.connection import Connection
+from exchange.streams.jetstream.fold import PartitionFold
+from exchange.streams.jetstream.history import JetStreamHistory
+from exchange.streams.jetstream.indexer import Indexer
+from exchange.streams.jetstream.messages import Append, Share
+from exchange.streams.jetstream.retainer import NatsRetainer
+from exchange.streams.limits import StreamLimits
+from exchange.streams.retention import REMOVE, Retention
 from tests.exchange.streams.jetstream.logs import (
     PARTITIONS,
     LogWriter,
@@ -42,7 +42,7 @@ from tests.kit.waiting import until
 
 pytestmark = pytest.mark.long
 
-ENGINE = "ordinal.exchange.streams.jetstream"
+ENGINE = "exchange.streams.jetstream"
 REACH = 40
 
 

@@ -1,6 +1,6 @@
 """The waits between the sends of a read follow the recent reads."""
 
-from ordinal.exchange.streams.jetstream.resends import ResendPolicy
+from exchange.streams.jetstream.resends import ResendPolicy
 
 
 def test_late_reply_lengthens_the_waits_for_ten_seconds() -> None:

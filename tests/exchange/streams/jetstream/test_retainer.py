@@ -7,15 +7,15 @@ from typing import Any
 
 import pytest
 
-from ordinal.exchange.records.positions import Position, StreamPosition
-from ordinal.exchange.streams.api import SETTLED, HistoryRemovedError, LogError
-from ordinal.exchange.streams.jetstream.history import JetStreamHistory
-from ordinal.exchange.streams.jetstream.log_admin import call_api, prepare_logs
-from ordinal.exchange.streams.jetstream.messages import Append, Claim
-from ordinal.exchange.streams.jetstream.store_checks import NatsScrubber
-from ordinal.exchange.telemetry.status import LogDamage
+from exchange.records.positions import Position, StreamPosition
+from exchange.runtime.times import LogTimeNs
+from exchange.streams.api import SETTLED, HistoryRemovedError, LogError
+from exchange.streams.jetstream.history import JetStreamHistory
+from exchange.streams.jetstream.log_admin import call_api, prepare_logs
+from exchange.streams.jetstream.messages import Append, Claim
+from exchange.streams.jetstream.store_checks import NatsScrubber
+from exchange.telemetry.status import LogDamage
 from ordinal.history.pages import PageReader
-from ordinal.runtime.times import LogTimeNs
 from tests.exchange.streams.jetstream.logs import (
     CHECKPOINTS,
     HOUR_NS,
@@ -159,7 +159,7 @@ async def test_scrubber_tells_removed_messages_from_a_lost_permanent_one(
     venue: Venue, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for name in ("_REVIEW_S", "_PAUSE_S"):
-        monkeypatch.setattr(f"ordinal.exchange.streams.jetstream.store_checks.{name}", 0.01)
+        monkeypatch.setattr(f"exchange.streams.jetstream.store_checks.{name}", 0.01)
     for stream in ("tape", "refdata", "tape", "operator", "tape"):
         await venue.write_blocks("sym-1", stream, 1)
     await venue.retain()

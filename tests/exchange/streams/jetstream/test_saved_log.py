@@ -4,10 +4,10 @@ from contextlib import closing
 from pathlib import Path
 from random import Random
 
-from ordinal.exchange.streams.jetstream.fold import PartitionFold, StreamFold
-from ordinal.exchange.streams.jetstream.log_reader import Floor
-from ordinal.exchange.streams.jetstream.saved_file import Origin
-from ordinal.exchange.streams.jetstream.saved_log import SavedLogWriter, open_saved_logs
+from exchange.streams.jetstream.fold import PartitionFold, StreamFold
+from exchange.streams.jetstream.log_reader import Floor
+from exchange.streams.jetstream.saved_file import Origin
+from exchange.streams.jetstream.saved_log import SavedLogWriter, open_saved_logs
 
 
 def test_large_floor_is_saved_in_parts_that_fit_the_smallest_allowed_max_payload(tmp_path: Path) -> None:

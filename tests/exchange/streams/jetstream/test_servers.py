@@ -8,9 +8,9 @@ from dataclasses import replace
 
 import pytest
 
-from ordinal.exchange.streams.jetstream import connection as connection_module
-from ordinal.exchange.streams.jetstream.connection import Connection
-from ordinal.exchange.streams.jetstream.log_reader import NatsLogReader
+from exchange.streams.jetstream import connection as connection_module
+from exchange.streams.jetstream.connection import Connection
+from exchange.streams.jetstream.log_reader import NatsLogReader
 from tests.kit.nats_cluster import ADMIN, PASSWORD, NatsCluster
 from tests.kit.waiting import until
 

@@ -5,7 +5,7 @@ import random
 
 import pytest
 
-from ordinal.exchange.streams.jetstream.slow_policy import Comparison, LinkPolicy, NetworkPolicy, find_majority_time
+from exchange.streams.jetstream.slow_policy import Comparison, LinkPolicy, NetworkPolicy, find_majority_time
 
 SECONDS = {".": 0.001, "n": 0.015, "f": 0.06, "F": 0.5, "x": math.inf}
 """A round trip that is usual, near enough, far, very far or overdue."""

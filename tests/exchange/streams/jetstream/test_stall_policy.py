@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ordinal.exchange.streams.jetstream.stall_policy import StallPolicy, is_dispensable
+from exchange.streams.jetstream.stall_policy import StallPolicy, is_dispensable
 
 SERVERS = ("n1", "n2", "n3")
 

@@ -7,16 +7,16 @@ from pathlib import Path
 
 import pytest
 
-from ordinal.exchange.records.positions import StreamPosition
-from ordinal.exchange.streams.address import JetStreamAddress
-from ordinal.exchange.streams.jetstream.indexer import Indexer
-from ordinal.exchange.streams.jetstream.log_admin import prepare_logs
-from ordinal.exchange.streams.jetstream.messages import Append, Difference
-from ordinal.exchange.streams.jetstream.summaries import Summary, SummaryMerger, assign_indexers
-from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.exchange.streams.retention import REMOVE, Retention
-from ordinal.exchange.telemetry.status import PartitionStatus, ReplicaDifference
-from ordinal.runtime.times import LogTimeNs
+from exchange.records.positions import StreamPosition
+from exchange.runtime.times import LogTimeNs
+from exchange.streams.address import JetStreamAddress
+from exchange.streams.jetstream.indexer import Indexer
+from exchange.streams.jetstream.log_admin import prepare_logs
+from exchange.streams.jetstream.messages import Append, Difference
+from exchange.streams.jetstream.summaries import Summary, SummaryMerger, assign_indexers
+from exchange.streams.limits import StreamLimits
+from exchange.streams.retention import REMOVE, Retention
+from exchange.telemetry.status import PartitionStatus, ReplicaDifference
 from tests.exchange.streams.jetstream.logs import CHECKPOINTS, PARTITIONS, SNAPSHOTS, Venue, behind_link
 from tests.kit.nats_cluster import NatsCluster
 from tests.kit.waiting import DEADLINE_S, POLL_S, until, until_equal

@@ -2,14 +2,14 @@
 
 import pytest
 
-from ordinal.exchange.records.platform.bindings import StreamOwned, decode_binding
-from ordinal.exchange.records.platform.epochs import decode_epoch_record
-from ordinal.exchange.records.positions import End, Epoch, Position, StreamEnd, StreamPosition
-from ordinal.exchange.streams.local import appender as appender_module
-from ordinal.exchange.streams.local.appender import Appender, RejectedRun, epoch_payloads
-from ordinal.exchange.streams.local.protocol.block import HEADER_SIZE, Run, parse_runs
-from ordinal.exchange.streams.local.storage.log_table import LoggedPartition
-from ordinal.runtime.times import LogTimeNs
+from exchange.records.platform.bindings import StreamOwned, decode_binding
+from exchange.records.platform.epochs import decode_epoch_record
+from exchange.records.positions import End, Epoch, Position, StreamEnd, StreamPosition
+from exchange.runtime.times import LogTimeNs
+from exchange.streams.local import appender as appender_module
+from exchange.streams.local.appender import Appender, RejectedRun, epoch_payloads
+from exchange.streams.local.protocol.block import HEADER_SIZE, Run, parse_runs
+from exchange.streams.local.storage.log_table import LoggedPartition
 
 
 def appender_at(end: int = 0, recent_bytes: int = 1_000_000, committers: int = 1) -> Appender:

@@ -4,11 +4,12 @@ from pathlib import Path
 
 import pytest
 
-from ordinal.exchange.records.positions import End, Epoch, Position, StreamPosition
-from ordinal.exchange.streams.api import COMMITTED_1, SEQUENCED, Publication, ReadGapError, ReadRun, StreamClient
-from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.exchange.streams.local.appender import Appender
-from ordinal.exchange.streams.local.protocol.block import (
+from exchange.records.positions import End, Epoch, Position, StreamPosition
+from exchange.runtime.times import LogTimeNs
+from exchange.streams.api import COMMITTED_1, SEQUENCED, Publication, ReadGapError, ReadRun, StreamClient
+from exchange.streams.limits import StreamLimits
+from exchange.streams.local.appender import Appender
+from exchange.streams.local.protocol.block import (
     HEADER_SIZE,
     BlockReader,
     Run,
@@ -16,8 +17,7 @@ from ordinal.exchange.streams.local.protocol.block import (
     parse_header,
     parse_runs,
 )
-from ordinal.exchange.streams.local.storage.log_table import LoggedPartition
-from ordinal.runtime.times import LogTimeNs
+from exchange.streams.local.storage.log_table import LoggedPartition
 from tests.kit.disks import HeldDisk
 from tests.kit.local_streams import Recorder, client, sequencer
 from tests.kit.waiting import until

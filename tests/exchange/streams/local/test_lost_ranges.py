@@ -5,12 +5,12 @@ from pathlib import Path
 
 import pytest
 
-from ordinal.exchange.hosting.engine import open_local_history
-from ordinal.exchange.records.positions import End, Position
-from ordinal.exchange.streams.api import SETTLED
-from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.exchange.streams.local.replication.repair import AcceptedLoss
-from ordinal.runtime.times import LogTimeNs
+from exchange.hosting.engine import open_local_history
+from exchange.records.positions import End, Position
+from exchange.runtime.times import LogTimeNs
+from exchange.streams.api import SETTLED
+from exchange.streams.limits import StreamLimits
+from exchange.streams.local.replication.repair import AcceptedLoss
 from tests.kit.local_streams import Recorder, client, publish, sequencer
 
 NEXT = 1_700_000_000_000_000

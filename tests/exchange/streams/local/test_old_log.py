@@ -8,23 +8,23 @@ from random import Random
 
 import pytest
 
-from ordinal.exchange.hosting.local_storage import find_misleading_file
-from ordinal.exchange.records.positions import Position, StreamPosition
-from ordinal.exchange.streams.api import SETTLED, LogError
-from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.exchange.streams.local.appender import Appender
-from ordinal.exchange.streams.local.history import LocalHistory
-from ordinal.exchange.streams.local.protocol.block import Run
-from ordinal.exchange.streams.local.sequencer import Sequencer
-from ordinal.exchange.streams.local.storage.catalog_keeper import CatalogKeeper
-from ordinal.exchange.streams.local.storage.disk import Disk
-from ordinal.exchange.streams.local.storage.log import Log, truncate_stale_tail
-from ordinal.exchange.streams.local.storage.log_reader import LogReader, load_log, load_more, records_of
-from ordinal.exchange.streams.local.storage.log_table import SegmentIndex
-from ordinal.exchange.streams.local.storage.retainer import Retainer, retain
-from ordinal.exchange.streams.local.storage.scrubber import Scrubber
-from ordinal.exchange.streams.local.storage.segment import Segment, encode_index
-from ordinal.exchange.streams.retention import ARCHIVE, KEEP, REMOVE, Retention
+from exchange.hosting.local_storage import find_misleading_file
+from exchange.records.positions import Position, StreamPosition
+from exchange.streams.api import SETTLED, LogError
+from exchange.streams.limits import StreamLimits
+from exchange.streams.local.appender import Appender
+from exchange.streams.local.history import LocalHistory
+from exchange.streams.local.protocol.block import Run
+from exchange.streams.local.sequencer import Sequencer
+from exchange.streams.local.storage.catalog_keeper import CatalogKeeper
+from exchange.streams.local.storage.disk import Disk
+from exchange.streams.local.storage.log import Log, truncate_stale_tail
+from exchange.streams.local.storage.log_reader import LogReader, load_log, load_more, records_of
+from exchange.streams.local.storage.log_table import SegmentIndex
+from exchange.streams.local.storage.retainer import Retainer, retain
+from exchange.streams.local.storage.scrubber import Scrubber
+from exchange.streams.local.storage.segment import Segment, encode_index
+from exchange.streams.retention import ARCHIVE, KEEP, REMOVE, Retention
 from tests.exchange.streams.local.storage.bit_rot import flip_bit
 from tests.kit.local_streams import Recorder, append, client, open_log, sequencer
 from tests.kit.waiting import until
@@ -178,7 +178,7 @@ async def test_many_resends_of_quiet_members_are_read_in_turns(tmp_path: Path) -
 async def test_a_peer_with_too_many_waiting_reads_is_disconnected(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("ordinal.exchange.streams.local.sequencer_peer.MAX_WAITING_READS", 3)
+    monkeypatch.setattr("exchange.streams.local.sequencer_peer.MAX_WAITING_READS", 3)
     write_days(tmp_path)
     async with start(tmp_path, WatchedDisk()), client(tmp_path, "observer") as observer:
         await until(lambda: observer.connected)
@@ -298,7 +298,7 @@ async def test_damage_to_a_command_is_not_skipped_with_a_catalog(tmp_path: Path)
 async def test_retention_does_not_load_the_indexes_of_segments_that_it_has_finished(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("ordinal.exchange.streams.local.storage.retainer.POLL_S", 0.001)
+    monkeypatch.setattr("exchange.streams.local.storage.retainer.POLL_S", 0.001)
     write(tmp_path, [("sym-1", "refdata", b""), ("sym-1", "tape", b"")] * 20)
     apply_retention(tmp_path, ARCHIVE)
     disk = WatchedDisk()
@@ -354,7 +354,7 @@ async def scrub(data: Path, segments: int) -> tuple[list[int], list[int]]:
 async def test_the_scrub_continues_after_a_restart_and_first_finds_known_damage(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("ordinal.exchange.streams.local.storage.scrubber._INTERVAL_S", 0)
+    monkeypatch.setattr("exchange.streams.local.storage.scrubber._INTERVAL_S", 0)
     write(tmp_path, [("sym-1", "tape", b"")] * 7)
     flip_bit(tmp_path / "log/segment-00000005.log", 80)
     assert await scrub(tmp_path, 3) == ([8, 7, 6], [])

@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 from structlog.testing import capture_logs
 
-from ordinal.exchange.streams.api import ClaimRejectedError, ClaimRejectReason, ExclusivePublication, StreamClient
-from ordinal.exchange.streams.limits import StreamLimits
+from exchange.streams.api import ClaimRejectedError, ClaimRejectReason, ExclusivePublication, StreamClient
+from exchange.streams.limits import StreamLimits
 from tests.exchange.streams.contract.engines import STREAM, own, reject_reason
 from tests.kit.local_streams import client, sequencer
 from tests.kit.waiting import until

@@ -6,14 +6,14 @@ from pathlib import Path
 
 import pytest
 
-from ordinal.exchange.records.positions import Position
-from ordinal.exchange.streams.api import COMMITTED_1, SEQUENCED, ReadRun
-from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.exchange.streams.local.client import LocalClient
-from ordinal.exchange.streams.local.memory import MemoryServer
-from ordinal.exchange.streams.local.sequencer_peer import Peer
-from ordinal.exchange.streams.local.storage.committer import Committer
-from ordinal.exchange.streams.local.storage.disk import Disk
+from exchange.records.positions import Position
+from exchange.streams.api import COMMITTED_1, SEQUENCED, ReadRun
+from exchange.streams.limits import StreamLimits
+from exchange.streams.local.client import LocalClient
+from exchange.streams.local.memory import MemoryServer
+from exchange.streams.local.sequencer_peer import Peer
+from exchange.streams.local.storage.committer import Committer
+from exchange.streams.local.storage.disk import Disk
 from tests.kit.disks import HeldDisk
 from tests.kit.local_streams import Recorder, address, client, sequencer, started
 from tests.kit.waiting import until

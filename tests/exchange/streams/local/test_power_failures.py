@@ -9,14 +9,14 @@ from pathlib import Path
 
 import pytest
 
-from ordinal.exchange.streams.access import Access
-from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.exchange.streams.local.storage.disk import DISK, Disk
-from ordinal.exchange.streams.local.storage.log import Log
-from ordinal.exchange.streams.local.storage.retainer import retain
-from ordinal.exchange.streams.local.storage.segment import list_segments
-from ordinal.exchange.streams.retention import ARCHIVE, REMOVE, Retention
-from ordinal.runtime.times import LogTimeNs
+from exchange.runtime.times import LogTimeNs
+from exchange.streams.access import Access
+from exchange.streams.limits import StreamLimits
+from exchange.streams.local.storage.disk import DISK, Disk
+from exchange.streams.local.storage.log import Log
+from exchange.streams.local.storage.retainer import retain
+from exchange.streams.local.storage.segment import list_segments
+from exchange.streams.retention import ARCHIVE, REMOVE, Retention
 from tests.kit.drive import Files, watched_drive, write_files
 from tests.kit.local_streams import append, client, committer, publish, sequencer, tape_of
 from tests.kit.macos import imitate_in_this_process

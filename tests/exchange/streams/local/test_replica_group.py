@@ -4,12 +4,12 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from types import SimpleNamespace
 
-from ordinal.exchange.decoding.driver import DecoderDriver
-from ordinal.exchange.decoding.runner import CheckpointLimits
-from ordinal.exchange.records.positions import Position
-from ordinal.exchange.streams.api import SEQUENCED
-from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.exchange.streams.local.subscription import ReplicaGroup
+from exchange.decoding.driver import DecoderDriver
+from exchange.decoding.runner import CheckpointLimits
+from exchange.records.positions import Position
+from exchange.streams.api import SEQUENCED
+from exchange.streams.limits import StreamLimits
+from exchange.streams.local.subscription import ReplicaGroup
 from tests.exchange.decoding.echo import Echo
 from tests.exchange.decoding.echo_venue import ACCESS, PARTITIONS
 from tests.kit.local_streams import Recorder, client, sequencer

@@ -9,15 +9,16 @@ from unittest.mock import patch
 
 import pytest
 
-from ordinal.exchange.operating_system import connect_unix
-from ordinal.exchange.records.positions import Position, StreamPosition
-from ordinal.exchange.streams.api import COMMITTED_1, SEQUENCED, ForeignRecordsError, StreamClientError
-from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.exchange.streams.local import sequencer_peer
-from ordinal.exchange.streams.local.client import LocalClient
-from ordinal.exchange.streams.local.protocol import replies
-from ordinal.exchange.streams.local.protocol.block import Run, encode_runs
-from ordinal.exchange.streams.local.protocol.wire import (
+from exchange.records.positions import Position, StreamPosition
+from exchange.runtime.operating_system import connect_unix
+from exchange.runtime.times import LogTimeNs
+from exchange.streams.api import COMMITTED_1, SEQUENCED, ForeignRecordsError, StreamClientError
+from exchange.streams.limits import StreamLimits
+from exchange.streams.local import sequencer_peer
+from exchange.streams.local.client import LocalClient
+from exchange.streams.local.protocol import replies
+from exchange.streams.local.protocol.block import Run, encode_runs
+from exchange.streams.local.protocol.wire import (
     PROTOCOL_VERSION,
     FrameSplitter,
     FrameType,
@@ -26,8 +27,7 @@ from ordinal.exchange.streams.local.protocol.wire import (
     publish_frame,
     reply_frame,
 )
-from ordinal.exchange.streams.local.sequencer_peer import Peer
-from ordinal.runtime.times import LogTimeNs
+from exchange.streams.local.sequencer_peer import Peer
 from tests.kit.disks import HeldDisk
 from tests.kit.local_streams import Recorder, address, client, sequencer
 from tests.kit.macos import needs_linux

@@ -6,19 +6,19 @@ from typing import Any
 
 import pytest
 
-from ordinal.exchange.operating_system import connect_unix
-from ordinal.exchange.records.positions import End, Epoch, Position, StreamPosition
-from ordinal.exchange.streams.api import COMMITTED_1, SEQUENCED, ReadGapError, StreamClient
-from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.exchange.streams.local.protocol.block import BlockReader
-from ordinal.exchange.streams.local.protocol.wire import (
+from exchange.records.positions import End, Epoch, Position, StreamPosition
+from exchange.runtime.operating_system import connect_unix
+from exchange.streams.api import COMMITTED_1, SEQUENCED, ReadGapError, StreamClient
+from exchange.streams.limits import StreamLimits
+from exchange.streams.local.protocol.block import BlockReader
+from exchange.streams.local.protocol.wire import (
     PROTOCOL_VERSION,
     FrameSplitter,
     FrameType,
     control_fields,
     control_frame,
 )
-from ordinal.exchange.streams.local.sequencer import Sequencer
+from exchange.streams.local.sequencer import Sequencer
 from tests.kit.local_streams import Recorder, address, client, sequencer
 from tests.kit.waiting import until
 
@@ -179,7 +179,7 @@ async def test_filtered_reader_is_not_delayed_by_other_streams(tmp_path: Path) -
 
 
 async def test_sparse_stream_is_read_in_batches(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("ordinal.exchange.streams.local.peer_requests._READ_SCAN_BYTES", 1)
+    monkeypatch.setattr("exchange.streams.local.peer_requests._READ_SCAN_BYTES", 1)
     limits = StreamLimits(recent_bytes=1, level_interval_ms=1)
     async with sequencer(tmp_path, limits) as running, client(tmp_path, "writer") as writer:
         order = writer.publication("sym-1", "orders/A/1", None)

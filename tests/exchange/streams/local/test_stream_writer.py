@@ -4,11 +4,11 @@ from pathlib import Path
 
 import pytest
 
-from ordinal.exchange.records.positions import StreamEnd, StreamPosition
-from ordinal.exchange.streams.api import ForeignRecordsError
-from ordinal.exchange.streams.local.protocol.block import RECORD_OVERHEAD, RUN_OVERHEAD, Run
-from ordinal.exchange.streams.local.stream_writer import LostRecordsError, StreamWriter
-from ordinal.runtime.times import LogTimeNs
+from exchange.records.positions import StreamEnd, StreamPosition
+from exchange.runtime.times import LogTimeNs
+from exchange.streams.api import ForeignRecordsError
+from exchange.streams.local.protocol.block import RECORD_OVERHEAD, RUN_OVERHEAD, Run
+from exchange.streams.local.stream_writer import LostRecordsError, StreamWriter
 from tests.kit.local_streams import IdleConnection, client, sequencer
 
 NOW = LogTimeNs(1)

@@ -6,10 +6,10 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from ordinal.exchange.records.codec import decimal_text
-from ordinal.gateway.fix.codec import fields as fields_module
-from ordinal.gateway.fix.codec import parser
-from ordinal.gateway.fix.codec.fields import (
+from exchange.records.codec import decimal_text
+from gateway.fix.codec import fields as fields_module
+from gateway.fix.codec import parser
+from gateway.fix.codec.fields import (
     Fields,
     FieldViolation,
     NotANumberError,
@@ -20,7 +20,7 @@ from ordinal.gateway.fix.codec.fields import (
     timestamp_text,
     whole_seconds,
 )
-from ordinal.gateway.fix.codec.parser import split_fields
+from gateway.fix.codec.parser import split_fields
 from tests.kit.wire import FIX44, NINE_O_CLOCK, framed, soh, text
 
 SECOND = 1_000_000_000

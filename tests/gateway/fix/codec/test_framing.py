@@ -6,7 +6,7 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from ordinal.gateway.fix.codec.framing import TRAILERS, Framing, OtherBeginString, checksum
+from gateway.fix.codec.framing import TRAILERS, Framing, OtherBeginString, checksum
 from tests.kit.wire import framed, from_client, soh, text
 
 HEARTBEAT = "8=FIX.4.4|9=50|35=0|49=CL1|56=XCHG|34=2|52=20260105-09:00:00.000|10=165|"

@@ -2,7 +2,7 @@
 
 import pytest
 
-from ordinal.gateway.fix.codec.framing import Framing
+from gateway.fix.codec.framing import Framing
 from tests.kit.wire import framed, soh
 
 GOOD = soh("8=FIX.4.4|9=5|35=0|10=163|")

@@ -7,10 +7,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from ordinal.gateway.fix.codec import layouts
-from ordinal.gateway.fix.codec.fields import Fields
-from ordinal.gateway.fix.codec.layouts import Layouts
-from ordinal.gateway.fix.session.settings import DEFAULT_LIMITS
+from gateway.fix.codec import layouts
+from gateway.fix.codec.fields import Fields
+from gateway.fix.codec.layouts import Layouts
+from gateway.fix.session.settings import DEFAULT_LIMITS
 from tests.kit.wire import FIX44, ORDER, Venue, framed, from_client, soh, stamp
 from tests.soak import count_examples
 

@@ -3,7 +3,7 @@
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from ordinal.gateway.fix.codec.framing import FrameEncoder
+from gateway.fix.codec.framing import FrameEncoder
 from tests.kit.wire import NINE_O_CLOCK, from_venue, text
 
 PARTS = FrameEncoder(b"FIX.4.4", b"XCHG", b"CL1")

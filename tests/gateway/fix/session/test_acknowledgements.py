@@ -2,7 +2,7 @@
 
 import pytest
 
-from ordinal.gateway.fix.session.events import ResendRequested
+from gateway.fix.session.events import ResendRequested
 from tests.kit.wire import ORDER, Venue, at, from_client, soh, split_tags, stamp, with_text
 
 RESENT = f"43=Y|122={stamp(0)}|"

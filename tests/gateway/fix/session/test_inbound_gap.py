@@ -1,7 +1,7 @@
 """Tests the out-of-sequence queue and the tracking of our ResendRequest."""
 
-from ordinal.gateway.fix.codec.fields import FieldViolation
-from ordinal.gateway.fix.session.inbound_gap import InboundGap, InboundMessage
+from gateway.fix.codec.fields import FieldViolation
+from gateway.fix.session.inbound_gap import InboundGap, InboundMessage
 
 
 def message(number: int) -> InboundMessage:

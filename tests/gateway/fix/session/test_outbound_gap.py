@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 import pytest
 
-from ordinal.gateway.fix.session.events import LoggedOut, ResendRequested
+from gateway.fix.session.events import LoggedOut, ResendRequested
 from tests.kit.wire import Venue, at, framed, from_client, soh, split_tags, with_text
 
 INVALID_ORDER = "11=A1|38=1|38=1|"

@@ -1,6 +1,6 @@
 """The delay of messages, by a clock that may be wrong or stepped."""
 
-from ordinal.runtime.times import Instant
+from exchange.runtime.times import Instant
 from tests.kit.wire import Venue, at, from_client, stamp
 
 SECOND = 1_000_000_000

@@ -2,7 +2,7 @@
 
 import pytest
 
-from ordinal.gateway.fix.session.sent_messages import GapFill, Resends
+from gateway.fix.session.sent_messages import GapFill, Resends
 
 
 def resends(*ranges: tuple[int, int]) -> Resends:

@@ -3,10 +3,11 @@
 import pytest
 import quickfix
 
-from ordinal.gateway.fix.codec.messages import ApplicationMessage, SlowPathRequest
-from ordinal.gateway.fix.dictionary.tags import APPLICATION_MSG_TYPES, Version
-from ordinal.gateway.fix.reject_reasons import SessionRejectReason
-from ordinal.gateway.fix.session.events import (
+from exchange.runtime.times import Instant
+from gateway.fix.codec.messages import ApplicationMessage, SlowPathRequest
+from gateway.fix.dictionary.tags import APPLICATION_MSG_TYPES, Version
+from gateway.fix.reject_reasons import SessionRejectReason
+from gateway.fix.session.events import (
     ExpectedSeqNumAdvanced,
     LoggedOn,
     LoggedOut,
@@ -15,12 +16,11 @@ from ordinal.gateway.fix.session.events import (
     ResendRequested,
     ResetReceived,
 )
-from ordinal.gateway.fix.session.handshake import UnidentifiedConnection
-from ordinal.gateway.fix.session.settings import Limits
-from ordinal.gateway.fix.session.state import IllegalTriggerError
-from ordinal.gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
-from ordinal.gateway.messages.venue_session import create_session
-from ordinal.runtime.times import Instant
+from gateway.fix.session.handshake import UnidentifiedConnection
+from gateway.fix.session.settings import Limits
+from gateway.fix.session.state import IllegalTriggerError
+from gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
+from gateway.messages.venue_session import create_session
 from tests.kit.dictionaries import validate_frame
 from tests.kit.wire import ORDER, ORDER_ENTRY, Venue, at, framed, frames, from_client, from_venue, soh, text, with_text
 

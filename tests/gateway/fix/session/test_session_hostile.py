@@ -4,9 +4,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from ordinal.gateway.fix.codec.fields import Fields
-from ordinal.gateway.fix.session.events import Event, LoggedOn, ResendRequested
-from ordinal.runtime.times import Instant
+from exchange.runtime.times import Instant
+from gateway.fix.codec.fields import Fields
+from gateway.fix.session.events import Event, LoggedOn, ResendRequested
 from tests.kit.wire import ORDER, Venue, at, framed, from_client, soh
 from tests.soak import count_examples
 

@@ -4,15 +4,15 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from ordinal.gateway.fix.codec.messages import ApplicationMessage
-from ordinal.gateway.fix.session.events import Event, LoggedOn, LoggedOut, RejectReceived
-from ordinal.gateway.fix.session.handshake import UnidentifiedConnection
-from ordinal.gateway.fix.session.memory_store import MemoryStore
-from ordinal.gateway.fix.session.session import Session
-from ordinal.gateway.fix.session.settings import DEFAULT_LIMITS, Limits
-from ordinal.gateway.fix.session.state import SequenceState
-from ordinal.gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
-from ordinal.gateway.messages.venue_session import create_session
+from gateway.fix.codec.messages import ApplicationMessage
+from gateway.fix.session.events import Event, LoggedOn, LoggedOut, RejectReceived
+from gateway.fix.session.handshake import UnidentifiedConnection
+from gateway.fix.session.memory_store import MemoryStore
+from gateway.fix.session.session import Session
+from gateway.fix.session.settings import DEFAULT_LIMITS, Limits
+from gateway.fix.session.state import SequenceState
+from gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
+from gateway.messages.venue_session import create_session
 from tests.kit.wire import ORDER_ENTRY, at, framed, frames, from_venue, member_settings, soh, text, with_text
 
 BODY = soh("11=A1|55=ABC|54=1|60=20260105-09:00:00|38=10|40=2|44=9.90|")

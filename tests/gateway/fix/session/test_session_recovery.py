@@ -6,9 +6,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from ordinal.gateway.fix.codec.messages import ApplicationMessage
-from ordinal.gateway.fix.session.events import LoggedOn, MessageRejected, ResendRequested
-from ordinal.gateway.fix.session.settings import Limits
+from gateway.fix.codec.messages import ApplicationMessage
+from gateway.fix.session.events import LoggedOn, MessageRejected, ResendRequested
+from gateway.fix.session.settings import Limits
 from tests.kit.wire import ORDER, Venue, at, from_client, from_venue, soh, split_tags, text
 
 DUP = "43=Y|122=20260105-09:00:00.000000|"

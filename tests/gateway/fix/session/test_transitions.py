@@ -4,7 +4,7 @@ from itertools import product
 
 import pytest
 
-from ordinal.gateway.fix.session.state import (
+from gateway.fix.session.state import (
     RECEIVING_STATES,
     TRANSITIONS,
     IllegalTriggerError,

@@ -2,11 +2,11 @@
 
 import pytest
 
-from ordinal.gateway.fix.reject_reasons import SessionRejectReason
-from ordinal.gateway.fix.session.events import LogonReceived
-from ordinal.gateway.fix.session.handshake import UnidentifiedConnection
-from ordinal.gateway.fix.session.settings import DEFAULT_LIMITS, Limits
-from ordinal.gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
+from gateway.fix.reject_reasons import SessionRejectReason
+from gateway.fix.session.events import LogonReceived
+from gateway.fix.session.handshake import UnidentifiedConnection
+from gateway.fix.session.settings import DEFAULT_LIMITS, Limits
+from gateway.messages.dictionary.inbound import VENUE_DICTIONARIES
 from tests.kit.wire import ORDER, at, framed, from_client, soh
 
 LOGON = from_client("A", 1, "98=0|108=30|141=Y|553=u1|554=secret|")

@@ -5,7 +5,7 @@ import time
 
 import pytest
 
-from ordinal.gateway.messages.dictionary.field_table import FIELDS
+from gateway.messages.dictionary.field_table import FIELDS
 
 LONGEST = 65_536
 """The maximum message size."""

@@ -5,9 +5,9 @@ from importlib.resources import as_file, files
 import pytest
 import quickfix
 
-from ordinal.gateway.fix.codec.messages import ApplicationMessage, SlowPathRequest
-from ordinal.gateway.messages.dictionary.field_table import FIELDS
-from ordinal.gateway.messages.dictionary.inbound import application_message, describe_unsupported_field
+from gateway.fix.codec.messages import ApplicationMessage, SlowPathRequest
+from gateway.messages.dictionary.field_table import FIELDS
+from gateway.messages.dictionary.inbound import application_message, describe_unsupported_field
 from tests.kit.wire import fields_of
 
 HARMLESS = "1=H|11=A1|15=EUR|18=5 1|21=1|38=10|40=2|43=N|44=9.90|47=A|58=x|60=now|81=0|97=N|100=XX|207=XX|423=2|453=1|"

@@ -4,10 +4,10 @@ from collections.abc import Iterator
 
 import pytest
 
-from ordinal.gateway.fix.dictionary.tags import Version
-from ordinal.gateway.messages.dictionary.message_table import MessagePart, fields, inbound_messages, messages
-from ordinal.gateway.messages.dictionary.wire_format import Dialect
-from ordinal.gateway.messages.trade_capture import TradeRejectReason, TradeRequest, build_request_reject
+from gateway.fix.dictionary.tags import Version
+from gateway.messages.dictionary.message_table import MessagePart, fields, inbound_messages, messages
+from gateway.messages.dictionary.wire_format import Dialect
+from gateway.messages.trade_capture import TradeRejectReason, TradeRequest, build_request_reject
 from tests.kit.dictionaries import Members, translate
 from tests.kit.quickfixn import load_quickfixn
 from tests.kit.wire import soh

@@ -4,11 +4,11 @@ from typing import Any
 
 import pytest
 
-from ordinal.exchange.records.trading.trade_tape import CancelReason
-from ordinal.gateway.fix.dictionary.tags import Version
-from ordinal.gateway.messages.dictionary.translation import translation_to
-from ordinal.gateway.messages.dictionary.wire_format import CANONICAL, Dialect, WireFormat
-from ordinal.gateway.messages.execution_report import render
+from exchange.records.trading.trade_tape import CancelReason
+from gateway.fix.dictionary.tags import Version
+from gateway.messages.dictionary.translation import translation_to
+from gateway.messages.dictionary.wire_format import CANONICAL, Dialect, WireFormat
+from gateway.messages.execution_report import render
 from tests.gateway.messages.mass_answers import ANSWERS
 from tests.kit.dictionaries import translate, validate_in
 from tests.kit.records import amend

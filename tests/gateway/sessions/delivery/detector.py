@@ -2,7 +2,7 @@
 
 from types import SimpleNamespace
 
-from ordinal.gateway.sessions.delivery.stall_detector import StallDetector
+from gateway.sessions.delivery.stall_detector import StallDetector
 
 MS = 1_000_000
 

@@ -3,9 +3,9 @@
 from collections.abc import Sequence
 from itertools import pairwise
 
-from ordinal.exchange.records.partitions import SESSION
-from ordinal.exchange.streams.local.storage.disk import DISK
-from ordinal.exchange.streams.local.storage.segment import Segment, SegmentBytes, read_blocks, write_archive
+from exchange.records.partitions import SESSION
+from exchange.streams.local.storage.disk import DISK
+from exchange.streams.local.storage.segment import Segment, SegmentBytes, read_blocks, write_archive
 from tests.kit.fix_client import FixClient
 from tests.kit.in_process_venue import Venue
 

@@ -3,8 +3,8 @@
 import pytest
 from msgspec.structs import replace
 
-from ordinal.exchange.records.trading.user_feed import decode_user_feed
-from ordinal.gateway.sessions.delivery.feed_reader import CommitLevels, FeedReader
+from exchange.records.trading.user_feed import decode_user_feed
+from gateway.sessions.delivery.feed_reader import CommitLevels, FeedReader
 from tests.kit.fix_client import FixClient, utc_now, values
 from tests.kit.in_process_venue import Venue
 from tests.kit.waiting import until

@@ -2,7 +2,7 @@
 
 import pytest
 
-from ordinal.gateway.sessions.replayer import Replayer
+from gateway.sessions.replayer import Replayer
 from tests.kit.fix_client import values
 from tests.kit.in_process_venue import venue
 from tests.kit.waiting import until

@@ -8,11 +8,11 @@ from typing import NoReturn
 
 import pytest
 
-from ordinal.exchange.hosting.local_storage import find_unaccepted_damage
-from ordinal.exchange.streams.local.storage.damage import Damage, verify_segment
-from ordinal.exchange.streams.local.storage.disk import DISK
-from ordinal.exchange.streams.local.storage.scrubber import Scrubber
-from ordinal.exchange.streams.local.storage.segment import SEGMENT_HEADER_SIZE, SegmentBytes, read_blocks, write_archive
+from exchange.hosting.local_storage import find_unaccepted_damage
+from exchange.streams.local.storage.damage import Damage, verify_segment
+from exchange.streams.local.storage.disk import DISK
+from exchange.streams.local.storage.scrubber import Scrubber
+from exchange.streams.local.storage.segment import SEGMENT_HEADER_SIZE, SegmentBytes, read_blocks, write_archive
 from tests.exchange.streams.local.storage.bit_rot import flip_bit, locate
 from tests.kit.fix_client import FixClient, values
 from tests.kit.in_process_venue import Venue, venue
@@ -117,7 +117,7 @@ async def test_accepted_loss_of_the_journal_tail_resets_the_session(positions: t
 async def test_the_scrub_finds_damage_and_clears_it_after_a_restore(
     fault: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("ordinal.exchange.streams.local.storage.scrubber._INTERVAL_S", 0.01)
+    monkeypatch.setattr("exchange.streams.local.storage.scrubber._INTERVAL_S", 0.01)
     async with sealed_reports() as (running, _):
         reader = running.sequencer.log.reader
         segment = reader.segments[0]

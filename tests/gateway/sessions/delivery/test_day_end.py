@@ -1,7 +1,7 @@
 """End-of-day reports to connected and disconnected members."""
 
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.trading.clock import TICK_PAYLOAD
+from exchange.records.codec import encode
+from exchange.records.trading.clock import TICK_PAYLOAD
 from tests.exchange.matching.random_programs import A_DAY
 from tests.gateway.drop_copy.copies import original, report
 from tests.kit.fix_client import values

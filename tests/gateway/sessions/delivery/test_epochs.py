@@ -2,8 +2,8 @@
 
 import pytest
 
-from ordinal.exchange.records.partitions import SESSION
-from ordinal.exchange.records.platform.session_journal import StateChangeReason
+from exchange.records.partitions import SESSION
+from exchange.records.platform.session_journal import StateChangeReason
 from tests.kit.fix_client import numbers, values
 from tests.kit.in_process_venue import Venue
 from tests.kit.waiting import until

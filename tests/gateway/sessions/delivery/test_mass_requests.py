@@ -6,8 +6,8 @@ import msgspec
 import pytest
 from msgspec.structs import asdict
 
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.trading.order_entry import (
+from exchange.records.codec import encode
+from exchange.records.trading.order_entry import (
     MassCancel,
     MassRequest,
     MassScope,
@@ -15,9 +15,9 @@ from ordinal.exchange.records.trading.order_entry import (
     decode_order_stream,
     is_request,
 )
-from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.exchange.records.trading.trade_tape import MassCanceled, MassResponse, MassStatusReported
-from ordinal.gateway.sessions.delivery.mass_requests import MAX_STATE_BYTES, MassRequests
+from exchange.records.trading.reject_reasons import RejectReason
+from exchange.records.trading.trade_tape import MassCanceled, MassResponse, MassStatusReported
+from gateway.sessions.delivery.mass_requests import MAX_STATE_BYTES, MassRequests
 from tests.gateway.messages.mass_answers import (
     ALL,
     AT,

@@ -4,8 +4,8 @@ import re
 
 import pytest
 
-from ordinal.exchange.records.platform.session_journal import STATE_EVERY
-from ordinal.gateway.transport.held_input import PauseReason
+from exchange.records.platform.session_journal import STATE_EVERY
+from gateway.transport.held_input import PauseReason
 from tests.gateway.sessions.delivery.segments import remove, report_only_segments, reports_in_closed_segments
 from tests.kit.fix_client import FixClient, numbers, utc_now, values
 from tests.kit.in_process_venue import venue

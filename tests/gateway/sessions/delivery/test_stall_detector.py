@@ -4,13 +4,13 @@ from unittest.mock import AsyncMock, Mock, call
 
 import pytest
 
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.positions import StreamEnd
-from ordinal.exchange.records.trading.user_feed import FeedHeartbeat
-from ordinal.exchange.streams.api import StreamBatch
-from ordinal.gateway.limits import GatewayLimits
-from ordinal.gateway.sessions.delivery.dispatcher import ReportDispatcher
-from ordinal.runtime.times import Instant
+from exchange.records.codec import encode
+from exchange.records.positions import StreamEnd
+from exchange.records.trading.user_feed import FeedHeartbeat
+from exchange.runtime.times import Instant
+from exchange.streams.api import StreamBatch
+from gateway.limits import GatewayLimits
+from gateway.sessions.delivery.dispatcher import ReportDispatcher
 from tests.gateway.sessions.delivery.detector import MS, make_detector
 
 
@@ -88,7 +88,7 @@ def test_a_stored_heartbeat_is_used_only_if_recent(age_ms: int, is_used: bool) -
 
 
 async def test_a_starting_gateway_reads_the_last_stored_heartbeats(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("ordinal.gateway.sessions.delivery.dispatcher.instant", lambda: Instant(0, 5_100 * MS))
+    monkeypatch.setattr("gateway.sessions.delivery.dispatcher.instant", lambda: Instant(0, 5_100 * MS))
     read_stream = AsyncMock(return_value=StreamBatch([encode(FeedHeartbeat(20, 5_000 * MS))], True))
     dispatcher = ReportDispatcher("user-1", Mock(read_stream=read_stream), [], make_detector(), Mock(), GatewayLimits())
     dispatcher.on_subscribed({"sym-1/*": StreamEnd(9), "sym-2/*": StreamEnd(4)})

@@ -6,8 +6,8 @@ from datetime import date, datetime, timedelta
 
 import pytest
 
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.trading.phases import ZoneOffsets
+from exchange.records.codec import encode
+from exchange.records.trading.phases import ZoneOffsets
 from tests.kit.fix_client import FixClient, values
 from tests.kit.in_process_venue import COPIES, Venue, venue
 from tests.kit.records import calendar_set

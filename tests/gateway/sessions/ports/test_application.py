@@ -4,14 +4,14 @@ from collections.abc import Sequence
 
 from msgspec import structs
 
-from ordinal.gateway.fix.codec.messages import ApplicationMessage
-from ordinal.gateway.fix.session.events import LoggedOn, LogonReceived
-from ordinal.gateway.messages.news import news
-from ordinal.gateway.sessions.acquirer import SessionProfile
-from ordinal.gateway.sessions.context import SessionContext
-from ordinal.gateway.sessions.handler import ConnectionEnd, SessionHandler
-from ordinal.gateway.sessions.owned_session import OwnedSession
-from ordinal.runtime.times import Instant
+from exchange.runtime.times import Instant
+from gateway.fix.codec.messages import ApplicationMessage
+from gateway.fix.session.events import LoggedOn, LogonReceived
+from gateway.messages.news import news
+from gateway.sessions.acquirer import SessionProfile
+from gateway.sessions.context import SessionContext
+from gateway.sessions.handler import ConnectionEnd, SessionHandler
+from gateway.sessions.owned_session import OwnedSession
 from tests.kit.fix_client import values
 from tests.kit.in_process_venue import Venue
 

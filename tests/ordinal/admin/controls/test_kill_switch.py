@@ -8,6 +8,9 @@ from pathlib import Path
 
 import pytest
 
+from exchange.hosting import status_client
+from exchange.records.codec import encode
+from exchange.records.trading.operator_commands import KillScope, KillSwitchSet
 from ordinal.admin import idempotency
 from ordinal.admin import operator_peer as peers
 from ordinal.admin.attribution import Attribution
@@ -20,9 +23,6 @@ from ordinal.client.admin import AdminClient
 from ordinal.config.deployment import resolve_deployment
 from ordinal.config.loader import load_venue
 from ordinal.errors import CheckFailedError, UnreachableError
-from ordinal.exchange.hosting import status_client
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.trading.operator_commands import KillScope, KillSwitchSet
 from tests.kit.configs import DISTANT_DAY_END, SYM_3, write_demo
 from tests.kit.fix_client import summarize_reports
 from tests.kit.operations import USER, admin

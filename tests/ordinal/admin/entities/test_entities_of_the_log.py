@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from ordinal.exchange.hosting.engine import open_local_history
-from ordinal.exchange.record_text import record_to_json, record_to_line
-from ordinal.gateway.sessions.credentials import hashed_password
+from exchange.hosting.engine import open_local_history
+from exchange.record_text import record_to_json, record_to_line
+from gateway.sessions.credentials import hashed_password
 from tests.kit.configs import PASSWORD_HASH, write_demo
 from tests.kit.operations import add_credentials, administer, apply
 from tests.kit.program import ORDINAL, ordinal

@@ -7,6 +7,11 @@ from typing import Any
 import msgspec
 import pytest
 
+from exchange.records.tables import InvalidKeysError, read_table
+from exchange.records.trading.entities import Instrument, InstrumentDefaults
+from exchange.records.trading.reference_data import InstrumentDefaultsSet, InstrumentSet
+from exchange.records.trading.rules import LATEST_RULES, Rules
+from exchange.reference.venue_state import VenueState
 from ordinal.admin.entities.updates import UpdateReader
 from ordinal.admin.plans.plan import Wanted, plan_changes
 from ordinal.admin.start import list_differences
@@ -15,11 +20,6 @@ from ordinal.config.entity_checks import Entities
 from ordinal.config.loader import load_venue
 from ordinal.config.venue import Venue
 from ordinal.errors import ConfigError
-from ordinal.exchange.records.tables import InvalidKeysError, read_table
-from ordinal.exchange.records.trading.entities import Instrument, InstrumentDefaults
-from ordinal.exchange.records.trading.reference_data import InstrumentDefaultsSet, InstrumentSet
-from ordinal.exchange.records.trading.rules import LATEST_RULES, Rules
-from ordinal.exchange.reference.venue_state import VenueState
 from tests.kit.configs import demo_venue, replace_once
 from tests.kit.records import instrument_set, participant_set
 

@@ -4,9 +4,9 @@ from typing import Any
 
 import pytest
 
+from exchange.records.trading.reference_data import SessionRemoved, SessionSet
+from exchange.reference.venue_state import VenueState
 from ordinal.admin.entities.narrowing import find_narrowed
-from ordinal.exchange.records.trading.reference_data import SessionRemoved, SessionSet
-from ordinal.exchange.reference.venue_state import VenueState
 from tests.kit.records import session_set
 
 

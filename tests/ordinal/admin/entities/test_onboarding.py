@@ -8,12 +8,12 @@ from typing import Any
 
 import pytest
 
+from exchange.records.trading.entities import Participant, Session
 from ordinal.admin.credit import overdrafts
 from ordinal.admin.service import OperatorService
 from ordinal.api.admin_messages import PREFIX, AdminCall
 from ordinal.client import AdminClient, ApiError, Deposit, OpenAccount, Token, Withdrawal, connect, connect_admin
 from ordinal.config.deployment import load_deployment
-from ordinal.exchange.records.trading.entities import Participant, Session
 from tests.kit.configs import write_demo
 from tests.kit.running_venue import RunningVenue, running_venue
 

@@ -5,10 +5,8 @@ from typing import Any
 
 import pytest
 
-from ordinal.admin.entities.risk_controls import CONTROLS, OWN_TERMS
-from ordinal.admin.entities.updates import UpdateReader
-from ordinal.exchange.records.tables import Table, list_keys, read_table
-from ordinal.exchange.records.trading.entities import (
+from exchange.records.tables import Table, list_keys, read_table
+from exchange.records.trading.entities import (
     NAME_KEYS,
     Account,
     Asset,
@@ -20,15 +18,17 @@ from ordinal.exchange.records.trading.entities import (
     Token,
     TradingHours,
 )
-from ordinal.exchange.records.trading.phases import UTC
-from ordinal.exchange.records.trading.reference_data import (
+from exchange.records.trading.phases import UTC
+from exchange.records.trading.reference_data import (
     CalendarSet,
     InstrumentSet,
     ParticipantSet,
     SessionSet,
     TokenSet,
 )
-from ordinal.exchange.reference.venue_state import VenueState
+from exchange.reference.venue_state import VenueState
+from ordinal.admin.entities.risk_controls import CONTROLS, OWN_TERMS
+from ordinal.admin.entities.updates import UpdateReader
 from tests.kit.configs import demo_venue
 
 FACTS = demo_venue(clearing=True).facts

@@ -4,11 +4,11 @@ from typing import Any
 
 import pytest
 
+from exchange.records.trading.entities import Instrument, InstrumentDefaults
+from exchange.records.trading.reference_data import InstrumentDefaultsSet, InstrumentSet
+from exchange.reference.venue_state import VenueState
 from ordinal.admin.entities.roles import find_listing_privilege
 from ordinal.config.instrument_defaults import complete_instruments
-from ordinal.exchange.records.trading.entities import Instrument, InstrumentDefaults
-from ordinal.exchange.records.trading.reference_data import InstrumentDefaultsSet, InstrumentSet
-from ordinal.exchange.reference.venue_state import VenueState
 
 TERMS = {"tick": "0.01", "lot": "1", "largest_order": "100"}
 CONTRACT = {"cash_settled": True, "max_price": "1"}

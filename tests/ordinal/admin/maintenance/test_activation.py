@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
-from ordinal.exchange.decoding.checkpoints.checkpointer import SOURCE_DIGEST
-from ordinal.exchange.matching.matcher import VERSION, Matcher
+from exchange.decoding.checkpoints.checkpointer import SOURCE_DIGEST
+from exchange.matching.matcher import VERSION, Matcher
 from tests.kit.configs import DEMO, SINGLE, write_demo
 from tests.kit.fix_client import FixClient, values
 from tests.kit.operations import run_admin
@@ -25,7 +25,7 @@ MATCHER = "exchange/matching/matcher.py"
 RULE = "        if isinstance(record, NewOrder):\n"
 REJECT_QUANTITY_13 = f"""\
         if isinstance(record, NewOrder) and record.attributes.quantity == 13:
-            from ordinal.exchange.matching.order_validation import Reject, RejectReason
+            from exchange.matching.order_validation import Reject, RejectReason
             self._orders._reject_order(source, record, Reject(RejectReason.QUANTITY_TOO_LARGE))
             return outputs
 {RULE}"""

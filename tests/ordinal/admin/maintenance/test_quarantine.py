@@ -11,13 +11,13 @@ from typing import Any
 
 import pytest
 
+from exchange.reference.venue_state import VenueState
 from ordinal.admin.maintenance.quarantine import QuarantineTarget, quarantine
 from ordinal.admin.operator_peer import OperatorPeer
 from ordinal.admin.queries.log_queries import LogQueries
 from ordinal.config.deployment import Deployment
 from ordinal.config.loader import load_venue
 from ordinal.errors import UsageError
-from ordinal.exchange.reference.venue_state import VenueState
 from tests.kit.configs import write_demo
 from tests.kit.fix_client import values
 from tests.kit.operations import run_admin

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from ordinal.exchange.records.registry import decode_record
+from exchange.records.registry import decode_record
 from tests.exchange.streams.local.storage.bit_rot import flip_bit, locate
 from tests.kit.configs import write_demo
 from tests.kit.fix_client import values

@@ -4,13 +4,13 @@
 
 import pytest
 
+from exchange.records.tables import InvalidKeysError
+from exchange.records.trading.entities import Participant
+from exchange.records.trading.reference_data import ParticipantSet
+from exchange.reference.venue_state import VenueState
 from ordinal.admin.plans.display_names import TakenNames, check_display_names, normalize_name
 from ordinal.admin.plans.plan import Wanted, plan_changes
 from ordinal.config.entity_checks import Entities
-from ordinal.exchange.records.tables import InvalidKeysError
-from ordinal.exchange.records.trading.entities import Participant
-from ordinal.exchange.records.trading.reference_data import ParticipantSet
-from ordinal.exchange.reference.venue_state import VenueState
 from tests.kit.configs import demo_venue
 
 SCOTLAND = "\U0001f3f4\U000e0067\U000e0062\U000e0073\U000e0063\U000e0074\U000e007f"

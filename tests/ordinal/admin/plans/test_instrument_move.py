@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
+from exchange.records.codec import MAX_PAYLOAD_BYTES
+from exchange.records.trading.reference_data import InstrumentDelisted
+from exchange.records.trading.reject_reasons import RejectReason
 from ordinal.admin.queries.replays import encode_cl_ord_ids
-from ordinal.exchange.records.codec import MAX_PAYLOAD_BYTES
-from ordinal.exchange.records.trading.reference_data import InstrumentDelisted
-from ordinal.exchange.records.trading.reject_reasons import RejectReason
 from tests.kit.configs import DISTANT_DAY_END, write_demo
 from tests.kit.fix_client import FixClient, values
 from tests.kit.operations import administer

@@ -8,14 +8,11 @@ from unittest.mock import patch
 import pytest
 from msgspec import structs
 
-from ordinal.admin.plans.plan import Plan, Wanted, find_missing_ledger_records, find_missing_records, plan_changes
-from ordinal.config import entity_checks
-from ordinal.config.entity_checks import Entities
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.ledger.operations import DefineAsset
-from ordinal.exchange.records.tables import InvalidKeysError, read_table
-from ordinal.exchange.records.trading.entities import Account, Asset, Calendar, Token, TradingHours
-from ordinal.exchange.records.trading.reference_data import (
+from exchange.records.codec import encode
+from exchange.records.ledger.operations import DefineAsset
+from exchange.records.tables import InvalidKeysError, read_table
+from exchange.records.trading.entities import Account, Asset, Calendar, Token, TradingHours
+from exchange.records.trading.reference_data import (
     InstrumentDelisted,
     LimitSet,
     RulesSet,
@@ -23,8 +20,11 @@ from ordinal.exchange.records.trading.reference_data import (
     SessionRemoved,
     decode_reference_data,
 )
-from ordinal.exchange.records.trading.rules import LATEST_RULES, Rules
-from ordinal.exchange.reference.venue_state import VenueState
+from exchange.records.trading.rules import LATEST_RULES, Rules
+from exchange.reference.venue_state import VenueState
+from ordinal.admin.plans.plan import Plan, Wanted, find_missing_ledger_records, find_missing_records, plan_changes
+from ordinal.config import entity_checks
+from ordinal.config.entity_checks import Entities
 from tests.kit.configs import demo_venue
 from tests.kit.records import instrument_set, participant_set, session_set
 

@@ -5,17 +5,17 @@ from typing import Any
 import pytest
 from msgspec import structs
 
+from exchange.records.tables import InvalidKeysError
+from exchange.records.trading.entities import Instrument
+from exchange.records.trading.reference_data import InstrumentDelisted, PaymentHeld, ResultAnnounced
+from exchange.records.trading.rules import LATEST_RULES, Rules
+from exchange.reference.venue_state import VenueState
+from exchange.runtime.times import SECOND_NS
 from ordinal.admin.plans.notices import write_notices
 from ordinal.admin.plans.plan import Wanted, find_missing_records, plan_changes
 from ordinal.admin.plans.result_rules import choose_delay_s, list_doubts, plan_due_results
 from ordinal.api.errors import ApiError
 from ordinal.config.entity_checks import Entities
-from ordinal.exchange.records.tables import InvalidKeysError
-from ordinal.exchange.records.trading.entities import Instrument
-from ordinal.exchange.records.trading.reference_data import InstrumentDelisted, PaymentHeld, ResultAnnounced
-from ordinal.exchange.records.trading.rules import LATEST_RULES, Rules
-from ordinal.exchange.reference.venue_state import VenueState
-from ordinal.runtime.times import SECOND_NS
 from tests.kit.configs import demo_venue
 
 NOW_S = 1_800_000_000

@@ -13,6 +13,23 @@ import msgpack
 import pytest
 from msgspec import structs
 
+from exchange.hosting.safe_mode_request import SafeModeRequest, has_request, save_request
+from exchange.records.codec import encode
+from exchange.records.platform.decoder_commands import DecoderActivated
+from exchange.records.platform.epochs import RecordsLost
+from exchange.records.trading import news
+from exchange.records.trading.entities import Instrument, Participant, Session, Token
+from exchange.records.trading.reference_data import (
+    LimitSet,
+    ParticipantSet,
+    ResultAnnounced,
+    SafeModeSet,
+    decode_reference_data,
+)
+from exchange.records.trading.rules import Rules
+from exchange.reference.venue_state import VenueState
+from exchange.telemetry.status import HostStatus
+from exchange.telemetry.status_socket import serve_status
 from ordinal.admin import leave_safe_mode as leaving
 from ordinal.admin import operator_peer as peers
 from ordinal.admin import start as starts
@@ -31,23 +48,6 @@ from ordinal.config.entity_checks import Entities
 from ordinal.config.process_plan import OPERATOR, access_table, peer_config
 from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError, ConfigError, UnreachableError, UsageError
-from ordinal.exchange.hosting.safe_mode_request import SafeModeRequest, has_request, save_request
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.platform.decoder_commands import DecoderActivated
-from ordinal.exchange.records.platform.epochs import RecordsLost
-from ordinal.exchange.records.trading import news
-from ordinal.exchange.records.trading.entities import Instrument, Participant, Session, Token
-from ordinal.exchange.records.trading.reference_data import (
-    LimitSet,
-    ParticipantSet,
-    ResultAnnounced,
-    SafeModeSet,
-    decode_reference_data,
-)
-from ordinal.exchange.records.trading.rules import Rules
-from ordinal.exchange.reference.venue_state import VenueState
-from ordinal.exchange.telemetry.status import HostStatus
-from ordinal.exchange.telemetry.status_socket import serve_status
 from ordinal.http.tokens import hash_token
 from tests.kit.configs import PASSWORD_HASH, demo_venue
 from tests.kit.local_streams import address, sequencer

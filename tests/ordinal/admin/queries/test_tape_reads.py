@@ -5,14 +5,14 @@ from types import SimpleNamespace
 
 import pytest
 
+from exchange.records.codec import encode
+from exchange.records.trading.clock import MatcherHeartbeat
+from exchange.records.trading.operator_commands import AmendTrade
+from exchange.records.trading.reject_reasons import RejectReason
+from exchange.records.trading.trade_tape import CommandRejected
+from exchange.streams.api import HistoryRemovedError, PartitionState, ReadRun, StreamBatch
 from ordinal.admin.queries.outcomes import find_outcomes
 from ordinal.admin.queries.trade_lookup import find_trade
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.trading.clock import MatcherHeartbeat
-from ordinal.exchange.records.trading.operator_commands import AmendTrade
-from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.exchange.records.trading.trade_tape import CommandRejected
-from ordinal.exchange.streams.api import HistoryRemovedError, PartitionState, ReadRun, StreamBatch
 
 END = 10**12
 

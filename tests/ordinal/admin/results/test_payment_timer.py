@@ -6,13 +6,13 @@ from pathlib import Path
 
 import pytest
 
+from exchange.hosting.polling import PollResult
+from exchange.records.trading.reference_data import InstrumentDelisted, RefdataRecord, ResultAnnounced
+from exchange.runtime.times import SECOND_NS
+from exchange.telemetry.status import KillSwitchStatus, TradingStatus
 from ordinal.admin import service
 from ordinal.admin.plans.result_rules import plan_due_results
 from ordinal.config.deployment import Deployment
-from ordinal.exchange.hosting.polling import PollResult
-from ordinal.exchange.records.trading.reference_data import InstrumentDelisted, RefdataRecord, ResultAnnounced
-from ordinal.exchange.telemetry.status import KillSwitchStatus, TradingStatus
-from ordinal.runtime.times import SECOND_NS
 from tests.kit.configs import demo_venue
 from tests.ordinal.monitor.demo_status import round_at
 from tests.ordinal.web.applications import create_monitor

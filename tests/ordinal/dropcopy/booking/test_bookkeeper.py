@@ -3,11 +3,11 @@
 import pytest
 from sqlalchemy import insert, update
 
+from exchange.runtime.times import SECOND_NS
 from ordinal.dropcopy.booking.queries import read_lost_fills
 from ordinal.dropcopy.consumers.loop import ConsumerLoop
 from ordinal.dropcopy.consumers.trades import TradeConsumer
 from ordinal.dropcopy.database.schema import holes, source
-from ordinal.runtime.times import SECOND_NS
 from tests.ordinal.dropcopy.booking.books import NEXT_WEEK, NOON, Books, bust, correct, fill, frame
 from tests.ordinal.dropcopy.rig import NOW, append
 

@@ -8,14 +8,14 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import astuple
 
+from gateway.fix.dictionary.tags import Version
+from gateway.messages.dictionary.translation import translate_message
+from gateway.messages.dictionary.wire_format import Dialect, WireFormat
+from gateway.messages.execution_report import render
+from gateway.messages.trade_capture import TradeRequest, trade_capture_report
 from ordinal.dropcopy.booking.entry import BookingError
 from ordinal.dropcopy.booking.messages import MessageReader
 from ordinal.dropcopy.database.schema import format_fees
-from ordinal.gateway.fix.dictionary.tags import Version
-from ordinal.gateway.messages.dictionary.translation import translate_message
-from ordinal.gateway.messages.dictionary.wire_format import Dialect, WireFormat
-from ordinal.gateway.messages.execution_report import render
-from ordinal.gateway.messages.trade_capture import TradeRequest, trade_capture_report
 from tests.kit.reports import ACCEPTED, CANCELED, FILL, REJECTED, TIME
 from tests.ordinal.dropcopy.booking.books import NOON, fill, frame, wrap
 from tests.ordinal.dropcopy.rig import make_config

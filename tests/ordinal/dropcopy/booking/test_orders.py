@@ -3,6 +3,7 @@
 import pytest
 from sqlalchemy import func, insert, select
 
+from exchange.runtime.times import DAY_NS
 from ordinal.dropcopy.booking.reconcile import reconcile
 from ordinal.dropcopy.consumers.accept_loss import accept_order
 from ordinal.dropcopy.consumers.rebuild import rebuild
@@ -10,7 +11,6 @@ from ordinal.dropcopy.consumers.retention import prune
 from ordinal.dropcopy.database.schema import epochs, orders, resolutions
 from ordinal.dropcopy.errors import IngestionError
 from ordinal.dropcopy.health import assess_health, read_facts
-from ordinal.runtime.times import DAY_NS
 from tests.ordinal.dropcopy.booking.books import NOON, Books, bust, correct, fill, frame
 from tests.ordinal.dropcopy.rig import NOW
 

@@ -3,13 +3,13 @@
 import pytest
 from msgspec.structs import astuple
 
-from ordinal.exchange.records.trading.fees import Fee
-from ordinal.exchange.records.trading.order_entry import OrdStatus
-from ordinal.exchange.records.trading.user_feed import FillAmended
-from ordinal.gateway.messages.dictionary.translation import translate_message
-from ordinal.gateway.messages.dictionary.wire_format import WireFormat
-from ordinal.gateway.messages.execution_report import render
-from ordinal.gateway.messages.trade_capture import TradeRequest, trade_capture_report
+from exchange.records.trading.fees import Fee
+from exchange.records.trading.order_entry import OrdStatus
+from exchange.records.trading.user_feed import FillAmended
+from gateway.messages.dictionary.translation import translate_message
+from gateway.messages.dictionary.wire_format import WireFormat
+from gateway.messages.execution_report import render
+from gateway.messages.trade_capture import TradeRequest, trade_capture_report
 from tests.kit.records import amend
 from tests.kit.reports import FILL, TIME
 from tests.ordinal.dropcopy.booking.books import Books

@@ -2,10 +2,10 @@
 
 import pytest
 
+from exchange.records.trading.trade_tape import ContractSettled
+from gateway.messages.news import settlement_news
 from ordinal.dropcopy.booking.reconcile import reconcile
 from ordinal.dropcopy.errors import InvalidInputError
-from ordinal.exchange.records.trading.trade_tape import ContractSettled
-from ordinal.gateway.messages.news import settlement_news
 from tests.ordinal.dropcopy.booking.books import Books, bust, correct, fill, frame
 from tests.ordinal.dropcopy.rig import NOW
 

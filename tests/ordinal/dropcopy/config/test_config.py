@@ -6,10 +6,10 @@ from decimal import Decimal
 
 import pytest
 
+from exchange.runtime.times import SECOND_NS
 from ordinal.dropcopy.config import ResetCalendar, load_config
 from ordinal.dropcopy.database.store import Database
 from ordinal.dropcopy.errors import InvalidInputError
-from ordinal.runtime.times import SECOND_NS
 from tests.ordinal.dropcopy.rig import CONFIG, NOW, make_config
 
 

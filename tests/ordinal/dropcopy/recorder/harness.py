@@ -1,12 +1,12 @@
 """Drives a Recording through a real FIX session, without I/O."""
 
+from exchange.runtime.times import Instant
+from gateway.fix.codec.fields import timestamp_text
+from gateway.fix.session.session import Session
 from ordinal.dropcopy.recorder.batch import Batch, SourceState
 from ordinal.dropcopy.recorder.logon import LogonBuilder
 from ordinal.dropcopy.recorder.recorder import build_settings
 from ordinal.dropcopy.recorder.recording import Recording
-from ordinal.gateway.fix.codec.fields import timestamp_text
-from ordinal.gateway.fix.session.session import Session
-from ordinal.runtime.times import Instant
 from tests.kit.fix_client import framed
 from tests.ordinal.dropcopy.rig import NOW, make_config
 

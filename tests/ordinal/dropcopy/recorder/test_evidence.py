@@ -2,7 +2,7 @@
 
 import pytest
 
-from ordinal.runtime.times import SECOND_NS
+from exchange.runtime.times import SECOND_NS
 from tests.kit.fix_client import framed
 from tests.ordinal.dropcopy.recorder.harness import LOGON, POSS_DUP, Harness
 from tests.ordinal.dropcopy.rig import NOW

@@ -4,7 +4,7 @@ from zlib import crc32
 
 import pytest
 
-from ordinal.runtime.times import SECOND_NS
+from exchange.runtime.times import SECOND_NS
 from tests.ordinal.dropcopy.recorder.harness import Harness
 from tests.ordinal.dropcopy.rig import NOW
 

@@ -7,28 +7,28 @@ from pathlib import Path
 
 import pytest
 
-from ordinal.errors import UnreachableError, UsageError
-from ordinal.exchange.decoding.checkpoints.stored_snapshot import (
+from exchange.decoding.checkpoints.stored_snapshot import (
     StoredPart,
     contents_records,
     digest_of,
     encode_part,
     split_into_records,
 )
-from ordinal.exchange.hosting.decoders import DECODERS
-from ordinal.exchange.hosting.engine import open_local_history
-from ordinal.exchange.matching.matcher import Matcher
-from ordinal.exchange.partitioners.user_partitioner import UserPartitioner
-from ordinal.exchange.record_text import describe_payload, payload_text
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.platform.checkpoints import Checkpoint, OutputEnd
-from ordinal.exchange.records.platform.decoder_commands import DecoderActivated
-from ordinal.exchange.records.positions import End, StreamPosition
-from ordinal.exchange.records.trading.clock import TICK_PAYLOAD
-from ordinal.exchange.records.trading.order_entry import OrderType, Side, TimeInForce
-from ordinal.exchange.records.trading.trade_tape import decode_tape
-from ordinal.exchange.streams.api import LogError
-from ordinal.exchange.streams.retention import REMOVE
+from exchange.hosting.decoders import DECODERS
+from exchange.hosting.engine import open_local_history
+from exchange.matching.matcher import Matcher
+from exchange.partitioners.user_partitioner import UserPartitioner
+from exchange.record_text import describe_payload, payload_text
+from exchange.records.codec import encode
+from exchange.records.platform.checkpoints import Checkpoint, OutputEnd
+from exchange.records.platform.decoder_commands import DecoderActivated
+from exchange.records.positions import End, StreamPosition
+from exchange.records.trading.clock import TICK_PAYLOAD
+from exchange.records.trading.order_entry import OrderType, Side, TimeInForce
+from exchange.records.trading.trade_tape import decode_tape
+from exchange.streams.api import LogError
+from exchange.streams.retention import REMOVE
+from ordinal.errors import UnreachableError, UsageError
 from ordinal.history.audit import workers
 from ordinal.history.audit.replay import AuditedStream, DifferenceError, PartitionAudit, audit_venue, log_ends
 from tests.exchange.streams.local.storage.bit_rot import flip_bit, locate

@@ -6,14 +6,14 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from exchange.hosting.engine import open_local_history
+from exchange.ledger.state import LedgerState
+from exchange.ledger.transactor.transactor import Transactor
+from exchange.records.codec import encode
+from exchange.records.ledger.operations import Deposit
+from exchange.records.ledger.transactions import Status
+from exchange.records.platform.decoder_commands import DecoderActivated
 from ordinal.config.loader import load_venue
-from ordinal.exchange.hosting.engine import open_local_history
-from ordinal.exchange.ledger.state import LedgerState
-from ordinal.exchange.ledger.transactor.transactor import Transactor
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.ledger.operations import Deposit
-from ordinal.exchange.records.ledger.transactions import Status
-from ordinal.exchange.records.platform.decoder_commands import DecoderActivated
 from ordinal.history.audit.bookkeeping import BookkeepingAudit, BookkeepingError
 from ordinal.history.audit.continuation import PreviousAudit
 from ordinal.history.audit.replay import DifferenceError, audit_venue, format_audit_result

@@ -8,20 +8,20 @@ from pathlib import Path
 
 import pytest
 
+from exchange.hosting.engine import open_local_history
+from exchange.hosting.local_storage import verify_logs
+from exchange.records.codec import encode
+from exchange.records.trading import trade_tape
+from exchange.records.trading.order_entry import OrderType, Side, TimeInForce
+from exchange.streams.local.protocol.block import HEADER_SIZE, seal_block, split_blocks
+from exchange.streams.local.storage.disk import DISK
+from exchange.streams.local.storage.log_table import SegmentIndex
+from exchange.streams.local.storage.segment import SEGMENT_HEADER_SIZE, encode_index, list_segments, load_index
+from exchange.streams.retention import ARCHIVE, REMOVE
 from ordinal.backup.manifest import hash_files
 from ordinal.cli.app import run_command
 from ordinal.config.loader import load_venue
 from ordinal.errors import UnreachableError
-from ordinal.exchange.hosting.engine import open_local_history
-from ordinal.exchange.hosting.local_storage import verify_logs
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.trading import trade_tape
-from ordinal.exchange.records.trading.order_entry import OrderType, Side, TimeInForce
-from ordinal.exchange.streams.local.protocol.block import HEADER_SIZE, seal_block, split_blocks
-from ordinal.exchange.streams.local.storage.disk import DISK
-from ordinal.exchange.streams.local.storage.log_table import SegmentIndex
-from ordinal.exchange.streams.local.storage.segment import SEGMENT_HEADER_SIZE, encode_index, list_segments, load_index
-from ordinal.exchange.streams.retention import ARCHIVE, REMOVE
 from ordinal.history.audit.digests import DigestPlan, DigestReport, DigestRequest, load_digests
 from tests.exchange.streams.local.storage import sealed_log
 from tests.kit.configs import write_demo

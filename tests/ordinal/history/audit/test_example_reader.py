@@ -6,10 +6,10 @@ from typing import get_args
 
 import pytest
 
-from ordinal.exchange.hosting.engine import open_local_history
-from ordinal.exchange.hosting.local_storage import copy_logs
-from ordinal.exchange.records.trading.operator_commands import AmendTrade
-from ordinal.exchange.records.trading.trade_tape import TapePayload, Trade, decode_tape
+from exchange.hosting.engine import open_local_history
+from exchange.hosting.local_storage import copy_logs
+from exchange.records.trading.operator_commands import AmendTrade
+from exchange.records.trading.trade_tape import TapePayload, Trade, decode_tape
 from tests.kit.records import calendar_set
 from tests.ordinal.history.audit.outsider import READER, run_reader, select_lines
 from tests.ordinal.history.reporting.market import Market

@@ -11,20 +11,20 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from ordinal.exchange.decoding.checkpoints.restore import restore_nearest
-from ordinal.exchange.decoding.driver import DecoderDriver
-from ordinal.exchange.hosting.decoders import DECODERS
-from ordinal.exchange.hosting.engine import open_local_history
-from ordinal.exchange.hosting.process_config import Role
-from ordinal.exchange.matching.matcher import Matcher
-from ordinal.exchange.record_text import payload_text
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.platform.checkpoints import decode_checkpoint
-from ordinal.exchange.records.positions import End, Outputs, Position
-from ordinal.exchange.records.registry import decode_record
-from ordinal.exchange.records.trading.order_entry import OrderType, Side, TimeInForce
-from ordinal.exchange.records.trading.trade_tape import Trade, decode_tape
-from ordinal.exchange.streams.api import History
+from exchange.decoding.checkpoints.restore import restore_nearest
+from exchange.decoding.driver import DecoderDriver
+from exchange.hosting.decoders import DECODERS
+from exchange.hosting.engine import open_local_history
+from exchange.hosting.process_config import Role
+from exchange.matching.matcher import Matcher
+from exchange.record_text import payload_text
+from exchange.records.codec import encode
+from exchange.records.platform.checkpoints import decode_checkpoint
+from exchange.records.positions import End, Outputs, Position
+from exchange.records.registry import decode_record
+from exchange.records.trading.order_entry import OrderType, Side, TimeInForce
+from exchange.records.trading.trade_tape import Trade, decode_tape
+from exchange.streams.api import History
 from ordinal.history.audit.continuous_audit import ContinuousAudit, merge_settled_ends
 from ordinal.history.audit.replay import AuditedStream, DifferenceError, audit_venue
 from ordinal.history.venue_log import observer_config

@@ -2,14 +2,14 @@
 
 from pathlib import Path
 
-from ordinal.exchange.hosting.decoders import decoder_specs
-from ordinal.exchange.hosting.engine import open_local_history
-from ordinal.exchange.partitioners.projection import Projection
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.platform.decoder_commands import PositionQuarantined
-from ordinal.exchange.records.platform.projection import NotProjected, ProjectionEntry
-from ordinal.exchange.records.trading.clock import TICK_PAYLOAD
-from ordinal.exchange.records.trading.order_entry import OrderType, Side, TimeInForce
+from exchange.hosting.decoders import decoder_specs
+from exchange.hosting.engine import open_local_history
+from exchange.partitioners.projection import Projection
+from exchange.records.codec import encode
+from exchange.records.platform.decoder_commands import PositionQuarantined
+from exchange.records.platform.projection import NotProjected, ProjectionEntry
+from exchange.records.trading.clock import TICK_PAYLOAD
+from exchange.records.trading.order_entry import OrderType, Side, TimeInForce
 from ordinal.history.audit.replay import published_input_end
 from tests.kit.decoders import rederive
 from tests.kit.logs import write_derived_log, write_log

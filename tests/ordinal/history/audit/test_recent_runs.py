@@ -5,8 +5,8 @@ from typing import cast
 
 import pytest
 
-from ordinal.exchange.records.positions import End, Position, StreamPosition
-from ordinal.exchange.streams.api import History, ReadRun
+from exchange.records.positions import End, Position, StreamPosition
+from exchange.streams.api import History, ReadRun
 from ordinal.history.audit import recent_runs
 from ordinal.history.audit.recent_runs import RecentRuns
 

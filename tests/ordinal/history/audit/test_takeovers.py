@@ -10,11 +10,11 @@ import pytest
 from msgspec import msgpack
 from msgspec.structs import replace
 
+from exchange.decoding.decoder import Part
+from exchange.matching.matcher import Matcher
+from exchange.records.codec import encode
+from exchange.records.platform.checkpoints import OutputEnd
 from ordinal.cli.app import run_command
-from ordinal.exchange.decoding.decoder import Part
-from ordinal.exchange.matching.matcher import Matcher
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.platform.checkpoints import OutputEnd
 from tests.kit.configs import write_demo
 from tests.ordinal.backup.days import CHECKPOINTS, activate, list_checkpoints, run_day
 

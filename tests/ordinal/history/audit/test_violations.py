@@ -7,12 +7,12 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from exchange.hosting.decoders import DECODERS
+from exchange.hosting.engine import open_local_history
+from exchange.matching.matcher import Matcher
+from exchange.matching.order_book import BookSide, Order
+from exchange.records.codec import encode
 from ordinal.cli.app import run_command
-from ordinal.exchange.hosting.decoders import DECODERS
-from ordinal.exchange.hosting.engine import open_local_history
-from ordinal.exchange.matching.matcher import Matcher
-from ordinal.exchange.matching.order_book import BookSide, Order
-from ordinal.exchange.records.codec import encode
 from ordinal.history.audit.continuous_audit import ContinuousAudit, SettledEnds
 from ordinal.history.audit.matcher_replay import replay_matcher
 from ordinal.history.audit.replay import log_ends, published_input_end

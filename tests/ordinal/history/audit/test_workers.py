@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from exchange.streams.api import RecordsLostError
 from ordinal.errors import CheckFailedError
-from ordinal.exchange.streams.api import RecordsLostError
 from ordinal.history.audit import workers
 from ordinal.history.audit.workers import MIN_RECORDS, Progress, run_tasks
 from tests.kit.macos import needs_linux

@@ -7,7 +7,7 @@ from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
-from ordinal.exchange.streams.api import RecordsLostError
+from exchange.streams.api import RecordsLostError
 from ordinal.history.audit.workers import Progress, Task
 
 

@@ -9,14 +9,14 @@ from io import StringIO
 from pathlib import Path
 from typing import Any
 
+from exchange.matching.matcher import Matcher
+from exchange.records.codec import Payload, encode
+from exchange.records.trading.order_entry import OrderType, Side, TimeInForce, order_stream
+from exchange.streams.access import Access
+from exchange.streams.api import Publication, StreamClient
+from exchange.streams.limits import StreamLimits
+from exchange.streams.local.sequencer import Sequencer
 from ordinal.cli.app import run_command
-from ordinal.exchange.matching.matcher import Matcher
-from ordinal.exchange.records.codec import Payload, encode
-from ordinal.exchange.records.trading.order_entry import OrderType, Side, TimeInForce, order_stream
-from ordinal.exchange.streams.access import Access
-from ordinal.exchange.streams.api import Publication, StreamClient
-from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.exchange.streams.local.sequencer import Sequencer
 from tests.kit.configs import DEMO
 from tests.kit.decoders import with_rules
 from tests.kit.local_streams import client, sequencer

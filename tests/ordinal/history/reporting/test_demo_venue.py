@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from ordinal.exchange.hosting.engine import open_local_history
-from ordinal.exchange.records.positions import End
+from exchange.hosting.engine import open_local_history
+from exchange.records.positions import End
 from ordinal.history.reporting.merged_tape import find_boundary
 from tests.kit.configs import DISTANT_DAY_END, SEQUENCER_2, SPREAD, write_demo
 from tests.kit.program import ordinal

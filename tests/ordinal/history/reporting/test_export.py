@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 from pyarrow import parquet
 
-from ordinal.exchange.hosting.engine import open_local_history
-from ordinal.exchange.records.platform.venue_time import ClockAccepted
-from ordinal.exchange.records.trading.order_entry import (
+from exchange.hosting.engine import open_local_history
+from exchange.records.platform.venue_time import ClockAccepted
+from exchange.records.trading.order_entry import (
     CancelOrder,
     InvalidOrder,
     MassCancel,
@@ -20,13 +20,13 @@ from ordinal.exchange.records.trading.order_entry import (
     Side,
     TimeInForce,
 )
-from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.exchange.reference.published_calendar import PublishedCalendar
-from ordinal.exchange.reference.trading_calendar import TradingCalendar
-from ordinal.exchange.streams.local.storage.disk import DISK
-from ordinal.exchange.streams.local.storage.retainer import retain
-from ordinal.exchange.streams.local.storage.segment import list_segments
-from ordinal.exchange.streams.retention import Retention
+from exchange.records.trading.reject_reasons import RejectReason
+from exchange.reference.published_calendar import PublishedCalendar
+from exchange.reference.trading_calendar import TradingCalendar
+from exchange.streams.local.storage.disk import DISK
+from exchange.streams.local.storage.retainer import retain
+from exchange.streams.local.storage.segment import list_segments
+from exchange.streams.retention import Retention
 from ordinal.history.reporting import export, merged_tape
 from ordinal.history.reporting.merged_tape import MergedTape, parse_cut
 from tests.kit.records import UNITS, day_end_at

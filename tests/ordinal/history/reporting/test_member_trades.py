@@ -7,14 +7,14 @@ from pathlib import Path
 
 import pytest
 
+from exchange.hosting.engine import open_local_history
+from exchange.partitioners.user_partitioner import split_tape_record
+from exchange.records.trading import operator_commands
+from exchange.records.trading.operator_commands import AmendTrade
+from exchange.records.trading.trade_tape import decode_tape
+from gateway.messages.execution_report import render
 from ordinal.dropcopy.booking.reconcile import Reconciliation, reconcile
 from ordinal.dropcopy.database.store import Database
-from ordinal.exchange.hosting.engine import open_local_history
-from ordinal.exchange.partitioners.user_partitioner import split_tape_record
-from ordinal.exchange.records.trading import operator_commands
-from ordinal.exchange.records.trading.operator_commands import AmendTrade
-from ordinal.exchange.records.trading.trade_tape import decode_tape
-from ordinal.gateway.messages.execution_report import render
 from tests.kit.records import instrument_set
 from tests.ordinal.dropcopy.booking.books import Books
 from tests.ordinal.dropcopy.rig import IDENTITY, NOW

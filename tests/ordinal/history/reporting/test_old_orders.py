@@ -6,11 +6,11 @@ from collections.abc import Iterator
 
 import pytest
 
+from exchange.hosting.engine import open_local_history
+from exchange.records.trading.operator_commands import AmendTrade
+from exchange.records.trading.order_entry import CancelOrder, OrderType, ReplaceOrder, Side, TimeInForce
+from exchange.streams.local.history import LocalHistory
 from ordinal.errors import UsageError
-from ordinal.exchange.hosting.engine import open_local_history
-from ordinal.exchange.records.trading.operator_commands import AmendTrade
-from ordinal.exchange.records.trading.order_entry import CancelOrder, OrderType, ReplaceOrder, Side, TimeInForce
-from ordinal.exchange.streams.local.history import LocalHistory
 from ordinal.history.order_search import Reach, find_orders, parse_until
 from ordinal.history.trace import trace_order
 from tests.kit.configs import demo_venue

@@ -3,14 +3,14 @@
 import json
 from pathlib import Path
 
+from exchange.hosting.engine import open_local_history
+from exchange.records.amounts import pack_amount, to_exact
+from exchange.records.trading import operator_commands
+from exchange.records.trading.credit import CREDIT, GrantBudget
+from exchange.records.trading.operator_commands import KillScope, KillSwitchSet
+from exchange.records.trading.order_entry import CancelOrder, Side, TimeInForce
+from exchange.records.trading.trade_tape import KillSwitchChanged
 from ordinal.admin.operator_peer import Confirmation
-from ordinal.exchange.hosting.engine import open_local_history
-from ordinal.exchange.records.amounts import pack_amount, to_exact
-from ordinal.exchange.records.trading import operator_commands
-from ordinal.exchange.records.trading.credit import CREDIT, GrantBudget
-from ordinal.exchange.records.trading.operator_commands import KillScope, KillSwitchSet
-from ordinal.exchange.records.trading.order_entry import CancelOrder, Side, TimeInForce
-from ordinal.exchange.records.trading.trade_tape import KillSwitchChanged
 from tests.kit.records import participant_set
 from tests.ordinal.history.reporting.market import Market
 

@@ -1,7 +1,7 @@
 """`ordinal surveillance`: self-trades, and how each event counts toward the order-to-trade ratios."""
 
-from ordinal.exchange.records.trading.operator_commands import CancelOnBehalf
-from ordinal.exchange.records.trading.order_entry import CancelOrder, OrderType, ReplaceOrder, Side, TimeInForce
+from exchange.records.trading.operator_commands import CancelOnBehalf
+from exchange.records.trading.order_entry import CancelOrder, OrderType, ReplaceOrder, Side, TimeInForce
 from tests.kit.records import UNITS
 from tests.ordinal.history.reporting.market import Market
 

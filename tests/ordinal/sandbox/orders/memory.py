@@ -5,24 +5,24 @@ from collections.abc import AsyncIterator, Collection
 from contextlib import asynccontextmanager
 from types import SimpleNamespace
 
-from ordinal.exchange.matching.matcher import Matcher
-from ordinal.exchange.partitioners.user_partitioner import split_tape_record
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.trading import scripts, trade_tape
-from ordinal.exchange.records.trading.order_entry import HeldRequest
-from ordinal.exchange.records.trading.reference_data import LimitSet
-from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.exchange.records.trading.rules import RULES
-from ordinal.exchange.records.trading.rules import Rules as VenueRules
-from ordinal.exchange.reference.venue_state import VenueState
-from ordinal.exchange.streams.api import ReadRun
-from ordinal.gateway.fix.codec.messages import ApplicationMessage
-from ordinal.gateway.fix.dictionary.tags import BY_BEGIN_STRING
-from ordinal.gateway.messages.dictionary.translation import translate_message
-from ordinal.gateway.messages.dictionary.wire_format import select_wire_format
-from ordinal.gateway.messages.execution_report import render
-from ordinal.gateway.order_entry.converter import RequestConverter
-from ordinal.gateway.sessions.delivery.dispatcher import recipients
+from exchange.matching.matcher import Matcher
+from exchange.partitioners.user_partitioner import split_tape_record
+from exchange.records.codec import encode
+from exchange.records.trading import scripts, trade_tape
+from exchange.records.trading.order_entry import HeldRequest
+from exchange.records.trading.reference_data import LimitSet
+from exchange.records.trading.reject_reasons import RejectReason
+from exchange.records.trading.rules import RULES
+from exchange.records.trading.rules import Rules as VenueRules
+from exchange.reference.venue_state import VenueState
+from exchange.streams.api import ReadRun
+from gateway.fix.codec.messages import ApplicationMessage
+from gateway.fix.dictionary.tags import BY_BEGIN_STRING
+from gateway.messages.dictionary.translation import translate_message
+from gateway.messages.dictionary.wire_format import select_wire_format
+from gateway.messages.execution_report import render
+from gateway.order_entry.converter import RequestConverter
+from gateway.sessions.delivery.dispatcher import recipients
 from ordinal.sandbox.orders.driver import RuleDriver
 from ordinal.sandbox.orders.instruments import Instruments
 from ordinal.sandbox.proxy.scripted import complete_message

@@ -8,9 +8,9 @@ from base64 import b64encode
 import msgspec
 import pytest
 
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.trading.order_entry import CancelOrder, Side
-from ordinal.exchange.records.trading.scripts import ReleaseRequest
+from exchange.records.codec import encode
+from exchange.records.trading.order_entry import CancelOrder, Side
+from exchange.records.trading.scripts import ReleaseRequest
 from ordinal.sandbox.rules.rules import InvalidRulesError, Rules
 from tests.ordinal.sandbox.orders.memory import run_in_memory
 from tests.ordinal.sandbox.sandboxes import VERSIONS, rule

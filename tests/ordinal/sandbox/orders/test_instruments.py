@@ -2,7 +2,7 @@
 
 import pytest
 
-from ordinal.gateway.fix.dictionary.tags import BY_BEGIN_STRING
+from gateway.fix.dictionary.tags import BY_BEGIN_STRING
 from ordinal.sandbox.orders.instruments import Instruments, Use, parse_name
 from tests.kit.dictionaries import stock_dictionaries, validate_frame
 from tests.kit.fix_client import FixClient, utc_now, values

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 import quickfix
 
+from gateway.fix.dictionary.tags import Version
 from ordinal.client import Apply, connect_admin
-from ordinal.gateway.fix.dictionary.tags import Version
 from ordinal.history.messages import split_message
 from tests.kit.dictionaries import SPECS, validate_frame
 from tests.kit.fix_client import FixClient, framed, utc_now

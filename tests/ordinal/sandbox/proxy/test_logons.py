@@ -2,7 +2,7 @@
 
 import pytest
 
-from ordinal.gateway.fix.dictionary.tags import BY_BEGIN_STRING
+from gateway.fix.dictionary.tags import BY_BEGIN_STRING
 from ordinal.sandbox.proxy.numbers import Forecast, choose_reply_number, find_expected_number
 from ordinal.sandbox.rules.rules import InvalidRulesError, Rules
 from ordinal.sandbox.wire import Frame

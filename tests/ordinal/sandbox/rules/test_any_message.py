@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from gateway.fix.dictionary.tags import Version
 from ordinal.api.errors import ApiError
-from ordinal.gateway.fix.dictionary.tags import Version
 from tests.kit.fix_client import utc_now, values
 from tests.kit.program import ORDINAL
 from tests.kit.stock_quickfix import StockClient

@@ -11,11 +11,11 @@ from typing import Any
 import aiohttp
 import pytest
 
+from exchange.hosting.process_config import LedgerServiceEntry
+from exchange.ledger.service.limits import LedgerApiLimits
+from exchange.records.trading.entities import Token
+from exchange.streams.tls import TlsEntry
 from ordinal.client.ledger import LedgerClient, connect
-from ordinal.exchange.hosting.process_config import LedgerServiceEntry
-from ordinal.exchange.ledger.service.limits import LedgerApiLimits
-from ordinal.exchange.records.trading.entities import Token
-from ordinal.exchange.streams.tls import TlsEntry
 from ordinal.history.venue_log import observer_config
 from ordinal.http.tokens import hash_token
 from ordinal.http.wrong_tokens import WrongTokens

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from ordinal.exchange.records.trading.entities import Token
+from exchange.records.trading.entities import Token
 from ordinal.http.tokens import hash_token
 from tests.exchange.ledger.service.harness import transfers
 from tests.kit.waiting import until

@@ -13,14 +13,14 @@ from typing import Any
 import pytest
 import trustme
 
+from exchange.hosting.process_config import LedgerServiceEntry
+from exchange.records.ledger.operations import Chain, Transfer
+from exchange.runtime.operating_system import unix_address
+from exchange.streams.tls import TlsEntry
 from ordinal.api.errors import ApiError
 from ordinal.api.ledger.operations import Deposit
 from ordinal.api.ledger.responses import Outcome
 from ordinal.client.ledger import connect
-from ordinal.exchange.hosting.process_config import LedgerServiceEntry
-from ordinal.exchange.operating_system import unix_address
-from ordinal.exchange.records.ledger.operations import Chain, Transfer
-from ordinal.exchange.streams.tls import TlsEntry
 from ordinal.http import child_query
 from ordinal.web.ledger_api.statement_job import StatementJob
 from tests.kit.macos import needs_linux
@@ -263,6 +263,6 @@ async def test_failed_retry_does_not_hide_an_unknown_outcome(api: Api) -> None:
 
 @pytest.mark.long
 def test_imports_are_light() -> None:
-    heavy = CLI_AND_CONFIG_LIBRARIES | {"wasmtime", "structlog", "uvloop", "ordinal.gateway.fix"}
+    heavy = CLI_AND_CONFIG_LIBRARIES | {"wasmtime", "structlog", "uvloop", "gateway.fix"}
     assert heavy & packages_loaded_by("ordinal.client") == set()
     assert {"aiohttp", "wasmtime"} & packages_loaded_by("ordinal.cli.app") == set()

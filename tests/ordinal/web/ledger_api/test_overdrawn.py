@@ -6,11 +6,11 @@ from types import SimpleNamespace
 
 import pytest
 
+from exchange.records.trading.reference_data import LimitSet
+from exchange.records.trading.rules import LATEST_RULES, RULES
 from ordinal.api.errors import ApiError
 from ordinal.api.ledger import operations as op
 from ordinal.cli.ledger_output import print_balances, print_overdrawn
-from ordinal.exchange.records.trading.reference_data import LimitSet
-from ordinal.exchange.records.trading.rules import LATEST_RULES, RULES
 from ordinal.web.ledger_api.routes import ROUTES
 from tests.kit.clearing_partition import SECOND
 from tests.kit.records import participant_set

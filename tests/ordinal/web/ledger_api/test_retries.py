@@ -10,11 +10,11 @@ from pathlib import Path
 
 import pytest
 
+from exchange.records.trading.reference_data import LimitSet
 from ordinal.cli.app import run_command
 from ordinal.client import ApiError, Deposit, Submission, Withdrawal
 from ordinal.client.ledger import LedgerClient, connect
 from ordinal.config.loader import load_venue
-from ordinal.exchange.records.trading.reference_data import LimitSet
 from tests.kit.clearing_partition import SECOND
 from tests.kit.configs import LEDGER
 from tests.ordinal.web.ledger_api.conftest import Api
@@ -125,7 +125,7 @@ async def test_command_returns_an_old_outcome_under_the_old_rules(
     api: Api, run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     assert await run("withdraw alice 1 USD --ref wire-7") == (0, "ok")
-    monkeypatch.setattr("ordinal.exchange.records.ledger.operations.MAX_CLOCK_LEAD_S", 0)  # no time is recent
+    monkeypatch.setattr("exchange.records.ledger.operations.MAX_CLOCK_LEAD_S", 0)  # no time is recent
     assert await run("withdraw alice 1 USD --ref wire-7") == (0, "ok")
     assert (await (await api.connect()).get_balances("alice")).balances["USD"].total == "99.00"
 

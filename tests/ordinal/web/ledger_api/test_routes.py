@@ -10,17 +10,17 @@ from unittest.mock import ANY
 
 import pytest
 
+from exchange.ledger.functions.registry import validate_function
+from exchange.ledger.service.errors import HistoryUnavailableError
+from exchange.ledger.service.queries import BackwardCursor
+from exchange.ledger.state import hash_reference
+from exchange.records.ledger import operations as records
+from exchange.records.ledger.trades import TradeExecuted
+from exchange.records.ledger.transactions import Transaction
 from ordinal.api.errors import ApiError
 from ordinal.api.ledger import operations as op
 from ordinal.api.ledger.responses import Balance, Function, FunctionRun, Hold, Outcome
 from ordinal.cli.ledger_output import print_balances, print_history, print_transaction
-from ordinal.exchange.ledger.functions.registry import validate_function
-from ordinal.exchange.ledger.service.errors import HistoryUnavailableError
-from ordinal.exchange.ledger.service.queries import BackwardCursor
-from ordinal.exchange.ledger.state import hash_reference
-from ordinal.exchange.records.ledger import operations as records
-from ordinal.exchange.records.ledger.trades import TradeExecuted
-from ordinal.exchange.records.ledger.transactions import Transaction
 from ordinal.web.ledger_api.converter import parse_amount
 from tests.kit.configs import CONFIGS
 from tests.kit.waiting import until

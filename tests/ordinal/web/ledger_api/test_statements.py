@@ -11,14 +11,14 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import astuple
 
+from exchange.hosting.engine import open_local_history
+from exchange.ledger.service.errors import HistoryUnavailableError, NotFoundError
+from exchange.records.ledger.operations import DefineAsset, Deposit, PlaceHold, Submission
+from exchange.records.ledger.trades import TradeBusted
+from exchange.records.platform.venue_time import ClockAccepted
+from exchange.records.trading.reference_data import LimitSet
 from ordinal.cli import ledger_target
 from ordinal.cli.app import run_command
-from ordinal.exchange.hosting.engine import open_local_history
-from ordinal.exchange.ledger.service.errors import HistoryUnavailableError, NotFoundError
-from ordinal.exchange.records.ledger.operations import DefineAsset, Deposit, PlaceHold, Submission
-from ordinal.exchange.records.ledger.trades import TradeBusted
-from ordinal.exchange.records.platform.venue_time import ClockAccepted
-from ordinal.exchange.records.trading.reference_data import LimitSet
 from ordinal.web.ledger_api.statements import write_statement
 from tests.exchange.ledger.service.harness import LedgerVenue, funded_venue, transfers
 from tests.kit.clearing_partition import TRADE

@@ -4,11 +4,11 @@ from unittest.mock import Mock
 
 import pytest
 
-from ordinal.exchange.ledger.service.queries import LedgerQueries
-from ordinal.exchange.records.codec import Payload
-from ordinal.exchange.records.ledger.trades import TradeBusted, TradeCorrected, TradeNotCleared
-from ordinal.exchange.records.trading.entities import Token
-from ordinal.exchange.records.trading.rules import RULES, Rules
+from exchange.ledger.service.queries import LedgerQueries
+from exchange.records.codec import Payload
+from exchange.records.ledger.trades import TradeBusted, TradeCorrected, TradeNotCleared
+from exchange.records.trading.entities import Token
+from exchange.records.trading.rules import RULES, Rules
 from ordinal.web.ledger_api.routes import Context, get_booked
 from ordinal.web.member_api.booking import is_booked
 from ordinal.web.member_api.reports import ReportedTrades, TradeAmendment

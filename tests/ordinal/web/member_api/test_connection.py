@@ -9,10 +9,10 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 from aiohttp import ClientSession, ClientWebSocketResponse, WSMsgType, web
 
+from exchange.records.codec import encode
+from exchange.records.trading.entities import Token
+from exchange.records.trading.user_feed import NotDelivered
 from ordinal.api.member_messages import CancelResult
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.trading.entities import Token
-from ordinal.exchange.records.trading.user_feed import NotDelivered
 from ordinal.http.limits import ListenerLimits
 from ordinal.http.listener import HttpListener, bind_tcp
 from ordinal.web.member_api.connection import MEMBER_SOCKETS, MemberConnection

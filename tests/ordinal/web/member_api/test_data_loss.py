@@ -2,9 +2,9 @@
 
 import pytest
 
+from exchange.records.codec import Payload, encode
+from exchange.records.platform.epochs import RecordsLost, list_loss_records
 from ordinal.api.errors import ApiError
-from ordinal.exchange.records.codec import Payload, encode
-from ordinal.exchange.records.platform.epochs import RecordsLost, list_loss_records
 from ordinal.web.member_api.reports import MemberReports, UserPartitionReader, format_cursor
 from tests.kit.in_process_venue import venue
 

@@ -14,18 +14,18 @@ from unittest.mock import Mock
 import msgspec
 import pytest
 
+from exchange.hosting.engine import open_relay
+from exchange.hosting.process_config import ProcessConfig
+from exchange.runtime.operating_system import ProcessActivity
+from exchange.runtime.times import SECOND_NS, Instant, MonotonicNs
+from gateway.transport import acceptor
+from gateway.transport.held_input import PauseReason
+from gateway.transport.hop import HOP_INSTANCE, Hello, TunnelOffer, Welcome, serve_hop
+from gateway.transport.tunnel import Tunnel, Tunnels
 from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import OBSERVER, peer_config, plan_processes
 from ordinal.config.venue import Venue as VenueConfig
-from ordinal.exchange.hosting.engine import open_relay
-from ordinal.exchange.hosting.process_config import ProcessConfig
-from ordinal.exchange.operating_system import ProcessActivity
-from ordinal.gateway.transport import acceptor
-from ordinal.gateway.transport.held_input import PauseReason
-from ordinal.gateway.transport.hop import HOP_INSTANCE, Hello, TunnelOffer, Welcome, serve_hop
-from ordinal.gateway.transport.tunnel import Tunnel, Tunnels
 from ordinal.http.listener import bind_unix
-from ordinal.runtime.times import SECOND_NS, Instant, MonotonicNs
 from ordinal.supervisor.nats_server import write_server_config
 from ordinal.web.member_api.gateways import Gateways, Link
 from tests.kit.configs import CONFIGS
@@ -207,8 +207,8 @@ async def test_a_session_leaves_a_silent_gateway_only_once_that_stops_working(
     monkeypatch.setattr("ordinal.web.member_api.gateways.HOP_TIMEOUT_S", 0.2)
     monkeypatch.setattr("ordinal.web.member_api.gateways.HOP_PATIENCE_S", DEADLINE_S)
     activity = Mock(side_effect=(ProcessActivity(cpu_s=seconds) for seconds in count()))
-    monkeypatch.setattr("ordinal.gateway.transport.hop.read_activity", activity)
-    monkeypatch.setattr("ordinal.gateway.transport.hop.find_peer_pid", lambda _: 1)
+    monkeypatch.setattr("gateway.transport.hop.read_activity", activity)
+    monkeypatch.setattr("gateway.transport.hop.find_peer_pid", lambda _: 1)
     async with venue() as running, AsyncExitStack() as stack:
         for name in ("first", "second"):
             config = replace(running.config(), name=name, run_dir=str(tmp_path))

@@ -8,10 +8,10 @@ from functools import partial
 
 import pytest
 
+from exchange.records.codec import encode
+from gateway.fix.codec.messages import Message
 from ordinal.api.errors import ApiError
 from ordinal.api.member_messages import Amendment, NewOrder
-from ordinal.exchange.records.codec import encode
-from ordinal.gateway.fix.codec.messages import Message
 from ordinal.http.tokens import hash_token
 from ordinal.web.member_api.order_desk import MEMBER_REQUEST_TIMEOUT_S, OrderDesk
 from ordinal.web.member_api.presenter import present_order

@@ -4,8 +4,8 @@ import re
 
 import pytest
 
-from ordinal.exchange.records.trading.reject_reasons import RejectReason
-from ordinal.gateway.messages.dictionary.field_table import FIELDS
+from exchange.records.trading.reject_reasons import RejectReason
+from gateway.messages.dictionary.field_table import FIELDS
 from ordinal.web.member_api.reject_texts import describe_reject, explain_scripted_reject
 
 FIX_TERM = re.compile("|".join([r"\d|\bFIX\b|\btag\b", *(rf"\b{field.name}\b" for field in FIELDS.values())]))

@@ -5,8 +5,8 @@ from contextlib import nullcontext
 
 import pytest
 
-from ordinal.exchange.streams.local.storage.disk import DISK
-from ordinal.exchange.streams.local.storage.segment import SegmentBytes, write_archive
+from exchange.streams.local.storage.disk import DISK
+from exchange.streams.local.storage.segment import SegmentBytes, write_archive
 from ordinal.web.member_api.fills import read_fills
 from ordinal.web.member_api.reports import MemberReports, UserPartitionReader
 from tests.exchange.streams.local.storage.bit_rot import locate

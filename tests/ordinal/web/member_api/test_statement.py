@@ -14,12 +14,9 @@ import pytest
 from msgspec.structs import astuple, replace
 from structlog.testing import capture_logs
 
-from ordinal.api.errors import ApiError
-from ordinal.api.member_messages import Statement
-from ordinal.client.ledger import LedgerClient
-from ordinal.exchange.hosting.engine import open_local_history
-from ordinal.exchange.ledger.service.view import clearing_end
-from ordinal.exchange.records.ledger.operations import (
+from exchange.hosting.engine import open_local_history
+from exchange.ledger.service.view import clearing_end
+from exchange.records.ledger.operations import (
     Chain,
     DefineAsset,
     Deposit,
@@ -31,12 +28,15 @@ from ordinal.exchange.records.ledger.operations import (
     Transfer,
     Withdrawal,
 )
-from ordinal.exchange.records.ledger.trades import SettleContract, TradeBusted, TradeCorrected
-from ordinal.exchange.records.trading.entities import Calendar, Token
-from ordinal.exchange.records.trading.phases import ZoneOffsets
-from ordinal.exchange.records.trading.reference_data import CalendarSet, LimitSet
-from ordinal.exchange.reference.published_calendar import PublishedCalendar
-from ordinal.exchange.reference.trading_calendar import TradingCalendar
+from exchange.records.ledger.trades import SettleContract, TradeBusted, TradeCorrected
+from exchange.records.trading.entities import Calendar, Token
+from exchange.records.trading.phases import ZoneOffsets
+from exchange.records.trading.reference_data import CalendarSet, LimitSet
+from exchange.reference.published_calendar import PublishedCalendar
+from exchange.reference.trading_calendar import TradingCalendar
+from ordinal.api.errors import ApiError
+from ordinal.api.member_messages import Statement
+from ordinal.client.ledger import LedgerClient
 from ordinal.web.console.log_queries import BalancesQuery, CalendarQuery
 from ordinal.web.ledger_api.routes import Context, answer_call, convert_ledger_errors
 from ordinal.web.ledger_api.statements import find_past_balances

@@ -2,9 +2,9 @@
 
 from typing import Any
 
-from ordinal.exchange.records.trading.entities import Session
-from ordinal.exchange.records.trading.reference_data import SessionSet
-from ordinal.gateway.transport.hop import locate_hop_socket
+from exchange.records.trading.entities import Session
+from exchange.records.trading.reference_data import SessionSet
+from gateway.transport.hop import locate_hop_socket
 from ordinal.http.tokens import hash_token
 from ordinal.web.member_api.gateways import Gateways
 from tests.kit.in_process_venue import Venue

@@ -8,11 +8,10 @@ from typing import Any, get_args
 import pytest
 from msgspec.structs import astuple
 
-from ordinal.api.public_messages import Candle, Interval, Status, Subscribe
-from ordinal.exchange.market_data.backlog import SharedOutput
-from ordinal.exchange.market_data.state import DisplayedLevel, MarketState
-from ordinal.exchange.market_data.updates import apply_records
-from ordinal.exchange.records.trading.market_data import (
+from exchange.market_data.backlog import SharedOutput
+from exchange.market_data.state import DisplayedLevel, MarketState
+from exchange.market_data.updates import apply_records
+from exchange.records.trading.market_data import (
     BookChanged,
     IndicationChanged,
     InstrumentDefined,
@@ -23,12 +22,13 @@ from ordinal.exchange.records.trading.market_data import (
     TermsChanged,
     TradingDayStarted,
 )
-from ordinal.exchange.records.trading.order_entry import Side
-from ordinal.exchange.records.trading.phases import TradingPhase
-from ordinal.exchange.records.trading.reference_data import InstrumentDelisted
-from ordinal.exchange.records.trading.terms import Terms
-from ordinal.exchange.reference.venue_state import VenueState
-from ordinal.gateway.transport.turns import Share, get_turns
+from exchange.records.trading.order_entry import Side
+from exchange.records.trading.phases import TradingPhase
+from exchange.records.trading.reference_data import InstrumentDelisted
+from exchange.records.trading.terms import Terms
+from exchange.reference.venue_state import VenueState
+from gateway.transport.turns import Share, get_turns
+from ordinal.api.public_messages import Candle, Interval, Status, Subscribe
 from ordinal.web.public_api.presenter import MarketPresenter, present_phase
 from ordinal.web.public_api.ranges import PageQuery, Place, present_latest_candles
 from ordinal.web.public_api.subscriptions import FRAGMENT_BYTES, WebSocketSubscriber, send_heartbeats, send_updates

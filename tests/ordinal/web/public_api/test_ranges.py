@@ -11,23 +11,23 @@ from typing import Any
 import msgspec
 import pytest
 
+from exchange.decoding.checkpoints import stored_snapshot as snapshots
+from exchange.market_data import summary
+from exchange.market_data.decoder import MarketDataDecoder
+from exchange.market_data.feed import select_updates
+from exchange.market_data.state import InstrumentState
+from exchange.market_data.updates import InstrumentUpdate
+from exchange.matching.matcher import Matcher
+from exchange.records.codec import Payload, encode
+from exchange.records.platform.checkpoints import Checkpoint, checkpoint_stream, snapshot_stream
+from exchange.records.platform.venue_time import ClockAccepted
+from exchange.records.positions import Record
+from exchange.records.trading.entities import Units
+from exchange.records.trading.operator_commands import AmendTrade, InstrumentResumed
+from exchange.records.trading.order_entry import order_stream
+from exchange.records.trading.reference_data import InstrumentDelisted
+from exchange.streams.api import HistoryRemovedError, StoredPartition
 from ordinal.api.errors import ApiError
-from ordinal.exchange.decoding.checkpoints import stored_snapshot as snapshots
-from ordinal.exchange.market_data import summary
-from ordinal.exchange.market_data.decoder import MarketDataDecoder
-from ordinal.exchange.market_data.feed import select_updates
-from ordinal.exchange.market_data.state import InstrumentState
-from ordinal.exchange.market_data.updates import InstrumentUpdate
-from ordinal.exchange.matching.matcher import Matcher
-from ordinal.exchange.records.codec import Payload, encode
-from ordinal.exchange.records.platform.checkpoints import Checkpoint, checkpoint_stream, snapshot_stream
-from ordinal.exchange.records.platform.venue_time import ClockAccepted
-from ordinal.exchange.records.positions import Record
-from ordinal.exchange.records.trading.entities import Units
-from ordinal.exchange.records.trading.operator_commands import AmendTrade, InstrumentResumed
-from ordinal.exchange.records.trading.order_entry import order_stream
-from ordinal.exchange.records.trading.reference_data import InstrumentDelisted
-from ordinal.exchange.streams.api import HistoryRemovedError, StoredPartition
 from ordinal.http.schemas import decode_parameters
 from ordinal.web.public_api import ranges, run_tape_query
 from ordinal.web.public_api.presenter import MarketPresenter

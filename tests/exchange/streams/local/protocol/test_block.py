@@ -5,8 +5,9 @@ import zlib
 
 import pytest
 
-from ordinal.exchange.records.positions import Count, Epoch, Position, StreamPosition
-from ordinal.exchange.streams.local.protocol.block import (
+from exchange.records.positions import Count, Epoch, Position, StreamPosition
+from exchange.runtime.times import LogTimeNs
+from exchange.streams.local.protocol.block import (
     HEADER_SIZE,
     DamagedBlockError,
     MalformedRunError,
@@ -17,7 +18,6 @@ from ordinal.exchange.streams.local.protocol.block import (
     parse_runs,
     seal_block,
 )
-from ordinal.runtime.times import LogTimeNs
 
 RUN_OF_THREE = Run(7, StreamPosition(5), LogTimeNs(11), [b"one", b"", b"three"], 2)
 BODY = b"\x91\x95\x07\x05\x0b\x93\xc4\x03one\xc4\x00\xc4\x05three\x02"

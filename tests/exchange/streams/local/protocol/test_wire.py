@@ -2,7 +2,7 @@
 
 import pytest
 
-from ordinal.exchange.streams.local.protocol.wire import (
+from exchange.streams.local.protocol.wire import (
     FrameSplitter,
     FrameType,
     ProtocolError,

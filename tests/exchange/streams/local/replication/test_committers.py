@@ -10,14 +10,14 @@ from pathlib import Path
 
 import pytest
 
-from ordinal.exchange.records.positions import Position
-from ordinal.exchange.streams.api import COMMITTED_1, SETTLED, LogError
-from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.exchange.streams.local.protocol.wire import PROTOCOL_VERSION, FrameType, control_frame
-from ordinal.exchange.streams.local.replication.committer_link import CommitterLink
-from ordinal.exchange.streams.local.replication.repair import AcceptedLoss, ConflictingLogError, LogLostError
-from ordinal.exchange.streams.local.storage.disk import Disk
-from ordinal.runtime.times import LogTimeNs
+from exchange.records.positions import Position
+from exchange.runtime.times import LogTimeNs
+from exchange.streams.api import COMMITTED_1, SETTLED, LogError
+from exchange.streams.limits import StreamLimits
+from exchange.streams.local.protocol.wire import PROTOCOL_VERSION, FrameType, control_frame
+from exchange.streams.local.replication.committer_link import CommitterLink
+from exchange.streams.local.replication.repair import AcceptedLoss, ConflictingLogError, LogLostError
+from exchange.streams.local.storage.disk import Disk
 from tests.kit.disks import DeferredDisk, FullDisk, HeldDisk
 from tests.kit.local_streams import Recorder, client, committer, publish, sequencer, tape_of, written_size
 from tests.kit.waiting import until

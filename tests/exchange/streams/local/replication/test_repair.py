@@ -2,17 +2,17 @@
 
 import pytest
 
-from ordinal.exchange.records.positions import Epoch
-from ordinal.exchange.streams.local.replication.repair import (
+from exchange.records.positions import Epoch
+from exchange.runtime.times import LogTimeNs
+from exchange.streams.local.replication.repair import (
     ConflictingLogError,
     ExpectedLog,
     LogLostError,
     choose_source,
 )
-from ordinal.exchange.streams.local.replication.settled_mark import SettledMark
-from ordinal.exchange.streams.local.storage.log_table import LogState, SequencerStart, latest, shared_end
-from ordinal.exchange.streams.venue_id import derive_venue_id
-from ordinal.runtime.times import LogTimeNs
+from exchange.streams.local.replication.settled_mark import SettledMark
+from exchange.streams.local.storage.log_table import LogState, SequencerStart, latest, shared_end
+from exchange.streams.venue_id import derive_venue_id
 
 FIRST, SECOND, THIRD = (SequencerStart(Epoch(epoch), 100 * (epoch - 1), LogTimeNs(epoch), 3) for epoch in (1, 2, 3))
 OLD = LogState((FIRST, SECOND), 250)

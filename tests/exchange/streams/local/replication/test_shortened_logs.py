@@ -6,11 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from ordinal.exchange.streams.api import LogError
-from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.exchange.streams.local.replication.repair import LogLostError
-from ordinal.exchange.streams.local.replication.settled_mark import MARK_FILE, MarkKeeper, SettledMark, load_mark
-from ordinal.exchange.streams.local.storage.disk import DISK
+from exchange.streams.api import LogError
+from exchange.streams.limits import StreamLimits
+from exchange.streams.local.replication.repair import LogLostError
+from exchange.streams.local.replication.settled_mark import MARK_FILE, MarkKeeper, SettledMark, load_mark
+from exchange.streams.local.storage.disk import DISK
 from tests.kit.local_streams import client, committer, open_log, publish, sequencer, tape_of
 from tests.kit.waiting import until
 

@@ -2,8 +2,8 @@
 
 from pathlib import Path
 
-from ordinal.exchange.records.positions import StreamPosition
-from ordinal.exchange.streams.local.storage.log_reader import LogReader
+from exchange.records.positions import StreamPosition
+from exchange.streams.local.storage.log_reader import LogReader
 
 
 def flip_bit(path: Path, offset: int) -> None:

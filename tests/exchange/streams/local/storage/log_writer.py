@@ -2,15 +2,15 @@
 
 from pathlib import Path
 
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.platform.bindings import StreamBound
-from ordinal.exchange.records.positions import Count, Position, StreamPosition
-from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.exchange.streams.local.protocol.block import Run, checked_header, encode_runs, seal_block
-from ordinal.exchange.streams.local.storage.committer import Committed
-from ordinal.exchange.streams.local.storage.disk import DISK, Disk
-from ordinal.exchange.streams.local.storage.log import Log
-from ordinal.runtime.times import LogTimeNs
+from exchange.records.codec import encode
+from exchange.records.platform.bindings import StreamBound
+from exchange.records.positions import Count, Position, StreamPosition
+from exchange.runtime.times import LogTimeNs
+from exchange.streams.limits import StreamLimits
+from exchange.streams.local.protocol.block import Run, checked_header, encode_runs, seal_block
+from exchange.streams.local.storage.committer import Committed
+from exchange.streams.local.storage.disk import DISK, Disk
+from exchange.streams.local.storage.log import Log
 
 
 class LogWriter:

@@ -5,11 +5,11 @@ import random
 from pathlib import Path
 from unittest.mock import patch
 
-from ordinal.exchange.records.positions import Record
-from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.exchange.streams.local.storage.retainer import Retainer
-from ordinal.exchange.streams.local.storage.segment import CHUNK_BYTES
-from ordinal.exchange.streams.retention import Retention
+from exchange.records.positions import Record
+from exchange.streams.limits import StreamLimits
+from exchange.streams.local.storage.retainer import Retainer
+from exchange.streams.local.storage.segment import CHUNK_BYTES
+from exchange.streams.retention import Retention
 from tests.kit.local_streams import client, open_log, sequencer
 from tests.kit.waiting import until
 
@@ -37,7 +37,7 @@ def read_all(data: Path) -> list[Record]:
     return list(open_log(data).records("sym-1"))
 
 
-@patch("ordinal.exchange.streams.local.storage.retainer.POLL_S", 0.001)
+@patch("exchange.streams.local.storage.retainer.POLL_S", 0.001)
 async def retain(data: Path, history: str, segments: int, checkpoints: tuple[str, ...] = ()) -> None:
     """Restart the sequencer and run retention until it has processed `segments` segments."""
     retention = Retention(history, 0, checkpoints, permanent=("tape",))

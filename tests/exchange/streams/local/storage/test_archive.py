@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from ordinal.exchange.streams.api import HistoryRemovedError, LogError
-from ordinal.exchange.streams.local.storage.disk import DISK
-from ordinal.exchange.streams.local.storage.segment import CHUNK_BYTES, Archive, SegmentBytes, write_archive
+from exchange.streams.api import HistoryRemovedError, LogError
+from exchange.streams.local.storage.disk import DISK
+from exchange.streams.local.storage.segment import CHUNK_BYTES, Archive, SegmentBytes, write_archive
 
 SIZE = 2 * CHUNK_BYTES + 1000
 

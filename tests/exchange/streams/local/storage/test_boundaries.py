@@ -6,20 +6,20 @@ from pathlib import Path
 
 import pytest
 
-from ordinal.exchange.records.codec import encode
-from ordinal.exchange.records.platform.checkpoints import Checkpoint
-from ordinal.exchange.records.positions import End, Position, StreamPosition
-from ordinal.exchange.streams.api import LogError, RecordsLostError
-from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.exchange.streams.local.storage.catalog import Catalog
-from ordinal.exchange.streams.local.storage.damage import Damage
-from ordinal.exchange.streams.local.storage.disk import DISK
-from ordinal.exchange.streams.local.storage.log import truncate_stale_tail
-from ordinal.exchange.streams.local.storage.log_reader import LogReader, Step, load_log
-from ordinal.exchange.streams.local.storage.retainer import Retainer, free_point, retain
-from ordinal.exchange.streams.local.storage.segment import CHUNK_BYTES, read_blocks
-from ordinal.exchange.streams.retention import ARCHIVE, REMOVE, Retention
-from ordinal.runtime.times import LogTimeNs
+from exchange.records.codec import encode
+from exchange.records.platform.checkpoints import Checkpoint
+from exchange.records.positions import End, Position, StreamPosition
+from exchange.runtime.times import LogTimeNs
+from exchange.streams.api import LogError, RecordsLostError
+from exchange.streams.limits import StreamLimits
+from exchange.streams.local.storage.catalog import Catalog
+from exchange.streams.local.storage.damage import Damage
+from exchange.streams.local.storage.disk import DISK
+from exchange.streams.local.storage.log import truncate_stale_tail
+from exchange.streams.local.storage.log_reader import LogReader, Step, load_log
+from exchange.streams.local.storage.retainer import Retainer, free_point, retain
+from exchange.streams.local.storage.segment import CHUNK_BYTES, read_blocks
+from exchange.streams.retention import ARCHIVE, REMOVE, Retention
 from tests.exchange.streams.local.storage.bit_rot import flip_bit, locate
 from tests.exchange.streams.local.storage.log_writer import LogWriter
 from tests.exchange.streams.local.storage.sealed_log import files
@@ -178,7 +178,7 @@ def test_oldest_of_three_checkpoints_pins_the_input(tmp_path: Path, checkpoints:
 async def test_segment_is_archived_as_soon_as_it_is_old_enough_and_committed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("ordinal.exchange.streams.local.storage.retainer.POLL_S", 0.001)
+    monkeypatch.setattr("exchange.streams.local.storage.retainer.POLL_S", 0.001)
     writer = LogWriter(tmp_path, StreamLimits(segment_blocks=1))
     writer.bind(TAPE, "tape")
     writer.close()

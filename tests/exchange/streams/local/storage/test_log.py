@@ -9,21 +9,21 @@ from queue import SimpleQueue
 
 import pytest
 
-from ordinal.exchange.records.positions import End, Epoch, Position, StreamPosition
-from ordinal.exchange.streams.api import LogError
-from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.exchange.streams.local.protocol.block import parse_runs
-from ordinal.exchange.streams.local.storage.committer import Committed, Committer, Job, Seal
-from ordinal.exchange.streams.local.storage.disk import DISK, Disk
-from ordinal.exchange.streams.local.storage.log import create_segment
-from ordinal.exchange.streams.local.storage.log_reader import LogReader, load_log
-from ordinal.exchange.streams.local.storage.segment import (
+from exchange.records.positions import End, Epoch, Position, StreamPosition
+from exchange.runtime.times import SECOND_NS
+from exchange.streams.api import LogError
+from exchange.streams.limits import StreamLimits
+from exchange.streams.local.protocol.block import parse_runs
+from exchange.streams.local.storage.committer import Committed, Committer, Job, Seal
+from exchange.streams.local.storage.disk import DISK, Disk
+from exchange.streams.local.storage.log import create_segment
+from exchange.streams.local.storage.log_reader import LogReader, load_log
+from exchange.streams.local.storage.segment import (
     SEGMENT_HEADER_SIZE,
     list_segments,
     segment_header,
     segment_path,
 )
-from ordinal.runtime.times import SECOND_NS
 from tests.exchange.streams.local.storage.log_writer import LogWriter
 from tests.kit.disks import DeferredDisk, FullDisk
 from tests.kit.local_streams import open_log

@@ -6,18 +6,18 @@ from types import SimpleNamespace
 
 import pytest
 
-from ordinal.exchange.hosting.local_storage import verify_logs
-from ordinal.exchange.records.positions import Position
-from ordinal.exchange.streams.access import Access
-from ordinal.exchange.streams.api import COMMITTED_1, HistoryRemovedError, LogError
-from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.exchange.streams.local.history import LocalHistory
-from ordinal.exchange.streams.local.storage.disk import Disk
-from ordinal.exchange.streams.local.storage.retainer import Retainer
-from ordinal.exchange.streams.local.storage.segment import CHUNK_BYTES, SEGMENT_HEADER_SIZE, SegmentBytes, write_archive
-from ordinal.exchange.streams.retention import ARCHIVE, REMOVE, Retention
-from ordinal.exchange.streams.search import read_last
-from ordinal.exchange.telemetry.status import RetentionStatus
+from exchange.hosting.local_storage import verify_logs
+from exchange.records.positions import Position
+from exchange.streams.access import Access
+from exchange.streams.api import COMMITTED_1, HistoryRemovedError, LogError
+from exchange.streams.limits import StreamLimits
+from exchange.streams.local.history import LocalHistory
+from exchange.streams.local.storage.disk import Disk
+from exchange.streams.local.storage.retainer import Retainer
+from exchange.streams.local.storage.segment import CHUNK_BYTES, SEGMENT_HEADER_SIZE, SegmentBytes, write_archive
+from exchange.streams.retention import ARCHIVE, REMOVE, Retention
+from exchange.streams.search import read_last
+from exchange.telemetry.status import RetentionStatus
 from tests.exchange.streams.local.storage.sealed_log import LIMITS, SEALED, files, read_all, retain, write
 from tests.kit.local_streams import Recorder, append, client, open_log, sequencer
 from tests.kit.waiting import until
@@ -26,7 +26,7 @@ from tests.ordinal.history.audit.outsider import read_blocks, read_records
 
 @pytest.fixture(autouse=True)
 def poll_often(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("ordinal.exchange.streams.local.storage.retainer.POLL_S", 0.001)
+    monkeypatch.setattr("exchange.streams.local.storage.retainer.POLL_S", 0.001)
 
 
 async def test_archived_history_reads_back_unchanged(tmp_path: Path) -> None:
@@ -41,7 +41,7 @@ async def test_archived_history_reads_back_unchanged(tmp_path: Path) -> None:
 async def test_each_archived_segment_is_logged_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     events: list[tuple[str, dict[str, str]]] = []
     log = SimpleNamespace(info=lambda event, **values: events.append((event, values)))
-    monkeypatch.setattr("ordinal.exchange.streams.local.storage.retainer.log", log)
+    monkeypatch.setattr("exchange.streams.local.storage.retainer.log", log)
     await write(tmp_path)
     await retain(tmp_path, ARCHIVE, SEALED)
     await retain(tmp_path, ARCHIVE, SEALED)  # finds nothing to do
@@ -156,7 +156,7 @@ async def test_status_has_the_failure_until_archiving_succeeds(tmp_path: Path, m
         retainer = Retainer(running.log, Retention(ARCHIVE), lambda: running.committed, lambda: 2**62)
         running_retainer = asyncio.ensure_future(retainer.run())
         with monkeypatch.context() as patches:
-            patches.setattr("ordinal.exchange.streams.local.storage.retainer.write_archive", fail)
+            patches.setattr("exchange.streams.local.storage.retainer.write_archive", fail)
             await until(lambda: retainer.status().failure)
             assert retainer.status().failure == "segment-00000001.log: the archive is read-only"
         await until(lambda: not retainer.status().failure)

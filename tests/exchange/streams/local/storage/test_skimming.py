@@ -3,10 +3,10 @@
 from collections.abc import Iterator
 from pathlib import Path
 
-from ordinal.exchange.records.positions import Position
-from ordinal.exchange.streams.api import LogError
-from ordinal.exchange.streams.local.protocol.block import BlockHeader
-from ordinal.exchange.streams.local.storage.segment import SEGMENT_HEADER_SIZE
+from exchange.records.positions import Position
+from exchange.streams.api import LogError
+from exchange.streams.local.protocol.block import BlockHeader
+from exchange.streams.local.storage.segment import SEGMENT_HEADER_SIZE
 from tests.exchange.streams.local.storage.bit_rot import flip_bit
 from tests.kit.local_streams import open_log
 from tests.kit.logs import write_log

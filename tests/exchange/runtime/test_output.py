@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from ordinal.runtime.output import OutputQueue
+from exchange.runtime.output import OutputQueue
 from tests.kit.configs import write_demo
 from tests.kit.running_venue import RunningVenue
 from tests.kit.waiting import DEADLINE_S
@@ -21,7 +21,7 @@ from tests.kit.waiting import DEADLINE_S
 LINE = b"x" * 1_023 + b"\n"
 SERVER = """
 import logging, sys, warnings
-from ordinal.exchange.telemetry.log import logger, set_up_server_logging
+from exchange.telemetry.log import logger, set_up_server_logging
 set_up_server_logging("test")
 logger().info("first")
 logging.getLogger("library").error("second")

@@ -12,13 +12,13 @@ from pathlib import Path
 
 import pytest
 
+from exchange.runtime.files import write_private_file
+from exchange.streams.limits import StreamLimits
+from exchange.streams.local.storage.log import Log
 from ordinal.cli.app import run_command
 from ordinal.config.demo_credentials import warn_of_readable_secrets
 from ordinal.config.loader import load_venue
 from ordinal.dropcopy.database.store import Database
-from ordinal.exchange.streams.limits import StreamLimits
-from ordinal.exchange.streams.local.storage.log import Log
-from ordinal.runtime.files import write_private_file
 from ordinal.supervisor.node import lock_data_dir
 from tests.kit.configs import CONFIGS, write_cluster, write_demo
 from tests.kit.running_venue import running_venue

@@ -5,7 +5,7 @@ import time
 
 import pytest
 
-from ordinal.exchange.pacer import Pacer
+from exchange.runtime.pacer import Pacer
 
 
 @pytest.mark.parametrize(

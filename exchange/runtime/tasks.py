@@ -11,7 +11,7 @@ from contextlib import asynccontextmanager, contextmanager, suppress
 from functools import partial
 from typing import Any, TypeVar
 
-from ordinal.runtime.reasons import reason_of
+from exchange.runtime.reasons import reason_of
 
 FIRST_WAIT_REPORT_S = 5
 LONGEST_WAIT_REPORT_GAP_S = 60

@@ -2,7 +2,7 @@
 
 import asyncio
 
-from ordinal.exchange.fair_queue import FairQueue, PacedQueue
+from exchange.runtime.fair_queue import FairQueue, PacedQueue
 
 
 async def use(queue: FairQueue, holder: str, served: list[str], until: asyncio.Event | None = None) -> None:

@@ -8,13 +8,13 @@ from pathlib import Path
 
 import pytest
 
+from exchange.hosting.polling import PollResult
+from exchange.runtime.installation import Installation
+from exchange.telemetry import status_socket
+from exchange.telemetry.status import NodeStatus
 from ordinal.dropcopy import health as ingestion
 from ordinal.dropcopy.endpoints import render_metrics
-from ordinal.exchange.hosting.polling import PollResult
-from ordinal.exchange.telemetry import status_socket
-from ordinal.exchange.telemetry.status import NodeStatus
 from ordinal.monitor.health import HealthEvaluator
-from ordinal.runtime.installation import Installation
 from tests.ordinal.monitor.demo_status import monitor_config, round_at
 
 EMPTY = "sha256=47DEQpj8HBSa-_TImW-5JCeuQeRkm5NMpJWZG3hSuFU"

@@ -11,8 +11,8 @@ from collections.abc import AsyncIterator, Callable, Collection
 from contextlib import asynccontextmanager
 from typing import TypeVar
 
-from ordinal.exchange.pacer import Pacer
-from ordinal.runtime.times import MonotonicNs
+from exchange.runtime.pacer import Pacer
+from exchange.runtime.times import MonotonicNs
 
 _Item = TypeVar("_Item")
 _Result = TypeVar("_Result")

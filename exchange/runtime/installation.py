@@ -17,7 +17,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from ordinal.runtime.times import UtcNs
+from exchange.runtime.times import UtcNs
 
 _FILES_PER_CHECK = 32
 _RECORD = "ordinal_exchange-*.dist-info/RECORD"

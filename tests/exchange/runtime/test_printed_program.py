@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from ordinal.gateway.fix.dictionary.tags import Version
+from gateway.fix.dictionary.tags import Version
 from tests.kit.configs import CONFIGS, SINGLE
 from tests.kit.operations import run_admin
 from tests.kit.program import ordinal

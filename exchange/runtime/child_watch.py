@@ -1,6 +1,6 @@
 """Tells a stuck child process from a slow one (decision 179)."""
 
-from ordinal.exchange.operating_system import read_activity
+from exchange.runtime.operating_system import read_activity
 
 CHECK_INTERVAL_S = 0.5
 _IDLE_CPU_S = 0.005

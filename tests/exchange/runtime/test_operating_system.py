@@ -14,8 +14,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from ordinal.exchange import operating_system
-from ordinal.exchange.operating_system import ProcessActivity
+from exchange.runtime import operating_system
+from exchange.runtime.operating_system import ProcessActivity
 from ordinal.http.listener import bind_unix
 from tests.kit.macos import imitate_in_this_process, needs_linux
 from tests.kit.macos.sitecustomize import imitate_macos

@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator, Callable, Coroutine, Generator
 from contextlib import asynccontextmanager
 from typing import Any
 
-from ordinal.runtime.times import SECOND_NS, MonotonicNs
+from exchange.runtime.times import SECOND_NS, MonotonicNs
 
 _SHORTEST_PAUSE_NS = 1_000_000
 """The resolution of the event loop's timers. Shorter pauses between turns accumulate."""

@@ -11,10 +11,10 @@ from typing import Any, cast
 import pytest
 import uvloop
 
+from exchange.hosting.clock_driver import ClockDriver
+from exchange.runtime.tasks import limit_time, log_failure, report_long_wait, spawn, wait_for_first, watch_process
 from ordinal.api.errors import ApiError
 from ordinal.client.local_book import BookFeed
-from ordinal.exchange.hosting.clock_driver import ClockDriver
-from ordinal.runtime.tasks import limit_time, log_failure, report_long_wait, spawn, wait_for_first, watch_process
 from tests.kit.waiting import until
 
 REASON = "unexpected AttributeError: fault; see its traceback in the log"
