@@ -14,7 +14,7 @@ CONFIG ?= config/demo.toml
 BOTS ?= $(shell grep -qs '^\[bots\]' $(CONFIG) && echo --bots)
 CONSTRAINTS := constraints.txt
 # One stamp file per dependency set: packages are reinstalled only when one of these files changes.
-INSTALL_INPUTS := pyproject.toml setup.py $(CONSTRAINTS)
+INSTALL_INPUTS := pyproject.toml $(CONSTRAINTS)
 INSTALLED := $(VENV)/.installed
 INSTALLED_TEST := $(VENV)/.installed-test
 INSTALLED_LONG := $(VENV)/.installed-test-long
@@ -256,51 +256,46 @@ vendor:
 bytecode: | $(BIN)/pip
 	@$(BIN)/python -m compileall -q exchange gateway ordinal
 
-# mypy, import-linter and the tests find two packages through symbolic links, which a ZIP archive turns into text files.
-.PHONY: links
-links:
-	@for name in exchange gateway; do test -d ordinal/$$name || ln -sf ../$$name ordinal/$$name || exit; done
-
 clean:
-	rm -rf $(VENV) build ./*.egg-info .mypy_cache .ruff_cache .pytest_cache .hypothesis
+	rm -rf $(VENV) build .mypy_cache .ruff_cache .pytest_cache .hypothesis
 
 # Recreate the venv after an interrupted install: pip treats partly installed packages as complete.
-# Type checkers cannot follow the import hook of an editable install, so they get a path to a link (decision 105).
-# That path is relative, because Python 3.11 does not start if the locale cannot decode it.
+# pip records the checkout's absolute path, and Python 3.11 does not start if the locale cannot decode that.
+# A relative path avoids the name of a directory such as Zoë.
 define install
 	@test ! -e $(VENV)/.installing || $(PYTHON) -m venv --clear $(VENV)
 	@touch $(VENV)/.installing
 	@echo 'installing packages into $(VENV): this is repeated only when dependencies change'
 	$(BIN)/pip install --quiet --disable-pip-version-check --constraint $(CONSTRAINTS) --editable '$(1)' $(2)
-	@mkdir -p $(VENV)/checkout && ln -sfn "$$PWD/ordinal" $(VENV)/checkout/ordinal
-	@for site in $(VENV)/lib/*/site-packages; do echo ../../../checkout > $$site/ordinal-checkout.pth; done
+	@for file in $(VENV)/lib/*/site-packages/*ordinal_exchange.pth; do \
+		$(PYTHON) -c 'import os, sys; print(os.path.relpath(".", sys.argv[1]))' $${file%/*} > $$file; done
 	@rm $(VENV)/.installing
 	@touch $@ $(INSTALLED)
 endef
 
-$(INSTALLED): $(INSTALL_INPUTS) | $(BIN)/pip links
+$(INSTALLED): $(INSTALL_INPUTS) | $(BIN)/pip
 	$(call install,.)
 
 # The tests import a small part of their packages, and compiling all of them would take longer than installing them.
-$(INSTALLED_TEST): $(INSTALL_INPUTS) | $(BIN)/pip links
+$(INSTALLED_TEST): $(INSTALL_INPUTS) | $(BIN)/pip
 	$(call install,.[test],--no-compile)
 
-$(INSTALLED_LONG): $(INSTALL_INPUTS) | $(BIN)/pip links
+$(INSTALLED_LONG): $(INSTALL_INPUTS) | $(BIN)/pip
 	$(call install,.[test-long],--no-compile)
 
-$(INSTALLED_CHECK): $(INSTALL_INPUTS) | $(BIN)/pip links
+$(INSTALLED_CHECK): $(INSTALL_INPUTS) | $(BIN)/pip
 	$(call install,.[check],--no-compile)
 
-$(INSTALLED_CLUSTER): $(INSTALL_INPUTS) | $(BIN)/pip links
+$(INSTALLED_CLUSTER): $(INSTALL_INPUTS) | $(BIN)/pip
 	$(call install,.[nats-server])
 
-$(INSTALLED_BENCH): $(INSTALL_INPUTS) | $(BIN)/pip links
+$(INSTALLED_BENCH): $(INSTALL_INPUTS) | $(BIN)/pip
 	$(call install,.[bench])
 
-$(INSTALLED_MUTATION): $(INSTALL_INPUTS) | $(BIN)/pip links
+$(INSTALLED_MUTATION): $(INSTALL_INPUTS) | $(BIN)/pip
 	$(call install,.[mutation])
 
-$(INSTALLED_SITE): $(INSTALL_INPUTS) | $(BIN)/pip links
+$(INSTALLED_SITE): $(INSTALL_INPUTS) | $(BIN)/pip
 	$(call install,.[site])
 
 GET_PYTHON := Debian: apt-get install python3 python3-venv; macOS: brew install python

@@ -23,15 +23,12 @@ from collections import Counter
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
 from functools import partial
+from importlib.util import find_spec
 from random import Random
 from typing import TypeVar
 
 from msgspec import structs
 
-from exchange.ledger.transactor.transactor import Transactor
-from exchange.matching.matcher import Matcher
-from exchange.records.ledger.trades import TradeExecuted
-from exchange.records.ledger.transactions import decode_transaction
 from ordinal.config.process_plan import OBSERVER
 from ordinal.config.venue import Venue
 from tests.simulation import hosting, ledger_clients
@@ -39,6 +36,17 @@ from tests.simulation import venue as simulated
 from tests.simulation.members import Member
 from tests.simulation.simulation import captured_log
 from tests.simulation.world import MILLISECOND, SECOND, Call, SimulatedProcess, World
+
+if find_spec("ordinal.exchange"):  # releases 1.x have the core inside the package `ordinal`
+    from ordinal.exchange.ledger.transactor.transactor import Transactor
+    from ordinal.exchange.matching.matcher import Matcher
+    from ordinal.exchange.records.ledger.trades import TradeExecuted
+    from ordinal.exchange.records.ledger.transactions import decode_transaction
+else:
+    from exchange.ledger.transactor.transactor import Transactor
+    from exchange.matching.matcher import Matcher
+    from exchange.records.ledger.trades import TradeExecuted
+    from exchange.records.ledger.transactions import decode_transaction
 
 _TERMS = b"55=ALFA|60=20260105-09:00:00|40=2|"
 _REQUESTS = (

@@ -58,7 +58,7 @@ def copy_python(directory: Path) -> str:
 
 
 def copy_checkout(directory: Path) -> None:
-    """Copy the tracked files with their uncommitted changes. Like a ZIP archive, the copy has no history or links."""
+    """Copy the tracked files with their uncommitted changes. Like a ZIP archive, the copy has no history."""
     for file in list_files():
         copy = directory / file.relative_to(ROOT)
         copy.parent.mkdir(parents=True, exist_ok=True)

@@ -247,7 +247,7 @@ def _format_type(annotation: Any, classes: list[type]) -> str:
         return _format_type(annotation.__supertype__, classes)
     if annotation in (NoneType, None, ...):
         return "..." if annotation is ... else "None"
-    if isinstance(annotation, type) and annotation.__module__.startswith("ordinal."):
+    if isinstance(annotation, type) and annotation.__module__.startswith(("exchange.", "gateway.", "ordinal.")):
         classes.append(annotation)
     return str(annotation.__name__).lstrip("_")
 

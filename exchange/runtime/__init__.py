@@ -1,1 +1,1 @@
-"""What any process needs: times, tasks, files, output and text patterns. It imports no other package."""
+"""What any process needs: times, tasks, files, output, system calls and fair queues. It imports no other package."""

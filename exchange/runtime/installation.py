@@ -20,6 +20,7 @@ from typing import NamedTuple
 from exchange.runtime.times import UtcNs
 
 _FILES_PER_CHECK = 32
+_PACKAGES = ("exchange/", "gateway/", "ordinal/")
 _RECORD = "ordinal_exchange-*.dist-info/RECORD"
 
 
@@ -31,7 +32,7 @@ class _File(NamedTuple):
 
 
 class Installation:
-    """The files of the package in the directory `site`, as they are now."""
+    """The files of the three packages in the directory `site`, as they are now."""
 
     def __init__(self, site: Path) -> None:
         self._site = site
@@ -40,7 +41,7 @@ class Installation:
         self._record = next(site.glob(_RECORD), None)
         if self._record is not None:
             with suppress(OSError), self._record.open(newline="", encoding="utf-8") as record:
-                rows = (row for row in csv.reader(record) if row and row[0].startswith("ordinal/"))
+                rows = (row for row in csv.reader(record) if row and row[0].startswith(_PACKAGES))
                 self._files.extend(_File(name, digest, None) for name, digest, _ in rows if digest)
 
     def find_change(self) -> str:

@@ -199,7 +199,7 @@ _TEMPLATES = {
     "prediction": _Template(_PREDICTION_CONFIG, _PREDICTION_STEPS),
 }
 
-_INSTALLED, _CHECKED_OUT = Path(__file__).parents[1] / "demo", Path(__file__).resolve().parents[2] / "config"
+_INSTALLED, _CHECKED_OUT = Path(__file__).parents[1] / "demo", Path(__file__).parents[2] / "config"
 """The directory of the demo's files in an installed wheel, and in a checkout."""
 _DEMO_CONFIG = Path("demo.toml")
 _PATTERNS = ("demo.toml", "demo.credentials.toml", "dropcopy.toml", "functions/*.wat")

@@ -107,7 +107,7 @@ def _list_groups(owner: os.stat_result) -> list[int]:
 
 def _can_run_program(uid: int, groups: list[int]) -> bool:
     """Try it in a child process, because this one could not become root again, and has more modules to load."""
-    command = [sys.executable, "-P", "-c", "import ordinal.errors"]
+    command = [sys.executable, "-P", "-c", "import exchange, gateway, ordinal.errors"]
     try:
         done = subprocess.run(command, user=uid, group=groups[0], extra_groups=groups, capture_output=True, check=False)
     except OSError:

@@ -185,7 +185,7 @@ def _serve(requests: socket.socket) -> None:
     sys.path.pop()
     forked_venue.import_services()
     for module in _PRELOADED:
-        importlib.import_module(module)
+        forked_venue.import_from_any_release(module)
     with suppress(AttributeError):  # release 1.0 builds the parser for each command
         sys.modules["ordinal.cli.invocation"].build_parser(sys.modules["ordinal.cli.app"].app)
     console_script = importlib.import_module("ordinal.cli.console_script")

@@ -31,7 +31,7 @@ def checkout(directory: Path, *changes: tuple[str, str, str]) -> Path:
     """Copy the sources to `directory` and apply (file, old, new) patches. Pass the result as `sources`."""
     for package in PACKAGES:
         # The bytecode stays valid, because the copies keep their times. The pattern is that of a file being written.
-        shutil.copytree(ROOT / package, directory / package, symlinks=True, ignore=shutil.ignore_patterns("*.pyc.*"))
+        shutil.copytree(ROOT / package, directory / package, ignore=shutil.ignore_patterns("*.pyc.*"))
     for name, old, new in changes:
         file = directory / name
         text = file.read_text()

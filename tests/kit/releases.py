@@ -13,6 +13,7 @@ RELEASE_1_1_0 = "f96be6ff017e3a94c105ccd119a245d921d89f14"
 RELEASE_1_2_0 = "4d864737fd5adc03e858a6b29abc005bb01283ad"
 RELEASE_1_3_0 = "8b866f339485b77abb766c13881f6956eb63747d"
 RELEASE_1_4_0 = "02f2f3ed9183c82ab43c48cfb3db9de8cd655855"
+RELEASE_1_5_0 = "ac1f1be95fcb1048142e52e31720df915c6182d3"
 
 
 def extract_release(commit: str, directory: Path) -> None:

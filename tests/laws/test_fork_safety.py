@@ -18,7 +18,7 @@ ALLOWED = (
     "zstd",  # the module that older versions of zstandard give for their classes
 )  # fmt: skip
 """The modules whose functions the child may call. Before adding one, check that it takes no lock and does no I/O."""
-FORBIDDEN = ("exchange.telemetry", "exchange.ledger.functions.sandbox")
+FORBIDDEN = ("exchange.runtime", "exchange.telemetry", "exchange.ledger.functions.sandbox")
 
 
 @pytest.mark.long

@@ -14,6 +14,7 @@ from typing import Any
 import pytest
 
 from tests.laws.large_events import LARGE_EVENTS, SMALL_EVENTS, ControlledVenue, Scenario
+from tests.tidy.sources import PACKAGES
 
 pytestmark = pytest.mark.long
 
@@ -36,7 +37,7 @@ def count_lines(scenario: Scenario, size: int, members: int, is_contract: bool) 
             return on_line
 
         def on_call(frame: FrameType, *_: object) -> Any:
-            return on_line if frame.f_globals.get("__name__", "").startswith("ordinal.") else None
+            return on_line if frame.f_globals.get("__name__", "").partition(".")[0] in PACKAGES else None
 
         previous = sys.gettrace()
         sys.settrace(on_call)
@@ -48,6 +49,7 @@ def count_lines(scenario: Scenario, size: int, members: int, is_contract: bool) 
     venue.measure = measure
     event()
     assert not venue.rejects
+    assert lines, "no line of the product was counted"
     return lines
 
 

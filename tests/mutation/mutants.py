@@ -49,8 +49,7 @@ class Mutant(NamedTuple):
         code = compile(libcst.Module([owner]).code, self.path, "exec")
         for name in ("Owner", mutated.name.value):
             code = next(each for each in code.co_consts if inspect.iscode(each) and each.co_name == name)
-        dotted = ".".join(self.path.with_suffix("").parts).removeprefix("ordinal.")
-        module = importlib.import_module(f"ordinal.{dotted}")
+        module = importlib.import_module(".".join(self.path.with_suffix("").parts))
         function = functools.reduce(getattr, self.function.split("."), module)
         function = getattr(function, "__func__", function)
         # A mutant without the call of `super` must still have its cell.

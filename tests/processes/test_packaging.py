@@ -1,6 +1,5 @@
-"""Every way to get the source builds the same wheel, and a source tree without symbolic links runs."""
+"""Every way to get the source builds the same wheel, and an editable install runs."""
 
-import os
 import shutil
 import subprocess
 import sys
@@ -40,7 +39,7 @@ def sources(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return a new repository with the files of this one that a build may need, and with some new packages."""
     root = tmp_path_factory.mktemp("sources")
     for name in (*PACKAGES, "config"):
-        shutil.copytree(ROOT / name, root / name, symlinks=True, ignore=shutil.ignore_patterns("__pycache__", ".*"))
+        shutil.copytree(ROOT / name, root / name, ignore=shutil.ignore_patterns("__pycache__", ".*"))
     for file in filter(Path.is_file, ROOT.iterdir()):
         if file.name != ".git":
             shutil.copy(file, root)
@@ -64,15 +63,14 @@ def archive(sources: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
 def expected(sources: Path) -> dict[str, bytes]:
     """Return every file of the three packages and of the demo, by its name in the wheel."""
     names = [name for name in run(sources, "git", "ls-files", *PACKAGES).splitlines() if (sources / name).is_file()]
-    files = {f"ordinal/{name.removeprefix('ordinal/')}": sources / name for name in names}
+    files = {name: sources / name for name in names}
     files |= {f"ordinal/demo/{name}": sources / "config" / name for name in DEMO_FILES}
     return {name: path.read_bytes() for name, path in files.items()}
 
 
 def unpack(archive: Path, directory: Path) -> Path:
-    """Unpack the source as pip does, or as git checks it out on a system without symbolic links."""
+    """Unpack the source as pip does, and return its root."""
     shutil.unpack_archive(archive, directory)
-    assert (directory / "main/ordinal/exchange").read_text() == "../exchange"
     return directory / "main"
 
 
@@ -80,14 +78,14 @@ def copy_build_context(sources: Path, directory: Path) -> Path:
     """Copy what .dockerignore lets into the image."""
     for line in (sources / ".dockerignore").read_text().splitlines():
         if line.startswith("!"):
-            run(sources, "cp", "-RP", line[1:], directory)
+            run(sources, "cp", "-R", line[1:], directory)
     return directory
 
 
 def build_sdist(source: Path) -> Path:
     """Build a source distribution, with the requirements that pip would install for it."""
-    run(source, sys.executable, "-m", "pip", "install", "--quiet", "--target", "../tools", "setuptools>=77")
-    program = "import sys; sys.path.insert(0, '../tools'); import setuptools.build_meta as it; it.build_sdist('..')"
+    run(source, sys.executable, "-m", "pip", "install", "--quiet", "--target", "../tools", "hatchling")
+    program = "import sys; sys.path.insert(0, '../tools'); import hatchling.build as it; it.build_sdist('..')"
     run(source, sys.executable, "-S", "-c", program)
     return next(source.parent.glob("*.tar.gz"))
 
@@ -97,9 +95,8 @@ def test_wheel_has_every_file(
     sources: Path, archive: Path, expected: dict[str, bytes], tmp_path: Path, way: str
 ) -> None:
     if way == "checkout":
-        source = shutil.copytree(sources, tmp_path / "main", symlinks=True, ignore=shutil.ignore_patterns(".git"))
-        (source / "build/lib/ordinal").mkdir(parents=True)
-        (source / "build/lib/ordinal/deleted_since_the_last_build.py").touch()
+        source = shutil.copytree(sources, tmp_path / "main", ignore=shutil.ignore_patterns(".git"))
+        run(source, sys.executable, "-m", "compileall", "-q", "gateway")  # bytecode must stay out of the wheel
     elif way == "sdist":
         source = build_sdist(unpack(archive, tmp_path))
         assert "/constraints.txt\n" in run(tmp_path, "tar", "-tf", source)
@@ -108,11 +105,11 @@ def test_wheel_has_every_file(
     run(tmp_path, sys.executable, "-m", "pip", "wheel", "--quiet", "--no-deps", "--no-cache-dir", source)
     with zipfile.ZipFile(next(tmp_path.glob("*.whl"))) as wheel:
         files = {name: wheel.read(name) for name in wheel.namelist() if ".dist-info/" not in name}
-    assert sorted(files) == sorted(expected), "list new data files under package-data in pyproject.toml"
+    assert sorted(files) == sorted(expected)
     assert [name for name in files if files[name] != expected[name]] == []
 
 
-def test_editable_install_needs_no_links(archive: Path, tmp_path: Path) -> None:
+def test_editable_install_has_the_demo(archive: Path, tmp_path: Path) -> None:
     source, python, empty = unpack(archive, tmp_path), tmp_path / "venv/bin/python", tmp_path / "empty"
     venv.create(tmp_path / "venv", symlinks=True)
     run(source, sys.executable, "-m", "pip", "--python", python, "install", "--quiet", "--no-deps", "--editable", ".")
@@ -121,9 +118,3 @@ def test_editable_install_needs_no_links(archive: Path, tmp_path: Path) -> None:
     empty.mkdir()
     run(empty, python, "-c", WRITE_DEMO)
     assert (empty / "venue.toml").read_text() == (ROOT / "config/demo.toml").read_text()
-
-
-def test_make_restores_the_links_for_the_tools(archive: Path, tmp_path: Path) -> None:
-    source = unpack(archive, tmp_path)
-    run(source, "make", "links")
-    assert [os.fspath((source / "ordinal" / name).readlink()) for name in PACKAGES[:2]] == ["../exchange", "../gateway"]

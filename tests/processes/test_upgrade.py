@@ -30,6 +30,7 @@ from tests.kit.releases import (
     RELEASE_1_2_0,
     RELEASE_1_3_0,
     RELEASE_1_4_0,
+    RELEASE_1_5_0,
     extract_release,
 )
 from tests.kit.running_venue import RunningVenue, call, records, running_venue
@@ -65,7 +66,7 @@ TOO_OLD = "release 1.5 cannot run beside release 1.3, which runs in "
 
 def provide_release(commit: str, matcher_version: int, directory: Path) -> Iterator[Path]:
     extract_release(commit, directory)
-    probe = [sys.executable, "-P", "-c", "from exchange.matching import matcher; print(matcher.VERSION)"]
+    probe = [sys.executable, "-P", "-c", "from ordinal.exchange.matching import matcher; print(matcher.VERSION)"]
     assert subprocess.check_output(probe, env=environment(directory), text=True) == f"{matcher_version}\n"
     with forked_commands(directory):
         yield directory
@@ -99,6 +100,12 @@ def release_1_3(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
 def release_1_4(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
     """Return a directory with the sources and configs of release 1.4.0."""
     yield from provide_release(RELEASE_1_4_0, 16, tmp_path_factory.mktemp("release"))
+
+
+@pytest.fixture(scope="module")
+def release_1_5(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
+    """Return a directory with the sources and configs of release 1.5.0."""
+    yield from provide_release(RELEASE_1_5_0, 17, tmp_path_factory.mktemp("release"))
 
 
 def write_config(old_release: Path, directory: Path, shipped: Path = CLEARING_DEMO, append: str = "") -> Path:
@@ -421,6 +428,17 @@ async def test_upgrade_during_trading(release_1_0: Path, release_1_4: Path, tmp_
         venue.wait_for_events("rules adopted")
         await continue_history(venue, history)
     assert [event["release"] for event in venue.events("rules adopted")] == ["1.5"]
+
+
+async def test_supervisor_of_1_5_starts_the_processes_of_this_release(release_1_5: Path, tmp_path: Path) -> None:
+    config = write_config(release_1_5, tmp_path)
+    with running_venue(tmp_path / "data", config, install(tmp_path, release_1_5)) as venue:
+        history = await write_history(venue, release_1_5)
+        install(tmp_path, ROOT)
+        for name in venue.pids():
+            restart_process(venue, name)
+            venue.wait_until_healthy()
+        await continue_history(venue, history)
 
 
 @pytest.mark.soak

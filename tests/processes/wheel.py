@@ -1,21 +1,16 @@
 """Builds the wheel."""
 
-import shutil
 import subprocess
 import sys
 from pathlib import Path
 
-from tests.tidy.sources import PACKAGES, ROOT
+from tests.tidy.sources import ROOT
 
 TIMEOUT_S = 600
 
 
-def build_wheel(scratch: Path, destination: Path) -> Path:
-    """Build from a copy, because setuptools would pack stale files from the repository's `build/`."""
-    for name in (*PACKAGES, "config"):
-        shutil.copytree(ROOT / name, scratch / name, symlinks=True, ignore=shutil.ignore_patterns("__pycache__"))
-    for name in ("pyproject.toml", "setup.py", "README.md", "LICENSE"):
-        shutil.copy(ROOT / name, scratch)
+def build_wheel(destination: Path) -> Path:
+    """Build the wheel of this source tree in a directory, and return its path."""
     command = [sys.executable, "-m", "pip", "wheel", "--quiet", "--no-deps", "--wheel-dir", str(destination), "."]
-    subprocess.run(command, cwd=scratch, check=True, timeout=TIMEOUT_S)
+    subprocess.run(command, cwd=ROOT, check=True, timeout=TIMEOUT_S)
     return next(destination.glob("*.whl"))

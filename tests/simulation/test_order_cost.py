@@ -24,6 +24,7 @@ from tests.simulation.members import Member
 from tests.simulation.simulation import captured_log, deferred_gc
 from tests.simulation.venue import SimulatedVenue
 from tests.simulation.world import MILLISECOND, SECOND, World
+from tests.tidy.sources import PACKAGES
 
 pytestmark = pytest.mark.long
 
@@ -68,7 +69,7 @@ def count_calls(world: World) -> Iterator[Counter[str]]:
     calls: Counter[str] = Counter()
 
     def on_call(frame: FrameType, *_: object) -> None:
-        is_product = frame.f_globals.get("__name__", "").startswith("ordinal.")
+        is_product = frame.f_globals.get("__name__", "").partition(".")[0] in PACKAGES
         if is_product and frame.f_code.co_name not in _COMPREHENSIONS and world.running is not None:
             calls[world.running.name] += 1
 
@@ -169,6 +170,7 @@ def _send_load(layout: str, load: Load) -> dict[str, float]:
     for member in members:
         exec_types = Counter(dict(report)[b"150"] for report in member.received_reports)
         assert exec_types == {exec_type: count * load.rounds for exec_type, count in load.exec_types.items()}
+    assert calls, "no call of the product was counted"
     orders = len(members) * load.rounds * len(load.requests)
     return {name: calls[name] / orders for name in venue.names if name != OBSERVER}
 

@@ -11,7 +11,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
 PACKAGES = ("exchange", "gateway", "ordinal")
-"""The product's directories. The first two are imported through their symbolic links in the third."""
+"""The product's packages. Each imports only the ones before it."""
 CLI_AND_CONFIG_LIBRARIES = {"typer", "click", "rich", "pydantic", "tomllib"}
 
 _DIRECTORIES = (*PACKAGES, "bench", "config", "docs", "examples", "tests")
@@ -50,7 +50,7 @@ def _list_unpacked_names(root: Path) -> list[str]:
 def modules() -> dict[str, Path]:
     """Map the name of every product module to its file."""
     return {
-        "ordinal." + ".".join(path.relative_to(ROOT).with_suffix("").parts).removeprefix("ordinal."): path
+        ".".join(path.relative_to(ROOT).with_suffix("").parts): path
         for package in PACKAGES
         for path in list_files(f"{package}/*.py")
         if path.name != "__init__.py"

@@ -75,7 +75,7 @@ def test_the_order_path_names_functions_that_exist() -> None:
     steps = re.findall(r"\[`([\w.]+)`\]\(([^)]+\.py)\)", page.read_text())
     assert steps
     for name, file in steps:
-        module = import_module("ordinal." + file.removeprefix("../../").removesuffix(".py").replace("/", "."))
+        module = import_module(file.removeprefix("../../").removesuffix(".py").replace("/", "."))
         assert callable(attrgetter(name)(module))
 
 

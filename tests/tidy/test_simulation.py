@@ -61,11 +61,13 @@ def test_every_module_that_reads_a_clock_is_given_the_simulated_one() -> None:
         name for name, path in modules().items() if within(name, "exchange", "gateway") and "time" in imports(path)
     }
     # No venue process runs the initiator, and the simulator runs the local engine, and no HTTP server or thread.
-    # Its machines have no mount points either.
+    # Its machines have no mount points or installed files either.
     not_simulated = (
         "gateway.initiator",
         "exchange.hosting.record_socket",
         "exchange.hosting.second_disk",
+        "exchange.runtime.installation",
+        "exchange.runtime.output",
         "exchange.streams.jetstream",
         "gateway.transport.turns",
     )

@@ -34,10 +34,10 @@ def quote(client: Client) -> None:
 @pytest.fixture(scope="module")
 def clone(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Follow the section "Install". A copy stands in for the clone, so that uncommitted changes are tested too."""
-    clone = tmp_path_factory.mktemp("reader") / "ordinal"
+    clone = tmp_path_factory.mktemp("reader") / "Zoë" / "ordinal"
     for name in (*PACKAGES, "config", "examples"):
-        shutil.copytree(ROOT / name, clone / name, symlinks=True)
-    for name in ("Makefile", "pyproject.toml", "setup.py", "constraints.txt", "README.md", "LICENSE"):
+        shutil.copytree(ROOT / name, clone / name)
+    for name in ("Makefile", "pyproject.toml", "constraints.txt", "README.md", "LICENSE"):
         shutil.copy(ROOT / name, clone)
     [install] = Guide("docs/getting-started.md").take("Install")
     found = open_terminal(clone.parent, clone).run(install.removeprefix(CLONE) + "command -v ordinal")
@@ -127,6 +127,10 @@ async def test_readme_and_tour(clone: Path, page: Page) -> None:
         for follow_path in TOUR_PATHS:
             follow_path(tour, terminal)
     assert guide.list_untested() + tour.list_untested() == []
+
+
+def test_the_installation_starts_in_a_locale_that_cannot_decode_its_path(clone: Path, tmp_path: Path) -> None:
+    assert open_terminal(tmp_path, clone).run("LC_ALL=C ordinal --version").startswith("ordinal ")
 
 
 def test_a_type_checker_finds_the_client_and_a_pulled_module_from_another_folder(clone: Path, tmp_path: Path) -> None:

@@ -23,7 +23,7 @@ pytestmark = pytest.mark.long
 def terminal(tmp_path: Path) -> Terminal:
     """A terminal that has only what the wheel installs."""
     terminal = Terminal(tmp_path / "operator")
-    build_wheel(tmp_path / "sources", terminal.directory)
+    build_wheel(terminal.directory)
     shutil.copy(ROOT / "constraints.txt", terminal.directory)
     terminal.environment["PATH"] = f"{Path(sys.executable).resolve().parent}:{os.defpath}"
     _, install = Guide("docs/venue/deployment.md").take("Install from a wheel")

@@ -16,14 +16,15 @@ from ordinal.dropcopy import health as ingestion
 from ordinal.dropcopy.endpoints import render_metrics
 from ordinal.monitor.health import HealthEvaluator
 from tests.ordinal.monitor.demo_status import monitor_config, round_at
+from tests.tidy.sources import PACKAGES
 
 EMPTY = "sha256=47DEQpj8HBSa-_TImW-5JCeuQeRkm5NMpJWZG3hSuFU"
 RELEASE = "ordinal_exchange-1.2.0.dist-info"
 
 
 def install(site: Path) -> None:
-    names = [f"ordinal/m{number}.py" for number in range(100)]
-    for directory in ("ordinal", RELEASE):
+    names = [f"{package}/m{number}.py" for package in PACKAGES for number in range(33)]
+    for directory in (*PACKAGES, RELEASE):
         (site / directory).mkdir(exist_ok=True)
     for name in names:
         (site / name).write_text("")
@@ -50,8 +51,11 @@ def test_bytecode_a_touch_and_the_same_release_are_no_change(tmp_path: Path, ins
     assert check_all(installation) == ""
 
 
-def test_replaced_or_removed_file_is_reported_until_it_is_back(tmp_path: Path, installation: Installation) -> None:
-    (file := tmp_path / "ordinal/m90.py").write_text("new")
+@pytest.mark.parametrize("package", PACKAGES)
+def test_replaced_or_removed_file_is_reported_until_it_is_back(
+    tmp_path: Path, installation: Installation, package: str
+) -> None:
+    (file := tmp_path / package / "m30.py").write_text("new")
     assert check_all(installation) == f"{file} has been replaced"
     file.unlink()
     assert check_all(installation) == f"{file} has been removed"

@@ -17,6 +17,7 @@ from typing import Literal, get_args, get_origin
 
 import msgspec
 import pytest
+from packaging.version import Version
 
 from exchange.hosting.engine import open_local_history
 from exchange.records.codec import encode
@@ -53,8 +54,8 @@ def release(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
 
 
 def test_this_release_has_a_golden_log() -> None:
-    major, minor, _ = version("ordinal-exchange").split(".", 2)
-    assert f"{major}.{minor}.0" in RELEASES
+    current = Version(version("ordinal-exchange"))
+    assert current.is_devrelease or f"{current.major}.{current.minor}.0" in RELEASES
 
 
 def read_tables(page: Path) -> dict[str, list[str]]:

@@ -1,1 +1,0 @@
-"""Benchmarks of the venue and of comparable implementations: `python -m bench`."""
