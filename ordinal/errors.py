@@ -1,10 +1,9 @@
-"""Command failures: one exception class per exit code, each carrying the lines to print."""
+"""Command failures: one exception class per exit code, each carrying the lines to print.
+
+The pytest fixture raises them too, so this module is in the client's wheel, and imports nothing from the core.
+"""
 
 from collections.abc import Iterable
-from pathlib import Path
-
-from exchange.records.tables import Problem
-from exchange.runtime.reasons import system_reason_of
 
 
 class CommandError(Exception):
@@ -59,33 +58,3 @@ class UnreachableError(CommandError):
     """The venue did not respond."""
 
     exit_code = 3
-
-
-def connection_error(host: str, port: int, error: OSError) -> UnreachableError:
-    """Build the error for a failed connection. A plain TCP port resets a TLS handshake without giving a reason."""
-    reason = system_reason_of(error)
-    if isinstance(error, ConnectionResetError):
-        reason = "connection closed during the TLS handshake; check that the venue's config has a [tls] table"
-    return UnreachableError(f"{host}:{port}: {reason}")
-
-
-class ConfigErrors:
-    """Collects the validation errors of a file or command, so that the operator can fix them all at once."""
-
-    def __init__(self, file: Path | str) -> None:
-        self.file = file
-        self.lines: list[str] = []
-
-    def add(self, key: str, message: str) -> None:
-        """Record an error at `key`. `message` states the problem and the allowed values."""
-        self.lines.append(f"{self.file}: {key}: {message}")
-
-    def extend(self, problems: Iterable[Problem]) -> None:
-        """Record an error for each problem."""
-        for problem in problems:
-            self.add(problem.key, problem.message)
-
-    def raise_if_any(self) -> None:
-        """Raise ConfigError with all recorded errors, if there are any."""
-        if self.lines:
-            raise ConfigError(self.lines)

@@ -9,6 +9,7 @@ import shutil
 import sys
 from dataclasses import dataclass
 from functools import cache
+from importlib.util import find_spec
 from pathlib import Path
 
 
@@ -49,8 +50,13 @@ def format_command(command: str, arguments: str = "") -> str:
 
 
 def format_install_remedy(package: str) -> str:
-    """Say how to install the tested version of an optional package. Put the result at the end of a line."""
-    command = f"pip install --constraint constraints.txt {shlex.quote(package)}"
+    """Say how to install the tested version of an optional package. Put the result at the end of a line.
+
+    The command names this process's Python, because the `pip` on PATH may belong to another environment.
+    """
+    python, arguments = shlex.quote(sys.executable), f"--constraint constraints.txt {shlex.quote(package)}"
+    has_pip = find_spec("pip") is not None  # an environment that uv has created lacks it
+    command = f"{python} -m pip install {arguments}" if has_pip else f"uv pip install {arguments} --python {python}"
     return f"in the directory of Ordinal's constraints.txt, run: {command}"
 
 

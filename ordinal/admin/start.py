@@ -27,10 +27,11 @@ from ordinal.admin.plans.token_references import shares_by_default
 from ordinal.admin.plans.writer import VenueWriter
 from ordinal.config.demo_credentials import check_stored_credentials
 from ordinal.config.entity_checks import Entities, check_entities, list_names
+from ordinal.config.errors import ConfigErrors
 from ordinal.config.instrument_defaults import complete_instruments
 from ordinal.config.loader import check_self_contained
 from ordinal.config.venue import Venue
-from ordinal.errors import ConfigError, ConfigErrors
+from ordinal.errors import ConfigError
 
 log = logger()
 

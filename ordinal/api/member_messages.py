@@ -6,9 +6,8 @@ from typing import Annotated, Literal
 
 from msgspec import UNSET, Meta, UnsetType
 
-from exchange.runtime.patterns import matching
 from ordinal.api.public_messages import Side
-from ordinal.api.schemas import Request, Response
+from ordinal.api.schemas import Request, Response, matching
 
 STREAM_PATH = "/api/v1/member/stream"
 JOIN_PATH = "/api/v1/join"

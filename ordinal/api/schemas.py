@@ -6,6 +6,11 @@ from functools import cache
 import msgspec
 
 
+def matching(pattern: str, description: str | None = None) -> msgspec.Meta:
+    """Return the constraint that a whole text matches `pattern`. It repeats `exchange.runtime.patterns.matching`."""
+    return msgspec.Meta(pattern=f"^(?:{pattern})$(?!\\n)", description=description)
+
+
 class Request(msgspec.Struct, frozen=True, gc=False, forbid_unknown_fields=True, omit_defaults=True):
     """The base of everything that a client sends."""
 

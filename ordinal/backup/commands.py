@@ -82,6 +82,7 @@ from ordinal.backup.manifest import (
 from ordinal.backup.parity import compute_parity, name_parity
 from ordinal.backup.previous import Continuation, is_folder
 from ordinal.backup.repair import RestoreSource, open_restore_source
+from ordinal.config.errors import ConfigErrors
 from ordinal.config.loader import load_venue, locate_credentials, parse_toml
 from ordinal.config.process_plan import (
     OBSERVER,
@@ -96,7 +97,7 @@ from ordinal.config.process_plan import (
     sequencer_dir,
 )
 from ordinal.config.venue import Venue
-from ordinal.errors import CheckFailedError, ConfigError, ConfigErrors, UnreachableError, UsageError
+from ordinal.errors import CheckFailedError, ConfigError, UnreachableError, UsageError
 from ordinal.history.venue_log import DATA_DIR_HINT, check_own_log, fetch_partitions, observer_config, read_log
 from ordinal.supervisor.data_directory import (
     BACKUP_MARKER,

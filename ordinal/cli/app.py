@@ -58,6 +58,7 @@ from ordinal.cli.reporting_commands import export, messages, surveillance
 from ordinal.cli.sandbox_commands import sandbox_app
 from ordinal.cli.venue_command import attribute_safe_mode, describe_data, run
 from ordinal.cli.venue_user import become_venue_user
+from ordinal.cli.wheel_command import client_wheel
 from ordinal.config.demo_credentials import check_demo_credentials, warn_of_accepted_clock, warn_of_readable_secrets
 from ordinal.config.loader import check_tls_files, load_venue
 from ordinal.config.process_plan import OPERATOR, default_data_dir, plan_processes
@@ -322,7 +323,7 @@ def hash_password() -> None:
 
 _COMMANDS_BY_READER: dict[str, tuple[Callable[..., None], ...]] = {
     "For newcomers": (demo, game, init),
-    "For members": (client, certify, dictionary, replay),
+    "For members": (client, client_wheel, certify, dictionary, replay),
     "For operators": (
         create,
         run,

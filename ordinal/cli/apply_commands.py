@@ -23,6 +23,7 @@ from ordinal.api.admin_messages import Apply, Keys
 from ordinal.cli.admin_target import AdminTarget, AllowOverdraft, By, Confirm, Url, Why, print_response
 from ordinal.cli.parameters import Config, Data, Json, PortBase
 from ordinal.config.deployment import load_deployment, resolve_deployment
+from ordinal.config.errors import ConfigErrors
 from ordinal.config.loader import (
     JETSTREAM_FILES,
     TABLES,
@@ -36,7 +37,7 @@ from ordinal.config.process_plan import default_data_dir
 from ordinal.config.proxy import ProxySettings
 from ordinal.config.tables import TlsTable, VenueTable
 from ordinal.config.venue import Venue
-from ordinal.errors import ConfigError, ConfigErrors, UsageError
+from ordinal.errors import ConfigError, UsageError
 from ordinal.history.venue_log import check_own_log
 
 _ENTITY_TABLES = ("asset", "instrument_defaults", "instrument", "participant", "account", "session")

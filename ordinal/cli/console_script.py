@@ -4,6 +4,9 @@ import gc
 import os
 import sys
 
+from ordinal.core_check import find_hiding_file
+from ordinal.errors import UsageError
+
 
 def main() -> None:
     """Run the command line.
@@ -11,6 +14,7 @@ def main() -> None:
     Garbage collection is disabled during imports, where it would free nothing and take a quarter of the time.
     """
     _reopen_standard_streams()
+    _refuse_hidden_core()
     gc.disable()
     from exchange.runtime.operating_system import raise_descriptor_limit
     from exchange.telemetry.log import set_up_logging
@@ -31,6 +35,14 @@ def main() -> None:
     gc.freeze()
     gc.enable()
     sys.exit(run_command(sys.argv[1:]))
+
+
+def _refuse_hidden_core() -> None:
+    """Exit if the user's own module would be imported as a part of Ordinal. The child processes would import it too."""
+    if file := find_hiding_file():
+        remedy = "remove its project from PYTHONPATH, or install Ordinal in an environment of its own"
+        print(f"ordinal: {file} hides Ordinal's package of the same name; {remedy}", file=sys.stderr)
+        sys.exit(UsageError.exit_code)
 
 
 def _reopen_standard_streams() -> None:

@@ -6,12 +6,11 @@ from contextlib import AsyncExitStack, suppress
 import aiohttp
 import msgspec
 
-from exchange.runtime.reasons import reason_of
-from exchange.runtime.tasks import log_failure, spawn
 from ordinal.api import member_messages as messages
 from ordinal.api.errors import ApiError
 from ordinal.client.http import NotSentError
 from ordinal.client.local_book import Connect
+from ordinal.client.runtime import log_failure, reason_of, spawn
 
 _SILENCE_S = 5
 """The venue sends a ping every second."""

@@ -14,8 +14,7 @@ from http import HTTPStatus
 from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import quote, urlencode
 
-from exchange.runtime.reasons import reason_of
-from exchange.runtime.tasks import limit_time, start_awaited
+from ordinal.client.runtime import limit_time, reason_of, start_awaited
 
 if TYPE_CHECKING:
     import aiohttp  # every command loads this package, and importing aiohttp would slow them all

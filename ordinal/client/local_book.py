@@ -11,10 +11,10 @@ from typing import NamedTuple
 import aiohttp
 import msgspec
 
-from exchange.runtime.tasks import log_failure, spawn
 from ordinal.api import public_messages as messages
 from ordinal.api.errors import ApiError
 from ordinal.client.frames import make_rows
+from ordinal.client.runtime import log_failure, spawn
 
 Connect = Callable[[], Awaitable[aiohttp.ClientWebSocketResponse]]
 RECONNECT_S = 0.25

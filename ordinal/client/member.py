@@ -25,8 +25,6 @@ from typing import Any, Concatenate, ParamSpec, Self, TypedDict, TypeVar, Unpack
 import aiohttp
 import msgspec
 
-from exchange.runtime.reasons import reason_of
-from exchange.runtime.tasks import limit_time
 from ordinal.api import member_messages as messages
 from ordinal.api.errors import REJECTED, TEMPORARY_CODES, ApiError, Error
 from ordinal.api.member_messages import (
@@ -49,6 +47,7 @@ from ordinal.client.frames import make_rows, to_frame
 from ordinal.client.http import REPEAT_AFTER_S, HttpClient, HttpRequest, NotSentError, format_target, open_client
 from ordinal.client.local_book import RECONNECT_S, Book, BookFeed, Level
 from ordinal.client.market_data import Candle, Instrument, Moment, Number, Trade, format_bound, read_number
+from ordinal.client.runtime import limit_time, reason_of
 from ordinal.client.timed_streams import TimedStream
 
 __all__ = [

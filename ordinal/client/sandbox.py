@@ -6,9 +6,9 @@ from http.client import HTTPConnection, HTTPException
 from typing import Any
 from urllib.parse import urlencode, urlsplit
 
-from exchange.runtime.reasons import reason_of
 from ordinal.api.errors import ApiError
 from ordinal.api.sandbox_paths import PREFIX
+from ordinal.client.runtime import reason_of
 
 _TIMEOUT_S = 120
 _SLOW_PATHS = tuple(f"{PREFIX}/{name}?" for name in ("reset", "restart", "book"))

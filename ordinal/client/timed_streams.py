@@ -9,8 +9,8 @@ from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import aclosing
 from typing import Generic, Protocol, TypeVar
 
-from exchange.runtime.tasks import log_failure, spawn
 from ordinal.api.errors import ApiError
+from ordinal.client.runtime import log_failure, spawn
 
 _READ_AHEAD = 1_000
 """The events that wait for a loop. The venue keeps further ones."""

@@ -17,10 +17,10 @@ from exchange.records.tables import Problem, format_value
 from exchange.records.trading import market_data
 from exchange.streams.tls import check_streams_certificate
 from ordinal.config.entity_checks import Entities, check_one_of
+from ordinal.config.errors import ConfigErrors
 from ordinal.config.ports import FIX_PORTS, PORTS
 from ordinal.config.tables import BotInstrumentTable, BotsTable, ProjectionTable
 from ordinal.config.venue import REPLICA_TAGS, SERVICE_KINDS, Process, Venue
-from ordinal.errors import ConfigErrors
 
 _MIN_PRICE_TICKS = 20
 _MAX_SIZE_LOTS = 10**9

@@ -9,10 +9,10 @@ from exchange.records.tables import format_value, list_keys
 from exchange.streams.address import JETSTREAM
 from ordinal.config.checks import is_loopback
 from ordinal.config.entity_checks import check_one_of
+from ordinal.config.errors import ConfigErrors
 from ordinal.config.ports import NODE_PORTS
 from ordinal.config.tables import NodeTable, PartitionTable
 from ordinal.config.venue import Venue
-from ordinal.errors import ConfigErrors
 
 _NODE_NAME = re.compile(r"[a-z][a-z0-9-]{0,23}")
 _LOCAL_KEYS = {

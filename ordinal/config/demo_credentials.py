@@ -14,8 +14,9 @@ from exchange.reference.venue_state import VenueState
 from exchange.runtime.files import warn_if_readable
 from ordinal.config.checks import is_loopback
 from ordinal.config.entity_checks import list_names
+from ordinal.config.errors import ConfigErrors
 from ordinal.config.venue import Venue
-from ordinal.errors import ConfigError, ConfigErrors
+from ordinal.errors import ConfigError
 from ordinal.http.tokens import DEMO, DEMO_MEMBERS, hash_token
 
 _CLUSTER_SECRET = "public-secret-of-the-local-trial-only"

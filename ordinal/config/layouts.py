@@ -6,9 +6,9 @@ from typing import Any, NamedTuple
 from exchange.records.partitions import CLEARING, PartitionKind
 from exchange.records.trading.entities import DEFAULT_SYMBOL_PARTITION, DEFAULT_USER_PARTITION
 from exchange.streams.address import JETSTREAM
+from ordinal.config.errors import ConfigErrors
 from ordinal.config.tables import DEFAULT_PORT_BASE
 from ordinal.config.venue import PROJECTION, REPLICA_TAGS
-from ordinal.errors import ConfigErrors
 
 PORT_OFFSETS = {"order_entry": 1, "drop_copy": 2, "market_data": 3, "ledger": 70, "http": 80, "public": 81}
 """The distance of each port from the port base."""

@@ -15,7 +15,7 @@ from exchange.records.trading.clock import BASE_TICK_MS, TICK_INTERVALS_MS
 from exchange.streams.limits import StreamLimits
 from gateway.limits import GatewayLimits
 from gateway.message_log.writer import MessageLogLimits
-from ordinal.errors import ConfigErrors
+from ordinal.config.errors import ConfigErrors
 from ordinal.http.limits import HttpLimits
 
 KEYS: dict[type, tuple[str, ...]] = {

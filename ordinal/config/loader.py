@@ -52,6 +52,7 @@ from ordinal.config.checks import (
 )
 from ordinal.config.cluster import check_cluster, check_cluster_tls, check_engine_keys
 from ordinal.config.entity_checks import add_participant_defaults, check_entities
+from ordinal.config.errors import ConfigErrors
 from ordinal.config.instrument_defaults import complete_instruments
 from ordinal.config.layouts import add_layout, add_second_disk
 from ordinal.config.limits import check_limits, read_limits
@@ -75,7 +76,7 @@ from ordinal.config.tables import (
 )
 from ordinal.config.venue import BOTS, PROJECTION, REPLICA_TAGS, SERVICE_KINDS, Process, Venue
 from ordinal.config_paths import AmbiguousPathError, Placement, locate, place_relative
-from ordinal.errors import ConfigError, ConfigErrors
+from ordinal.errors import ConfigError
 from ordinal.http.tokens import Tokens
 
 RESERVED_PROCESS_NAMES = ("node", "observer", "operator", BOTS)

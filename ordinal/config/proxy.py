@@ -9,7 +9,8 @@ from urllib.parse import urlsplit
 
 from exchange.records.tables import format_value
 from exchange.runtime.reasons import reason_of
-from ordinal.errors import ConfigErrors, UsageError
+from ordinal.config.errors import ConfigErrors
+from ordinal.errors import UsageError
 
 _DEFAULT_PORTS = {"http": 80, "https": 443}
 _HOST_NAME = re.compile(r"[a-z0-9_-]+(\.[a-z0-9_-]+)*")

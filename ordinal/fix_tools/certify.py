@@ -18,7 +18,8 @@ from gateway.fix.codec.fields import parse_unsigned, timestamp_text
 from gateway.fix.codec.framing import Framing, OtherBeginString
 from gateway.fix.dictionary.tags import Tag
 from gateway.fix.session.settings import DEFAULT_LIMITS
-from ordinal.errors import CheckFailedError, UnreachableError, UsageError, connection_error
+from ordinal.errors import CheckFailedError, UnreachableError, UsageError
+from ordinal.fix_tools.session import connection_error
 from ordinal.fix_tools.skipped_requests import SkippedRequests
 from ordinal.fix_tools.transcript import (
     Action,

@@ -8,6 +8,7 @@ from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 
 from exchange.record_text import printable
+from exchange.runtime.reasons import system_reason_of
 from exchange.runtime.tasks import start_awaited
 from gateway.fix.codec.fields import MICROSECOND_DECIMALS, Fields
 from gateway.fix.codec.messages import ApplicationMessage
@@ -16,7 +17,7 @@ from gateway.fix.session.events import Event, LoggedOn, LoggedOut, RejectReceive
 from gateway.fix.session.settings import SessionSettings
 from gateway.fix.session.state import SequenceState
 from gateway.initiator import Initiator
-from ordinal.errors import CheckFailedError, UnreachableError, connection_error
+from ordinal.errors import CheckFailedError, UnreachableError
 from ordinal.fix_tools.requests import Request, encode_request
 
 _LOGOUT_TIMEOUT_S = 2
@@ -150,3 +151,11 @@ class ClientSession:
                 self._logout_text = printable(event.text.decode("latin-1"))
         if events:
             self._changed.set()
+
+
+def connection_error(host: str, port: int, error: OSError) -> UnreachableError:
+    """Build the error for a failed connection. A plain TCP port resets a TLS handshake without giving a reason."""
+    reason = system_reason_of(error)
+    if isinstance(error, ConnectionResetError):
+        reason = "connection closed during the TLS handshake; check that the venue's config has a [tls] table"
+    return UnreachableError(f"{host}:{port}: {reason}")

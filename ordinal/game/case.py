@@ -11,7 +11,8 @@ from msgspec import Meta
 from exchange.records.tables import InvalidKeysError, Problem, Table, not_allowed, read_table
 from exchange.runtime.patterns import matching
 from exchange.runtime.reasons import reason_of
-from ordinal.errors import ConfigErrors, UsageError
+from ordinal.config.errors import ConfigErrors
+from ordinal.errors import UsageError
 
 CURRENCY = "USD"
 CENT = Decimal("0.01")

@@ -22,6 +22,7 @@ from ordinal.api.errors import ApiError
 from ordinal.api.sandbox_paths import PREFIX
 from ordinal.api.schemas import Request
 from ordinal.config.entity_checks import Entities
+from ordinal.history.field_names import FIELD_NAMES
 from ordinal.http.routes import ANYONE, Route
 from ordinal.sandbox import house
 from ordinal.sandbox.orders.amounts import format_amount
@@ -70,10 +71,12 @@ class Ports(Struct, frozen=True):
     """The sandbox's ports, by purpose: `order_entry`, `drop_copy`, `market_data` and `http`.
 
     If the FIX ports require TLS, `authority` is the certificate that a client must trust, in PEM.
+    `field_names` lists the FIX fields that the message log shows by name.
     """
 
     ports: Mapping[str, int]
     authority: str | None
+    field_names: list[str]
 
 
 class Done(Struct, frozen=True):
@@ -228,7 +231,7 @@ class _BySession(Request, frozen=True):
 
 async def get_sandbox(context: Context, parameters: Request) -> Ports:
     """Return the sandbox's ports."""
-    return Ports(context.ports, context.authority)
+    return Ports(context.ports, context.authority, sorted(FIELD_NAMES.values()))
 
 
 async def get_rules(context: Context, parameters: Request) -> RulesText:

@@ -18,9 +18,10 @@ from exchange.telemetry.status_socket import fetch_status
 from ordinal.admin.maintenance.clock import check_clock
 from ordinal.admin.maintenance.safe_mode import fetch_safe_mode
 from ordinal.config.checks import is_loopback
+from ordinal.config.errors import ConfigErrors
 from ordinal.config.process_plan import run_dir
 from ordinal.config.venue import BOTS, Venue
-from ordinal.errors import CheckFailedError, ConfigErrors, UsageError
+from ordinal.errors import CheckFailedError, UsageError
 from ordinal.fix_tools.bots.plan import BOTS_MODULE, BotPlan, write_plan
 from ordinal.supervisor.child_process import ChildProcess, command_line, describe_exit
 from ordinal.supervisor.data_directory import prepare_data_dir, write_deployment

@@ -36,6 +36,7 @@ from ordinal.admin.maintenance.activation import activate_installed
 from ordinal.admin.maintenance.clock import check_clock
 from ordinal.admin.maintenance.safe_mode import fetch_safe_mode
 from ordinal.admin.start import publish_reference_data
+from ordinal.config.errors import ConfigErrors
 from ordinal.config.ports import PORTS
 from ordinal.config.process_plan import (
     OPERATOR,
@@ -47,7 +48,7 @@ from ordinal.config.process_plan import (
 )
 from ordinal.config.tables import MAX_PORT_BASE
 from ordinal.config.venue import BOTS, Venue
-from ordinal.errors import CheckFailedError, ConfigErrors, PortsInUseError, UnreachableError, UsageError
+from ordinal.errors import CheckFailedError, PortsInUseError, UnreachableError, UsageError
 from ordinal.fix_tools.bots.plan import BOTS_MODULE, BotPlan, write_plan
 from ordinal.supervisor.child_process import HOST_MODULE, command_line
 from ordinal.supervisor.data_directory import explain_unwritable, make_run_dir, write_deployment

@@ -15,11 +15,10 @@ from typing import TYPE_CHECKING, Any, Self
 from urllib.parse import quote
 from weakref import WeakSet
 
-from exchange.hosting.termination import SUPERVISOR_PID
 from ordinal.api.errors import ApiError
 from ordinal.client.sandbox import call_sandbox
 from ordinal.errors import CheckFailedError, ConfigError
-from ordinal.history.field_names import FIELD_NAMES
+from ordinal.testing.command import DEADLINE_S, Command, find_command
 from ordinal.testing.faults import Fault, decode_fault, encode_fault
 from ordinal.testing.messages import Key, ReceivedMessage
 
@@ -41,9 +40,9 @@ SESSIONS: Sequence[Table] = (
 )
 BOOK = ("buy 1 BTC/USD 59990", "buy 2 BTC/USD 59980", "sell 1 BTC/USD 60010", "sell 2 BTC/USD 60020")
 
-_ORDINAL = (sys.executable, "-P", "-m", "ordinal.cli.console_script")
+_SUPERVISOR_PID = "ORDINAL_SUPERVISOR_PID"
+"""Names the process with which the sandbox dies, as in `exchange.hosting.termination`."""
 _CONFIG = "sandbox.toml"
-_DEADLINE_S = 120
 _REPORT_S = 10
 """The interval between reports of a slow start. By the first, the sandbox has logged what it waits for."""
 _POLL_S = 0.01
@@ -56,6 +55,8 @@ class TemporaryVenue:
 
     The files are kept in `directory` if it is given, and are otherwise deleted. `dialect` and `tls` are the options of
     `ordinal sandbox`. Entering raises what `reset` raises, and CheckFailedError if the sandbox does not start.
+
+    Without a full Ordinal in this environment, the sandbox is run by the `ordinal` command on PATH.
     """
 
     host = "127.0.0.1"
@@ -97,9 +98,12 @@ class TemporaryVenue:
             self.directory.mkdir(parents=True, exist_ok=True)
             if (self.directory / _CONFIG).exists():
                 raise FileExistsError(f"{self.directory / _CONFIG} exists; choose a new directory")
-            self.url = stack.enter_context(_run_sandbox(self.directory, self._options))
-            for purpose, port in self._call("GET", "")["ports"].items():
+            self._command = find_command(self.directory)
+            self.url = stack.enter_context(_run_sandbox(self._command, self.directory, self._options))
+            description = self._call("GET", "")
+            for purpose, port in description["ports"].items():
                 setattr(self, f"{purpose}_port", port)
+            self._field_names = frozenset(description["field_names"])
             self.reset(**self._start)
             self._stack = stack.pop_all()
         return self
@@ -229,15 +233,14 @@ class TemporaryVenue:
 
         Raises CheckFailedError if its exit code is not 0.
         """
-        environment = os.environ | {"ORDINAL_CONFIG": _CONFIG}
         done = subprocess.run(
-            [*_ORDINAL, *arguments],
+            [*self._command.words, *arguments],
             cwd=self.directory,
-            env=environment,
+            env=self._command.variables | {"ORDINAL_CONFIG": _CONFIG},
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,
-            timeout=_DEADLINE_S,
+            timeout=DEADLINE_S,
             check=False,
         )
         if done.returncode:
@@ -255,7 +258,7 @@ class TemporaryVenue:
         Raises ValueError for an unknown field name, which no message could match.
         """
         for key in fields:
-            if isinstance(key, str) and key not in FIELD_NAMES.values():
+            if isinstance(key, str) and key not in self._field_names:
                 raise ValueError(f"fields: the sandbox knows no field named {key!r}; give its tag as an int")
         received = (ReceivedMessage(it) for it in self._read_log(session) if it["kind"] == "in" and it["fields"])
         return [message for message in received if message.matches(msg_type, fields)]
@@ -320,14 +323,14 @@ def _format_rules(rules: RuleSource) -> str:
 
 
 @contextmanager
-def _run_sandbox(directory: Path, options: Sequence[str]) -> Iterator[str]:
+def _run_sandbox(command: Command, directory: Path, options: Sequence[str]) -> Iterator[str]:
     """Run `ordinal sandbox`, and yield its URL once it is open. On Linux, it dies if the test process is killed."""
     log = directory / "venue.log"
-    command = [*_ORDINAL, "sandbox", "--port-base", "0", "--data", str(directory), *options]
-    environment = os.environ | {SUPERVISOR_PID: str(os.getpid())}
+    words = [*command.words, "sandbox", "--port-base", "0", "--data", str(directory), *options]
+    environment = command.variables | {_SUPERVISOR_PID: str(os.getpid())}
     with log.open("ab") as output:
         process = subprocess.Popen(
-            command, cwd=directory, env=environment, stdin=subprocess.DEVNULL, stdout=output, stderr=output
+            words, cwd=directory, env=environment, stdin=subprocess.DEVNULL, stdout=output, stderr=output
         )
     try:
         started, reported_s = time.monotonic(), 0.0
@@ -335,7 +338,7 @@ def _run_sandbox(directory: Path, options: Sequence[str]) -> Iterator[str]:
             text, waited_s = log.read_text(errors="replace"), time.monotonic() - started
             if found := re.search(r"(http://\S+)/health/ready\n", text):
                 break
-            if process.poll() is not None or waited_s > _DEADLINE_S:
+            if process.poll() is not None or waited_s > DEADLINE_S:
                 raise CheckFailedError(f"the sandbox did not start; its log ends with:\n{text[-2000:]}")
             if waited_s > reported_s + _REPORT_S:
                 reported_s, last_line = waited_s, text.rstrip().rpartition("\n")[2] or "(nothing)"
@@ -346,6 +349,6 @@ def _run_sandbox(directory: Path, options: Sequence[str]) -> Iterator[str]:
     finally:
         process.terminate()
         try:
-            process.wait(_DEADLINE_S)
+            process.wait(DEADLINE_S)
         finally:
             process.kill()

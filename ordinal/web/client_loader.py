@@ -9,10 +9,6 @@ from collections.abc import Iterator
 from importlib.machinery import ModuleSpec, PathFinder
 from importlib.util import module_from_spec, spec_from_file_location
 from pathlib import Path
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from ordinal_client import *  # type: ignore[import-not-found]  # noqa: F403  (so that editors complete names)
 
 
 def _find_candidates() -> Iterator[ModuleSpec | None]:

@@ -1,4 +1,4 @@
-"""Builds the member's client as a wheel from the venue's own installed files, and serves it.
+"""Builds a wheel of the member's client and the pytest fixture from Ordinal's own installed files, and serves it.
 
 The address names the file itself. With a project name, pip would also ask the package index, where anyone could
 register that name.
@@ -22,15 +22,24 @@ _PACKAGE = "ordinal_client"
 _SOURCES = (
     "__init__.py",
     "py.typed",
+    "core_check.py",
+    "errors.py",
+    "pytest_plugin.py",
     "api/*.py",
     "client/*.py",
-    "runtime/__init__.py",
-    "runtime/patterns.py",
-    "runtime/reasons.py",
-    "runtime/tasks.py",
+    "testing/*.py",
 )
-_OPERATOR_MODULES = ("admin", "ledger", "operator_", "sandbox")
-"""How the names of the modules begin that a member does not need. Most import the server's packages."""
+_OPERATOR_MODULES = ("admin", "ledger", "operator_")
+"""How the names of the modules begin that a member does not need. Most import the core."""
+_ENTRY_POINTS = "[pytest11]\nordinal = ordinal.pytest_plugin\n"
+"""As in pyproject.toml. pytest loads a name only once, so both distributions can be installed."""
+_STUBS = {
+    "ordinal-stubs/py.typed": "partial\n",
+    "ordinal-stubs/__init__.pyi": f"from {_PACKAGE} import *\n",
+    "ordinal-stubs/errors.pyi": f"from {_PACKAGE}.errors import *\n",
+    "ordinal-stubs/testing/__init__.pyi": f"from {_PACKAGE}.testing import *\n",
+}
+"""These lead editors and type checkers, which do not run the loader, from the public names to the code (PEP 561)."""
 _DEPENDENCIES = ("aiohttp", "msgspec")
 _ROOT = Path(__file__).parents[1]
 _IMPORT = re.compile(r"^( *from )ordinal\.", re.MULTILINE)
@@ -55,7 +64,7 @@ def build_wheel() -> Wheel:
         "Metadata-Version: 2.1",
         "Name: ordinal-client",
         f"Version: {version}",
-        "Summary: The member's Python client of an Ordinal venue",
+        "Summary: The member's Python client of an Ordinal venue, and the pytest fixture of its sandbox",
         f"License: {venue.metadata['License-Expression']}",
         f"Requires-Python: {venue.metadata['Requires-Python']}",
         *(f"Requires-Dist: {each}" for each in requirements),
@@ -63,6 +72,7 @@ def build_wheel() -> Wheel:
     info = f"{_PACKAGE}-{version}.dist-info"
     files[f"{info}/METADATA"] = "\n".join(metadata) + "\n"
     files[f"{info}/WHEEL"] = "Wheel-Version: 1.0\nGenerator: ordinal\nRoot-Is-Purelib: true\nTag: py3-none-any\n"
+    files[f"{info}/entry_points.txt"] = _ENTRY_POINTS
     files[f"{info}/LICENSE"] = venue.read_text("licenses/LICENSE") or ""
     files[f"{info}/RECORD"] = "".join(map(_format_record, files, files.values())) + f"{info}/RECORD,,\n"
     return Wheel(f"{_PACKAGE}-{version}-py3-none-any.whl", _compress(files))
@@ -77,7 +87,7 @@ def _read_sources() -> dict[str, str]:
         # Relative imports hold under both names: Python loads the package as `ordinal`, and editors read it in place.
         files[f"{_PACKAGE}/{path}"] = _IMPORT.sub(r"\1" + "." * len(path.parts), file.read_text("utf-8"))
     files[f"{_PACKAGE}/client/__init__.py"] = ""  # the original exports the operator's clients
-    return files
+    return files | _STUBS
 
 
 def _format_record(path: str, text: str) -> str:

@@ -1,6 +1,7 @@
 """A member installs the client from a running venue, or generates one from its OpenAPI document."""
 
 import json
+import os
 import re
 import shutil
 import signal
@@ -9,6 +10,7 @@ import sys
 import venv
 from collections.abc import Iterator
 from pathlib import Path
+from urllib.request import ProxyHandler, build_opener
 
 import pytest
 
@@ -21,6 +23,7 @@ from ordinal.web.ledger_api import routes as ledger_routes
 from ordinal.web.openapi import build_document
 from ordinal.web.sign_in import SIGN_IN_ROUTE
 from tests.kit.configs import DISTANT_DAY_END, write_demo
+from tests.kit.program import ordinal
 from tests.kit.running_venue import RunningVenue, running_venue
 from tests.kit.waiting import DEADLINE_S, wait_for
 from tests.processes.wheel import TIMEOUT_S, build_wheel
@@ -37,7 +40,8 @@ for name in ("fcntl", "grp", "pwd", "resource", "termios", "tty", "pty", "syslog
 del os.fork, os.getuid, signal.SIGKILL
 import ordinal
 for module in pkgutil.walk_packages(ordinal.__path__, "ordinal."):
-    importlib.import_module(module.name)
+    if module.name != "ordinal.pytest_plugin":  # this environment has no pytest
+        importlib.import_module(module.name)
 from ordinal.client.member import Order
 client = ordinal.Client(sys.argv[1], "bolt")
 print(type(client.cancel(client.buy("BETA", 1, 1).order_id)) is Order, next(client.follow_book("BETA")).symbol)
@@ -54,6 +58,28 @@ except ImportError:
 else:
     print("full", build_wheel().name)
 """
+TYPED_TEST = """
+from ordinal import Client
+from ordinal.errors import ConfigError
+from ordinal.testing import TemporaryVenue
+
+reveal_type(Client("URL").get_book("ALFA").asks[0].price)
+reveal_type(TemporaryVenue().open_client("ACME").get_book("ALFA").asks[0].price)
+"""
+START_SANDBOX = """
+from ordinal.errors import CheckFailedError
+from ordinal.testing import TemporaryVenue
+try:
+    with TemporaryVenue():
+        pass
+except CheckFailedError as error:
+    print(error)
+"""
+INSTALL_SERVER = (
+    "install Ordinal 2.0 in an environment of its own, and put its command on PATH "
+    "(docs/testing/test-exchange.md, Install)"
+)
+INCOMPATIBLE = "which does not work with the client of release 2.0"
 USE_GENERATED = """
 import datetime, sys
 from venue import AuthenticatedClient
@@ -159,11 +185,11 @@ def test_a_running_program_can_install_it_and_an_old_command_upgrades_it(
 
 
 def test_the_client_and_a_full_ordinal_do_not_harm_each_other(wheel_url: str, tmp_path: Path) -> None:
-    both, source = Environment(tmp_path / "venv"), tmp_path / "source"
+    both = Environment(tmp_path / "venv")
     (both.site / "dependencies.pth").write_text(next(path for path in sys.path if path.endswith("site-packages")))
     full = f"full {wheel_url.rpartition('/')[2]}\n"  # it builds the same client, however it was installed
     both.pip("install", "--no-deps", wheel_url)
-    for package in (["--no-compile", build_wheel(source, tmp_path)], ["--editable", source]):
+    for package in (["--no-compile", build_wheel(tmp_path)], ["--editable", ROOT]):
         for command, expected in (
             (["install", "--no-deps", "--ignore-installed", *package], full),
             (["uninstall", "--yes", "ordinal-client"], full),
@@ -173,6 +199,53 @@ def test_the_client_and_a_full_ordinal_do_not_harm_each_other(wheel_url: str, tm
             both.pip(*command)
             assert both.run("-c", WHICH) == expected, command
     assert both.run("-c", f"import sys; sys.path.append({str(ROOT)!r})\n{WHICH}").startswith("full")
+
+
+def test_a_command_writes_the_wheel_that_a_venue_serves(wheel_url: str, tmp_path: Path) -> None:
+    written = ordinal("client-wheel", "new/wheels", cwd=tmp_path)
+    path = tmp_path / "new/wheels" / wheel_url.rpartition("/")[2]
+    assert (written.returncode, written.stdout) == (0, f"{path}\n")
+    with build_opener(ProxyHandler({})).open(wheel_url) as served:
+        assert path.read_bytes() == served.read()
+    refused = ordinal("client-wheel", str(path))
+    assert (refused.returncode, refused.stderr) == (2, f"{path}: file exists; allowed: a writable directory\n")
+
+
+def test_a_type_checker_knows_the_client_and_the_fixture(student: Environment, tmp_path: Path) -> None:
+    (tmp_path / "bot.py").write_text(TYPED_TEST)
+    checked = run(tmp_path, sys.executable, "-m", "mypy", "--python-executable", student.python, "bot.py")
+    assert checked.count('Revealed type is "decimal.Decimal"') == 2
+
+
+def start_sandbox(student: Environment, commands: Path) -> str:
+    """Start a sandbox with only the directory `commands` on PATH, and return the error."""
+    variables = os.environ | {"PATH": str(commands)}
+    return subprocess.check_output([student.python, "-c", START_SANDBOX], cwd=commands, env=variables, text=True)
+
+
+def test_a_missing_command_is_named_with_the_remedy(student: Environment, tmp_path: Path) -> None:
+    problem = "the sandbox needs the command `ordinal`, which is not on PATH"
+    assert start_sandbox(student, tmp_path) == f"{problem}; {INSTALL_SERVER}\n"
+
+
+@pytest.mark.parametrize(
+    ("script", "error"),
+    [
+        ("#!/bin/sh\necho ordinal 1.5.0", f"is release 1.5, {INCOMPATIBLE}; {INSTALL_SERVER}"),
+        ("#!/bin/sh\necho ordinal 3.0.0", f"is release 3.0, {INCOMPATIBLE}; install the wheel that `ordinal client-"),
+        (
+            "#!/bin/sh\necho first second",
+            f"names no release of Ordinal; {INSTALL_SERVER}. Its output ends with:\nfirst",
+        ),
+        ("#!/removed/python", f"names no release of Ordinal; {INSTALL_SERVER}. Its output ends with:\n[Errno 2]"),
+        ("#!/bin/sh\necho ordinal 2.10.1", "the sandbox did not start"),  # so this release was accepted
+    ],
+    ids=["earlier", "next major", "unrelated", "broken", "later minor"],
+)
+def test_the_release_of_the_command_is_checked(student: Environment, tmp_path: Path, script: str, error: str) -> None:
+    (tmp_path / "ordinal").write_text(f"{script}\n")
+    (tmp_path / "ordinal").chmod(0o700)
+    assert error in start_sandbox(student, tmp_path)
 
 
 def test_a_generated_client_has_every_operation(url: str, tmp_path: Path) -> None:

@@ -29,25 +29,16 @@ pytestmark = pytest.mark.long
 
 EPSI = {"tick": "0.01", "lot": "1", "largest_order": 1000}
 LIMITS = "\n[limits]\nstall_timeout_ms = 120_000\n"
-OWN_PACKAGES = ("exchange", "gateway", "operations")
 OWN_TESTS = """
-import sys
-
-import exchange, gateway, operations
-
-
-def test_own_packages():
-    assert [exchange.OWNER, gateway.OWNER, operations.OWNER] == ["firm"] * 3
+import exchange, gateway
+from ordinal.testing import TemporaryVenue
 
 
-def test_fixture(ordinal_venue):
-    import exchange, gateway
-    from ordinal.client import Transfer, connect
-    from ordinal.testing import TemporaryVenue
-
+def test_fixture_and_client(ordinal_venue):
     assert isinstance(ordinal_venue, TemporaryVenue)
-    assert "59990" in ordinal_venue.run_command("book", "BTC/USD")
-    assert all(package.__file__.startswith(sys.prefix) for package in (ordinal, exchange, gateway))
+    assert ordinal_venue.open_client("FIRM").buy("BTC/USD", 1, 60010).status == "filled"
+    assert "no difference" in ordinal_venue.run_command("audit")
+    assert [exchange.OWNER, gateway.OWNER] == ["firm", "firm"]
 """
 
 
@@ -55,7 +46,7 @@ def test_fixture(ordinal_venue):
 def site_packages(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Install the wheel in a new environment, which borrows this one's dependencies but not its editable install."""
     root = tmp_path_factory.mktemp("wheel")
-    wheel = build_wheel(root / "sources", root / "dist")
+    wheel = build_wheel(root / "dist")
     venv.create(root / "venv", symlinks=True)
     install = ["--python", root / "venv/bin/python", "install", "--quiet", "--no-deps", "--no-index", wheel]
     subprocess.run([sys.executable, "-m", "pip", *install], check=True, timeout=TIMEOUT_S)
@@ -83,18 +74,23 @@ def run(directory: Path, *command: str | Path, **variables: str) -> str:
     return done.stdout
 
 
-def test_wheel_installs_one_name(site_packages: Path) -> None:
-    assert [path.name for path in site_packages.iterdir() if path.suffix not in (".dist-info", ".pth")] == ["ordinal"]
+def write_own_modules(directory: Path) -> None:
+    """Write a project whose modules are named like the core's packages."""
+    (directory / "gateway").mkdir()
+    for name in ("exchange.py", "gateway/__init__.py"):
+        (directory / name).write_text('OWNER = "firm"\n')
 
 
-def test_project_keeps_its_packages_and_uses_the_fixture(site_packages: Path, tmp_path: Path) -> None:
-    for name in OWN_PACKAGES:
-        (tmp_path / name).mkdir()
-        (tmp_path / name / "__init__.py").write_text('OWNER = "firm"\n')
+def test_wheel_installs_three_packages(site_packages: Path) -> None:
+    installed = sorted(path.name for path in site_packages.iterdir() if path.suffix not in (".dist-info", ".pth"))
+    assert installed == ["exchange", "gateway", "ordinal"]
+
+
+def test_project_keeps_its_modules_and_uses_the_fixture(site_packages: Path, tmp_path: Path) -> None:
+    write_own_modules(tmp_path)
     (tmp_path / "test_firm.py").write_text(OWN_TESTS)
     command = [program(site_packages, "python"), "-m", "pytest", "-q", f"--basetemp={tmp_path / 'runs'}"]
-    # With PYTHONPATH, the venue's processes also find the project's packages, as if it were installed.
-    assert "2 passed" in run(tmp_path, *command, PYTHONPATH=str(tmp_path))
+    assert "1 passed" in run(tmp_path, *command, PYTHONPATH=str(tmp_path))
 
 
 def test_stock_quickfix_gets_a_fill_from_the_sandbox(site_packages: Path, tmp_path: Path) -> None:
@@ -113,9 +109,10 @@ def test_stock_quickfix_gets_a_fill_from_the_sandbox(site_packages: Path, tmp_pa
     assert (client.rejected, sandbox.returncode) == ([], 0)
 
 
-def test_demo_runs_in_an_empty_directory(site_packages: Path, tmp_path: Path) -> None:
-    ordinal, directory, log = program(site_packages, "ordinal"), tmp_path / "empty", tmp_path / "venue.log"
+def test_demo_runs_beside_modules_that_are_named_like_the_core(site_packages: Path, tmp_path: Path) -> None:
+    ordinal, directory, log = program(site_packages, "ordinal"), tmp_path / "firm", tmp_path / "venue.log"
     directory.mkdir()
+    write_own_modules(directory)
     command = [ordinal, "demo", "--port-base", str(free_port_base(PORT_OFFSETS))]
     with (
         log.open("w") as errors,
@@ -124,11 +121,12 @@ def test_demo_runs_in_an_empty_directory(site_packages: Path, tmp_path: Path) ->
         try:
             assert "Ctrl-C stops it\n" in demo.stdout, log.read_text()
             assert "ALFA" in run(directory, ordinal, "book", "venue.toml", "ALFA")
+            run(directory, ordinal, "audit", "venue.toml")
             run(directory, ordinal, "ledger", "venue.toml", "function", "register", "fee", "functions/tiered_fee.wat")
         finally:
             demo.send_signal(signal.SIGINT)
     assert demo.returncode == 0, log.read_text()
-    files = ["data", "demo.credentials.toml", "dropcopy.toml", "functions", "venue.toml"]
+    files = ["data", "demo.credentials.toml", "dropcopy.toml", "exchange.py", "functions", "gateway", "venue.toml"]
     assert sorted(path.name for path in directory.iterdir()) == files
 
 

@@ -123,7 +123,7 @@ def test_errors_and_help_name_only_options_that_exist() -> None:
     known = {name for command in COMMANDS.values() for name in list_options(command)}
     of_nats = {"--config", "--log"}
     of_compilers = {"--crate-type", "--export", "--import-memory", "--no-entry", "--strip-all"}
-    of_pip = {"--constraint"}
+    of_pip = {"--constraint", "--python"}
     assert named - known - of_nats - of_compilers - of_pip == {"--help"}
 
 

@@ -18,13 +18,16 @@ TESTED = {
     canonicalize_name(name): Version(version)
     for name, version in re.findall(r"^([\w.-]+).*=(.+)$", (ROOT / "constraints.txt").read_text(), re.MULTILINE)
 }
-INSTALL_COMMAND = re.compile(r"\b(?:pip[3x]?|uv tool) install ([^`\"\n]+)")
+INSTALL_COMMAND = re.compile(r"\b(?:pip[3x]?|uv tool) install (?:--pip-args \"|\"\$\()?([^`\"\n]+)")
 WITHOUT_CONSTRAINTS = {
     "http://127.0.0.1:9080/client/ordinal_client-1-py3-none-any.whl",  # goes into a member's own environment
     "${WHEEL_URL}",  # likewise
+    "ordinal client-wheel wheels)",  # likewise
     "msgpack zstandard",  # for reading a log without Ordinal
     "tzdata",  # the newest rules are the right ones
     "ordinal",  # a warning against this command
+    "{arguments}",  # a remedy, whose own tests check it
+    "{arguments} --python {python}",  # likewise
     "-e",  # only names a kind of installation
 }
 
@@ -58,7 +61,7 @@ def test_product_imports_only_declared_packages() -> None:
     imported = {module.partition(".")[0] for path in files for module in imports(path)}
     declared = {re.sub("-(py|cffi)$", "", it.name).replace("-", "_") for it in FOR_USERS}
     # Only a user who has pandas or pytest runs the code that imports them.
-    assert imported - declared - sys.stdlib_module_names == {"ordinal", "ordinal_client", "pandas", "pytest"}
+    assert imported - declared - sys.stdlib_module_names == {*PACKAGES, "pandas", "pytest"}
 
 
 def test_install_commands_use_the_constraints() -> None:

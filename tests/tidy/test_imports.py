@@ -1,12 +1,20 @@
 """Import rules beyond the layer contracts, which import-linter checks from pyproject.toml."""
 
+import ast
 import re
-import subprocess
-import sys
 
 import pytest
 
-from tests.tidy.sources import CLI_AND_CONFIG_LIBRARIES, ROOT, imports, modules, packages_loaded_by, within
+from tests.tidy.sources import (
+    CLI_AND_CONFIG_LIBRARIES,
+    ROOT,
+    imports,
+    list_files,
+    modules,
+    packages_loaded_by,
+    tree,
+    within,
+)
 
 SANS_IO_MODULES = (
     "exchange.records",
@@ -50,9 +58,7 @@ def test_sans_io_modules_import_no_event_loop_or_socket() -> None:
 @pytest.mark.parametrize("entry", [f"exchange.hosting.run_{kind}" for kind in ("decoders", "sequencer", "committer")])
 def test_a_hot_process_imports_no_cli_validation_or_http_library(entry: str) -> None:
     banned = CLI_AND_CONFIG_LIBRARIES | {"aiohttp", "prometheus_client", "argon2"}
-    loaded = packages_loaded_by(entry)
-    assert banned & loaded == set()
-    assert {name.split(".")[1] for name in loaded if name.startswith("ordinal.")} <= {"exchange", "runtime"}
+    assert banned & packages_loaded_by(entry) == set()
 
 
 @pytest.mark.parametrize(
@@ -62,9 +68,29 @@ def test_process_imports_no_cli_or_config_library(entry: str) -> None:
     assert CLI_AND_CONFIG_LIBRARIES & packages_loaded_by(entry) == set()
 
 
-def test_members_client_imports_nothing_of_the_server() -> None:
-    loaded = packages_loaded_by("ordinal.client.member")
-    assert {name.split(".")[1] for name in loaded if name.startswith("ordinal.")} == {"api", "client", "runtime"}
+@pytest.mark.parametrize("entry", ["ordinal.client.member", "ordinal.testing", "ordinal.pytest_plugin"])
+def test_the_clients_wheel_loads_nothing_of_the_core(entry: str) -> None:
+    """import-linter does not see what the `__init__.py` of a parent package imports."""
+    assert {"exchange", "gateway"} & packages_loaded_by(entry) == set()
+
+
+def read_definitions(*names: str) -> dict[str, list[str]]:
+    """Return the code of each function, class and constant of some modules, without signatures and docstrings."""
+    definitions = {}
+    for node in (node for name in names for node in tree(modules()[name]).body):
+        if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef):
+            statements = node.body[1:] if ast.get_docstring(node) else node.body
+            definitions[node.name] = [*map(ast.unparse, statements)]
+        elif isinstance(node, ast.Assign):
+            definitions[ast.unparse(node.targets[0])] = [ast.unparse(node.value)]
+    return definitions
+
+
+def test_the_clients_helpers_equal_those_of_the_core() -> None:
+    originals = read_definitions("exchange.runtime.patterns", "exchange.runtime.reasons", "exchange.runtime.tasks")
+    copies = read_definitions("ordinal.client.runtime")
+    copies["matching"] = read_definitions("ordinal.api.schemas")["matching"]
+    assert copies == {name: originals[name] for name in copies}
 
 
 def test_supervisor_imports_no_other_command() -> None:
@@ -82,12 +108,11 @@ def test_nats_is_imported_only_when_a_venue_uses_it(entry: str) -> None:
     assert "nats" not in packages_loaded_by(entry)
 
 
-@pytest.mark.parametrize("name", ["exchange", "gateway"])
-def test_a_checkout_cannot_load_a_package_under_a_second_name(name: str) -> None:
-    done = subprocess.run(
-        [sys.executable, "-c", f"import {name}"], cwd=ROOT, capture_output=True, text=True, check=False
-    )
-    assert done.stderr.endswith(f"ImportError: import this package as ordinal.{name}\n")
+def test_the_checkout_has_no_other_package_that_could_hide_a_members_own() -> None:
+    """An editable install puts the whole checkout on Python's path (decision 105)."""
+    importable = [path for path in list_files("*.py") if path.parent == ROOT]
+    importable += [path.parent for path in list_files("*/__init__.py") if path.parents[1] == ROOT]
+    assert [path.name for path in importable] == ["exchange", "gateway", "ordinal"]
 
 
 def test_applications_do_not_reach_into_the_journal_of_a_session() -> None:

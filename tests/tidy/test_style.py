@@ -77,7 +77,7 @@ def test_only_the_tasks_module_and_task_groups_create_tasks() -> None:
     violations = [
         f"{name}:{node.lineno}: use spawn or start_awaited"
         for name, path in modules().items()
-        if name != "exchange.runtime.tasks"
+        if name not in ("exchange.runtime.tasks", "ordinal.client.runtime")
         for node in ast.walk(tree(path))
         if isinstance(node, ast.Attribute | ast.alias)
         and (node.attr if isinstance(node, ast.Attribute) else node.name) in ("create_task", "ensure_future")

@@ -1,7 +1,10 @@
 """The tutorial for testers of FIX clients works as printed."""
 
 import asyncio
+import os
 import re
+import shlex
+import shutil
 from asyncio.subprocess import PIPE, Process
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -13,6 +16,7 @@ from playwright.async_api import async_playwright, expect
 from tests.kit.browser import FLAGS, expect_rows, find_chromium, watch_page
 from tests.kit.guide import Guide, Terminal, take_picture
 from tests.kit.quickfix_binding import needs_quickfix
+from tests.tidy.sources import ROOT
 
 pytestmark = [pytest.mark.long, needs_quickfix]
 
@@ -41,11 +45,22 @@ async def start_client(terminal: Terminal, command: str) -> AsyncIterator[Proces
             await client.wait()
 
 
+def install_project(guide: Guide, terminal: Terminal) -> None:
+    """Create and activate the reader's environment. The project has installed its own package `gateway`."""
+    terminal.run(*guide.take("Install"))
+    environment = terminal.directory / "oms-env"
+    (site,) = environment.glob("lib/*/site-packages")
+    (site / "gateway").mkdir()
+    (site / "gateway/__init__.py").touch()
+    terminal.environment["PATH"] = f"{environment}/bin:{terminal.environment['PATH']}"
+
+
 async def test_quickfix_client_is_answered_by_hand_by_rules_and_in_pytest(tmp_path: Path) -> None:
     guide, terminal = Guide("docs/testing/tutorial.md"), Terminal(tmp_path)
     terminal.save("oms.py", *guide.take(SEND, "python"))
     terminal.save("rules.toml", *guide.take(DICTATE, "toml"))
     terminal.save("test_oms.py", *guide.take(AUTOMATE, "python"))
+    install_project(guide, terminal)
     problems: list[str] = []
 
     async with async_playwright() as playwright:
@@ -74,6 +89,26 @@ async def test_quickfix_client_is_answered_by_hand_by_rules_and_in_pytest(tmp_pa
             await browser.close()
     assert problems == []
 
+    terminal.save("exchange.py", "")
+    terminal.environment["PYTHONPATH"] = str(tmp_path)
     (passed,) = guide.take(AUTOMATE, "text")
     assert passed.strip() in terminal.run(*guide.take(AUTOMATE))
     assert guide.list_untested() == []
+
+
+@pytest.mark.soak
+def test_pipx_gives_the_server_its_own_environment(tmp_path: Path) -> None:
+    install_server, install_fixture = Guide("docs/testing/test-exchange.md").take("Install")
+    terminal = Terminal(tmp_path)
+    terminal.run("python -m venv tools && tools/bin/pip install pipx && python -m venv project")
+    terminal.environment |= {
+        "PATH": f"{tmp_path}/project/bin:{tmp_path}/tools/bin:{tmp_path}/commands:{os.defpath}",
+        "PIPX_HOME": f"{tmp_path}/pipx",
+        "PIPX_BIN_DIR": f"{tmp_path}/commands",
+        "PIPX_MAN_DIR": f"{tmp_path}/manuals",
+    }
+    terminal.run(f"cd {shlex.quote(str(ROOT))}\n{install_server}")
+    terminal.run(install_fixture)
+    for name in ("market_maker.py", "test_market_maker.py"):
+        shutil.copy(ROOT / "examples" / name, tmp_path)
+    assert "4 passed" in terminal.run("pytest -q test_market_maker.py")

@@ -7,9 +7,10 @@ import msgspec
 import pytest
 
 from gateway.limits import GatewayLimits
+from ordinal.config.errors import ConfigErrors
 from ordinal.config.limits import check_limits, read_limits
 from ordinal.config.loader import check_self_contained, load_venue
-from ordinal.errors import ConfigError, ConfigErrors
+from ordinal.errors import ConfigError
 from tests.kit.configs import DEMO, write_demo
 from tests.kit.operations import add_credentials
 from tests.ordinal.config.errors import config_errors

@@ -149,7 +149,7 @@ def test_a_missing_driver_is_named(monkeypatch, capsys):
     assert run_command(["dropcopy", "status", str(CONFIG), "--db", "postgresql://host/books"]) == 2
     assert capsys.readouterr().err == (
         "database: PostgreSQL needs psycopg; in the directory of Ordinal's constraints.txt, "
-        "run: pip install --constraint constraints.txt 'psycopg[binary]'\n"
+        f"run: {shlex.quote(sys.executable)} -m pip install --constraint constraints.txt 'psycopg[binary]'\n"
     )
 
 

@@ -1,7 +1,9 @@
 """Finding a server, and real servers that run the generated configs, with TLS."""
 
 import asyncio
+import shlex
 import subprocess
+import sys
 from collections.abc import AsyncIterator, Iterator
 from contextlib import ExitStack, asynccontextmanager, suppress
 from dataclasses import replace
@@ -53,7 +55,7 @@ def test_an_old_server_alone_is_an_error(tmp_path: Path, monkeypatch: pytest.Mon
     assert caught.value.lines == (
         f"nats-server 2.9.10 ({program}) is too old; install 2.12 or newer, "
         "or for a trial, in the directory of Ordinal's constraints.txt, "
-        "run: pip install --constraint constraints.txt not-installed",
+        f"run: {shlex.quote(sys.executable)} -m pip install --constraint constraints.txt not-installed",
     )
 
 

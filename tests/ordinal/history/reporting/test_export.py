@@ -1,6 +1,8 @@
 """`ordinal export` on logs with chosen times: rows, formats, trading days, cuts and unreadable history."""
 
 import csv
+import shlex
+import sys
 from datetime import date
 from decimal import Decimal
 from pathlib import Path
@@ -133,7 +135,7 @@ async def test_parquet_without_pyarrow_names_the_extra(market: Market, monkeypat
     monkeypatch.setattr(export, "find_spec", lambda name: None)
     error = (
         "--format: parquet needs pyarrow; in the directory of Ordinal's constraints.txt, "
-        "run: pip install --constraint constraints.txt pyarrow\n"
+        f"run: {shlex.quote(sys.executable)} -m pip install --constraint constraints.txt pyarrow\n"
     )
     assert await market.run("export", "--format", "parquet") == (2, "", error)
 
