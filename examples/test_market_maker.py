@@ -1,6 +1,7 @@
 """Tests a bot against a temporary Ordinal venue: see docs/testing/test-exchange.md.
 
-Install the Ordinal wheel and pytest, copy this file and market_maker.py into your project, and run pytest.
+Install the fixture (docs/testing/test-exchange.md), copy this file and market_maker.py into your project, and run
+pytest.
 """
 
 import pytest

@@ -1,6 +1,6 @@
 """Tests a QuickFIX client against a temporary Ordinal venue: see docs/testing/test-exchange.md.
 
-Install the Ordinal wheel, pytest and quickfix-tls, copy this file into your project, and run pytest.
+Install the fixture (docs/testing/test-exchange.md) and quickfix-tls, copy this file into your project, and run pytest.
 """
 
 import queue
