@@ -260,11 +260,13 @@ clean:
 	rm -rf $(VENV) build .mypy_cache .ruff_cache .pytest_cache .hypothesis
 
 # Recreate the venv after an interrupted install: pip treats partly installed packages as complete.
-# pip records the checkout's absolute path, and Python 3.11 does not start if the locale cannot decode that.
-# A relative path avoids the name of a directory such as Zoë.
+# The egg-info that release 1.x left in a checkout would be taken for the installed version.
+# The .pth file of the editable install is rewritten with a relative path: Python 3.11 does not start if the locale
+# cannot decode the absolute one.
 define install
 	@test ! -e $(VENV)/.installing || $(PYTHON) -m venv --clear $(VENV)
 	@touch $(VENV)/.installing
+	@rm -rf ordinal_exchange.egg-info
 	@echo 'installing packages into $(VENV): this is repeated only when dependencies change'
 	$(BIN)/pip install --quiet --disable-pip-version-check --constraint $(CONSTRAINTS) --editable '$(1)' $(2)
 	@for file in $(VENV)/lib/*/site-packages/*ordinal_exchange.pth; do \

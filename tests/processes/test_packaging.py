@@ -20,6 +20,7 @@ DEMO_FILES = (
     "demo.toml", "demo.credentials.toml", "dropcopy.toml", "functions/split_payment.wat", "functions/tiered_fee.wat",
 )  # fmt: skip
 NEW_MODULES = [f"{package}/added/{name}.py" for package in PACKAGES for name in ("__init__", "nested/__init__")]
+STRAY_FILES = ("config/my.credentials.toml", "config/functions/my.wasm", "exchange/tls.key", "ordinal/game/static/.env")
 WRITE_DEMO = """
 from ordinal.cli import init_command
 init_command.serve_venue = lambda *arguments, **options: None
@@ -82,6 +83,14 @@ def copy_build_context(sources: Path, directory: Path) -> Path:
     return directory
 
 
+def add_stray_files(source: Path) -> Path:
+    """Add bytecode and an operator's own files, none of which may be packed."""
+    run(source, sys.executable, "-m", "compileall", "-q", "ordinal/game")
+    for name in STRAY_FILES:
+        (source / name).touch()
+    return source
+
+
 def build_sdist(source: Path) -> Path:
     """Build a source distribution, with the requirements that pip would install for it."""
     run(source, sys.executable, "-m", "pip", "install", "--quiet", "--target", "../tools", "hatchling")
@@ -90,22 +99,23 @@ def build_sdist(source: Path) -> Path:
     return next(source.parent.glob("*.tar.gz"))
 
 
-@pytest.mark.parametrize("way", soak_after(1, ["zip", "checkout", "sdist", "image"]))
+@pytest.mark.parametrize("way", soak_after(2, ["zip", "sdist", "checkout", "image"]))
 def test_wheel_has_every_file(
     sources: Path, archive: Path, expected: dict[str, bytes], tmp_path: Path, way: str
 ) -> None:
     if way == "checkout":
         source = shutil.copytree(sources, tmp_path / "main", ignore=shutil.ignore_patterns(".git"))
-        run(source, sys.executable, "-m", "compileall", "-q", "gateway")  # bytecode must stay out of the wheel
+        add_stray_files(source)
     elif way == "sdist":
-        source = build_sdist(unpack(archive, tmp_path))
-        assert "/constraints.txt\n" in run(tmp_path, "tar", "-tf", source)
+        source = build_sdist(add_stray_files(unpack(archive, tmp_path)))
+        listed = run(tmp_path, "tar", "-tf", source)
+        assert [name for name in ("constraints.txt", *STRAY_FILES) if f"/{name}\n" in listed] == ["constraints.txt"]
     else:
         source = archive if way == "zip" else copy_build_context(sources, tmp_path)
     run(tmp_path, sys.executable, "-m", "pip", "wheel", "--quiet", "--no-deps", "--no-cache-dir", source)
     with zipfile.ZipFile(next(tmp_path.glob("*.whl"))) as wheel:
         files = {name: wheel.read(name) for name in wheel.namelist() if ".dist-info/" not in name}
-    assert sorted(files) == sorted(expected)
+    assert sorted(files) == sorted(expected), "list new data files under `include` in pyproject.toml"
     assert [name for name in files if files[name] != expected[name]] == []
 
 
