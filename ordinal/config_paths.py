@@ -1,7 +1,7 @@
 """Locates the files and directories that belong to a config, which may be a symbolic link.
 
 A link counts as a plain file at its own path. Release 1.1 looked beside the link's target, so what is only there
-stays in use. Every layer above `exchange.runtime.files` may import this module.
+stays in use.
 
 No path depends on the working directory, because a venue that starts in an empty data directory issues its IDs again.
 """

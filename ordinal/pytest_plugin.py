@@ -1,5 +1,7 @@
 """The `ordinal_venue` fixture. pytest loads this module in every run, so it imports the venue only when it is used."""
 
+from __future__ import annotations  # an old pytest lacks some of these types, and must still start
+
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
@@ -18,7 +20,7 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 @pytest.fixture(scope="session")
-def ordinal_sandbox(tmp_path_factory: pytest.TempPathFactory) -> Iterator["TemporaryVenue"]:
+def ordinal_sandbox(tmp_path_factory: pytest.TempPathFactory) -> Iterator[TemporaryVenue]:
     """Run the sandbox that the tests of one pytest process use in turn. It is not reset."""
     from ordinal.testing import TemporaryVenue
 
@@ -27,7 +29,7 @@ def ordinal_sandbox(tmp_path_factory: pytest.TempPathFactory) -> Iterator["Tempo
 
 
 @pytest.fixture
-def ordinal_venue(request: pytest.FixtureRequest, ordinal_sandbox: "TemporaryVenue") -> Iterator["TemporaryVenue"]:
+def ordinal_venue(request: pytest.FixtureRequest, ordinal_sandbox: TemporaryVenue) -> Iterator[TemporaryVenue]:
     """Yield an Ordinal venue that has just been reset, with its sessions kept. Then close the test's own clients.
 
     The `ordinal` marker takes the arguments of its `reset`.

@@ -11,7 +11,7 @@ from exchange.runtime.operating_system import die_with_parent
 from exchange.telemetry.log import hide_routine_events
 
 SUPERVISOR_PID = "ORDINAL_SUPERVISOR_PID"
-"""The environment variable in which a supervisor passes its process ID to a child."""
+"""The environment variable in which a supervisor passes its process ID to a child. The pytest fixture does too."""
 STOP_GATEWAY = signal.SIGURG
 """The signal with which a supervisor stops only the gateway of a process. One that has no handler yet ignores it."""
 _POLL_S = 0.25

@@ -1,4 +1,4 @@
-"""The constraint on a text field, which records, configs and HTTP messages share."""
+"""The constraint on a text field. `ordinal.api.schemas` has a copy for the member's client."""
 
 import msgspec
 

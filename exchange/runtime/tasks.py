@@ -1,7 +1,7 @@
 """Starts tasks so that none can fail unnoticed (architecture, background work).
 
 asyncio reports a task's exception only when the task is freed, which is never while its owner refers to it. Only this
-module and a TaskGroup therefore create tasks.
+module and a TaskGroup therefore create tasks. The member's client has copies in `ordinal.client.runtime`.
 """
 
 import asyncio

@@ -19,9 +19,8 @@ from exchange.records.trading.entities import (
     Token,
 )
 from exchange.records.trading.operator_commands import MAX_AUCTION_S
-from exchange.runtime.patterns import matching
 from exchange.runtime.times import UtcNs
-from ordinal.api.schemas import Request
+from ordinal.api.schemas import Request, matching
 
 PREFIX = "/api/v1/admin"
 RANKING_PATH = "/api/v1/operator/ranking"

@@ -4,7 +4,7 @@ import gc
 import os
 import sys
 
-from ordinal.core_check import find_hiding_file
+from ordinal.core_check import explain_hidden_core
 from ordinal.errors import UsageError
 
 
@@ -14,6 +14,7 @@ def main() -> None:
     Garbage collection is disabled during imports, where it would free nothing and take a quarter of the time.
     """
     _reopen_standard_streams()
+    _pass_on_isolation()
     _refuse_hidden_core()
     gc.disable()
     from exchange.runtime.operating_system import raise_descriptor_limit
@@ -37,11 +38,17 @@ def main() -> None:
     sys.exit(run_command(sys.argv[1:]))
 
 
+def _pass_on_isolation() -> None:
+    """If this interpreter ignores Python's environment variables, as pipx makes it, keep them from the children too."""
+    if sys.flags.ignore_environment:
+        for name in [name for name in os.environ if name.startswith("PYTHON")]:
+            del os.environ[name]
+
+
 def _refuse_hidden_core() -> None:
     """Exit if the user's own module would be imported as a part of Ordinal. The child processes would import it too."""
-    if file := find_hiding_file():
-        remedy = "remove its project from PYTHONPATH, or install Ordinal in an environment of its own"
-        print(f"ordinal: {file} hides Ordinal's package of the same name; {remedy}", file=sys.stderr)
+    if problem := explain_hidden_core():
+        print(f"ordinal: {problem}", file=sys.stderr)
         sys.exit(UsageError.exit_code)
 
 

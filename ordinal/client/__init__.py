@@ -1,10 +1,12 @@
 """The clients of the ledger API (docs/venue/ledger.md) and the operator API (docs/venue/operator-api.md).
 
-They need the server's packages and the member's client does not, so this package imports their names only on demand.
+They need the core and the member's client does not, so this package imports their names only on demand.
 """
 
 from importlib.util import find_spec
 from typing import TYPE_CHECKING
+
+from ordinal.core_check import explain_hidden_core
 
 if TYPE_CHECKING:
     from ordinal.client.operator_names import *  # noqa: F403
@@ -12,6 +14,8 @@ else:
 
     def __getattr__(name: str) -> object:
         if name.isidentifier() and find_spec(f"{__name__}.{name}") is None:  # a submodule is imported as usual
+            if problem := explain_hidden_core():
+                raise ImportError(problem)
             from ordinal.client import operator_names
 
             if name in (*operator_names.__all__, "__all__"):

@@ -1,4 +1,4 @@
-"""What the member's client needs of `exchange.runtime`, repeated here because it imports nothing from the core.
+"""Copies of some helpers in `exchange.runtime`, which the member's client may not import.
 
 A member's project may have its own package `exchange` (decision 105). Change the originals and these copies together:
 a test compares them.

@@ -230,7 +230,7 @@ class _BySession(Request, frozen=True):
 
 
 async def get_sandbox(context: Context, parameters: Request) -> Ports:
-    """Return the sandbox's ports."""
+    """Return the sandbox's ports, and what else a client needs to know of it."""
     return Ports(context.ports, context.authority, sorted(FIELD_NAMES.values()))
 
 

@@ -24,10 +24,17 @@ _GUIDE = "docs/testing/test-exchange.md, Install"
 
 
 class Command(NamedTuple):
-    """The words with which an `ordinal` command line begins, and its environment variables."""
+    """The words with which an `ordinal` command line begins, and the environment variables that it overrides.
+
+    It does not keep the other variables, because pytest prints the arguments in a traceback, and some are secrets.
+    """
 
     words: tuple[str, ...]
-    variables: dict[str, str]
+    overrides: dict[str, str]
+
+    def build_environment(self) -> dict[str, str]:
+        """Return all environment variables of the command."""
+        return os.environ | self.overrides
 
 
 class _Release(NamedTuple):
@@ -45,12 +52,13 @@ def find_command(directory: Path) -> Command:
 
 
 def _build_own_command(directory: Path) -> Command:
-    """Keep those entries of PYTHONPATH that do not hide the core, because Ordinal itself may come from one."""
-    variables = dict(os.environ)
-    if entries := variables.get("PYTHONPATH"):
-        kept = [entry for entry in entries.split(os.pathsep) if not find_hiding_file([str(directory / entry)])]
-        variables["PYTHONPATH"] = os.pathsep.join(kept)
-    return Command((sys.executable, "-P", "-m", "ordinal.cli.console_script"), variables)
+    """Return this Python's own Ordinal, without the entries of PYTHONPATH that hide the core.
+
+    The other entries stay, because Ordinal itself may come from one.
+    """
+    entries = filter(None, os.environ.get("PYTHONPATH", "").split(os.pathsep))
+    kept = [entry for entry in entries if not find_hiding_file([str(directory / entry)])]
+    return Command((sys.executable, "-P", "-m", "ordinal.cli.console_script"), {"PYTHONPATH": os.pathsep.join(kept)})
 
 
 def _find_command_on_path(directory: Path) -> Command:
@@ -59,9 +67,8 @@ def _find_command_on_path(directory: Path) -> Command:
     if program is None:
         problem = "the sandbox needs the command `ordinal`, which is not on PATH"
         raise CheckFailedError(f"{problem}; {_advise_installation(needed)}")
-    # These two describe the Python of the tests, and the command has its own.
-    variables = {name: value for name, value in os.environ.items() if name not in ("PYTHONPATH", "PYTHONHOME")}
-    command = Command((str(Path(program).absolute()),), variables)
+    # The command has its own Python, so the settings of this one do not apply. An empty variable counts as unset.
+    command = Command((str(Path(program).absolute()),), {"PYTHONPATH": "", "PYTHONHOME": ""})
     _check_release(command, directory, needed)
     return command
 
@@ -88,7 +95,7 @@ def _ask_version(command: Command, directory: Path) -> str:
         return subprocess.run(
             [*command.words, "--version"],
             cwd=directory,
-            env=command.variables,
+            env=command.build_environment(),
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,

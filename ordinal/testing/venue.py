@@ -236,7 +236,7 @@ class TemporaryVenue:
         done = subprocess.run(
             [*self._command.words, *arguments],
             cwd=self.directory,
-            env=self._command.variables | {"ORDINAL_CONFIG": _CONFIG},
+            env=self._command.build_environment() | {"ORDINAL_CONFIG": _CONFIG},
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,
@@ -327,7 +327,7 @@ def _run_sandbox(command: Command, directory: Path, options: Sequence[str]) -> I
     """Run `ordinal sandbox`, and yield its URL once it is open. On Linux, it dies if the test process is killed."""
     log = directory / "venue.log"
     words = [*command.words, "sandbox", "--port-base", "0", "--data", str(directory), *options]
-    environment = command.variables | {_SUPERVISOR_PID: str(os.getpid())}
+    environment = command.build_environment() | {_SUPERVISOR_PID: str(os.getpid())}
     with log.open("ab") as output:
         process = subprocess.Popen(
             words, cwd=directory, env=environment, stdin=subprocess.DEVNULL, stdout=output, stderr=output

@@ -12,7 +12,7 @@ from pathlib import Path
 
 
 def _find_candidates() -> Iterator[ModuleSpec | None]:
-    for finder in sys.meta_path:  # an editable install has a finder of its own
+    for finder in sys.meta_path:  # an editable install of release 1.x has a finder of its own
         if finder is PathFinder:
             yield from (PathFinder.find_spec("ordinal", [entry]) for entry in sys.path)
         elif hasattr(finder, "find_spec"):
@@ -37,3 +37,5 @@ def _load() -> None:
 
 if __name__ == "ordinal":
     _load()
+elif __name__ == "__main__":
+    sys.exit("this environment has only the client; run the command `ordinal` of a full Ordinal")

@@ -24,15 +24,17 @@ _SOURCES = (
     "py.typed",
     "core_check.py",
     "errors.py",
-    "pytest_plugin.py",
     "api/*.py",
     "client/*.py",
     "testing/*.py",
 )
-_OPERATOR_MODULES = ("admin", "ledger", "operator_")
-"""How the names of the modules begin that a member does not need. Most import the core."""
-_ENTRY_POINTS = "[pytest11]\nordinal = ordinal.pytest_plugin\n"
-"""As in pyproject.toml. pytest loads a name only once, so both distributions can be installed."""
+_OPERATOR_PREFIXES = ("admin", "ledger", "operator_")
+"""The name prefixes of the modules that only an operator needs. Most import the core."""
+_ENTRY_POINTS = f"[pytest11]\nordinal = {_PACKAGE}.pytest_plugin\n"
+"""pytest imports this module in every run, even where `ordinal` is an unrelated module, so it has the wheel's own name.
+
+The plugin's name is that in pyproject.toml. pytest loads it only once, so a full Ordinal can be installed too.
+"""
 _STUBS = {
     "ordinal-stubs/py.typed": "partial\n",
     "ordinal-stubs/__init__.pyi": f"from {_PACKAGE} import *\n",
@@ -82,10 +84,12 @@ def _read_sources() -> dict[str, str]:
     """Return the text of each file, by its path in the wheel."""
     files = {"ordinal.py": Path(__file__).with_name("client_loader.py").read_text("utf-8")}
     found = (file for pattern in _SOURCES for file in sorted(_ROOT.glob(pattern)))
-    for file in (file for file in found if not file.name.startswith(_OPERATOR_MODULES)):
+    for file in (file for file in found if not file.name.startswith(_OPERATOR_PREFIXES)):
         path = file.relative_to(_ROOT)
         # Relative imports hold under both names: Python loads the package as `ordinal`, and editors read it in place.
         files[f"{_PACKAGE}/{path}"] = _IMPORT.sub(r"\1" + "." * len(path.parts), file.read_text("utf-8"))
+    # The plugin keeps its absolute imports, or it would load a second copy of the classes that a test imports.
+    files[f"{_PACKAGE}/pytest_plugin.py"] = (_ROOT / "pytest_plugin.py").read_text("utf-8")
     files[f"{_PACKAGE}/client/__init__.py"] = ""  # the original exports the operator's clients
     return files | _STUBS
 

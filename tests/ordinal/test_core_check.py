@@ -2,12 +2,15 @@
 
 import os
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
 
 from ordinal.testing import TemporaryVenue
+from tests.kit.configs import write_demo
 from tests.kit.program import ORDINAL, environment
+from tests.kit.running_venue import RunningVenue
 
 
 def write_module(file: Path) -> Path:
@@ -28,9 +31,25 @@ def test_a_command_names_the_file_that_hides_the_core(tmp_path: Path, name: str)
     done = ask_version(tmp_path)
     assert (done.returncode, done.stderr) == (
         2,
-        f"ordinal: {file} hides Ordinal's package of the same name; "
-        "remove its project from PYTHONPATH, or install Ordinal in an environment of its own\n",
+        f"ordinal: {file} hides Ordinal's package `{name.partition('/')[0].removesuffix('.py')}`; "
+        f"remove {tmp_path} from PYTHONPATH, or put `PYTHONPATH=` before the command\n",
     )
+
+
+def test_the_operators_client_names_the_file_that_hides_the_core(tmp_path: Path) -> None:
+    file = write_module(tmp_path / "exchange.py")
+    command = [sys.executable, "-c", "from ordinal.client import connect_admin"]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
+    assert f"ImportError: {file} hides Ordinal's package `exchange`; rename your module, " in done.stderr
+
+
+@pytest.mark.long
+def test_processes_ignore_pythonpath_if_their_command_does(tmp_path: Path) -> None:
+    """pipx starts a command with `python -E`."""
+    write_module(tmp_path / "project/exchange.py")
+    program = ("env", f"PYTHONPATH={tmp_path / 'project'}", sys.executable, "-E", ORDINAL)
+    with RunningVenue(tmp_path / "data", write_demo(tmp_path, layout="single"), program=program) as venue:
+        venue.wait_for_banner()
 
 
 @pytest.mark.long

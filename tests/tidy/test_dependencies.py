@@ -18,11 +18,12 @@ TESTED = {
     canonicalize_name(name): Version(version)
     for name, version in re.findall(r"^([\w.-]+).*=(.+)$", (ROOT / "constraints.txt").read_text(), re.MULTILINE)
 }
-INSTALL_COMMAND = re.compile(r"\b(?:pip[3x]?|uv tool) install (?:--pip-args \"|\"\$\()?([^`\"\n]+)")
+INSTALL_COMMAND = re.compile(r"\b(?:pip[3x]?|uv tool) install (?:--force --pip-args \"|\"\$\()?([^`\"\n]+)")
 WITHOUT_CONSTRAINTS = {
     "http://127.0.0.1:9080/client/ordinal_client-1-py3-none-any.whl",  # goes into a member's own environment
     "${WHEEL_URL}",  # likewise
     "ordinal client-wheel wheels)",  # likewise
+    "PYTHONPATH= ordinal client-wheel wheels)",  # likewise
     "msgpack zstandard",  # for reading a log without Ordinal
     "tzdata",  # the newest rules are the right ones
     "ordinal",  # a warning against this command

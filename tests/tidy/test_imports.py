@@ -1,18 +1,21 @@
 """Import rules beyond the layer contracts, which import-linter checks from pyproject.toml."""
 
 import ast
+import io
 import re
+import zipfile
 
 import pytest
 
+from ordinal.web.client_wheel import build_wheel
 from tests.tidy.sources import (
     CLI_AND_CONFIG_LIBRARIES,
+    PACKAGES,
     ROOT,
     imports,
     list_files,
     modules,
     packages_loaded_by,
-    tree,
     within,
 )
 
@@ -69,25 +72,29 @@ def test_process_imports_no_cli_or_config_library(entry: str) -> None:
 
 
 @pytest.mark.parametrize("entry", ["ordinal.client.member", "ordinal.testing", "ordinal.pytest_plugin"])
-def test_the_clients_wheel_loads_nothing_of_the_core(entry: str) -> None:
+def test_the_clients_wheel_has_all_that_its_modules_load(entry: str) -> None:
     """import-linter does not see what the `__init__.py` of a parent package imports."""
-    assert {"exchange", "gateway"} & packages_loaded_by(entry) == set()
+    loaded = {name for name in packages_loaded_by(entry) if within(name, *PACKAGES)}
+    files = zipfile.ZipFile(io.BytesIO(build_wheel().content)).namelist()
+    paths = (file.removesuffix(".py").removesuffix("/__init__") for file in files)
+    assert loaded <= {path.replace("ordinal_client/", "ordinal/").replace("/", ".") for path in paths}
 
 
-def read_definitions(*names: str) -> dict[str, list[str]]:
-    """Return the code of each function, class and constant of some modules, without signatures and docstrings."""
+def read_definitions(*names: str) -> dict[str, str]:
+    """Return the code of each function, class and constant of some modules, without its docstring."""
     definitions = {}
-    for node in (node for name in names for node in tree(modules()[name]).body):
+    for node in (node for name in names for node in ast.parse(modules()[name].read_text()).body):
         if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef):
-            statements = node.body[1:] if ast.get_docstring(node) else node.body
-            definitions[node.name] = [*map(ast.unparse, statements)]
+            node.body = node.body[1:] if ast.get_docstring(node) else node.body
+            definitions[node.name] = ast.unparse(node)
         elif isinstance(node, ast.Assign):
-            definitions[ast.unparse(node.targets[0])] = [ast.unparse(node.value)]
+            definitions[ast.unparse(node.targets[0])] = ast.unparse(node)
     return definitions
 
 
 def test_the_clients_helpers_equal_those_of_the_core() -> None:
     originals = read_definitions("exchange.runtime.patterns", "exchange.runtime.reasons", "exchange.runtime.tasks")
+    originals["spawn"] = originals["spawn"].replace("=fail_process", "")  # a client must not end its program
     copies = read_definitions("ordinal.client.runtime")
     copies["matching"] = read_definitions("ordinal.api.schemas")["matching"]
     assert copies == {name: originals[name] for name in copies}

@@ -95,6 +95,10 @@ async def test_quickfix_client_is_answered_by_hand_by_rules_and_in_pytest(tmp_pa
     assert passed.strip() in terminal.run(*guide.take(AUTOMATE))
     assert guide.list_untested() == []
 
+    terminal.save("ordinal.py", "")  # the plugin must not break a project that has taken this name too
+    terminal.save("test_plain.py", "def test_nothing(): pass")
+    assert "1 passed" in terminal.run("pytest -q test_plain.py")
+
 
 @pytest.mark.soak
 def test_pipx_gives_the_server_its_own_environment(tmp_path: Path) -> None:
