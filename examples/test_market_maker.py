@@ -1,7 +1,6 @@
 """Tests a bot against a temporary Ordinal venue: see docs/testing/test-exchange.md.
 
-Install the fixture (docs/testing/test-exchange.md), copy this file and market_maker.py into your project, and run
-pytest.
+Install the fixture, copy this file and market_maker.py into your project, and run pytest.
 """
 
 import pytest

@@ -1,6 +1,6 @@
 """Tests a QuickFIX client against a temporary Ordinal venue: see docs/testing/test-exchange.md.
 
-Install the fixture (docs/testing/test-exchange.md) and quickfix-tls, copy this file into your project, and run pytest.
+Install the fixture and quickfix-tls, copy this file into your project, and run pytest.
 """
 
 import queue
