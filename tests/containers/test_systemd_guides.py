@@ -108,6 +108,7 @@ def test_venue_is_backed_up_and_restored_under_the_unit(tmp_path: Path) -> None:
         sleep 1
         as_user env -i --chdir / PATH=/usr/bin:/bin sh -c '{cron_command}' | grep -o 'continues the audit'
         ordinal ledger deposit ACME 7 USD --ref before-the-backup > /dev/null
+        sleep 1  # a backup is named after its second
         as_root backup --add /var/backups/ordinal 2>&1 | grep -o 'continuing as.*\\|continues the audit'
         as_root backup only-for-root > /dev/null
         newest=$(ls /var/backups/ordinal | tail -n 1)

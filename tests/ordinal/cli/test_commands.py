@@ -262,12 +262,15 @@ def test_tail_last_shows_the_latest_records(venue: RunningVenue) -> None:
     assert positions("--stream", "refdata", "--last", "16", "--from", str(refdata[5])) == refdata[5:]
     assert positions("--last", "3", "--to", "9") == [6, 7, 8]
     assert positions("--last", "3", "--to", "9", "--follow") == [6, 7, 8]
-    log = venue.data / "log"
-    aside = log.rename(venue.data / "aside")  # tail must query the running venue instead of scanning a segment
-    try:
-        assert len(positions("--last", "3")) == 3
-    finally:
-        aside.rename(log)
+
+
+@pytest.mark.long
+def test_tail_last_asks_the_running_venue_instead_of_scanning_a_segment(
+    venue: RunningVenue, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setattr("ordinal.history.tail.read_log", lambda _: pytest.fail("tail has opened the log"))
+    assert run_command(["tail", str(venue.config), "sym-1", "--json", "--last", "3", "--data", str(venue.data)]) == 0
+    assert len(capsys.readouterr().out.splitlines()) == 3
 
 
 @pytest.mark.long
