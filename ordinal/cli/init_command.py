@@ -136,6 +136,9 @@ _CREDENTIALS = """\
 # Hashes of the venue's passwords and tokens. `ordinal hash-password` generates the hash of a new password.
 # Keep this file out of version control, with mode 0600.
 
+[secrets]
+jetstream = "{secret}"  # used once the venue is a cluster
+
 [passwords]
 {hashes}
 # This token can change nothing. To create one that can:
@@ -229,11 +232,12 @@ def init(
     # Hexadecimal text needs no quoting in a shell or in a FIX engine's settings.
     passwords = {session["comp_id"]: secrets.token_hex(12) for session in tomllib.loads(text).get("session", ())}
     hashes, token = {name: hashed_password(password) for name, password in passwords.items()}, generate_token()
+    keys = _CREDENTIALS.format(secret=secrets.token_hex(32), hashes=_format_keys(hashes), token_hash=hash_token(token))
     create_files(
         directory,
         {
             config: (text, 0o666),
-            credentials: (_CREDENTIALS.format(hashes=_format_keys(hashes), token_hash=hash_token(token)), 0o600),
+            credentials: (keys, 0o600),
             plain: (_PASSWORDS.format(passwords=_format_keys(passwords), token=token), 0o600),
         },
     )

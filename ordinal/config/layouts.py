@@ -1,17 +1,33 @@
-"""The partitions and processes of a config without `[process.NAME]` tables (decision 126)."""
+"""The partitions and processes of a config that does not write them out, on one host or a cluster (decision 126)."""
 
+from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
+from exchange.records.ledger.names import TRANSACTOR
 from exchange.records.partitions import CLEARING, PartitionKind
+from exchange.records.tables import format_value
 from exchange.records.trading.entities import DEFAULT_SYMBOL_PARTITION, DEFAULT_USER_PARTITION
 from exchange.streams.address import JETSTREAM
+from ordinal.config.checks import is_loopback
 from ordinal.config.errors import ConfigErrors
-from ordinal.config.tables import DEFAULT_PORT_BASE
+from ordinal.config.ports import NODE_PORTS, PURPOSES
+from ordinal.config.tables import DEFAULT_PORT_BASE, MAX_PORT_BASE, JetStreamTable
 from ordinal.config.venue import PROJECTION, REPLICA_TAGS
 
-PORT_OFFSETS = {"order_entry": 1, "drop_copy": 2, "market_data": 3, "ledger": 70, "http": 80, "public": 81}
+PORT_OFFSETS = {
+    "order_entry": 1,
+    "drop_copy": 2,
+    "market_data": 3,
+    "nats": 41,
+    "route": 51,
+    "ledger": 70,
+    "http": 80,
+    "public": 81,
+}
 """The distance of each port from the port base."""
+_FIX_PORT_STEP = 10
+"""The distance between the FIX ports of two nodes on one host, which keeps each node's three ports together."""
 
 _PROCESSES: dict[str, dict[str, str]] = {
     "standard": {},
@@ -20,6 +36,7 @@ _PROCESSES: dict[str, dict[str, str]] = {
     "single": dict.fromkeys(("sequencer", "gateway-1", "matcher-a", "clearing-a", "services"), "venue"),
 }
 """By layout, the process of each group of roles. A group that is not listed has a process of its own name."""
+_CLUSTER_LAYOUTS = ("standard", "parallel")
 _SECOND_DISK_PROCESS = "committer-2"
 _REFERENCES = (
     ("instrument", "partition", PartitionKind.SYMBOL),
@@ -27,6 +44,7 @@ _REFERENCES = (
     ("participant", "user_partition", PartitionKind.USER),
 )
 """The array tables that name a partition, with the key and the kind of partition."""
+_ALL_ADDRESSES = ("0.0.0.0", "::")
 
 
 class _Group(NamedTuple):
@@ -34,37 +52,156 @@ class _Group(NamedTuple):
     ports: list[str]
 
 
+class _Groups(NamedTuple):
+    """The groups of roles that a layout places in processes, by name. The roles of `pairs` lack their replica tag."""
+
+    pairs: dict[str, list[str]]
+    gateways: list[_Group]
+    services: _Group
+
+
 def add_layout(text: dict[str, Any], errors: ConfigErrors) -> dict[str, Any]:
-    """Return a parsed config with the tables of its `venue.layout`, unless it has process tables or uses JetStream.
+    """Return a parsed config with the tables of its `venue.layout`, unless its own process tables place the roles.
 
     `text` is not yet validated. Invalid values are kept or skipped, so that validation reports each at its own key.
     """
-    venue, declared = _as_table(text.get("venue")), text.get("partition", {})
+    venue = _as_table(text.get("venue"))
     is_cluster = venue.get("engine") == JETSTREAM
-    if "process" in text or is_cluster:
+    if _places_own_roles(text, is_cluster):
         if "layout" in venue:
-            remedy = "a cluster needs them, so remove it" if is_cluster else "remove it, or them"
-            errors.add("venue.layout", f"unused, as [process.NAME] tables place the roles; {remedy}")
+            errors.add("venue.layout", "unused, as [process.NAME] tables place the roles; remove it, or them")
         return text
-    if not isinstance(declared, dict):
+    if not isinstance(text.get("partition", {}), dict):
         return text
     layout = str(venue.get("layout")) if str(venue.get("layout")) in _PROCESSES else "standard"
-    home = _PROCESSES[layout].get("sequencer", "sequencer")
-    names = (DEFAULT_SYMBOL_PARTITION, DEFAULT_USER_PARTITION, *declared, *_list_named_partitions(text))
-    all_names = [*names, CLEARING] if text.get("asset") else names
-    tables = {name: declared.get(name, {}) for name in all_names}
-    partitions = {name: {"home": home} | it if isinstance(it, dict) else it for name, it in tables.items()}
     base = venue.get("port_base")
-    if not isinstance(base, int) or not 1 <= base <= 65535 - max(PORT_OFFSETS.values()):
+    if not isinstance(base, int) or not 1 <= base <= MAX_PORT_BASE:
         base = DEFAULT_PORT_BASE
+    partitions = _list_partitions(text)
     has_public_port = bool(venue.get("public_host") or venue.get("public_url"))
     groups = _list_groups(partitions, _as_table(text.get(PROJECTION)), layout, has_public_port)
+    if is_cluster:
+        _check_cluster_keys(text, layout, errors)
+        nodes, processes = _place_on_nodes(text, groups, base)
+        processes = _add_own_processes(processes, text.get("process", {}), errors)
+        return text | {"partition": partitions, "node": nodes, "process": processes}
+    home = _PROCESSES[layout].get("sequencer", "sequencer")
+    partitions = {name: {"home": home} | it if isinstance(it, dict) else it for name, it in partitions.items()}
+    return text | {"partition": partitions, "process": _place_on_host(groups, layout, base)}
+
+
+def _places_own_roles(text: Mapping[str, Any], is_cluster: bool) -> bool:
+    """Return whether the process tables replace the layout. In a cluster, they need a matcher or a transactor."""
+    tables = text.get("process")
+    if not is_cluster or not isinstance(tables, dict):
+        return tables is not None
+    kinds = {str(role).partition(":")[0] for table in tables.values() for role in _list_roles(table)}
+    return "matcher" in kinds or TRANSACTOR in kinds
+
+
+def _place_on_host(groups: _Groups, layout: str, base: int) -> dict[str, Any]:
+    """Return the process tables of a venue on one host."""
+    tags = REPLICA_TAGS[:1] if layout == "single" else REPLICA_TAGS
+    named = {
+        "sequencer": _Group(["sequencer"], []),
+        **{f"{name}-{tag}": _Group(_tag_roles(it, tag), []) for name, it in groups.pairs.items() for tag in tags},
+        **{f"gateway-{number}": gateway for number, gateway in enumerate(groups.gateways, 1)},
+        "services": groups.services,
+    }
     processes: dict[str, Any] = {}
-    for group, (roles, ports) in groups.items():
+    for group, (roles, ports) in named.items():
         table = processes.setdefault(_PROCESSES[layout].get(group, group), {"runs": []})
         table["runs"] += [role for role in roles if role not in table["runs"]]
         table |= {f"{port}_port": base + PORT_OFFSETS[port] for port in ports}
-    return text | {"partition": partitions, "process": processes}
+    return processes
+
+
+class _HostPorts:
+    """Hands out the ports of one host. Its first node gets the ports of a single host, and others the next free."""
+
+    def __init__(self, base: int) -> None:
+        self._base = base
+        self._taken: set[int] = set()
+
+    def take(self, keys: Iterable[str]) -> dict[str, int]:
+        """Return a free port for each of these keys, such as `http_port`."""
+        ports = {}
+        for key in keys:
+            name = key.removesuffix("_port")
+            port = self._base + PORT_OFFSETS[name]
+            while port in self._taken:
+                port += _FIX_PORT_STEP if name in PURPOSES else 1
+            self._taken.add(port)
+            ports[key] = port
+        return ports
+
+
+def _place_on_nodes(text: Mapping[str, Any], groups: _Groups, base: int) -> tuple[dict[str, Any], dict[str, Any]]:
+    """Return the node and process tables of a cluster.
+
+    What a node gets depends only on the nodes before it, so that a node which is added at the end changes no other.
+    """
+    nodes, servers = dict(_as_table(text.get("node"))), _count_servers(text)
+    names = list(nodes) or [""]  # validation then reports only the missing nodes
+    processes: dict[str, Any] = {}
+    for index, (name, roles) in enumerate(groups.pairs.items()):
+        for tag, node in zip(REPLICA_TAGS, _choose_pair_nodes(names, servers, index), strict=False):
+            processes[f"{name}-{tag}"] = {"node": node, "runs": _tag_roles(roles, tag)}
+    hosts: dict[str, _HostPorts] = defaultdict(lambda: _HostPorts(base))
+    for number, node in enumerate(names, 1):
+        host = hosts[str(_as_table(nodes.get(node)).get("host"))]
+        if number <= servers and isinstance(nodes.get(node), dict):
+            nodes[node] = host.take(NODE_PORTS) | nodes[node]
+        gateway_ports = host.take(f"{port}_port" for port in groups.gateways[0].ports)
+        for count, gateway in enumerate(groups.gateways, 1):
+            name = f"gateway-{number}" if count == 1 else f"gateway-{number}-{count}"
+            processes[name] = {"node": node, "runs": gateway.roles} | gateway_ports
+        service_ports = host.take(f"{port}_port" for port in groups.services.ports)
+        processes[f"services-{number}"] = {"node": node, "runs": groups.services.roles} | service_ports
+    return nodes, processes
+
+
+def _add_own_processes(placed: dict[str, Any], own: dict[str, Any], errors: ConfigErrors) -> dict[str, Any]:
+    """Return the layout's process tables and the config's. One with a name of the layout replaces that process."""
+    for name, table in own.items():
+        if name in placed and _as_table(table).get("node") not in (None, node := placed[name]["node"]):
+            errors.add(f"process.{name}", f"the layout has this process on {node}; choose another name, or that node")
+    return placed | own
+
+
+def _count_servers(text: Mapping[str, Any]) -> int:
+    """Return how many nodes get a NATS server: one for each replica of the log, unless the servers are external."""
+    settings = _as_table(text.get(JETSTREAM))
+    if settings.get("servers"):
+        return 0
+    replicas = settings.get("replicas")
+    return replicas if isinstance(replicas, int) else JetStreamTable().replicas
+
+
+def _choose_pair_nodes(nodes: Sequence[str], servers: int, index: int) -> Sequence[str]:
+    """Return the nodes of the replicas a and b of the pair with this index. A single node has only replica a.
+
+    The pairs take turns on the nodes with a server, as no node that is added can become one of those.
+    """
+    if not len(REPLICA_TAGS) <= servers <= len(nodes):
+        return nodes[: len(REPLICA_TAGS)]
+    return nodes[index % servers], nodes[(index - 1) % servers]
+
+
+def _check_cluster_keys(text: Mapping[str, Any], layout: str, errors: ConfigErrors) -> None:
+    """Reject the values that suit a single host, but not the layout of a cluster."""
+    nodes, servers = _as_table(text.get("node")), _count_servers(text)
+    if layout not in _CLUSTER_LAYOUTS:
+        allowed = " or ".join(map(format_value, _CLUSTER_LAYOUTS))
+        errors.add("venue.layout", f'"{layout}" is not allowed on JetStream; allowed: {allowed}')
+    if 0 < len(nodes) < servers:
+        remedy = "add [node.NAME] tables, or set fewer replicas; with 1, the venue does not survive the loss of a node"
+        errors.add("jetstream.replicas", f"{servers} replicas need as many nodes, not {len(nodes)}; {remedy}")
+    public_host = str(text["venue"].get("public_host", ""))
+    hosts = {str(_as_table(table).get("host")) for table in nodes.values()}
+    if public_host and len(hosts) > 1 and public_host not in _ALL_ADDRESSES and not is_loopback(public_host):
+        problem = f"{format_value(public_host)} is not allowed, as every node listens there"
+        errors.add("venue.public_host", f'{problem}; allowed: "0.0.0.0", "::" or a loopback address')
 
 
 def add_second_disk(text: dict[str, Any], errors: ConfigErrors) -> dict[str, Any]:
@@ -97,6 +234,15 @@ def _as_table(value: object) -> dict[str, Any]:
     return value if isinstance(value, dict) else {}
 
 
+def _list_partitions(text: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the partition tables. They do not depend on the engine, so that a log can move to the other one."""
+    declared = text.get("partition", {})
+    names = [DEFAULT_SYMBOL_PARTITION, DEFAULT_USER_PARTITION, *declared, *_list_named_partitions(text)]
+    if text.get("asset"):
+        names.append(CLEARING)
+    return {name: declared.get(name, {}) for name in names}
+
+
 def _list_named_partitions(text: Mapping[str, Any]) -> list[str]:
     """Return the partitions that entries name, in an order that does not depend on the order of the entries."""
     names: set[str] = set()
@@ -109,7 +255,7 @@ def _list_named_partitions(text: Mapping[str, Any]) -> list[str]:
 
 def _list_groups(
     partitions: Mapping[str, object], projections: Iterable[str], layout: str, has_public_port: bool
-) -> dict[str, _Group]:
+) -> _Groups:
     """Return the groups of roles that a layout places in processes.
 
     No order waits for the `clearing` and `transactor` groups or for `services`. They work in long batches, and so have
@@ -131,14 +277,12 @@ def _list_groups(
         pairs["clearing"] += [f"risk:{CLEARING}", f"clock:{CLEARING}"]
         services.roles.append("ledger")
         services.ports.append("ledger")
-    tags = REPLICA_TAGS[:1] if layout == "single" else REPLICA_TAGS
-    gateways = len(symbol) if is_parallel else 1
-    return {
-        "sequencer": _Group(["sequencer"], []),
-        **{f"{name}-{tag}": _Group([f"{role}:{tag}" for role in pairs[name]], []) for name in pairs for tag in tags},
-        **{f"gateway-{number + 1}": _Group(["gateway"], ["order_entry", "drop_copy"]) for number in range(gateways)},
-        "services": services,
-    }
+    gateway = _Group(["gateway"], ["order_entry", "drop_copy"])
+    return _Groups(pairs, [gateway] * (len(symbol) if is_parallel else 1), services)
+
+
+def _tag_roles(roles: Iterable[str], tag: str) -> list[str]:
+    return [f"{role}:{tag}" for role in roles]
 
 
 def _list_matching_roles(partitions: Sequence[str]) -> list[str]:

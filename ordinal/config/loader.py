@@ -495,7 +495,8 @@ def _with_credentials(venue: Venue, file: Path | None) -> Venue:
     if venue.jetstream is not None and JETSTREAM not in secrets:
         errors.add(f"secrets.{JETSTREAM}", "missing; allowed: 32 or more random characters (openssl rand -hex 32)")
     else:
-        owners = [JETSTREAM] if venue.jetstream else listeners
+        # One host may have the cluster's secret too, so that the same file serves before and after a move.
+        owners = [*listeners, JETSTREAM] if JETSTREAM in secrets else listeners
         _check_owners("secrets", secrets, owners, "a process with a streams_port", errors)
     for name, text_hash in passwords.items():
         if problem := find_hash_problem(text_hash):

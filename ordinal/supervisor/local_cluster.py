@@ -172,10 +172,13 @@ class _LocalCluster:
             self._start(name)
 
     async def _stop(self) -> None:
-        """Stop the nodes with gateways first, so that decoders still answer the last orders, and the servers last."""
+        """Stop the gateways' nodes before the matchers', so that the last orders get answers, and the servers last."""
         nodes = self._venue.nodes
         with_gateways = {str(gateway.node) for gateway in self._venue.processes_running("gateway")}
-        for group in ((BOTS,), sorted(with_gateways), nodes, map(server_process_name, nodes)):
+        processes = self._venue.processes.values()
+        with_matchers = {it.node for it in processes if any(role.kind == "matcher" for role in it.roles)}
+        first = sorted(with_gateways - with_matchers)
+        for group in ((BOTS,), first, sorted(with_gateways), nodes, map(server_process_name, nodes)):
             await self._stop_group(group)
 
     async def _stop_group(self, names: Iterable[str]) -> None:

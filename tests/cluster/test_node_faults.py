@@ -49,7 +49,7 @@ ROUND: tuple[tuple[Fault, str], ...] = (
     ("pause", "n1"), ("all", "n3"), ("kill", "n2"), ("large", "n3"), ("inbound", "n1"), ("outbound", "n3"),
     ("hang", "n1"), ("hang", "n3"),
 )  # fmt: skip
-"""Each fault on each node. The first five are on the nodes with gateways. A command without a node tries n1 first."""
+"""Each fault on each node. A command without a node tries n1 first."""
 _FIRST_PARTITION = ROUND.index(("all", "n1"))
 """Up to this fault, kill switches are tried only by HTTP, which saves the starts of commands."""
 _TWO_ELECTIONS_S = 18
@@ -58,7 +58,7 @@ _CONGESTED = "is slow: its link to the other nodes cannot carry the traffic; the
 _HAND_OVER = "handing over a slow server's leadership"
 _GATEWAY_TIMEOUT = "client disconnected because a partition has not heard from this gateway"
 CANCEL_ON_DISCONNECT = ('comp_id = "BOLT-1"', 'comp_id = "BOLT-1"\ncancel_on_disconnect = true')
-LIMITS = ("[partition.sym-1]", "[limits]\ncheckpoint_records = 2_000\nmax_open_orders = 100_000\n\n[partition.sym-1]")
+LIMITS = ("[node.n1]", "[limits]\ncheckpoint_records = 2_000\nmax_open_orders = 100_000\n\n[node.n1]")
 """Restarted decoders restore a checkpoint. ACME never cancels, and would reach the default limit in 15 minutes."""
 
 

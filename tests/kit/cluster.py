@@ -23,7 +23,7 @@ from ordinal.config.process_plan import peer_config, plan_processes
 from ordinal.config.venue import Venue
 from ordinal.supervisor.data_directory import prepare_data_dir
 from ordinal.supervisor.nats_server import find_server, write_server_config
-from tests.kit.configs import CLUSTER, CONFIGS, format_node, remove_accept_clock, remove_opening_balances, replace_once
+from tests.kit.configs import CLUSTER, CONFIGS, remove_accept_clock, remove_opening_balances, replace_once
 from tests.kit.hosts import Host, bridged_hosts
 from tests.kit.program import ORDINAL
 from tests.kit.slow_network import Link, slow_links
@@ -31,6 +31,7 @@ from tests.kit.slow_network import Link, slow_links
 RECOVERY_S = 300
 """NATS can take minutes to catch up a former leader that was cut off (docs/venue/cluster-troubleshooting.md)."""
 NODES = ("n1", "n2", "n3")
+_ADDED_NODE = '\n[node.{}]\nhost = "127.0.0.1"\nnats_port = 9041\nroute_port = 9051\n'
 
 
 async def until_clear(find_obstacle: Callable[[], Awaitable[object]]) -> None:
@@ -196,14 +197,14 @@ def running_cluster(
 ) -> Iterator[Cluster]:
     """Start the nodes, after applying each (old, new) replacement to the config. Kill them on exit.
 
-    Each of `added_nodes` gets a server, a gateway and a monitor.
+    Each of `added_nodes` gets a server too.
     """
     with bridged_hosts((*NODES, *added_nodes)) as hosts:
         addresses = [('host = "127.0.0.1"', f'host = "{host.address}"') for host in hosts.values()]
         credentials = ('"cluster.credentials.toml"', f'"{CONFIGS / "cluster.credentials.toml"}"\nplain_tcp = true')
         config = directory / "venue.toml"
         text = remove_opening_balances(remove_accept_clock(CLUSTER.read_text()))
-        text += "".join(format_node(name, number) for number, name in enumerate(added_nodes, len(NODES)))
+        text += "".join(_ADDED_NODE.format(name) for name in added_nodes)
         config.write_text(replace_once(text, *addresses, credentials, *replacements))
         cluster = Cluster(config, hosts)
         try:

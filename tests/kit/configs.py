@@ -161,9 +161,18 @@ def set_layout(config: Path, layout: str) -> Path:
     return _write_atomically(config, replace_once(text, ("[venue]\n", f'[venue]\nlayout = "{layout}"\n')))
 
 
-def write_cluster(directory: Path, *replacements: tuple[str, str], append: str = "") -> Path:
-    """Write the cluster's config, with empty accounts, and its credentials. Apply each (old, new) replacement once."""
-    text = replace_once(remove_opening_balances(remove_accept_clock(CLUSTER.read_text())), *replacements)
+def write_cluster(directory: Path, *replacements: tuple[str, str], append: str = "", layout: str = SEPARATE) -> Path:
+    """Write the cluster's config, with empty accounts, and its credentials. Apply each (old, new) replacement once.
+
+    `layout` is a layout of a cluster, or SEPARATE for the tables in `cluster_processes.toml`.
+    """
+    text = remove_opening_balances(remove_accept_clock(CLUSTER.read_text()))
+    if layout == SEPARATE:
+        tables = Path(__file__).with_name("cluster_processes.toml").read_text()
+        text = re.sub(r"(\[node\.\w+]\nhost = .*\n\n)+", f"{tables}\n", text)
+    else:
+        text = replace_once(text, ("[venue]\n", f'[venue]\nlayout = "{layout}"\n'))
+    text = replace_once(text, *replacements)
     directory.mkdir(parents=True, exist_ok=True)
     shutil.copy(CLUSTER.with_suffix(".credentials.toml"), directory)
     return _write_atomically(directory / "venue.toml", text + append)
@@ -196,7 +205,7 @@ def demo_venue(clearing: bool = False, market_data: bool = False, layout: str = 
 
 
 def format_node(name: str, index: int) -> str:
-    """Return the tables that add a node with a server, a gateway and a monitor to CLUSTER. `index` is from 3 on."""
+    """Return the tables that add a node with a server, a gateway and a monitor to SEPARATE. `index` is from 3 on."""
     gateway_port = 9020 + 2 * index
     return f"""
 [node.{name}]

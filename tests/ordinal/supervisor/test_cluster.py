@@ -31,7 +31,8 @@ def trade(port: int, session: str, commands: str) -> list[str]:
 def test_trial_trades_across_nodes_and_stops_in_order(tmp_path: Path) -> None:
     with running_venue(tmp_path / "data", CLUSTER, None, "--bots") as venue:
         base = venue.port_base
-        assert re.findall(r"FIX order entry +(\S+)", venue.printed) == [f"127.0.0.1:{base + it}" for it in (1, 11)]
+        gateways = re.findall(r"FIX order entry +(\S+)", venue.printed)
+        assert gateways == [f"127.0.0.1:{base + it}" for it in (1, 11, 21)]
         pids = re.findall(r"pid (\d+)", venue.printed)
         assert len(pids) == 6
         assert "history          NEW VENUE" in venue.printed
@@ -47,7 +48,7 @@ def test_trial_trades_across_nodes_and_stops_in_order(tmp_path: Path) -> None:
     stopped = [
         event for event in venue.events() if (event["process"], event["event"]) == ("cluster", "process stopped")
     ]
-    assert [event["child"] for event in stopped] == ["bots", "n1", "n2", "n3", "nats-n1", "nats-n2", "nats-n3"]
+    assert [event["child"] for event in stopped] == ["bots", "n2", "n1", "n3", "nats-n1", "nats-n2", "nats-n3"]
     assert {event["how"] for event in venue.events("process stopped")} == {"exit code 0"}
     assert [pid for pid in pids if Path(f"/proc/{pid}").exists()] == []
     published = venue.events("reference data published")
@@ -127,7 +128,7 @@ def test_each_node_starts_and_stops_alone_even_with_a_server_down(tmp_path: Path
         servers = [stack.enter_context(node_server(CLUSTER, base, node, tmp_path)) for node in ("n1", "n2", "n3")]
         with running_node(base, "n2", tmp_path):  # has no matcher
             servers[0].kill()
-        for node in ("n1", "n3"):  # n1 has neither its server nor a transactor
+        for node in ("n1", "n3"):  # n1 lacks its server
             with running_node(base, node, tmp_path):
                 pass
 
@@ -157,7 +158,7 @@ largest_order = 1000
 @pytest.mark.long
 def test_restarts_add_a_process_and_a_partition(tmp_path: Path) -> None:
     """Follow "Change the config" in docs/venue/cluster.md."""
-    config, base = write_cluster(tmp_path), free_port_base((*CLUSTER_PORT_OFFSETS, 21))
+    config, base = write_cluster(tmp_path), free_port_base(CLUSTER_PORT_OFFSETS)
     with ExitStack() as stack:
         servers = {it: stack.enter_context(node_server(config, base, it, tmp_path)) for it in ("n1", "n2", "n3")}
         nodes = {name: stack.enter_context(ExitStack()) for name in servers}
