@@ -28,12 +28,13 @@ from exchange.streams.jetstream.messages import Append, Attempt, Skip
 from exchange.streams.jetstream.saved_log import SavedHistory, open_saved_logs
 from exchange.streams.local.replication.repair import first_unused_id
 
-_WAIT_S = 30.0
+WAIT_S = 30.0
 """How long a request is repeated. It outlasts a leader election."""
 
 
 @asynccontextmanager
-async def _connect(address: JetStreamAddress, user: str) -> AsyncIterator[Connection]:
+async def connect(address: JetStreamAddress, user: str) -> AsyncIterator[Connection]:
+    """Yield a connection that is being established, and close it afterwards."""
     connection = Connection(address, user)
     connection.start()
     try:
@@ -44,8 +45,8 @@ async def _connect(address: JetStreamAddress, user: str) -> AsyncIterator[Connec
 
 async def list_partitions(address: JetStreamAddress, user: str) -> set[str]:
     """Return the partitions that a cluster has. Raises LogNotFoundError or another LogError."""
-    async with _connect(address, user) as connection:
-        return await LogSaver(connection, [COMMAND], _WAIT_S).list_partitions()
+    async with connect(address, user) as connection:
+        return await LogSaver(connection, [COMMAND], WAIT_S).list_partitions()
 
 
 async def save_logs(
@@ -65,8 +66,8 @@ async def save_logs(
     directory = backup / SAVED_LOGS
     directory.mkdir(mode=0o700)
     earlier = {} if previous is None else open_saved_logs(previous / SAVED_LOGS)
-    async with _connect(address, user) as connection:
-        saver = LogSaver(connection, address.partitions, _WAIT_S, progress)
+    async with connect(address, user) as connection:
+        saver = LogSaver(connection, address.partitions, WAIT_S, progress)
         return await saver.save(lambda name: create_file(directory / name), Writers(is_operator, find_input), earlier)
 
 
@@ -124,8 +125,8 @@ async def restore_logs(
     """
     saved = open_saved_logs(backup / SAVED_LOGS)
     folds = {name: saved[name].fold_to_end() if name in saved else PartitionFold(name) for name in address.partitions}
-    async with _connect(address, user) as connection:
-        restorer = LogRestorer(connection, folds, _WAIT_S, progress)
+    async with connect(address, user) as connection:
+        restorer = LogRestorer(connection, folds, WAIT_S, progress)
         try:
             began = await restorer.begin(backup_id, now, record_bytes)
         except LogsExistError as error:

@@ -41,7 +41,8 @@ from exchange.streams.local.storage.log_reader import (
     load_more,
     log_directory,
 )
-from exchange.streams.local.storage.log_table import LogState, LogTable, SegmentIndex, TableError
+from exchange.streams.local.storage.log_table import LogState, LogTable, SegmentIndex, TableError, is_same_venue
+from exchange.streams.local.storage.move_marks import RETIRED_MARK, explain_closed_log, load_move_mark
 from exchange.streams.local.storage.scrubber import save_suspects
 from exchange.streams.local.storage.segment import (
     SEGMENT_HEADER_SIZE,
@@ -54,6 +55,7 @@ from exchange.streams.local.storage.segment import (
     read_blocks,
     segment_path,
 )
+from exchange.streams.moving import MoveNote
 from exchange.streams.venue_id import explain_other_venue
 
 SEQUENCERS = "sequencers"
@@ -105,6 +107,16 @@ def has_run(data_dir: Path) -> bool:
     return (data_dir / MARK_FILE).exists() or has_accepted_loss(data_dir)
 
 
+def load_retirement(directory: Path) -> MoveNote | None:
+    """Return the note of the move that has retired the log of a sequencer or committer. Raises LogError or OSError."""
+    return load_move_mark(log_directory(directory) / RETIRED_MARK)
+
+
+def explain_move(directory: Path) -> str:
+    """Return why a move has closed the log of a sequencer or committer, or "". Raises LogError or OSError."""
+    return explain_closed_log(DISK, log_directory(directory))
+
+
 def has_pending_loss(data_dir: Path) -> bool:
     """Return whether the next start will record a restore or an accepted loss. Raises OSError."""
     return any(map(has_accepted_loss, [data_dir, *(data_dir / SEQUENCERS).glob("*")]))
@@ -139,6 +151,11 @@ def explain_other_log(data_dir: Path, venue_id: str) -> str:
     with suppress(LogError):
         return ExpectedLog(venue_id).explain_other_venue(str(directory), load_log_state(data_dir))
     return ""
+
+
+def has_same_origin(one: Path, other: Path) -> bool:
+    """Return whether two data directories have copies of one log, which a move ends. Raises LogError or OSError."""
+    return is_same_venue(load_log_state(one), load_log_state(other))
 
 
 def list_lost_logs(data_dir: Path, sequencer_dirs: Sequence[Path]) -> list[Path]:

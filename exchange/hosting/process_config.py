@@ -281,6 +281,8 @@ STARTUP_STREAMS = (
     venue_time.STREAM,
 )
 """Patterns of the streams that a start reads from position 0, in any partition and on either engine."""
+PERMANENT_PATTERNS = (*STARTUP_STREAMS, plans.STREAM, plans.REQUESTS)
+"""Patterns of the streams that retention keeps, and that the catalog of one host lists."""
 
 
 def build_retention(config: ProcessConfig) -> Retention:
@@ -290,5 +292,5 @@ def build_retention(config: ProcessConfig) -> Retention:
         config.history,
         config.limits.select(StreamLimits).history_s,
         tuple(stream for stream in named if stream.startswith(STREAMS)),
-        (*STARTUP_STREAMS, plans.STREAM, plans.REQUESTS),
+        PERMANENT_PATTERNS,
     )

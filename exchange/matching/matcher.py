@@ -56,6 +56,7 @@ from exchange.records.trading.operator_commands import (
 )
 from exchange.records.trading.order_entry import (
     GATEWAY_STREAMS,
+    ORDER_STREAMS,
     CancelOrder,
     ChangeRequest,
     DisconnectCompleted,
@@ -96,7 +97,6 @@ VERSION = 17
 """Increment when the output or snapshot bytes of the matcher change (docs/internals/decoder-versions.md)."""
 
 _IGNORED_STREAMS = (trade_tape.STREAM, clock.HEARTBEAT_STREAM, market_data.STREAM, "streams")
-_ORDER_STREAMS = "orders/"
 _STREAMS_WITH_DEADLINES = (reference_data.STREAM, venue_time.STREAM)
 """Like operator commands, their records can change the day end, the schedule or an auction's time limit."""
 
@@ -303,7 +303,7 @@ class Matcher:
                 self._market.connections.on_gateway_alive(stream.removeprefix(GATEWAY_STREAMS), alive.instance_id)
             else:
                 self._tape.write_input_rejected(stream)
-        elif stream.startswith(_ORDER_STREAMS):  # the name lacks a participant or session
+        elif stream.startswith(ORDER_STREAMS):  # the name lacks a participant or session
             self._tape.write_input_rejected(stream)
 
     def _on_reference_data(self, payload: bytes, now: UtcNs) -> None:

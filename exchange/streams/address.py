@@ -29,7 +29,8 @@ class JetStreamAddress:
     The user name is the process name. With `authorities`, the path of the PEM certificates that sign the servers'
     certificates, connections require TLS. `replicas` is the number of servers that store each partition.
     A server counts as working if the leaders of `partitions`, those that the process may use, answer through it.
-    `generation` is 0 unless the venue has been restored from a backup. `venue_id` is "" if its config has none.
+    `generation` is 0 unless the venue has been restored or has moved. `venue_id` is "" if its config has none.
+    Only `ordinal move` sets `is_moving`, with which it can read a retired log and an incomplete copy.
     """
 
     venue: str
@@ -40,3 +41,4 @@ class JetStreamAddress:
     partitions: tuple[str, ...] = ()
     generation: int = 0
     venue_id: str = ""
+    is_moving: bool = False

@@ -114,12 +114,17 @@ class PartitionState(NamedTuple):
 
 
 class StoredPartition(NamedTuple):
-    """A partition in a `History`: its last epoch, its end, the ends of its streams by name, and its lost ranges."""
+    """A partition in a `History`: its last epoch, its end, the ends of its streams by name, and its lost ranges.
+
+    `last_time` is the sequencing time of its last record. `fencing_tokens` has the streams that have had an owner.
+    """
 
     epoch: Epoch
     end: End
     stream_ends: Mapping[str, StreamEnd]
     lost_ranges: tuple[tuple[End, Position], ...] = ()
+    last_time: LogTimeNs = LogTimeNs(0)
+    fencing_tokens: Mapping[str, int] = {}
 
     def split(self, first: int, end: int, size: int) -> Iterator[tuple[Position, End]]:
         """Yield ranges of at most `size` positions that cover the records from `first` to `end`."""

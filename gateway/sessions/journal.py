@@ -246,6 +246,18 @@ def recover(payloads: Iterable[bytes]) -> tuple[JournalState, SessionState, bool
     return state, last_state, last
 
 
+def mark_as_possibly_incomplete(tail: Iterable[bytes]) -> list[bytes]:
+    """Return the record that a move appends to the tail of a journal from one host, or none if it was released.
+
+    A power failure can lose the last records of a journal, which the next owner concludes from a later epoch. Epochs do
+    not move with a venue, so this record has one that is earlier than all.
+    """
+    state, last_state, is_last = recover(tail)
+    if is_last and last_state.reason == StateChangeReason.YIELDED:
+        return []
+    return [encode(state.to_record(StateChangeReason.UPDATED, partition_epoch=0))]
+
+
 class UnackedRecords:
     """The journal records whose messages the member has not acknowledged, oldest first.
 

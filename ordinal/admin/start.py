@@ -59,7 +59,7 @@ async def publish_reference_data(
     Return whether the venue is new: its log had no plan. Raises ConfigError if the deployment does not fit the venue's
     entities, UsageError if a process is too old, and UnreachableError if the sequencer does not respond.
     """
-    writer, errors = VenueWriter(venue, data_dir), ConfigErrors(venue.file)
+    writer = VenueWriter(venue, data_dir)
     async with operator_peer(venue, data_dir) as peer:
         await check_upgrade_supported(peer, await writer.log.update(peer))
         state = await writer.claim(peer)
@@ -70,13 +70,11 @@ async def publish_reference_data(
         is_new = state.is_new
         if is_new:
             check_self_contained(venue)
-        _check_all_are_checked(venue, state)
-        errors.extend(check_entities(state, replace(Entities.of(state), assets=()), venue.facts))
-        errors.raise_if_any()
+        check_config_fits(venue, state)
         try:
             plan = await writer.plan(_select_for_start(venue, state, is_new))
         except InvalidKeysError as error:
-            raise ConfigError(f"{venue.file}: {each.key}: {each.message}" for each in error.problems) from error
+            raise _explain_invalid_keys(venue, error) from error
         if not is_new:
             await writer.halt_listings_after_loss(peer, plan)
         await writer.commit(peer, plan.records)
@@ -93,6 +91,27 @@ async def publish_reference_data(
         remedy += f"copy from `{format_command('config dump')}`"
         log.warning("the config differs from the venue", differences=shown, remedy=remedy)
     return is_new
+
+
+def check_config_fits(venue: Venue, state: VenueState) -> None:
+    """Raise ConfigError if the deployment cannot serve the venue's entities."""
+    _check_all_are_checked(venue, state)
+    errors = ConfigErrors(venue.file)
+    errors.extend(check_entities(state, replace(Entities.of(state), assets=()), venue.facts))
+    errors.raise_if_any()
+
+
+def rehearse_start(venue: Venue, state: VenueState) -> None:
+    """Raise the ConfigError with which `publish_reference_data` would refuse to continue a venue, if any."""
+    check_config_fits(venue, state)
+    try:
+        plan_changes(state, _select_for_start(venue, state, is_new=False), venue.facts, int(time.time()))
+    except InvalidKeysError as error:
+        raise _explain_invalid_keys(venue, error) from error
+
+
+def _explain_invalid_keys(venue: Venue, error: InvalidKeysError) -> ConfigError:
+    return ConfigError(f"{venue.file}: {each.key}: {each.message}" for each in error.problems)
 
 
 def _check_all_are_checked(venue: Venue, state: VenueState) -> None:

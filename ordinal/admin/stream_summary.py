@@ -1,7 +1,7 @@
 """Keeps what a stream's records amount to from one command to the next, so that each reads only the new records."""
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Generic, TypeVar
 
 from exchange.records.positions import Epoch
@@ -43,6 +43,13 @@ class StreamSummary(Generic[_State]):
                 if self.end >= first + len(payloads):
                     return state
                 await asyncio.sleep(0)
+
+    def extend(self, payloads: Iterable[bytes]) -> _State:
+        """Apply the next records, which the caller has read from a history, and return `state`."""
+        for payload in payloads:
+            self._apply(payload)
+            self.end += 1
+        return self.state
 
     def _reset(self) -> None:
         self.state, self.end = self._create(), 0

@@ -243,10 +243,9 @@ def check_startable(venue: Venue, backup: Path, log: History, jobs: int) -> Audi
 
     Raises LogError, and as `audit_venue` does.
     """
+    patterns = (*STARTUP_STREAMS, plans.STREAM, *([] if venue.jetstream else [BINDING_STREAM]))
     for name, stored in log.partitions.items():
-        for stream in (
-            it for it in stored.stream_ends if matches_any(it, (*STARTUP_STREAMS, plans.STREAM, BINDING_STREAM))
-        ):
+        for stream in (it for it in stored.stream_ends if matches_any(it, patterns)):
             for _ in log.stream_records(name, stream):
                 pass
     return audit_venue(venue, backup, None, ignore_progress, from_checkpoint=True, jobs=jobs)

@@ -52,6 +52,7 @@ from exchange.streams.access import AccessTable
 from exchange.streams.address import JetStreamAddress
 from exchange.streams.api import History, LogChangedError, LogError, LogNotFoundError, Progress
 from exchange.streams.limits import StreamLimits
+from exchange.streams.moving import MOVE_GUIDE
 from exchange.streams.venue_id import explain_other_venue
 from ordinal.admin.attribution import Attribution
 from ordinal.backup.chain import (
@@ -554,7 +555,8 @@ def _check_config(venue: Venue, backup: Path, manifest: Manifest) -> None:
     if venue.name != manifest.venue and (not venue.id or venue.jetstream is not None):
         errors.add("venue.name", f'"{venue.name}", but {backup} is a backup of "{manifest.venue}"')
     if has_saved_logs(backup) != (venue.jetstream is not None):
-        errors.add("venue.engine", f"differs from that of the backup; restore it as in {original}")
+        remedy = f"restore it as in {original}, and then use ordinal move ({MOVE_GUIDE})"
+        errors.add("venue.engine", f"differs from that of the backup; {remedy}")
         errors.raise_if_any()
     for name, home in manifest.partitions.items():
         if name not in venue.partitions:

@@ -14,15 +14,15 @@ from pathlib import Path
 
 import msgspec
 
-from exchange.hosting.engine import open_backup_history
+from exchange.hosting.engine import has_saved_logs, open_backup_history
 from exchange.hosting.free_space import keep_free
 from exchange.hosting.last_backup import load_backup_time
-from exchange.hosting.local_storage import has_pending_loss
+from exchange.hosting.local_storage import has_pending_loss, has_same_origin
 from exchange.record_text import time_text
-from exchange.records.positions import Position
+from exchange.records.positions import End, Position
 from exchange.runtime.reasons import reason_of, system_reason_of
 from exchange.runtime.times import UtcNs
-from exchange.streams.api import History, LogError, Progress
+from exchange.streams.api import History, HistoryRemovedError, LogError, Progress
 from ordinal.backup.chain import PREVIOUS_REMEDY, BackupReport, PreviousBackup, SavedAudit, check_files, find_divergence
 from ordinal.backup.directory import choose_reserve, list_log_dirs
 from ordinal.backup.manifest import (
@@ -40,6 +40,7 @@ from ordinal.backup.repair import repair_in_place
 from ordinal.config.location import read_venue_key
 from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError, CommandError, UnreachableError, UsageError
+from ordinal.history.audit.digests import begin_digest, extend_digest
 from ordinal.history.venue_log import observer_config, read_log
 from ordinal.supervisor.data_directory import BACKUP_MARKER, is_backup
 
@@ -199,7 +200,25 @@ class Continuation:
     def _write_after(self, directory: Path, manifest: Manifest) -> BackupReport:
         if (previous := self._open(directory, manifest)) is None:
             return self._write_full(f"{directory}: has no audit that this release can continue")
+        if self._has_moved_since(directory):
+            self._verify_digests(previous)
+            return self._write_full(f"{directory}: was taken before the venue moved")
         return self._write(previous, self._not_proved)
+
+    def _has_moved_since(self, directory: Path) -> bool:
+        """Return whether the log has other files than a backup that it continues. Two clusters have the same."""
+        is_cluster = self._venue.jetstream is not None
+        if is_cluster or has_saved_logs(directory):
+            return is_cluster != has_saved_logs(directory)
+        return not has_same_origin(directory, self._data_dir)
+
+    def _verify_digests(self, previous: PreviousBackup) -> None:
+        """Raise CheckFailedError if an audited record has changed. This takes the place of comparing the files."""
+        for digest in previous.audit.digests:
+            with suppress(HistoryRemovedError):  # the full backup says that it lacks old records
+                if extend_digest(self._live, begin_digest(digest.partition), End(digest.end), self._progress) != digest:
+                    problem = f"the venue has other records of {digest.partition} than this backup"
+                    raise CheckFailedError(f"{previous.directory}: {problem}; keep that backup")
 
     def _open_log(self, directory: Path, venue_name: str, config: str) -> History:
         """Return the log of a backup, after checking that the venue's log continues it."""

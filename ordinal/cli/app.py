@@ -29,7 +29,7 @@ from ordinal.cli.admin_commands import admin_app
 from ordinal.cli.admin_target import AdminTarget, Url
 from ordinal.cli.apply_commands import apply, config_app
 from ordinal.cli.audit_command import audit
-from ordinal.cli.backup_commands import backup, restore
+from ordinal.cli.backup_commands import backup, move, restore
 from ordinal.cli.cluster_commands import nats_config, run_cluster
 from ordinal.cli.deployment_target import find_deployment
 from ordinal.cli.dropcopy_commands import dropcopy_app
@@ -336,6 +336,7 @@ _COMMANDS_BY_READER: dict[str, tuple[Callable[..., None], ...]] = {
         health,
         backup,
         restore,
+        move,
     ),
     "For support and compliance": (book, trace, messages, tail, audit, export, surveillance),
 }

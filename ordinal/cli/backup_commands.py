@@ -1,4 +1,4 @@
-"""`ordinal backup` and `ordinal restore`."""
+"""`ordinal backup`, `ordinal restore` and `ordinal move`."""
 
 import shlex
 import time
@@ -9,14 +9,19 @@ import typer
 
 from exchange.record_text import time_text
 from exchange.runtime.remedies import format_command
+from exchange.streams.address import JETSTREAM
+from exchange.telemetry.log import set_up_logging
 from ordinal.admin.attribution import build_attribution
 from ordinal.admin.maintenance.disks import list_shared_disks
 from ordinal.backup.commands import create_backup, list_changed_files, restore_backup
 from ordinal.backup.manifest import CONFIG_DIR
+from ordinal.backup.move import move_venue, prepare_move
 from ordinal.cli.admin_target import By, Why
 from ordinal.cli.parameters import Config, Data, PortBase, print_notice, progress_bars
 from ordinal.cli.venue_user import become_owner_of_backups, become_venue_user, check_new_disk
+from ordinal.config.deployment import Deployment
 from ordinal.config.loader import check_tls_files, load_venue
+from ordinal.config.location import read_venue_key
 from ordinal.config.process_plan import default_data_dir
 from ordinal.errors import ConfigError, NotProvedError, UsageError
 from ordinal.history.venue_log import name_venue
@@ -110,6 +115,45 @@ def restore(
         print(f"{file} has changed since the backup; the earlier one is in {directory / CONFIG_DIR}")
     if damaged:
         raise NotProvedError(map(_explain_damage, damaged))
+
+
+def move(
+    config: Annotated[Path, typer.Argument(metavar="OLD", help="The config under which the venue has run so far.")],
+    to: Annotated[Path, typer.Option(metavar="NEW", help="The config under which it continues.")],
+    prepare: Annotated[
+        bool, typer.Option("--prepare", help="Only check NEW and copy what is settled. The venue may be trading.")
+    ] = False,
+    data: Data = None,
+    to_data: Annotated[
+        Path | None, typer.Option(metavar="DIR", help="The data directory of NEW, if that is for one host.")
+    ] = None,
+    port_base: PortBase = None,
+) -> None:
+    """Continue a venue under another config: on a cluster, on one host, or on a cluster of another size.
+
+    Everything stays as it is, so to a member it looks like a restart. First copy the history with --prepare while the
+    venue trades. Then stop the venue, and run the command without --prepare. It copies the rest, and retires the old
+    log for good. The NATS servers of a cluster must be running, but not its nodes.
+
+    If the command is interrupted, repeat it.
+
+    Example: ordinal move venue.toml --to cluster.toml --prepare
+    """
+    if read_venue_key(to, "engine") != JETSTREAM:
+        check_new_disk(to, to_data)
+        become_venue_user(to, to_data, needed=[config])
+    elif to_data is not None:
+        raise UsageError(f"--to-data: not allowed, because the NATS servers of {to} store its log; omit it")
+    else:
+        become_venue_user(config, data, needed=[to])
+    old = Deployment(load_venue(config, port_base), data or default_data_dir(config))
+    new = Deployment(load_venue(to, port_base), to_data or default_data_dir(to))
+    set_up_logging("move", "error")
+    with progress_bars() as progress:
+        lines = (prepare_move if prepare else move_venue)(old, new, progress)
+    for notice in list_shared_disks(new.venue, new.data_dir):
+        print_notice(notice)
+    print(*lines, sep="\n")
 
 
 def _explain_damage(segment: Path) -> str:

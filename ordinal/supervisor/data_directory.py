@@ -13,6 +13,7 @@ from pathlib import Path
 from exchange.hosting.creation import PERMIT_FILE, has_permit, remove_permit, save_permit
 from exchange.hosting.local_storage import (
     SEQUENCERS,
+    explain_move,
     find_log_directories,
     has_data,
     has_log,
@@ -25,7 +26,8 @@ from exchange.runtime.operating_system import unix_address
 from exchange.runtime.reasons import is_temporary, system_reason_of
 from exchange.runtime.remedies import format_command
 from exchange.streams.address import JETSTREAM
-from exchange.streams.api import LogNotFoundError
+from exchange.streams.api import LogError, LogNotFoundError
+from exchange.streams.moving import MOVE_GUIDE
 from ordinal.config.deployment import deployment_path, encode_deployment, resolve_deployment, sign_in_path
 from ordinal.config.location import read_venue_key
 from ordinal.config.process_plan import (
@@ -87,7 +89,7 @@ def prepare_data_dir(venue: Venue, data: Path | None, node: str | None = None) -
         return default if node is None else prepare_data_dir(venue, default / node)
     check_named_data_dir(venue, data)
     check_outside_backups(data)
-    remedy = "a venue cannot change its engine, so choose another directory"
+    remedy = f"choose another directory, and to keep the venue, use ordinal move ({MOVE_GUIDE})"
     if venue.jetstream is None:
         if os.path.exists(data / _MARKER):  # noqa: PTH110 - Path.exists raises for an unreadable directory
             raise UsageError(f"--data {data}: belongs to the {JETSTREAM} engine, but {venue.file} uses local; {remedy}")
@@ -121,6 +123,7 @@ def prepare_start(venue: Venue, data: Path | None, node: str | None = None) -> P
     """
     data_dir = prepare_data_dir(venue, data, node)
     with suppress(OSError):  # the start reports a directory that cannot be used
+        check_not_moved(venue, data_dir)
         _check_no_sequencer_dropped(venue, data_dir)
         if node == data_dir.name:
             _move_permit_to_node(venue, data_dir)
@@ -131,6 +134,17 @@ def prepare_start(venue: Venue, data: Path | None, node: str | None = None) -> P
         elif venue.needs_permit and venue.jetstream is None and not has_data(data_dir, data_dir):
             raise CheckFailedError(_explain_no_log(venue, data_dir))
     return data_dir
+
+
+def check_not_moved(venue: Venue, data_dir: Path) -> None:
+    """Raise UsageError if a move has retired a log of one host, or is still filling it. Raises OSError."""
+    for directory in (*list_sequencer_dirs(venue, data_dir), *list_committer_dirs(venue, data_dir)):
+        try:
+            reason = explain_move(directory.resolve())
+        except LogError as error:
+            reason = str(error)
+        if reason:
+            raise UsageError(reason)
 
 
 def _check_no_sequencer_dropped(venue: Venue, data_dir: Path) -> None:

@@ -36,6 +36,8 @@ vol. 1, third-party routing).
 SIDE_CODES: Mapping[int, bytes] = dict(enumerate(b"1 2 3 4 5 6 7 8 9 A B C D E F G".split(), 1))
 """Every Side(54) of FIX 4.4, keyed by the integer stored in records. Rejects echo unsupported sides too."""
 
+ORDER_STREAMS = "orders/"
+"""The prefix of the streams in which the sessions' requests reach a symbol partition."""
 GATEWAY_STREAMS = "gateways/"
 """The name prefix of gateway heartbeat streams."""
 
@@ -375,7 +377,7 @@ class HeldRequest(Payload, frozen=True, tag=Kind.HELD_REQUEST.value):
 
 def order_stream(participant: str, session: str) -> str:
     """Return the name of a FIX session's order stream."""
-    return f"orders/{participant}/{session}"
+    return f"{ORDER_STREAMS}{participant}/{session}"
 
 
 class SessionConnected(SessionRecord, frozen=True, tag=Kind.SESSION_CONNECTED.value):

@@ -24,6 +24,10 @@ _MAX_PLACEMENTS = 1024
 """A fold that has more placements drops the old ones at the next index entry."""
 _KEPT_PLACEMENTS = 256
 """The newest placements stay, because their messages may have been stored after that entry was encoded."""
+_INTERVAL_MESSAGES, _INTERVAL_BYTES = 1000, 8 * 1024 * 1024
+"""An index entry is due after either amount. A reader folds about this much before its first record."""
+_LOG_BYTES_PER_INDEX_BYTE = 10
+"""Index entries take at most a tenth of the log."""
 _TRIMMED = b"trimmed:"
 """The prefix of an index entry that lacks old placements. Without it, release 1.2 would miss their records."""
 
@@ -185,6 +189,12 @@ def place_records(attempt: Append, count: int, position: Position, sequencing_ti
 def copy_fold(fold: PartitionFold) -> PartitionFold:
     """Return an independent copy. `copy.deepcopy` would hold the event loop for long if there are many streams."""
     return msgspec.msgpack.decode(msgspec.msgpack.encode(fold), type=PartitionFold)
+
+
+def is_index_entry_due(messages: int, size: int, entry_size: int) -> bool:
+    """Return whether a log needs an index entry, `messages` of `size` bytes after one of `entry_size` bytes."""
+    is_far = messages >= _INTERVAL_MESSAGES or size >= _INTERVAL_BYTES
+    return is_far and size >= entry_size * _LOG_BYTES_PER_INDEX_BYTE
 
 
 def encode_index_entry(fold: PartitionFold) -> bytes:

@@ -15,17 +15,18 @@ from functools import partial
 from typing import Generic, TypeVar
 
 from exchange.records.partitions import COMMAND
-from exchange.records.positions import End, Position, Record, StreamPosition
+from exchange.records.positions import End, Position, Record, StreamEnd, StreamPosition
 from exchange.runtime.reasons import reason_of
 from exchange.streams.address import JetStreamAddress
 from exchange.streams.api import LogError, LogNotFoundError, ReadRun, StoredPartition
 from exchange.streams.jetstream.connection import Connection
 from exchange.streams.jetstream.excerpts import StartupReader, find_excerpt_start, is_startup_stream
-from exchange.streams.jetstream.fold import EPOCH, PartitionFold
+from exchange.streams.jetstream.fold import EPOCH, PartitionFold, copy_fold
 from exchange.streams.jetstream.log_admin import deleted_log_error, list_created_partitions
 from exchange.streams.jetstream.log_info import LogInfo
 from exchange.streams.jetstream.log_reader import BATCH_MESSAGES, Floor, LogMissingError, NatsLogReader
 from exchange.streams.jetstream.messages import NatsLogEntry
+from exchange.streams.jetstream.stream_reader import StreamReader
 
 _CURSORS, _NEAR_RECORDS = 4, 2048
 """The ends of recent reads that are kept per partition, and how far before the next read one may be to be reused."""
@@ -46,12 +47,7 @@ class FoldedHistory(ABC):
 
     def _set_view(self, folds: dict[str, PartitionFold]) -> None:
         self._folds = folds
-        self.partitions = {
-            name: StoredPartition(
-                EPOCH, fold.end, {stream: state.end for stream, state in fold.streams.items()}, tuple(fold.lost_ranges)
-            )
-            for name, fold in folds.items()
-        }
+        self.partitions = {name: _describe(fold) for name, fold in folds.items()}
 
     def records(self, partition: str, first: Position = Position(0), end: End | None = None) -> Iterator[Record]:
         """Iterate over a partition's records from `first` to `end`."""
@@ -164,6 +160,26 @@ class JetStreamHistory(FoldedHistory):
             found[name] = captured
         self._set_view({name: fold for name, (_, fold) in found.items()})
 
+    def copy_fold(self, partition: str) -> PartitionFold:
+        """Return the state of a partition's log at the end of the view."""
+        return copy_fold(self._folds[partition])
+
+    def find_floors(self) -> dict[str, StoredPartition]:
+        """See `MovableHistory`."""
+        floors = {name: self._fetch_floor(name).fold for name in self.partitions}
+        return {name: _describe(fold) for name, fold in floors.items() if fold.end}
+
+    def read_payloads(self, partition: str, stream: str, first: StreamPosition, end: StreamEnd) -> list[bytes]:
+        """See `MovableHistory`."""
+
+        async def read(log: NatsLogReader) -> list[bytes]:
+            reader, payloads = StreamReader(log), list[bytes]()
+            while (position := StreamPosition(first + len(payloads))) < end:
+                payloads += await reader.read(self._folds[partition], stream, position, end - position)
+            return payloads[: end - first]
+
+        return self._thread.submit(partition, read).result()
+
     def _fetch_floor(self, partition: str) -> Floor:
         return self._thread.submit(partition, NatsLogReader.fetch_floor).result()
 
@@ -216,6 +232,17 @@ async def _capture(fold: PartitionFold | None, log: NatsLogReader) -> tuple[LogI
         for entry in await log.fetch_next(fold.sequence, last):
             fold.apply(entry)
     return info, fold
+
+
+def _describe(fold: PartitionFold) -> StoredPartition:
+    return StoredPartition(
+        epoch=EPOCH,
+        end=fold.end,
+        stream_ends={stream: state.end for stream, state in fold.streams.items()},
+        lost_ranges=tuple(fold.lost_ranges),
+        last_time=fold.sequencing_time,
+        fencing_tokens={stream: state.fencing_token for stream, state in fold.streams.items() if state.fencing_token},
+    )
 
 
 def _is_before(stream: str, first: int, fold: PartitionFold) -> bool:

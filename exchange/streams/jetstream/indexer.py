@@ -18,7 +18,7 @@ from exchange.streams.address import JETSTREAM, JetStreamAddress
 from exchange.streams.api import COMMITTED_1, SEQUENCED, LogError, ReadRun, level_name, retry_until_connected
 from exchange.streams.jetstream.connection import Connection
 from exchange.streams.jetstream.excerpts import has_expired_excerpts, needs_excerpts, update_excerpts
-from exchange.streams.jetstream.fold import EPOCH, encode_index_entry
+from exchange.streams.jetstream.fold import EPOCH, encode_index_entry, is_index_entry_due
 from exchange.streams.jetstream.log_admin import (
     SuspectedLogError,
     check_server,
@@ -55,10 +55,6 @@ _CHECK_S, _SUSPECT_S = 5.0, 3.0
 """The interval between checks of the logs, and how long a suspected failure must persist."""
 _SHORTENED_S = 30.0
 """How long a truncated end must persist to be an error. A deposed leader reports an old end until it steps down."""
-_INTERVAL_MESSAGES, _INTERVAL_BYTES = 1000, 8 * 1024 * 1024
-"""An index entry is due after either amount. A reader folds about this much before its first record."""
-_LOG_BYTES_PER_INDEX_BYTE = 10
-"""Index entries take at most a tenth of the log."""
 _IDLE_S = 3600.0
 """An idle log gets an index entry this often, so that its next record is not taken for a step of the clock."""
 _EXCERPT_RETRY_S = 30.0
@@ -110,8 +106,7 @@ class _IndexedPartition:
 
     def on_batch_end(self) -> None:
         fold, info = self.tailer.fold, self.tailer.info
-        is_due = self._messages >= _INTERVAL_MESSAGES or self._bytes >= _INTERVAL_BYTES
-        is_due = is_due and self._bytes >= self._index_bytes * _LOG_BYTES_PER_INDEX_BYTE
+        is_due = is_index_entry_due(self._messages, self._bytes, self._index_bytes)
         # The rest of a backlog may contain another indexer's entry.
         if is_due and info is not None and fold.sequence >= info.state.last_seq:
             self._is_entry_due.set()

@@ -7,6 +7,7 @@ first, and lists the others in its metadata once they exist. A listed log that i
 import asyncio
 import json
 from collections.abc import Collection, Iterable
+from http import HTTPStatus
 
 import msgspec
 
@@ -180,7 +181,9 @@ async def prepare_logs(connection: Connection, partitions: Collection[str], may_
     if command is None and any(found.values()):
         raise SuspectedLogError(str(deleted_log_error(venue, COMMAND)))
     if command is None and (generation := connection.address.generation):  # an empty venue would issue ids again
-        raise ConnectionError(f"jetstream.generation = {generation} has no logs yet; run ordinal restore")
+        raise ConnectionError(
+            f"jetstream.generation = {generation} has no logs yet; run ordinal restore or ordinal move"
+        )
     if command is None and not may_be_new:
         remedy = f"start the servers on their stores, or for a new venue run `{format_command('create')}` on one node"
         raise ConnectionError(f"the NATS servers have no logs of venue {venue}; {remedy}")
@@ -207,6 +210,13 @@ async def _find_log(log: NatsLogReader) -> LogInfo | None:
 async def _create_log(connection: Connection, log: NatsLogReader) -> LogInfo:
     await configure_log(connection, "CREATE", log, build_log_config(connection.address, log.partition))
     return await log.fetch_info()
+
+
+async def delete_log(connection: Connection, log: NatsLogReader) -> None:
+    """Delete a log, if it exists. Raises ConnectionError, to be retried."""
+    error = await call_api(connection, f"STREAM.DELETE.{log.name}", None, _STORE_TIMEOUT_S)
+    if error is not None and error.code != HTTPStatus.NOT_FOUND:
+        raise ConnectionError(f"cannot delete JetStream stream {log.name}: {error.description}")
 
 
 async def configure_log(connection: Connection, action: str, log: NatsLogReader, config: object) -> None:

@@ -9,7 +9,7 @@ log. It stores nothing meanwhile. So a request names a subject only if its answe
 
 import asyncio
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from datetime import datetime
 from functools import lru_cache, partial
@@ -35,6 +35,7 @@ from exchange.streams.jetstream.messages import (
 )
 from exchange.streams.jetstream.parts import decode_head, is_index_entry, join_parts
 from exchange.streams.jetstream.subjects import DIRECT_GET_API, is_permanent_stream
+from exchange.streams.moving import INCOMPLETE_COPY, decode_note, explain_retired
 from exchange.streams.venue_id import explain_other_venue
 from exchange.telemetry.log import logger
 
@@ -60,7 +61,10 @@ _LAG_RETRY_S, _LAG_RETRIES = 0.01, 100
 _FLOOR_RETRIES = 20
 _CACHED_SUBJECTS = 4096
 RESTORING = "ordinal.restoring"
-"""The key in a log's metadata that identifies the backup, from the beginning of a restore to its end."""
+"""The key in a log's metadata that identifies the backup or the move, for as long as the log is being filled."""
+MOVING, MOVED = "ordinal.moving", "ordinal.moved"
+"""The keys of a MoveNote in the metadata of a log that a move is filling, and of one that it has retired."""
+FORMAT_KEY = "ordinal.format"
 log = logger()
 
 
@@ -79,7 +83,7 @@ VENUE_ID = "ordinal.venue_id"
 def log_metadata(address: JetStreamAddress, partition: str) -> dict[str, str]:
     """Return the metadata that identifies a JetStream stream as the log of a partition."""
     log_format = RESTORED_FORMAT if address.generation else FORMAT
-    return {"ordinal.venue": address.venue, "ordinal.partition": partition, "ordinal.format": log_format}
+    return {"ordinal.venue": address.venue, "ordinal.partition": partition, FORMAT_KEY: log_format}
 
 
 class StreamCursor(NamedTuple):
@@ -150,7 +154,10 @@ class NatsLogReader:
     async def fetch_info(self, timeout_s: float = _INFO_TIMEOUT_S) -> LogInfo:
         """Ask the leader for the log's state. Raises LogError if the JetStream stream is not this partition's log."""
         info = await self.fetch_info_while_restoring(timeout_s)
-        if RESTORING in info.config["metadata"]:
+        if MOVING in info.config["metadata"]:
+            if not self._connection.address.is_moving:
+                raise ConnectionError(f"{self.partition} {INCOMPLETE_COPY}")
+        elif RESTORING in info.config["metadata"]:
             raise ConnectionError(f"the restore of {self.partition} is not complete; if it has stopped, repeat it")
         return info
 
@@ -167,19 +174,28 @@ class NatsLogReader:
             raise LogMissingError(f"JetStream stream {self.name} does not exist")
         if not info.is_from_leader:
             raise ConnectionError(f"{self.partition} has no reachable leader")
-        for key, expected in log_metadata(self._connection.address, self.partition).items():
-            if (found := info.config.get("metadata", {}).get(key)) != expected:
+        self._check_identity(info.config.get("metadata", {}))
+        if info.state.bytes:
+            self.reach = min(_REACH_MESSAGES, 1 + _REACH_BYTES * info.state.messages // info.state.bytes)
+        return info
+
+    def _check_identity(self, metadata: Mapping[str, str]) -> None:
+        """Raise LogError unless the metadata is that of this partition's log, and the venue has not left it."""
+        required = log_metadata(self._connection.address, self.partition)
+        if MOVED in metadata:
+            if not self._connection.address.is_moving:
+                raise LogError(f"JetStream stream {self.name} {explain_retired(decode_note(metadata[MOVED]))}")
+            del required[FORMAT_KEY]  # the move has changed it, so that earlier releases refuse the log too
+        for key, expected in required.items():
+            if (found := metadata.get(key)) != expected:
                 raise LogError(
                     f"JetStream stream {self.name} is not a log of this venue and release: metadata {key} is "
                     f"{found!r}, not {expected!r}; use another venue.name or another cluster"
                 )
         # A process without an ID is let in, because the nodes get a new one in turn. `check_venue_id` is stricter.
-        configured, stored = self._connection.address.venue_id, info.config["metadata"].get(VENUE_ID, "")
+        configured, stored = self._connection.address.venue_id, metadata.get(VENUE_ID, "")
         if configured and (problem := explain_other_venue(f"JetStream stream {self.name}", configured, stored)):
             raise LogError(problem)
-        if info.state.bytes:
-            self.reach = min(_REACH_MESSAGES, 1 + _REACH_BYTES * info.state.messages // info.state.bytes)
-        return info
 
     def check_current(self, info: LogInfo) -> None:
         """Raise ConnectionError if another leader may have committed messages beyond the end in `info`."""

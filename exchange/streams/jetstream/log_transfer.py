@@ -1,7 +1,8 @@
 """Copies a cluster's logs to the files of a backup, and from there into an empty cluster (decision 227).
 
 A restore marks each log in its metadata until all are complete, and no process reads a marked log. Every message names
-the sequence number that it must follow, so a restore that is repeated continues where the log ends.
+the sequence number that it must follow, so a restore that is repeated continues where the log ends. A move fills a
+cluster in the same way.
 """
 
 import asyncio
@@ -34,14 +35,24 @@ from exchange.streams.jetstream.log_admin import (
     build_log_config,
     check_server,
     configure_log,
+    delete_log,
     list_created_partitions,
 )
 from exchange.streams.jetstream.log_info import LogInfo, decode_api_error
-from exchange.streams.jetstream.log_reader import RESTORING, Floor, LogMissingError, NatsLogReader, log_metadata
+from exchange.streams.jetstream.log_reader import (
+    FORMAT_KEY,
+    MOVED,
+    RESTORING,
+    Floor,
+    LogMissingError,
+    NatsLogReader,
+    log_metadata,
+)
 from exchange.streams.jetstream.messages import ORIGINAL_TIME, Attempt, NatsLogEntry, encode_attempt
 from exchange.streams.jetstream.parts import ENVELOPE_BYTES, PART
 from exchange.streams.jetstream.saved_file import Batch, MessageKind, Origin, SavedFile, SavedMessage
 from exchange.streams.jetstream.saved_log import CreateFile, SavedLog, SavedLogWriter
+from exchange.streams.moving import MoveNote, encode_note
 
 _RETRY_S, _CUT_S, _PUBLISH_TIMEOUT_S = 0.1, 30.0, 10.0
 _WINDOW_MESSAGES, _WINDOW_BYTES = 1024, 256 * 1024
@@ -57,7 +68,7 @@ class LogsExistError(LogError):
     """The cluster has logs that a restore must not change."""
 
 
-class _Transfer:
+class Transfer:
     """Repeats each request for up to `wait_s`, which must outlast a leader election."""
 
     def __init__(
@@ -87,6 +98,10 @@ class _Transfer:
             await asyncio.sleep(_RETRY_S)
         raise LogError(str(connection.failed.exception()))
 
+    async def find_logs(self) -> dict[str, LogInfo | None]:
+        """Return the state of each partition's log, even a marked one, or None if it has none. Raises LogError."""
+        return await self._for_each_log(lambda log: self._retry(partial(_find_log, log)))
+
     async def _for_each_log(self, work: Callable[[NatsLogReader], Awaitable[_Result]]) -> dict[str, _Result]:
         """Work on all logs concurrently. The first error ends the rest."""
         tasks = [start_awaited(work(log)) for log in self._logs.values()]
@@ -97,7 +112,7 @@ class _Transfer:
                 task.cancel()
 
 
-class LogSaver(_Transfer):
+class LogSaver(Transfer):
     """Saves the logs of a running or stopped venue. It only reads, and needs only a quorum of the servers."""
 
     async def list_partitions(self) -> set[str]:
@@ -243,7 +258,7 @@ class LogSaver(_Transfer):
         return spared
 
 
-class LogRestorer(_Transfer):
+class LogRestorer(Transfer):
     """Creates and fills the logs of a generation. Creating a log needs as many running servers as it has replicas."""
 
     async def begin(self, backup_id: str, now: LogTimeNs, record_bytes: int) -> LogTimeNs:
@@ -251,10 +266,10 @@ class LogRestorer(_Transfer):
 
         Raises LogsExistError if the cluster has any other logs of this generation, and otherwise LogError.
         """
-        await self._retry(partial(check_server, self._connection, record_bytes))
-        found = await self._for_each_log(lambda log: self._retry(partial(_find_log, log)))
+        await self.check_server(record_bytes)
+        found = await self.find_logs()
         if not any(found.values()):
-            await self._create(self._logs[COMMAND], f"{backup_id} {now}")
+            await self.mark("CREATE", COMMAND, {RESTORING: f"{backup_id} {now}"})
             found[COMMAND] = await self._retry(self._logs[COMMAND].fetch_info_while_restoring)
         command = found[COMMAND]
         mark: str = "" if command is None else command.config["metadata"].get(RESTORING, "")
@@ -262,15 +277,42 @@ class LogRestorer(_Transfer):
             raise LogsExistError("has a partial restore of another backup" if mark else "already has logs")
         for name, info in found.items():
             if info is None:
-                await self._create(self._logs[name], mark)
+                await self.mark("CREATE", name, {RESTORING: mark})
         return LogTimeNs(int(mark.removeprefix(f"{backup_id} ")))
 
-    async def _create(self, log: NatsLogReader, mark: str) -> None:
-        config = build_log_config(self._connection.address, log.partition)
-        metadata = log_metadata(self._connection.address, log.partition) | {RESTORING: mark}
-        # A process that received the messages live would not notice the mark.
+    async def check_server(self, record_bytes: int) -> None:
+        """Raise LogError unless the servers can store records of this size."""
+        await self._retry(partial(check_server, self._connection, record_bytes))
+
+    async def mark(self, action: str, partition: str, marks: Mapping[str, str]) -> None:
+        """CREATE or UPDATE a log, with metadata that closes it until `finish`. Raises LogError."""
+        config = build_log_config(self._connection.address, partition)
+        metadata = log_metadata(self._connection.address, partition) | dict(marks)
+        # A process that received the messages live would not notice the marks.
         marked = config | {"metadata": metadata, "republish": None}
-        await self._retry(partial(configure_log, self._connection, "CREATE", log, marked))
+        await self._retry(partial(configure_log, self._connection, action, self._logs[partition], marked))
+
+    async def delete(self, partition: str) -> None:
+        """Delete a log that is only partly filled, if it exists. Raises LogError."""
+        await self._retry(partial(delete_log, self._connection, self._logs[partition]))
+
+    async def store(self, messages: Mapping[str, Sequence[SavedMessage]]) -> None:
+        """Store the next messages of each partition. Raises LogError, also if its log does not end before them."""
+        await self._for_each_log(lambda log: self._store(log, messages.get(log.partition, ())))
+
+    async def _store(self, log: NatsLogReader, messages: Sequence[SavedMessage]) -> None:
+        if not messages:
+            return
+        start = messages[0].sequence - 1
+        if (await self._retry(log.fetch_info_while_restoring)).state.last_seq != start:
+            raise LogError(f"JetStream stream {log.name} is being written by another command; wait until that ends")
+
+        async def store_next() -> bool:
+            end = (await log.fetch_info_while_restoring()).state.last_seq
+            return await self._store_window(log, messages[end - start :])
+
+        while await self._transfer(store_next):
+            pass
 
     async def fill(self, saved: Mapping[str, SavedLog], added: Mapping[str, Sequence[Attempt]]) -> None:
         """Store each partition's saved log, if it has one, and then the `added` attempts. Raises LogError, OSError."""
@@ -329,6 +371,23 @@ class LogRestorer(_Transfer):
             if name == COMMAND:
                 config = add_created_partitions(LogInfo(config), self._logs)
             await self._retry(partial(configure_log, self._connection, "UPDATE", self._logs[name], config))
+
+
+class LogRetirer(Transfer):
+    """Retires the logs that a venue leaves (decision 274). It needs an indexer's permissions, and a quorum."""
+
+    async def retire(self, note: MoveNote) -> None:
+        """Seal the logs, so that the servers store nothing more, and mark them. Raises LogError."""
+        # Every start needs the command partition, so the first request retires the whole venue.
+        for name in sorted(self._logs, key=lambda name: name != COMMAND):
+            await self._retry(partial(self._retire, self._logs[name], note))
+
+    async def _retire(self, log: NatsLogReader, note: MoveNote) -> None:
+        info = await _find_log(log)
+        if info is not None and MOVED not in info.config["metadata"]:
+            marks = {MOVED: encode_note(note), FORMAT_KEY: f"moved to {note.destination}"}
+            retired = info.config | {"metadata": info.config["metadata"] | marks, "sealed": True}
+            await configure_log(self._connection, "UPDATE", log, retired)
 
 
 async def _find_log(log: NatsLogReader) -> LogInfo | None:

@@ -11,7 +11,7 @@ from exchange.runtime.times import LogTimeNs
 FORMAT, RESTORED_FORMAT = "1", "2"
 """The version of these messages, of the fold and of index entries. Each log's metadata records it.
 
-Only a restored log has a `Skip`, or messages with an ORIGINAL_TIME, which release 1.1 would misread.
+Only a restored or moved log has a `Skip`, or messages with an ORIGINAL_TIME, which release 1.1 would misread.
 """
 ORIGINAL_TIME = "Ordinal-Time"
 """The header in which a restored message has its first leader's timestamp, in nanoseconds. It replaces the new one."""

@@ -53,7 +53,7 @@ _STEPS = 16
 
 However little a request purges, the server reads every file that has the subject, including those that it keeps.
 """
-_INLINE_FLOOR_BYTES = 4096
+INLINE_FLOOR_BYTES = 4096
 """A larger floor is stored in parts. Readers check for a new floor after each batch, and then fetch only its head."""
 _TIMEOUT_S = 10.0
 _WRONG_LAST_SEQUENCE = (10071, 10164)
@@ -158,7 +158,7 @@ class NatsRetainer:
             return
         tails = await _find_tails(tailer, current, fold) if reader.partition == SESSION else {}
         data = encode_floor(Floor(await _complete_placements(reader, current, fold), tails))
-        data = await fit_in_message(self._connection, reader.partition, data, is_split=len(data) > _INLINE_FLOOR_BYTES)
+        data = await fit_in_message(self._connection, reader.partition, data, is_split=len(data) > INLINE_FLOOR_BYTES)
         # The server rejects the floor if another indexer has published one meanwhile, so a floor never falls.
         expected = {"Nats-Expected-Last-Subject-Sequence": str(current_at)}
         subject = self._connection.subjects.floor(reader.partition)

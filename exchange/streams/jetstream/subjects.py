@@ -162,12 +162,16 @@ def subject_permissions(
 
 
 def restore_permissions(venue: str, user: str, partitions: Iterable[str]) -> SubjectPermissions:
-    """Return the permissions that `ordinal restore` needs to create and fill the logs. It cannot remove anything."""
+    """Return the permissions that `ordinal restore` and `ordinal move` need to create and fill the logs.
+
+    A move also reads its copy back, and deletes it if retention has overtaken it.
+    """
     subjects = Subjects(venue)
-    publish = {"$JS.API.INFO"}
+    publish = {"$JS.API.INFO", f"{subjects.inbox(user)}.>"}
     for partition in partitions:
         log = subjects.log_name(partition)
-        publish |= {subjects.log(partition), *(f"{_STREAM_API}.{it}.{log}" for it in ("INFO", "CREATE", "UPDATE"))}
+        publish |= {subjects.log(partition), f"{DIRECT_GET_API}.{log}"}
+        publish |= {f"{_STREAM_API}.{action}.{log}" for action in ("INFO", "CREATE", "UPDATE", "DELETE")}
     return SubjectPermissions(tuple(sorted(publish)), (f"{subjects.inbox(user)}.>",))
 
 

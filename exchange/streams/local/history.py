@@ -7,19 +7,23 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 from itertools import islice
 from pathlib import Path
 
-from exchange.records.positions import End, Position, Record, StreamPosition
+from exchange.records.partitions import COMMAND
+from exchange.records.positions import End, Position, Record, StreamEnd, StreamPosition
 from exchange.streams.api import LogError, ReadRun, StoredPartition
 from exchange.streams.local.protocol.block import HEADER_SIZE, BlockHeader, parse_runs
 from exchange.streams.local.storage.catalog import Catalog
 from exchange.streams.local.storage.catalog_keeper import CATALOG_FILE, load_catalog
+from exchange.streams.local.storage.disk import DISK, Disk
 from exchange.streams.local.storage.log_reader import LoadedLog, LogReader, load_log, load_more, records_of
+from exchange.streams.local.storage.log_table import LoggedPartition, LogTable
+from exchange.streams.local.storage.segment import SegmentBytes, read_index_file
 
 
 class LocalHistory:
     """Combines the logs in `directories`. Each partition is stored in exactly one of them."""
 
-    def __init__(self, directories: Iterable[Path]) -> None:
-        self._logs = {directory: load_log(directory) for directory in directories}
+    def __init__(self, directories: Iterable[Path], disk: Disk = DISK) -> None:
+        self._logs = {directory: load_log(directory, disk) for directory in directories}
         self._catalogs: dict[Path, Catalog] = {}
         self._capture()
 
@@ -29,12 +33,12 @@ class LocalHistory:
             try:
                 load_more(directory, loaded)
             except LogError:  # a partly written block can look damaged, so retry with a full load
-                self._logs[directory] = load_log(directory)
+                self._logs[directory] = load_log(directory, loaded.disk)
                 self._catalogs.pop(directory, None)
         self._capture()
 
     def _capture(self) -> None:
-        self.partitions = _describe_partitions(self._logs.values())
+        self.partitions = _describe_partitions(loaded.table for loaded in self._logs.values())
         self._readers: dict[str, LogReader] = {}
         for directory, loaded in self._logs.items():
             reader = LogReader(loaded)
@@ -83,6 +87,15 @@ class LocalHistory:
                     if first <= record.position < end and any(pattern in record.payload for pattern in patterns):
                         yield record
 
+    def find_floors(self) -> dict[str, StoredPartition]:
+        """See `MovableHistory`. Retention removes whole segments in order, but spares the command partition."""
+        tables = filter(None, map(_find_last_removed_table, self._logs.values()))
+        return {name: floor for name, floor in _describe_partitions(tables).items() if floor.end and name != COMMAND}
+
+    def read_payloads(self, partition: str, stream: str, first: StreamPosition, end: StreamEnd) -> list[bytes]:
+        """See `MovableHistory`."""
+        return [record.payload for record in islice(self.stream_records(partition, stream, first), end - first)]
+
     def _stream_names(self, partition: str) -> dict[int, str]:
         streams = self._readers[partition].partitions[partition].streams
         return {number: stream.name for number, stream in streams.items()}
@@ -99,11 +112,28 @@ class LocalHistory:
                 return
 
 
-def _describe_partitions(logs: Iterable[LoadedLog]) -> dict[str, StoredPartition]:
-    partitions = {}
-    for log in logs:
-        for table in log.table.partitions.values():
-            epoch, _ = table.epochs[-1]
-            stream_ends = {stream.name: stream.end for stream in table.streams.values()}
-            partitions[table.name] = StoredPartition(epoch, table.end, stream_ends, tuple(table.lost_ranges))
-    return partitions
+def _find_last_removed_table(log: LoadedLog) -> LogTable | None:
+    """Return the table as of the end of the last segment from which retention has removed records, if any."""
+    for segment in reversed(log.segments):
+        if SegmentBytes(log.disk, segment.path).is_removed:
+            if (index := read_index_file(log.disk, segment)) is None:
+                raise LogError(f"{segment.index_path}: missing or damaged; restore the file from a backup")
+            return index.decode_table()
+    return None
+
+
+def _describe_partitions(tables: Iterable[LogTable]) -> dict[str, StoredPartition]:
+    return {partition.name: _describe(partition) for table in tables for partition in table.partitions.values()}
+
+
+def _describe(partition: LoggedPartition) -> StoredPartition:
+    epoch, _ = partition.epochs[-1]
+    streams = partition.streams.values()
+    return StoredPartition(
+        epoch=epoch,
+        end=partition.end,
+        stream_ends={stream.name: stream.end for stream in streams},
+        lost_ranges=tuple(partition.lost_ranges),
+        last_time=partition.sequencing_time,
+        fencing_tokens={stream.name: stream.fencing_token for stream in streams if stream.fencing_token},
+    )

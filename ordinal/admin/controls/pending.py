@@ -10,7 +10,7 @@ from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
-from exchange.hosting.local_storage import has_run
+from exchange.hosting.local_storage import has_run, load_retirement
 from exchange.hosting.pending_commands import (
     NotKeptError,
     PendingCommand,
@@ -87,6 +87,7 @@ class CommandKeeper:
             self._failure = str(error)
         else:
             self._kept.update(new)
+            self._failure = _explain_no_store(self._deployment)  # a move may have just passed it over
             await asyncio.sleep(CHECK_INTERVAL_NS / SECOND_NS)
 
     async def discard(self) -> list[str]:
@@ -187,7 +188,9 @@ def is_pending_halt(data_dir: Path, symbol: str) -> bool:
 def _explain_no_store(deployment: Deployment) -> str:
     if deployment.venue.nodes:
         return "a cluster keeps no command outside its log, because other nodes could trade without this one"
-    with suppress(OSError):  # a broken disk is what the spare file is for
+    with suppress(LogError, OSError):  # a broken disk is what the spare file is for
+        if retirement := load_retirement(deployment.data_dir):
+            return f"the venue has moved to {retirement.destination}; give the command there"
         if not has_run(deployment.data_dir):
             return f"no venue has run in {deployment.data_dir}; mount its disk, or pass the right one with --data"
     return ""

@@ -23,6 +23,13 @@ BINDING_STREAM = "streams"
 BINDING_NUMBER = 0
 """Stream 0 of every partition holds the records that bind stream numbers to names."""
 
+MOVED_EPOCH = Epoch(0)
+"""The epoch of the blocks that a move has copied from another log (decision 274).
+
+That log had other stream numbers, so the records of stream 0 bind nothing in such a block. Blocks of this epoch that
+have no records bind the streams instead.
+"""
+
 MAGIC = b"ORDB"
 _HEADER = struct.Struct("<4sBxHIQqIIQI")
 HEADER_SIZE = _HEADER.size
@@ -42,8 +49,9 @@ _TIME = msgspec.Meta(ge=-MAX_INT, le=MAX_INT)
 class BlockHeader(msgspec.Struct, frozen=True, gc=False):
     """Describes `record_count` records of `partition`, starting at `first`, that share one sequencing time.
 
-    A block with no records marks the start of an epoch. `synced` is the log offset known to be on disk when the block
-    was sealed: invalid bytes below it are damage, while those at or above it may be a torn tail.
+    A block with no records marks the start of an epoch, unless it has the MOVED_EPOCH. `synced` is the log offset known
+    to be on disk when the block was sealed: invalid bytes below it are damage, while those at or above it may be a torn
+    tail.
     """
 
     partition: int
@@ -257,7 +265,7 @@ class BlockReader:
             if position < skip_below:
                 skip = min(skip_below - position, len(payloads))
                 position, first, payloads = Position(position + skip), StreamPosition(first + skip), payloads[skip:]
-            if number == BINDING_NUMBER:
+            if number == BINDING_NUMBER and header.epoch != MOVED_EPOCH:
                 self._bind(payloads)
             if payloads and name:
                 if first != ends.get(number, first):

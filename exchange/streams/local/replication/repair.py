@@ -105,12 +105,12 @@ class ConflictingLogError(LogError):
         self.committer = committer
 
 
-def load_log_state(data_dir: Path) -> LogState:
+def load_log_state(data_dir: Path, disk: Disk = DISK) -> LogState:
     """Return the state of a log without opening it for writing. Raises LogError if it is damaged, and OSError."""
     directory = log_directory(data_dir)
-    loaded = load_log(directory, DISK)
-    complete = is_complete(DISK, directory, loaded.segments)
-    return LogState(tuple(loaded.table.starts), loaded.end, complete, loaded.synced, load_venue_id(DISK, directory))
+    loaded = load_log(directory, disk)
+    complete = is_complete(disk, directory, loaded.segments)
+    return LogState(tuple(loaded.table.starts), loaded.end, complete, loaded.synced, load_venue_id(disk, directory))
 
 
 def choose_source(
@@ -127,7 +127,7 @@ def choose_source(
     """
     replies = {name: replica for name, replica in others.items() if replica is not None}
     longest = latest({_OWN: own, **replies})
-    loss = expected.explain_loss(own) or _explain_rollback(own, replies)
+    loss = expected.explain_loss(own) or explain_rollback(own, replies)
     is_intact = not loss
     kept = own if is_intact else replies.get(longest, own)
     for name, replica in replies.items():
@@ -149,7 +149,7 @@ def choose_source(
     raise LogLostError(f"the log {loss}, and no other committer is guaranteed to have all settled records")
 
 
-def _explain_rollback(own: LogState, replies: Mapping[str, LogState]) -> str:
+def explain_rollback(own: LogState, replies: Mapping[str, LogState]) -> str:
     """Return the proof, if there is one, that the local log lacks blocks which its disk had synced."""
     for name, replica in replies.items():
         if replica.starts == own.starts and replica.sequencer_synced > own.end:

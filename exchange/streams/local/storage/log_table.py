@@ -21,7 +21,14 @@ import msgspec
 from exchange.records.platform.bindings import StreamOwned, decode_binding
 from exchange.records.positions import End, Epoch, Position, StreamEnd, StreamPosition, skip_lost
 from exchange.runtime.times import LogTimeNs
-from exchange.streams.local.protocol.block import BINDING_NUMBER, BINDING_STREAM, HEADER_SIZE, BlockHeader, Run
+from exchange.streams.local.protocol.block import (
+    BINDING_NUMBER,
+    BINDING_STREAM,
+    HEADER_SIZE,
+    MOVED_EPOCH,
+    BlockHeader,
+    Run,
+)
 
 INDEX_GRAIN = 64 * 1024
 """An index has at most one entry per partition or stream in this many bytes of log."""
@@ -172,7 +179,8 @@ class LogTable:
     def apply(self, header: BlockHeader, body: bytes, runs: Iterable[Run]) -> None:
         """Apply the next block. Raises TableError if it is out of sequence."""
         if header.record_count == 0:
-            self._apply_epoch(header, body)
+            apply_empty = self._apply_moved_streams if header.epoch == MOVED_EPOCH else self._apply_epoch
+            apply_empty(header, body)
             return
         partition = self.partitions.get(header.partition)
         if partition is None or header.first > partition.end or header.first < partition.end:
@@ -182,7 +190,7 @@ class LogTable:
             if stream is None or StreamPosition(stream.end) != run.first:
                 raise TableError(f"run at stream position {run.first} of stream {run.stream} is out of sequence")
             stream.end = StreamEnd(run.first + len(run.payloads))
-            if run.stream == BINDING_NUMBER:
+            if run.stream == BINDING_NUMBER and header.epoch != MOVED_EPOCH:
                 self._apply_bindings(partition, run)
         partition.end = End(header.first + header.record_count)
         partition.sequencing_time = header.sequencing_time
@@ -200,6 +208,14 @@ class LogTable:
         start = SequencerStart(header.epoch, header.synced, header.sequencing_time, settle_level)
         if self.starts[-1:] != [start]:
             self.starts.append(start)
+
+    def _apply_moved_streams(self, header: BlockHeader, body: bytes) -> None:
+        """Apply a block with which a move binds streams, gives them fencing tokens, or skips a lost range."""
+        partition = self.partitions[header.partition]
+        for number, name, fencing_token in msgpack.unpackb(body):
+            partition.streams.setdefault(number, LoggedStream(name, number, StreamEnd(0))).fencing_token = fencing_token
+        if header.first > partition.end:
+            partition.skip_to(header.first)
 
     def _apply_bindings(self, partition: LoggedPartition, run: Run) -> None:
         for payload in run.payloads:
@@ -362,6 +378,10 @@ class SegmentIndex:
         """Replace a removed stream's entries with one. Without any, a reader would skip the stream unnoticed."""
         if (partition, stream) in self._streams:
             self._streams[partition, stream].collapse()
+
+    def collapse_partition(self, partition: int) -> None:
+        """Replace a partition's entries with one, so that a reader of any position begins at its first block."""
+        self._partitions[partition].collapse()
 
     def to_fields(self) -> list[Any]:
         """Convert the index to arrays for msgpack."""

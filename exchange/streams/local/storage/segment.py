@@ -35,6 +35,7 @@ from exchange.streams.local.protocol.block import (
 from exchange.streams.local.storage.committer import write_all
 from exchange.streams.local.storage.disk import Disk
 from exchange.streams.local.storage.log_table import LogTable, SegmentEnds, SegmentIndex, SequencerStart
+from exchange.streams.local.storage.move_marks import explain_closed_log
 
 SEGMENT_VERSION = 5
 _INDEX_VERSION = 5
@@ -146,7 +147,12 @@ def segment_header(number: int, base: int) -> bytes:
 
 
 def list_segments(disk: Disk, directory: Path) -> list[Segment]:
-    """List a log's segments in order. Raises LogError for an invalid, unsupported or missing segment."""
+    """List a log's segments in order.
+
+    Raises LogError for an invalid, unsupported or missing segment, and if a move has closed the log.
+    """
+    if reason := explain_closed_log(disk, directory):
+        raise LogError(reason)
     segments: list[Segment] = []
     files = disk.files(directory, "segment-*.log") + disk.files(directory, "segment-*.archive")
     for stem in sorted({path.stem for path in files}):

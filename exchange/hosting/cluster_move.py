@@ -1,0 +1,155 @@
+"""A cluster's logs as the source of a move, and as its copy (decision 274).
+
+The log of the command partition decides, because no node starts without it: it is retired first, and opened last.
+This module loads the NATS client, so import it only for a cluster.
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from dataclasses import replace
+from typing import TypeVar
+
+from exchange.hosting.cluster_storage import WAIT_S, connect
+from exchange.records.partitions import COMMAND
+from exchange.runtime.times import LogTimeNs
+from exchange.streams.address import JetStreamAddress
+from exchange.streams.jetstream.history import JetStreamHistory
+from exchange.streams.jetstream.log_builder import LogBuilder
+from exchange.streams.jetstream.log_info import LogInfo
+from exchange.streams.jetstream.log_reader import MOVED, MOVING, RESTORING
+from exchange.streams.jetstream.log_transfer import LogRestorer, LogRetirer
+from exchange.streams.jetstream.subjects import Subjects
+from exchange.streams.moving import MoveNote, PartitionRun, RemovedPart, decode_note, encode_note
+
+_Result = TypeVar("_Result")
+
+
+def _read_note(info: LogInfo | None, key: str) -> MoveNote | None:
+    text = None if info is None else info.config["metadata"].get(key)
+    return None if text is None else decode_note(text)
+
+
+class ClusterSource:
+    """The logs of the address's partitions, which `indexer` is allowed to retire. `LogSource` documents the methods."""
+
+    def __init__(self, address: JetStreamAddress, indexer: str) -> None:
+        self._address = replace(address, is_moving=True)
+        self._indexer = indexer
+
+    def open_history(self) -> JetStreamHistory:
+        """Open the history, even if it is retired."""
+        return JetStreamHistory(self._address, self._indexer, self._address.partitions)
+
+    def load_note(self) -> MoveNote | None:
+        """Return the note of the move that has retired the logs, or has begun to."""
+        return _read_note(self._run(LogRetirer.find_logs)[COMMAND], MOVED)
+
+    def retire(self, note: MoveNote) -> None:
+        """Seal and mark every log."""
+        self._run(lambda retirer: retirer.retire(note))
+
+    def _run(self, work: Callable[[LogRetirer], Awaitable[_Result]]) -> _Result:
+        async def run() -> _Result:
+            async with connect(self._address, self._indexer) as connection:
+                return await work(LogRetirer(connection, self._address.partitions, WAIT_S))
+
+        return asyncio.run(run())
+
+
+class ClusterCopy:
+    """The logs that a move creates as the NATS user `user`. `LogCopy` documents the methods."""
+
+    def __init__(self, address: JetStreamAddress, user: str, record_bytes: int) -> None:
+        self._address = replace(address, is_moving=True)
+        self._user = user
+        self._record_bytes = record_bytes
+        self._marks: dict[str, str] = {}
+        """The metadata that closes a log, or none before the command partition has it."""
+        self._history: JetStreamHistory | None = None
+        self._builders: dict[str, LogBuilder] = {}
+
+    def load_note(self) -> MoveNote | None:
+        """Return the note of an incomplete copy, if there is one. This also checks the servers."""
+        self._run(lambda restorer: restorer.check_server(self._record_bytes))
+        note = _read_note(self._run(LogRestorer.find_logs, [COMMAND])[COMMAND], MOVING)
+        self._marks = {} if note is None else _build_marks(note)
+        return note
+
+    def find_log(self) -> str:
+        """Return the name of any log in the generation, or ""."""
+        found = [name for name, info in self._run(LogRestorer.find_logs).items() if info is not None]
+        return f"JetStream stream {Subjects(self._address.venue).log_name(found[0])}" if found else ""
+
+    def save_note(self, note: MoveNote) -> None:
+        """Store the note with the log of the command partition, which is created for the first one."""
+        action, marks = "UPDATE" if self._marks else "CREATE", _build_marks(note)
+        self._run(lambda restorer: restorer.mark(action, COMMAND, marks))
+        self._marks = marks
+
+    def begin(self, partitions: Sequence[str], removed: Mapping[str, RemovedPart], first_time: LogTimeNs) -> None:
+        """Create the logs anew, except that of the command partition, because it has the note."""
+
+        async def create(restorer: LogRestorer) -> None:
+            existing = await restorer.find_logs()
+            for name in (name for name in existing if name != COMMAND):
+                if existing[name] is not None:
+                    await restorer.delete(name)
+                if name in partitions:
+                    await restorer.mark("CREATE", name, self._marks)
+
+        self.close()
+        self._run(create)
+        builders = self._open_builders()
+        for name, part in removed.items():
+            builders[name].add_removed(part)
+        self._store()
+
+    def read(self) -> JetStreamHistory:
+        """Return the history of all that is stored."""
+        if self._history is None:
+            self._history = JetStreamHistory(self._address, self._user, self._address.partitions)
+        else:
+            self._history.refresh()
+        return self._history
+
+    def append(self, runs: Sequence[PartitionRun]) -> None:
+        """Append runs to the logs of their partitions."""
+        builders = self._open_builders()
+        for partition, run in runs:
+            builders[partition].add_run(run)
+        self._store()
+
+    def complete(self, fencing_tokens: Mapping[str, Mapping[str, int]], last_time: LogTimeNs) -> None:
+        """Store the tokens, and remove the marks."""
+        for name, builder in self._open_builders().items():
+            builder.complete(fencing_tokens[name], last_time)
+        self._store()
+        self._run(LogRestorer.finish, self._builders)
+
+    def close(self) -> None:
+        """Disconnect."""
+        self._history, self._builders = None, {}
+
+    def _open_builders(self) -> dict[str, LogBuilder]:
+        if not self._builders:
+            history = self.read()
+            self._builders = {name: LogBuilder(history.copy_fold(name)) for name in history.partitions}
+        return self._builders
+
+    def _store(self) -> None:
+        messages = {name: builder.take_messages() for name, builder in self._builders.items()}
+        self._run(lambda restorer: restorer.store(messages))
+
+    def _run(self, work: Callable[[LogRestorer], Awaitable[_Result]], partitions: Iterable[str] = ()) -> _Result:
+        """Do some work on a connection of its own. One that stayed open would miss its pings between two batches."""
+
+        async def run() -> _Result:
+            async with connect(self._address, self._user) as connection:
+                return await work(LogRestorer(connection, partitions or self._address.partitions, WAIT_S))
+
+        return asyncio.run(run())
+
+
+def _build_marks(note: MoveNote) -> dict[str, str]:
+    """Return the metadata of an incomplete copy. To an earlier release, it looks like an incomplete restore."""
+    return {MOVING: encode_note(note), RESTORING: f"move-{note.id}"}

@@ -1,0 +1,211 @@
+"""The data directory of the local engine as the source of a move, and as its copy (decision 274).
+
+The log of the command partition decides, because no venue starts without it: it is retired first, and opened last.
+"""
+
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from typing import NamedTuple
+
+from exchange.hosting.creation import remove_permit, save_permit
+from exchange.hosting.local_storage import (
+    find_log_directories,
+    has_log,
+    has_pending_loss,
+    load_retirement,
+    load_sequencer_mark,
+    mark_log_as_lost,
+)
+from exchange.hosting.process_config import PERMANENT_PATTERNS
+from exchange.hosting.second_disk import accept_disk
+from exchange.runtime.times import LogTimeNs
+from exchange.streams.api import LogError
+from exchange.streams.limits import StreamLimits
+from exchange.streams.local.history import LocalHistory
+from exchange.streams.local.replication.repair import ExpectedLog, explain_rollback, load_log_state
+from exchange.streams.local.storage.copied_log import CopiedLog, create_copied_log
+from exchange.streams.local.storage.log import lock_directory
+from exchange.streams.local.storage.log_reader import log_directory
+from exchange.streams.local.storage.log_table import explain_conflict
+from exchange.streams.local.storage.move_marks import (
+    INCOMPLETE_MARK,
+    MOVE_DISK,
+    RETIRED_MARK,
+    load_move_mark,
+    save_move_mark,
+)
+from exchange.streams.moving import MoveNote, PartitionRun, RemovedPart
+
+
+class SequencerPlace(NamedTuple):
+    """A sequencer's directory, its partitions, and the directories of its extra committers by name."""
+
+    directory: Path
+    partitions: tuple[str, ...]
+    committers: Mapping[str, Path]
+
+
+def _list_directories(data_dir: Path, sequencers: Sequence[SequencerPlace]) -> list[Path]:
+    """Return the directories of all sequencers and committers, beginning with that of the command partition."""
+    others = (path for each in sequencers for path in (each.directory, *each.committers.values()))
+    return list(dict.fromkeys((data_dir, *others)))
+
+
+class LocalSource:
+    """The logs in a data directory and on its second disks. `LogSource` documents the methods."""
+
+    def __init__(self, data_dir: Path, sequencers: Sequence[SequencerPlace]) -> None:
+        self._data_dir = data_dir
+        self._sequencers = sequencers
+        self.directories = _list_directories(data_dir, sequencers)
+
+    def open_history(self) -> LocalHistory:
+        """Open the history, even if it is retired."""
+        return LocalHistory(find_log_directories(self._data_dir), MOVE_DISK)
+
+    def load_note(self) -> MoveNote | None:
+        """Return the note of the move that has retired the logs, or has begun to."""
+        return load_retirement(self._data_dir)
+
+    def retire(self, note: MoveNote) -> None:
+        """Put the mark into every log."""
+        for directory in self.directories:
+            save_move_mark(log_directory(directory) / RETIRED_MARK, note)
+
+    def check_logs_exist(self) -> None:
+        """Raise LogError if a disk lacks its log. It could not be retired, and might open the venue again later."""
+        find_log_directories(self._data_dir)
+        for directory in self.directories:
+            if not has_log(directory):
+                remedy = "mount its disk or, if that is lost, first start the venue with a config that does without it"
+                raise LogError(f"{directory}: has no log; {remedy}")
+
+    @contextmanager
+    def hold_stopped(self) -> Iterator[None]:
+        """Lock the logs, and check what a start would check: that they have every settled record.
+
+        Raises LogError if one is in use or may have lost records, and OSError.
+        """
+        with ExitStack() as locks:
+            for directory in self.directories:
+                locks.callback(MOVE_DISK.close, lock_directory(MOVE_DISK, log_directory(directory)))
+            if self.load_note() is None and (problem := self._explain_doubt()):
+                raise LogError(f"{problem}; start the venue, which repairs that or says how to, and stop it again")
+            yield
+
+    def _explain_doubt(self) -> str:
+        if has_pending_loss(self._data_dir):
+            return f"{self._data_dir}: has a restore or an accepted loss that is not in its log yet"
+        for sequencer in self._sequencers:
+            own = load_log_state(sequencer.directory)
+            copies = {str(path): load_log_state(path) for path in sequencer.committers.values()}
+            expected = ExpectedLog(mark=load_sequencer_mark(self._data_dir, sequencer.directory))
+            if loss := expected.explain_loss(own) or explain_rollback(own, copies):
+                return f"{log_directory(sequencer.directory)}: the log {loss}"
+            for name, copy in copies.items():
+                if conflict := explain_conflict(own, copy):
+                    return f"{name}: its log {conflict}"
+        return ""
+
+
+class LocalCopy:
+    """The logs that a move writes into a data directory and onto its second disks. `LogCopy` documents the methods."""
+
+    def __init__(
+        self, data_dir: Path, sequencers: Sequence[SequencerPlace], limits: StreamLimits, venue_id: str
+    ) -> None:
+        self._data_dir = data_dir
+        self._sequencers = sequencers
+        self._limits = limits
+        self._venue_id = venue_id
+        self.directories = _list_directories(data_dir, sequencers)
+        self._logs: dict[Path, CopiedLog] = {}
+        """The open logs, by the directory of their sequencer."""
+        self._history: LocalHistory | None = None
+
+    def load_note(self) -> MoveNote | None:
+        """Return the note of an incomplete copy, if there is one."""
+        return load_move_mark(_locate_mark(self._data_dir))
+
+    def find_log(self) -> str:
+        """Return the name of any log in the data directory or on a second disk, or ""."""
+        return next((str(log_directory(each)) for each in self.directories if has_log(each)), "")
+
+    def save_note(self, note: MoveNote) -> None:
+        """Store the note. Only that in the data directory is kept current, because the others only close their logs."""
+        remove_permit(self._data_dir)  # or the venue would start empty if the copy were deleted
+        save_move_mark(_locate_mark(self._data_dir), note)
+        for directory in self.directories:
+            if not _locate_mark(directory).exists():
+                if has_log(directory) and note.verified is None:
+                    raise LogError(f"{log_directory(directory)}: a log exists; move it away")
+                save_move_mark(_locate_mark(directory), note)
+
+    def begin(self, partitions: Sequence[str], removed: Mapping[str, RemovedPart], first_time: LogTimeNs) -> None:
+        """Delete what has been copied, and begin the log of each sequencer that has any of the partitions."""
+        self.close()
+        for directory in self.directories:
+            for file in MOVE_DISK.files(log_directory(directory), "*"):
+                file.unlink()
+        for sequencer in self._sequencers:
+            if own := [name for name in sequencer.partitions if name in partitions]:
+                create_copied_log(sequencer.directory, self._limits, own, removed, first_time)
+
+    def read(self) -> LocalHistory:
+        """Return the history of all that is stored."""
+        if self._history is None:
+            self._history = LocalHistory(map(log_directory, self._open()), MOVE_DISK)
+        else:
+            self._history.refresh()
+        return self._history
+
+    def append(self, runs: Sequence[PartitionRun]) -> None:
+        """Append runs to the logs of their sequencers and committers."""
+        homes = self._map_partitions()
+        for partition, run in runs:
+            homes[partition].append(partition, run)
+        self._commit()
+
+    def complete(self, fencing_tokens: Mapping[str, Mapping[str, int]], last_time: LogTimeNs) -> None:
+        """Store the tokens, leave the files that a first start leaves, and remove the marks."""
+        homes = self._map_partitions()
+        for partition, tokens in fencing_tokens.items():
+            for stream, token in tokens.items():
+                homes[partition].bind(partition, stream, token)
+        self._commit()
+        for sequencer in self._sequencers:
+            if sequencer.directory in self._logs:
+                self._logs[sequencer.directory].set_venue_id(self._venue_id)
+                mark_log_as_lost(self._data_dir, sequencer.directory)  # this only notes that there has been a log
+            else:
+                save_permit(sequencer.directory, self._venue_id)
+            for name, directory in sequencer.committers.items():
+                accept_disk(self._data_dir, name, directory)
+        self.close()
+        for directory in reversed(self.directories):
+            MOVE_DISK.remove(_locate_mark(directory))
+            MOVE_DISK.sync_directory(log_directory(directory))
+
+    def close(self) -> None:
+        """Unlock the logs."""
+        logs, self._logs, self._history = self._logs, {}, None
+        for log in logs.values():
+            log.close()
+
+    def _open(self) -> dict[Path, CopiedLog]:
+        for directory, _, committers in self._sequencers:
+            if directory not in self._logs and MOVE_DISK.files(log_directory(directory), "segment-*"):
+                self._logs[directory] = CopiedLog(directory, committers.values(), self._limits, PERMANENT_PATTERNS)
+        return self._logs
+
+    def _map_partitions(self) -> dict[str, CopiedLog]:
+        return {partition: log for log in self._open().values() for partition in log.partitions}
+
+    def _commit(self) -> None:
+        for log in self._logs.values():
+            log.commit()
+
+
+def _locate_mark(directory: Path) -> Path:
+    return log_directory(directory) / INCOMPLETE_MARK

@@ -1,0 +1,243 @@
+"""Keeps the copy of a move equal to the beginning of its source, on any pair of engines (decision 274).
+
+The work is done in rounds. Each round appends the records that the source has gained, in batches. After a batch, it
+reads the copy back and notes how far that is **verified**. An interruption therefore costs at most one batch.
+
+A round first proves that the copy is still a prefix of the source, by comparing it from its last verified record on.
+That is enough, because a log only grows, and a record has the nanosecond of its sequencing: a log that was restored or
+replaced has another record at that position, or none. So a round takes no longer after five years than after a day.
+
+The source's retention knows nothing of the copy. If it removes records that the copy lacks, all that was copied is
+older still, and the copy begins again at the source's floor.
+"""
+
+import heapq
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from itertools import chain, groupby, zip_longest
+from operator import attrgetter
+
+from msgspec.structs import replace
+
+from exchange.hosting.process_config import STARTUP_STREAMS
+from exchange.records.partitions import COMMAND, SESSION
+from exchange.records.positions import End, Position, Record, StreamPosition, skip_lost
+from exchange.records.trading.order_entry import ORDER_STREAMS
+from exchange.runtime.times import LogTimeNs
+from exchange.streams.api import UNPLACED, History, HistoryRemovedError, LogError, Progress, ReadRun, StoredPartition
+from exchange.streams.local.protocol.block import BINDING_STREAM, RECORD_OVERHEAD
+from exchange.streams.moving import LogCopy, MovableHistory, MoveNote, PartitionRun, RemovedPart
+from exchange.streams.retention import find_journal_tail, matches_any
+
+_BATCH_RUNS, _BATCH_BYTES = 16_384, 8 * 1024 * 1024
+"""A batch ends with the run that reaches either limit."""
+_RUN_RECORDS, _RUN_BYTES = 4096, 128 * 1024
+"""A larger run is split, so that it fits in one message of a cluster."""
+
+AddedRecords = Mapping[tuple[str, str], Sequence[bytes]]
+"""Payloads by partition and stream."""
+
+
+class NotPrefixError(LogError):
+    """The copy has a record that the source does not have."""
+
+
+class LogMover:
+    """Fills the copy that has `note`. `before_write` may raise to stop it. The methods raise LogError or OSError."""
+
+    def __init__(self, copy: LogCopy, note: MoveNote, progress: Progress, before_write: Callable[[], None]) -> None:
+        self._copy = copy
+        self._note = note
+        self._progress = progress
+        self._before_write = before_write
+
+    def copy_round(self, source: MovableHistory, ends: Mapping[str, End], *, is_retired: bool = False) -> int:
+        """Copy and verify each partition up to its end in `ends`, and return the number of records copied.
+
+        Once the source `is_retired`, the copy may be longer, because `complete` adds records. Raises NotPrefixError,
+        and HistoryRemovedError if retention overtakes the round, which can then be repeated with a new history.
+        """
+        floors = source.find_floors()
+        if self._note.verified is not None:
+            self._prove_prefix(source, floors, is_retired)  # first, so that the copy of another log is never deleted
+        if self._note.verified is None or self._is_overtaken(source, floors):
+            self._begin(source, floors)
+            self._prove_prefix(source, floors, is_retired)
+        starts = {name: stored.end for name, stored in self._copy.read().partitions.items()}
+        total = sum(_count_records(source.partitions[name], starts[name], ends[name]) for name in starts)
+        # In the order of time, because retention takes the partitions of a segment to be of one age.
+        partitions = (_read_runs(source, name, starts[name], ends[name]) for name in starts)
+        done = 0
+        for batch in _split_into_batches(heapq.merge(*partitions, key=lambda each: each[1].sequencing_time)):
+            self._store(batch)
+            done += sum(len(run.payloads) for _, run in batch)
+            self._progress("copying", done, total)
+        return done
+
+    def complete(self, source: History, added: AddedRecords) -> None:
+        """Append records to the copy of a retired source, give it the fencing tokens, and let it open.
+
+        After an interruption, the records are appended again. They must therefore be harmless when repeated.
+        """
+        now = max(stored.last_time for stored in source.partitions.values())
+        copied = self._copy.read().partitions
+        ends = {name: max(stored.end, source.partitions[name].end) for name, stored in copied.items()}
+        runs: list[PartitionRun] = []
+        for (name, stream), payloads in added.items():
+            first = StreamPosition(copied[name].stream_ends.get(stream, 0))
+            runs.append((name, ReadRun(stream, Position(ends[name]), first, now, now, list(payloads))))
+            ends[name] = End(ends[name] + len(payloads))
+        for batch in _split_into_batches(runs):
+            self._copy.append(batch)
+        self._copy.complete({name: _select_tokens(name, it) for name, it in source.partitions.items()}, now)
+
+    def _is_overtaken(self, source: History, floors: Mapping[str, StoredPartition]) -> bool:
+        """Return whether the source has a floor or a partition that the copy cannot reach by appending."""
+        copied = self._copy.read().partitions
+        if source.partitions.keys() - copied.keys():
+            return True
+        return any(copied[name].end < floor.end for name, floor in floors.items())
+
+    def _begin(self, source: MovableHistory, floors: Mapping[str, StoredPartition]) -> None:
+        self._before_write()
+        self._save_verified(None)
+        removed = {name: RemovedPart(floor, _read_spared(source, name, floor)) for name, floor in floors.items()}
+        self._copy.begin(list(source.partitions), removed, next(source.records(COMMAND)).sequencing_time)
+        copied = self._copy.read()
+        for name, floor in floors.items():
+            for stream in _list_permanent_streams(floor):
+                expected = _read_below(source, name, stream, floor)
+                _compare(name, expected, copied.stream_records(name, stream), _explain_bad_copy)
+        self._save_verified({name: floors[name].end if name in floors else End(0) for name in source.partitions})
+
+    def _prove_prefix(self, source: History, floors: Mapping[str, StoredPartition], is_retired: bool) -> None:
+        """Compare each partition from its last verified record to the end of the copy. Raises NotPrefixError."""
+        copy, verified = self._copy.read(), self._note.verified or {}
+        for name, stored in copy.partitions.items():
+            if name not in source.partitions:
+                raise NotPrefixError(f"the copy has the partition {name}, which the venue's log lacks")
+            end = min(stored.end, source.partitions[name].end)
+            if end < stored.end and not is_retired:
+                raise NotPrefixError(f"the copy of {name} ends at {stored.end}, but the venue's log at {end}")
+            if stored.end < verified[name]:
+                raise NotPrefixError(f"the copy of {name} has lost its records from {stored.end} on")
+            first = Position(max(verified[name] - 1, floors[name].end if name in floors else 0))
+            _compare(name, source.records(name, first, end), copy.records(name, first, end), _explain_divergence)
+
+    def _store(self, batch: Sequence[PartitionRun]) -> None:
+        """Append a batch, read it back, and note that it is verified."""
+        self._before_write()
+        self._copy.append(batch)
+        copy, ends = self._copy.read(), dict[str, End]()
+        for name in dict.fromkeys(name for name, _ in batch):
+            runs = [run for partition, run in batch if partition == name]
+            expected = chain.from_iterable(run.records() for run in runs)
+            _compare(name, expected, copy.records(name, runs[0].position), _explain_bad_copy)
+            ends[name] = copy.partitions[name].end
+        self._save_verified((self._note.verified or {}) | ends)
+
+    def _save_verified(self, verified: dict[str, End] | None) -> None:
+        self._note = replace(self._note, verified=verified)
+        self._copy.save_note(self._note)
+
+
+def _explain_divergence(place: str) -> LogError:
+    return NotPrefixError(f"the copy has another record at {place} than the venue's log")
+
+
+def _explain_bad_copy(place: str) -> LogError:
+    return LogError(f"the copy of {place} does not read back as it was written; check the disks of the copy")
+
+
+def _compare(
+    partition: str, expected: Iterable[Record], found: Iterable[Record], explain: Callable[[str], LogError]
+) -> None:
+    for original, copied in zip_longest(expected, found):
+        if original != copied:
+            raise explain(f"{partition} position {(original or copied).position}")
+
+
+def _count_records(stored: StoredPartition, first: End, end: End) -> int:
+    lost = sum(max(0, min(end, stop) - max(first, start)) for start, stop in stored.lost_ranges)
+    return max(0, end - first) - lost
+
+
+def _read_runs(source: History, partition: str, first: End, end: End) -> Iterator[PartitionRun]:
+    """Yield the runs of a range. Raises HistoryRemovedError unless they have every record (architecture, rule 13)."""
+    lost_ranges, position = source.partitions[partition].lost_ranges, int(first)
+    for run in source.runs(partition, Position(first), end, lambda _: True):
+        if run.position != skip_lost(lost_ranges, position):
+            break
+        position = run.position + len(run.payloads)
+        yield from ((partition, part) for part in _split_run(run))
+    if skip_lost(lost_ranges, position) < end:
+        raise HistoryRemovedError(f"{partition}: the record at position {position} is missing")
+
+
+def _measure(run: ReadRun) -> int:
+    return sum(map(len, run.payloads)) + RECORD_OVERHEAD * len(run.payloads)
+
+
+def _split_run(run: ReadRun) -> list[ReadRun]:
+    count = len(run.payloads)
+    if count == 1 or (count <= _RUN_RECORDS and _measure(run) <= _RUN_BYTES):
+        return [run]
+    return _split_run(run.slice(0, count // 2)) + _split_run(run.slice(count // 2))
+
+
+def _split_into_batches(runs: Iterable[PartitionRun]) -> Iterator[list[PartitionRun]]:
+    batch: list[PartitionRun] = []
+    size = 0
+    for partition, run in runs:
+        batch.append((partition, run))
+        size += _measure(run)
+        if len(batch) >= _BATCH_RUNS or size >= _BATCH_BYTES:
+            yield batch
+            batch, size = [], 0
+    if batch:
+        yield batch
+
+
+def _list_permanent_streams(floor: StoredPartition) -> list[str]:
+    return [stream for stream, end in floor.stream_ends.items() if end and matches_any(stream, STARTUP_STREAMS)]
+
+
+def _read_below(source: History, partition: str, stream: str, floor: StoredPartition) -> Iterator[Record]:
+    for record in source.stream_records(partition, stream):
+        if record.position >= floor.end:
+            return
+        yield record
+
+
+def _read_spared(source: MovableHistory, partition: str, floor: StoredPartition) -> Iterator[ReadRun]:
+    """Yield what retention keeps below a floor, as `RemovedPart` describes it."""
+    streams = (_read_below(source, partition, stream, floor) for stream in _list_permanent_streams(floor))
+    for _, records in groupby(heapq.merge(*streams, key=attrgetter("position")), key=_identify_run):
+        head, *rest = records
+        payloads = [record.payload for record in (head, *rest)]
+        run = ReadRun(head.stream, head.position, head.stream_position, head.event_time, head.sequencing_time, payloads)
+        yield from _split_run(run)
+    if partition == SESSION:
+        yield from _read_journal_tails(source, floor)
+
+
+def _identify_run(record: Record) -> tuple[str, int, LogTimeNs, LogTimeNs]:
+    """Return what the records of one run have in common."""
+    return record.stream, record.position - record.stream_position, record.event_time, record.sequencing_time
+
+
+def _read_journal_tails(source: MovableHistory, floor: StoredPartition) -> Iterator[ReadRun]:
+    for stream, end in floor.stream_ends.items():
+        first = find_journal_tail(source.partitions[SESSION].stream_ends.get(stream, 0))
+        if first < end and stream != BINDING_STREAM and not matches_any(stream, STARTUP_STREAMS):
+            payloads = source.read_payloads(SESSION, stream, first, end)
+            tail = ReadRun(stream, UNPLACED, first, floor.last_time, floor.last_time, payloads)
+            yield from (replace(part, position=UNPLACED) for part in _split_run(tail))
+
+
+def _select_tokens(partition: str, stored: StoredPartition) -> dict[str, int]:
+    """Return the fencing tokens of the sessions, which the matchers remember for cancel on disconnect.
+
+    A cluster also has tokens on streams that one host writes without a claim, and could then no longer write.
+    """
+    tokens = stored.fencing_tokens.items()
+    return {stream: token for stream, token in tokens if partition == SESSION or stream.startswith(ORDER_STREAMS)}

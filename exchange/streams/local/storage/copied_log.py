@@ -1,0 +1,184 @@
+"""Writes the log of one sequencer from the records of another log, for a move (decision 274).
+
+A sequencer binds each stream with a record, but a copy has no position to spare. It therefore binds them with blocks
+that have no records, and marks all of its blocks with the MOVED_EPOCH.
+
+If retention has removed the beginning of the source, the first segment is written as if retention had removed it here:
+as an archive that lacks a range of bytes, with an index that sends every reader of a removed record to that range.
+"""
+
+import asyncio
+import time
+from collections.abc import Iterable, Mapping, Sequence
+from pathlib import Path
+
+import msgpack
+
+from exchange.records.positions import Count, Position, StreamEnd, StreamPosition
+from exchange.runtime.times import SECOND_NS, LogTimeNs
+from exchange.streams.api import UNPLACED, ReadRun
+from exchange.streams.limits import StreamLimits
+from exchange.streams.local.protocol.block import (
+    BINDING_STREAM,
+    HEADER_SIZE,
+    MOVED_EPOCH,
+    BlockHeader,
+    Run,
+    encode_runs,
+    parse_header,
+    seal_block,
+    split_blocks,
+)
+from exchange.streams.local.storage.catalog_keeper import CatalogKeeper
+from exchange.streams.local.storage.committer import write_all, write_file
+from exchange.streams.local.storage.log import Log, create_segment
+from exchange.streams.local.storage.log_reader import LoadedLog, load_log, log_directory
+from exchange.streams.local.storage.log_table import INDEX_GRAIN, LoggedPartition, LoggedStream
+from exchange.streams.local.storage.move_marks import MOVE_DISK
+from exchange.streams.local.storage.segment import SEGMENT_HEADER_SIZE, SegmentBytes, encode_index, write_archive
+from exchange.streams.moving import RemovedPart
+
+_MIRROR_BYTES = 8 * 1024 * 1024
+_GAP_STREAM = f"{BINDING_STREAM}/removed"
+"""An empty stream that is indexed in the gap, so that a reader of all streams stops even if each other one is whole."""
+
+
+def create_copied_log(
+    directory: Path, limits: StreamLimits, partitions: Sequence[str], removed: Mapping[str, RemovedPart], at: LogTimeNs
+) -> None:
+    """Begin a log in a sequencer's empty directory, as of the time `at`. Raises LogError or OSError."""
+    log = _open_log(directory, limits)
+    try:
+        # Like the epoch after a loss, this one is above every epoch that a session's journal can name.
+        log.begin_epochs(partitions, at, min_epoch=time.time_ns() // SECOND_NS)
+    finally:
+        log.close()
+    if parts := {name: removed[name] for name in partitions if name in removed}:
+        _RemovedSegment(load_log(log_directory(directory), MOVE_DISK)).write(parts)
+
+
+def _open_log(directory: Path, limits: StreamLimits) -> Log:
+    return Log(directory, limits, lambda *_: None, lambda _: None, MOVE_DISK)
+
+
+def _seal_run(partition: int, stream: int, run: ReadRun, synced: int) -> tuple[bytes, BlockHeader, list[Run]]:
+    """Return the arguments of `Log.append` for a block that has one run."""
+    runs, count = [Run(stream, run.first, run.event_time, run.payloads)], Count(len(run.payloads))
+    position = Position(0) if run.position == UNPLACED else run.position
+    block = seal_block(partition, MOVED_EPOCH, position, run.sequencing_time, count, synced, encode_runs(runs))
+    return block, parse_header(block), runs
+
+
+class CopiedLog:
+    """Appends to a log that `create_copied_log` has begun, and keeps the logs of its committers equal to it.
+
+    `permanent` has the patterns of the streams in its catalog. Every method raises LogError or OSError.
+    """
+
+    def __init__(
+        self, directory: Path, committers: Iterable[Path], limits: StreamLimits, permanent: tuple[str, ...]
+    ) -> None:
+        self._log = _open_log(directory, limits)
+        self._mirrors = [_open_log(committer, limits) for committer in committers]
+        self._catalog = CatalogKeeper(self._log, permanent)
+        self.partitions = self._log.reader.partitions
+        self._numbers = {
+            name: {stream.name: number for number, stream in table.streams.items()}
+            for name, table in self.partitions.items()
+        }
+
+    def append(self, partition: str, run: ReadRun) -> None:
+        """Queue a run. If it begins beyond the partition's end, it leaves a lost range."""
+        table, numbers = self.partitions[partition], self._numbers[partition]
+        if run.position > table.end:
+            self._append_empty(table, run.position, [])
+        if run.stream not in numbers:
+            self.bind(partition, run.stream, 0)
+        self._log.append(*_seal_run(table.number, numbers[run.stream], run, self._log.synced))
+
+    def bind(self, partition: str, stream: str, fencing_token: int) -> None:
+        """Queue a block that gives a stream this fencing token, and a number unless it has one."""
+        table, numbers = self.partitions[partition], self._numbers[partition]
+        number = numbers.setdefault(stream, len(numbers))
+        self._append_empty(table, Position(table.end), [(number, stream, fencing_token)])
+
+    def _append_empty(self, table: LoggedPartition, position: Position, streams: list[tuple[int, str, int]]) -> None:
+        body = msgpack.packb(streams)
+        block = seal_block(table.number, MOVED_EPOCH, position, table.sequencing_time, Count(0), self._log.synced, body)
+        self._log.append(block, parse_header(block), [])
+
+    def commit(self) -> None:
+        """Make the queued blocks durable. Also do what the first start would otherwise do for the whole history."""
+        self._log.commit_now()
+        for mirror in self._mirrors:
+            while mirror.end < self._log.end:
+                blocks = self._log.reader.read_raw_blocks(mirror.end, _MIRROR_BYTES)
+                for header, block, runs in split_blocks(b"".join(blocks)):
+                    mirror.append(block, header, runs)
+                mirror.commit_now()
+        asyncio.run(self._catalog.update())
+
+    def set_venue_id(self, venue_id: str) -> None:
+        """Durably store the venue's ID with each of the logs."""
+        for log in (self._log, *self._mirrors):
+            log.set_venue_id(venue_id)
+
+    def close(self) -> None:
+        """Unlock the logs."""
+        for log in (self._log, *self._mirrors):
+            log.close()
+
+
+class _RemovedSegment:
+    """Seals the first segment of a new log as one from which retention has removed records.
+
+    The blocks that begin the epoch are followed by a gap, which the archive omits, and then by the spared blocks.
+    """
+
+    def __init__(self, log: LoadedLog) -> None:
+        self._log = log
+        self._segment = log.segments[0]
+        self._gap_start, self._gap_end = log.end, log.end + INDEX_GRAIN  # so that no index entry spans the gap
+        self._end = self._gap_end
+
+    def write(self, parts: Mapping[str, RemovedPart]) -> None:
+        disk, segment = self._log.disk, self._segment
+        disk.truncate(segment.path, SEGMENT_HEADER_SIZE + self._gap_end)
+        descriptor = disk.append(segment.path)
+        try:
+            for table in self._log.table.partitions.values():
+                if table.name in parts:
+                    self._add_partition(descriptor, table, parts[table.name])
+        finally:
+            disk.close(descriptor)
+        header = SEGMENT_HEADER_SIZE
+        kept = [(0, header + self._gap_start), (header + self._gap_end, header + self._end)]
+        write_archive(disk, SegmentBytes(disk, segment.path), segment.archive_path, kept, [(0, header)])
+        disk.remove(segment.path)
+        write_file(disk, segment.index_path, encode_index(self._log.active_index, self._log.table))
+        create_segment(disk, segment.path.parent, segment.number + 1, self._end)
+
+    def _add_partition(self, descriptor: int, table: LoggedPartition, part: RemovedPart) -> None:
+        floor, spared = part.floor, list(part.spared)
+        table.end, table.sequencing_time, table.lost_ranges = floor.end, floor.last_time, list(floor.lost_ranges)
+        numbers = {stream.name: number for number, stream in table.streams.items()}
+        for name, end in {**floor.stream_ends, _GAP_STREAM: 0}.items():
+            number = numbers.setdefault(name, len(numbers))
+            table.streams[number] = LoggedStream(name, number, StreamEnd(end))
+        self._index_gap(table, spared)
+        for run in spared:
+            block, header, runs = _seal_run(table.number, numbers[run.stream], run, 0)
+            write_all(self._log.disk, descriptor, [block])
+            self._log.active_index.add(self._end, header, runs)
+            self._end += len(block)
+        self._log.active_index.collapse_partition(table.number)
+
+    def _index_gap(self, table: LoggedPartition, spared: Sequence[ReadRun]) -> None:
+        """Index the gap like a block that has the first record of every stream whose beginning is removed."""
+        # Every subscriber reads the bindings, so theirs must not count as removed. No reader needs them.
+        whole = {BINDING_STREAM, *(run.stream for run in spared if run.first == 0)}
+        cut = (it for it in table.streams.values() if it.name == _GAP_STREAM or (it.end and it.name not in whole))
+        body_size = self._gap_end - self._gap_start - HEADER_SIZE
+        header = BlockHeader(table.number, MOVED_EPOCH, Position(0), LogTimeNs(0), Count(0), body_size, 0)
+        runs = [Run(stream.number, StreamPosition(0), LogTimeNs(0), []) for stream in cut]
+        self._log.active_index.add(self._gap_start, header, runs)
