@@ -38,6 +38,7 @@ PARTS = {
     "payouts": "bench.ledger.payouts:measure",
     "contracts": "bench.contracts:measure",
     "age": "bench.age.comparison:measure",
+    "move": "bench.move:measure",
     "ingestion": "bench.ingestion:measure",
     "sandbox": "bench.sandbox:measure",
     "codec": "bench.codec:measure",

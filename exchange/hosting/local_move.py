@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 from exchange.hosting.creation import remove_permit, save_permit
 from exchange.hosting.local_storage import (
+    LOSS_MARKERS,
     find_log_directories,
     has_log,
     has_pending_loss,
@@ -35,6 +36,7 @@ from exchange.streams.local.storage.move_marks import (
     load_move_mark,
     save_move_mark,
 )
+from exchange.streams.local.storage.segment import SegmentBytes
 from exchange.streams.moving import MoveNote, PartitionRun, RemovedPart
 
 
@@ -73,13 +75,18 @@ class LocalSource:
         for directory in self.directories:
             save_move_mark(log_directory(directory) / RETIRED_MARK, note)
 
-    def check_logs_exist(self) -> None:
-        """Raise LogError if a disk lacks its log. It could not be retired, and might open the venue again later."""
+    def check_logs(self) -> None:
+        """Raise LogNotFoundError if there is no log, and LogError if one cannot be retired or copied in full."""
         find_log_directories(self._data_dir)
         for directory in self.directories:
-            if not has_log(directory):
+            if not has_log(directory):  # its disk might return later, and open the venue again
                 remedy = "mount its disk or, if that is lost, first start the venue with a config that does without it"
                 raise LogError(f"{directory}: has no log; {remedy}")
+        for marker in (it for each in self._sequencers for it in log_directory(each.directory).glob(LOSS_MARKERS)):
+            segment = marker.with_suffix(".log")
+            if not SegmentBytes(MOVE_DISK, segment).is_removed:
+                remedy = f'put an intact copy back and delete {marker.name}, or let history = "remove" remove it'
+                raise LogError(f"{segment}: has accepted damage, and a move cannot leave such a hole; {remedy}")
 
     @contextmanager
     def hold_stopped(self) -> Iterator[None]:

@@ -9,7 +9,7 @@ import asyncio
 import os
 import secrets
 from collections.abc import Iterator, Mapping
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 
@@ -27,7 +27,7 @@ from exchange.records.positions import End
 from exchange.records.trading.operator_commands import PENDING_STREAM, InstrumentHalted
 from exchange.runtime.reasons import reason_of, system_reason_of
 from exchange.streams.address import JetStreamAddress
-from exchange.streams.api import HistoryRemovedError, LogError, LogNotFoundError, Progress, RecordsLostError
+from exchange.streams.api import HistoryRemovedError, LogError, LogNotFoundError, Progress
 from exchange.streams.limits import StreamLimits
 from exchange.streams.moving import MOVE_GUIDE, LogCopy, LogSource, MovableHistory, MoveNote
 from exchange.streams.retention import find_journal_tail, matches_any
@@ -42,8 +42,8 @@ from ordinal.supervisor.node import lock_data_dir
 
 _NICENESS = 19
 """While the venue trades, the copy gets only the CPU time that is left."""
-_ATTEMPTS = 5
-"""How often a round is begun if retention keeps overtaking it."""
+_RETRIES = 4
+"""How often a round is begun again if retention keeps overtaking it."""
 _NOT_JOURNALS = (BINDING_STREAM, f"{passwords.STREAMS}*", "_*")
 
 
@@ -93,7 +93,7 @@ class _Move:
         self._copy = _open_copy(new)
         self._id = ""
         """That of the copy's note, once it is open."""
-        self._is_trading = False
+        self._may_trade = True
         self.destination = _describe_destination(new)
         self.is_retired: bool | None = None
         """Whether the old log is retired, or None while that is unknown."""
@@ -144,6 +144,7 @@ class _Move:
             if isinstance(self._source, LocalSource):
                 stack.enter_context(lock_data_dir(data_dir))
                 stack.enter_context(self._source.hold_stopped())
+            self._may_trade = False
             yield
 
     def _check_source(self) -> MoveNote | None:
@@ -152,7 +153,7 @@ class _Move:
         self.is_retired = retirement is not None
         if isinstance(self._source, LocalSource):
             try:
-                self._source.check_logs_exist()
+                self._source.check_logs()
             except LogNotFoundError as error:
                 raise UnreachableError(f"{error}; {DATA_DIR_HINT}") from error
             check_own_log(self._old.venue, self._old.data_dir)
@@ -198,7 +199,7 @@ class _Move:
         A NATS server of the new cluster may share a disk with it.
         """
         directories: list[Path] = [*self._copy.directories] if isinstance(self._copy, LocalCopy) else []
-        if self._is_trading:
+        if self._may_trade:
             directories += self._source.directories if isinstance(self._source, LocalSource) else [self._old.data_dir]
         with keep_free(self._old.venue.limits.select(StreamLimits).log_free_bytes):
             for directory in filter(Path.exists, directories):
@@ -209,18 +210,20 @@ class _Move:
 
     def copy_settled(self, mover: LogMover) -> int:
         """Copy the records that are settled now, and return their number."""
-        for _ in range(_ATTEMPTS):
-            is_settled = self._old.venue.jetstream is not None
-            settled = None if is_settled else asyncio.run(fetch_settled_ends(self._old.venue, self._old.data_dir))
-            self._is_trading = is_settled or settled is not None
-            history = self._source.open_history()
-            try:
-                return mover.copy_round(history, _limit_ends(history, settled), is_retired=bool(self.is_retired))
-            except RecordsLostError:
-                raise
-            except HistoryRemovedError as error:
-                overtaken = error
-        raise CheckFailedError(f"{overtaken}; retention keeps overtaking the copy, so raise limits.history_s")
+        for _ in range(_RETRIES):
+            with suppress(HistoryRemovedError):
+                return self._copy_settled_once(mover)
+        try:
+            return self._copy_settled_once(mover)
+        except HistoryRemovedError as error:
+            problem = f"{error}, because retention keeps overtaking the copy"
+            raise CheckFailedError(f"{problem}; raise limits.history_s, or stop the venue first") from error
+
+    def _copy_settled_once(self, mover: LogMover) -> int:
+        venue, data_dir = self._old.venue, self._old.data_dir
+        settled = None if venue.nodes else asyncio.run(fetch_settled_ends(venue, data_dir))  # a cluster has no others
+        history = self._source.open_history()
+        return mover.copy_round(history, _limit_ends(history, settled))
 
     def finish(self, mover: LogMover) -> list[str]:
         """Copy the rest of a stopped venue, retire its log, and let the copy open. Return notices for the operator."""
@@ -293,19 +296,13 @@ def _describe_destination(new: Deployment) -> str:
 
 def _list_sequencers(deployment: Deployment) -> list[SequencerPlace]:
     venue, data_dir = deployment.venue, deployment.data_dir
-    committers = venue.processes_running("committer")
-    return [
-        SequencerPlace(
-            sequencer_dir(venue, data_dir, process.name),
-            tuple(name for name, partition in venue.partitions.items() if partition.home == process.name),
-            {
-                it.name: committer_dir(data_dir, it)
-                for it in committers
-                if venue.replicated_sequencer(it) == process.name
-            },
-        )
-        for process in venue.processes_running("sequencer")
-    ]
+    places = []
+    for name in (process.name for process in venue.processes_running("sequencer")):
+        partitions = tuple(partition for partition, table in venue.partitions.items() if table.home == name)
+        own = (it for it in venue.processes_running("committer") if venue.replicated_sequencer(it) == name)
+        committers = {it.name: committer_dir(data_dir, it) for it in own}
+        places.append(SequencerPlace(sequencer_dir(venue, data_dir, name), partitions, committers))
+    return places
 
 
 def _find_address(deployment: Deployment, user: str) -> JetStreamAddress:

@@ -181,9 +181,8 @@ async def prepare_logs(connection: Connection, partitions: Collection[str], may_
     if command is None and any(found.values()):
         raise SuspectedLogError(str(deleted_log_error(venue, COMMAND)))
     if command is None and (generation := connection.address.generation):  # an empty venue would issue ids again
-        raise ConnectionError(
-            f"jetstream.generation = {generation} has no logs yet; run ordinal restore or ordinal move"
-        )
+        remedy = "run ordinal restore or ordinal move"
+        raise ConnectionError(f"jetstream.generation = {generation} has no logs yet; {remedy}")
     if command is None and not may_be_new:
         remedy = f"start the servers on their stores, or for a new venue run `{format_command('create')}` on one node"
         raise ConnectionError(f"the NATS servers have no logs of venue {venue}; {remedy}")

@@ -44,9 +44,8 @@ class LogBuilder:
             if run.position == UNPLACED:
                 tails.setdefault(run.stream, StreamCursor(fold.sequence, StreamFold(StreamEnd(run.first))))
             else:
-                fold.placements.append(
-                    Placement(fold.sequence + 1, len(run.payloads), run.position, run.sequencing_time)
-                )
+                placement = Placement(fold.sequence + 1, len(run.payloads), run.position, run.sequencing_time)
+                fold.placements.append(placement)
             fold.sequence += 1  # no reader folds the messages below a floor
             data = encode_attempt(self._build_append(run))
             self._messages.append(SavedMessage(fold.sequence, run.sequencing_time, MessageKind.ATTEMPT, data))

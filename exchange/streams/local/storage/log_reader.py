@@ -363,6 +363,8 @@ class LogReader:
         table = self.partitions[partition]
         names = {stream.number: stream.name for stream in table.streams.values()}
         stop = table.end if end is None else min(end, table.end)
+        if first >= stop:  # the search would end in the last segment, from which records may have been removed
+            return
         for header, block in self.skim_blocks(table.number, first):
             for record in records_of(header, block, names):
                 if record.position >= stop:
