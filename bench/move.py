@@ -9,7 +9,7 @@ import re
 import subprocess
 import time
 from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
 from dataclasses import replace
 from itertools import count
 from pathlib import Path
@@ -22,8 +22,10 @@ from bench.options import STANDARD, Options
 from bench.targets import DEADLINE_S, paused_collector
 from bench.venues import ordinal_command, plan_members, read_limits, write_config
 from docs.generators.figures import Cell, Table
+from tests.kit.fix_client import FixClient
 from tests.kit.load.client import LoadClient
-from tests.kit.load.order_program import seeded_program
+from tests.kit.load.fix_text import PASSWORD
+from tests.kit.load.order_program import SYMBOLS, seeded_program
 from tests.kit.load.report_check import RunReports, check_run
 from tests.kit.moves import Place, choose_place, list_move_arguments
 from tests.kit.ports import HOST, ORDER_ENTRY_OFFSET
@@ -58,30 +60,29 @@ async def _measure(directory: Path, orders: int) -> dict[str, dict[str, float]]:
     cluster, last = first.as_cluster("cluster", NODES), first.as_host("last")
     with cluster.running_servers():
         async with AsyncExitStack() as running:
-            client = await running.enter_async_context(_open(first))
-            # With one request in flight for each session, nearly every order has messages of its own.
-            for entered in range(0, orders, YOUNG_ORDERS):
-                await _trade(client, min(YOUNG_ORDERS, orders - entered), rate=0)
-            there, client = await _move(running, client, first, cluster)
-            back, _ = await _move(running, client, cluster, last)
+            await running.enter_async_context(_open(first))
+            async with _log_on(first) as client:
+                # With one request in flight for each session, nearly every order has messages of its own.
+                for entered in range(0, orders, YOUNG_ORDERS):
+                    await _trade(client, min(YOUNG_ORDERS, orders - entered), rate=0)
+            there, back = await _move(running, first, cluster), await _move(running, cluster, last)
     return {f"From one host to {NODES} nodes": there, "And back": back}
 
 
-async def _move(
-    running: AsyncExitStack, client: LoadClient, old: Place, new: Place
-) -> tuple[dict[str, float], LoadClient]:
-    """Move the venue that `running` holds, which then holds the new one. Return the figures and the new client."""
-    delays_before = (await _trade(client, RATE * SAMPLE_S * 3, RATE)).answer_delays
-    began, delays = time.monotonic(), list[int]()
-    copying = asyncio.create_task(_run_move(old, new, "--prepare"))
-    while not copying.done():
-        delays += (await _trade(client, RATE * SAMPLE_S, RATE)).answer_delays
+async def _move(running: AsyncExitStack, old: Place, new: Place) -> dict[str, float]:
+    """Move the venue that `running` holds, which then holds the new one."""
+    async with _log_on(old) as client:
+        delays_before = (await _trade(client, RATE * SAMPLE_S * 3, RATE)).answer_delays
+        began, delays = time.monotonic(), list[int]()
+        copying = asyncio.create_task(_run_move(old, new, "--prepare"))
+        while not copying.done():
+            delays += (await _trade(client, RATE * SAMPLE_S, RATE)).answer_delays
     output, copied_at, copy_mib = copying.result()
     stopped_at = time.monotonic()
     await running.aclose()
     rest_began = time.monotonic()
     _, moved_at, rest_mib = await _run_move(old, new)
-    client = await running.enter_async_context(_open(new))
+    await running.enter_async_context(_open(new))
     return {
         "Outage, s": time.monotonic() - stopped_at,
         "Of that, `ordinal move`, s": moved_at - rest_began,
@@ -91,7 +92,7 @@ async def _move(
         "An order's median latency before the copy, ms": median(delays_before) / 1e6,
         "The same during the copy, ms": median(delays) / 1e6,
         "Its 99th percentile during the copy, ms": quantiles(delays, n=100)[-1] / 1e6,
-    }, client
+    }
 
 
 async def _run_move(old: Place, new: Place, *options: str) -> tuple[str, float, float]:
@@ -118,8 +119,8 @@ async def _trade(client: LoadClient, orders: int, rate: int) -> RunReports:
 
 
 @asynccontextmanager
-async def _open(place: Place) -> AsyncIterator[LoadClient]:
-    """Run the venue, or each of its nodes, and yield its members as soon as it has accepted an order of theirs."""
+async def _open(place: Place) -> AsyncIterator[None]:
+    """Run the venue, or each of its nodes, and enter the block as soon as it has accepted an order."""
     command = [*ordinal_command(ROOT), "run", str(place.config), "--port-base", str(place.port_base)]
     nodes = [f"n{number}" for number in range(1, NODES + 1)] if place.is_cluster else [""]
     supervisors = []
@@ -129,22 +130,32 @@ async def _open(place: Place) -> AsyncIterator[LoadClient]:
             supervisors.append(await asyncio.create_subprocess_exec(*command, *options, stdout=log, stderr=log))
     try:
         async with asyncio.timeout(DEADLINE_S):
-            client = await _connect_when_open(place.port_base + ORDER_ENTRY_OFFSET)
-        try:
-            yield client
-        finally:
-            await client.close()
+            while not await _is_order_accepted(place.port_base + ORDER_ENTRY_OFFSET):  # noqa: ASYNC110
+                await asyncio.sleep(_POLL_S)
+        yield
     finally:
         for supervisor in supervisors:
             supervisor.terminate()
         await asyncio.gather(*(supervisor.wait() for supervisor in supervisors))
 
 
-async def _connect_when_open(port: int) -> LoadClient:
-    while True:
-        with suppress(OSError):
-            client = await LoadClient.connect(HOST, port, _MEMBERS.order_entry, allows_stalls=True)
-            while (await _trade(client, 1, rate=0)).rejected:  # noqa: ASYNC110 - only an order can tell
-                await asyncio.sleep(_POLL_S)
-            return client
-        await asyncio.sleep(_POLL_S)
+async def _is_order_accepted(port: int) -> bool:
+    cl_ord_id = f"probe-{next(_runs)}"
+    with suppress(OSError), closing(await FixClient.connect(port, _MEMBERS.order_entry[0])) as client:
+        await client.log_on(f"98=0|108=30|141=Y|554={PASSWORD}|")
+        if "35=A|" in await client.first_frame():
+            await client.order(cl_ord_id, f"buy 1 {SYMBOLS[0]} 0.01")
+            *_, report = await client.until(f"={cl_ord_id}|")
+            await client.log_off(acknowledges=True)
+            return "|150=0|" in report
+    return False
+
+
+@asynccontextmanager
+async def _log_on(place: Place) -> AsyncIterator[LoadClient]:
+    client = await LoadClient.connect(HOST, place.port_base + ORDER_ENTRY_OFFSET, _MEMBERS.order_entry)
+    try:
+        await asyncio.sleep(SAMPLE_S)  # the reports that were not acknowledged last time come again
+        yield client
+    finally:
+        await client.close()

@@ -201,7 +201,7 @@ class _Move:
         directories: list[Path] = [*self._copy.directories] if isinstance(self._copy, LocalCopy) else []
         if self._may_trade:
             directories += self._source.directories if isinstance(self._source, LocalSource) else [self._old.data_dir]
-        with keep_free(self._old.venue.limits.select(StreamLimits).log_free_bytes):
+        with keep_free(max(it.venue.limits.select(StreamLimits).log_free_bytes for it in (self._old, self._new))):
             for directory in filter(Path.exists, directories):
                 try:
                     check_free_space(directory, 0)

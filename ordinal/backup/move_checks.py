@@ -4,7 +4,6 @@ from exchange.hosting.safe_mode_request import has_request
 from exchange.records.partitions import COMMAND
 from exchange.records.trading import plans
 from exchange.reference.venue_state import VenueState
-from exchange.streams.limits import StreamLimits
 from exchange.streams.moving import MOVE_GUIDE, MovableHistory
 from ordinal.admin.plans.writer import PlanLogFold
 from ordinal.admin.start import rehearse_start
@@ -22,9 +21,6 @@ def check_configs(old: Venue, new: Venue) -> None:
     for key, before, after in (("id", old.id, new.id), ("comp_id", old.comp_id, new.comp_id)):
         if before != after:
             errors.add(f"venue.{key}", f'"{after}", but the venue has "{before}"; {remedy}')
-    before_bytes, after_bytes = (venue.limits.select(StreamLimits).record_bytes for venue in (old, new))
-    if after_bytes < before_bytes:
-        errors.add("limits.record_bytes", f"{after_bytes}, but the log may have records of {before_bytes}; {remedy}")
     if new.jetstream is not None:
         used = 0 if old.jetstream is None else old.jetstream.generation
         if new.jetstream.generation <= used:

@@ -1,0 +1,163 @@
+"""Moves between two data directories, which need no server. The golden logs stand for a venue at several ages."""
+
+import shutil
+from pathlib import Path
+
+import pytest
+
+from exchange.hosting.engine import open_local_history
+from exchange.hosting.safe_mode_request import SafeModeRequest, save_request
+from exchange.records.positions import Position
+from exchange.streams.api import HistoryRemovedError
+from tests.golden.releases.recorder import RELEASES, copy_as_data, unpack
+from tests.kit.configs import replace_once
+from tests.kit.moves import Place, choose_place, move, try_move
+
+NOT_MOVED = "The venue has not moved, and "
+
+
+@pytest.fixture
+def old(tmp_path: Path) -> Place:
+    release = unpack(RELEASES[-1], tmp_path)
+    copy_as_data(release / "backup", tmp_path / "old")
+    return choose_place(release / "backup/config/venue.toml", tmp_path / "old")
+
+
+def replace_log(place: Place, backup: str) -> None:
+    """Give the venue the log that it has later: `after-removal` or `after-restore`."""
+    shutil.rmtree(place.data)
+    copy_as_data(place.config.parents[2] / backup, place.data)
+
+
+def refuse(old: Place, new: Place, *options: str) -> str:
+    done = try_move(old, new, *options)
+    assert done.returncode in (1, 2, 3), done.stdout + done.stderr
+    assert "Traceback" not in done.stderr
+    return done.stderr
+
+
+def test_a_prepared_copy_cannot_open_and_the_old_venue_is_untouched(old: Place) -> None:
+    new, before = old.as_host("new"), {path: path.read_bytes() for path in old.data.glob("log/*")}
+    assert move(old, new, "--prepare").startswith("copied and verified ")
+    assert move(old, new, "--prepare").startswith("copied and verified 0 records")
+    assert {path: path.read_bytes() for path in old.data.glob("log/*")} == before
+    for command in (["run"], ["backup", str(old.data.with_name("backup"))], ["audit"]):
+        assert "is being filled by a move, which is not complete; repeat ordinal move" in new.run(*command).stderr
+
+
+def test_a_venue_moves_once(old: Place) -> None:
+    new = old.as_host("new")
+    first = move(old, new)
+    ends = {name: it.end for name, it in new.read().partitions.items()}
+    assert move(old, new) == first
+    assert {name: it.end for name, it in new.read().partitions.items()} == ends
+    assert f"the venue has moved to {new.config}" in refuse(old, old.as_host("other"))
+    assert "--prepare: too late" in refuse(old, new, "--prepare")
+    shutil.rmtree(new.data)  # it may have traded meanwhile
+    assert "a retired log cannot move again" in refuse(old, new)
+
+
+def test_a_copy_is_continued_across_a_lost_range(old: Place) -> None:
+    new = old.as_host("new")
+    move(old, new, "--prepare")
+    replace_log(old, "after-restore")
+    expected = list(old.read().records("sym-1"))
+    move(old, new)
+    assert list(new.read().records("sym-1"))[: len(expected)] == expected
+
+
+def test_a_copy_of_records_that_the_venue_has_lost_is_refused(old: Place) -> None:
+    new = old.as_host("new")
+    replace_log(old, "after-restore")
+    move(old, new, "--prepare")
+    replace_log(old, "backup")
+    error = refuse(old, new)
+    assert "or was made before a restore; move that directory away, or choose another --to-data" in error
+    assert NOT_MOVED in error
+
+
+def test_a_copy_that_retention_has_overtaken_begins_again(old: Place) -> None:
+    new = old.as_host("new")
+    for later in old.data.glob("log/segment-*"):
+        if later.name > "segment-00000004":
+            later.unlink()
+    move(old, new, "--prepare")
+    replace_log(old, "after-removal")
+    floor = open_local_history(old.data).find_floors()["sym-1"].end
+    expected = [list(old.read().stream_records("sym-1", "refdata")), list(old.read().records("sym-1", floor))]
+    move(old, new)
+    history = new.read()
+    assert list(history.stream_records("sym-1", "refdata")) == expected[0]
+    assert list(history.records("sym-1", floor))[:-1] == expected[1]
+    for name in history.partitions.keys() - {"command"}:
+        with pytest.raises(HistoryRemovedError):
+            next(history.records(name, Position(1)))
+
+
+@pytest.mark.parametrize(
+    ("change", "error"),
+    [
+        (("id = '", "id = 'f0"), "venue.id: "),
+        (('comp_id = "ORDINAL"', 'comp_id = "OTHER"'), 'venue.comp_id: "OTHER", but the venue has "ORDINAL"'),
+        (("[venue]\n", "[venue]\nrequire_credit_check = true\n"), "venue.require_credit_check: true, but "),
+        (("[limits]\n", "[limits]\nlog_free_bytes = 1_000_000_000_000_000\n"), "would leave less than limits.log_free"),
+    ],
+)
+def test_an_unfit_config_is_reported_while_the_venue_can_still_trade(
+    old: Place, change: tuple[str, str], error: str
+) -> None:
+    assert error in refuse(old, old.beside("new", replace_once(old.config.read_text(), change)), "--prepare")
+    assert old.read().partitions
+
+
+def test_a_config_that_lacks_a_partition_is_refused(old: Place) -> None:
+    new = old.beside("new", old.config.read_text().replace('"user-2"', '"user-1"'))
+    assert "partition.user-2: missing, but the log has this partition" in refuse(old, new, "--prepare")
+
+
+def test_credentials_that_would_revoke_a_token_are_refused(old: Place) -> None:
+    credentials = old.config.with_name("demo.credentials.toml").read_text()
+    old.config.with_name("new.credentials.toml").write_text(credentials.partition("[tokens.")[0])
+    new = old.beside("new", old.config.read_text().replace("demo.credentials", "new.credentials"))
+    assert "tokens.demo: missing or changed; copy it from " in refuse(old, new, "--prepare")
+
+
+def test_a_cluster_needs_a_new_generation(old: Place) -> None:
+    error = refuse(old, old.as_cluster("new", nodes=3, generation=0), "--prepare")
+    assert "jetstream.generation: missing, but a move begins a new generation" in error
+
+
+def test_a_second_disk_cannot_be_filled_after_removal(old: Place) -> None:
+    replace_log(old, "after-removal")
+    text = replace_once(old.config.read_text(), ("settle_level = 1", f'second_disk = "{old.data}-second"'))
+    assert "a second disk needs the whole history" in refuse(old, old.beside("new", text), "--prepare")
+
+
+def test_a_second_disk_that_is_not_mounted_could_not_be_retired(old: Place) -> None:
+    new = old.as_host("new")
+    old.config.write_text(replace_once(old.config.read_text(), ("settle_level = 1", f'second_disk = "{old.data}-2"')))
+    assert f"{old.data}-2: has no log; mount its disk" in refuse(old, new, "--prepare")
+
+
+def test_no_log_is_overwritten(old: Place) -> None:
+    new = old.as_host("new")
+    shutil.copytree(old.data, new.data)
+    for place in (new, old):
+        error = refuse(old, place, "--prepare")
+        assert f"{place.data}/log: a log exists, which a move never overwrites" in error
+        assert NOT_MOVED in error
+
+
+def test_a_log_that_has_lost_its_end_does_not_move(old: Place) -> None:
+    max(old.data.glob("log/segment-*.log")).unlink()
+    assert "the log has lost its end" in refuse(old, old.as_host("new"))
+
+
+def test_a_request_for_safe_mode_is_not_left_behind(old: Place) -> None:
+    save_request(old.data, SafeModeRequest("user:ops", "restored"))
+    assert "has a request for safe mode that is not in its log yet" in refuse(old, old.as_host("new"))
+
+
+def test_accepted_damage_is_reported(old: Place) -> None:
+    (old.data / "log/segment-00000001.lost-100-200").touch()
+    assert "has accepted damage, and a move cannot leave such a hole" in refuse(old, old.as_host("new"), "--prepare")
