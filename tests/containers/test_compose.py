@@ -12,6 +12,7 @@ import yaml
 from ordinal.cli import health_command
 from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import OPERATOR, default_data_dir
+from ordinal.supervisor.nats_server import find_server
 from tests.containers.compose_files import CLUSTER_COMPOSE, COMPOSE, IMAGE, list_ports, load_services
 from tests.kit.configs import CLEARING_DEMO, CLUSTER, MONITORING
 from tests.kit.ports import PORT_OFFSETS, free_port_base
@@ -79,8 +80,11 @@ def test_prometheus_scrapes_the_ingester_of_the_compose_file() -> None:
 @pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="systemd is not installed")
 def test_systemd_accepts_the_units(tmp_path: Path) -> None:
     for unit in UNIT.parent.iterdir():
-        (tmp_path / unit.name).write_text(unit.read_text().replace("/opt/ordinal/bin/ordinal", ORDINAL))
-    command = ["systemd-analyze", "verify", *tmp_path.iterdir()]
+        text = unit.read_text().replace("/opt/ordinal/bin/ordinal", ORDINAL)
+        (tmp_path / unit.name).write_text(text.replace("=nats-server", f"={find_server().path}"))
+    (tmp_path / "ordinal.service.d").mkdir()
+    (tmp_path / "node.conf").rename(tmp_path / "ordinal.service.d" / "node.conf")
+    command = ["systemd-analyze", "verify", *filter(Path.is_file, tmp_path.iterdir())]
     result = subprocess.run(command, capture_output=True, text=True, check=False)
     assert (result.returncode, [line for line in result.stderr.splitlines() if "ordinal" in line]) == (0, [])
 

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from ordinal.supervisor.nats_server import find_server
 from tests.kit.guide import TIMEOUT_S, Guide
 from tests.kit.hosts import find_missing_feature
 from tests.kit.program import ORDINAL
@@ -26,7 +27,6 @@ NO_ACCESS = 77
 HOST = f"""
 mount -t tmpfs -o mode=700 tmpfs "$PWD"  # like root's home
 cd "$PWD"
-ln -s {ROOT}/config config
 for path in /etc /opt /var; do
     mkdir -p "upper$path" "work$path"
     layers="lowerdir=$path,upperdir=$PWD/upper$path,workdir=$PWD/work$path"
@@ -35,9 +35,10 @@ done
 ip link set lo up
 useradd --system {UNIT["User"]}
 runuser -u {UNIT["User"]} -- {ORDINAL} --version >/dev/null || exit {NO_ACCESS}
-mkdir -p /opt/ordinal-1/bin /opt/ordinal-1.5.0/bin /etc/systemd/system
+mkdir -p /opt/ordinal-1/bin /opt/ordinal-1/share/ordinal /opt/ordinal-1.5.0/bin /etc/systemd/system
 ln -s {ORDINAL} /opt/ordinal-1/bin/ordinal
 ln -s {ORDINAL} /opt/ordinal-1.5.0/bin/ordinal
+ln -s {ROOT}/config/systemd /opt/ordinal-1/share/ordinal/systemd
 ln -s /opt/ordinal-1 /opt/ordinal
 
 as_user() {{ setpriv --reuid {UNIT["User"]} --regid {UNIT["User"]} --clear-groups "$@"; }}
@@ -191,4 +192,50 @@ def test_root_adds_a_disk_upgrades_and_repairs_without_leaving_files_of_its_own(
         "/var/lib/ordinal-second/log/venue-id",
         "PENDING",
         "continuing as user ordinal, to whom /var/lib/ordinal belongs",
+    ]
+
+
+def list_commands(file: str, key: str) -> str:
+    """Return the commands that a unit's file has under a key, as one line for a shell."""
+    return " && ".join(re.findall(rf"^{key}=(.+)$", (ROOT / "config/systemd" / file).read_text(), re.MULTILINE))
+
+
+def test_config_of_init_runs_as_a_node_under_the_units(tmp_path: Path) -> None:
+    install, _ = Guide("docs/venue/cluster.md").take("Run a node under systemd")
+    prepare, start, reload = (
+        list_commands("ordinal-nats.service", f"Exec{it}") for it in ("StartPre", "Start", "Reload")
+    )
+    output = run_as_root(
+        tmp_path,
+        f"""
+        {ORDINAL} init /etc/ordinal > /dev/null
+        sed -i 's/^name = "venue"/engine = "jetstream"/' /etc/ordinal/venue.toml
+        printf '[jetstream]\\nreplicas = 1\\n[node.n1]\\nhost = "127.0.0.1"\\n' >> /etc/ordinal/venue.toml
+        chown -R ordinal /etc/ordinal
+        systemctl() {{ test "$1" = daemon-reload; }}
+        {install}
+        ls /etc/systemd/system/ordinal-nats.service /etc/systemd/system/ordinal.service.d/*
+        ordinal create --data /var/lib/ordinal > /dev/null
+
+        cd /
+        set -a; . /etc/default/ordinal; PATH={find_server().path.parent}:$PATH; set +a
+        as_user {prepare}
+        setpriv --reuid ordinal --regid ordinal --clear-groups {start} 2> /var/server &
+        export MAINPID=$!
+        as_user env {UNIT["Environment"]} {list_commands("node.conf", "ExecStart")} > /var/banner 2> /var/journal &
+        until grep -s ' is open' /var/banner; do kill -0 $!; sleep 0.1; done
+        as_user sh -c '{reload}'
+        until grep -o 'Reloaded server configuration' /var/server; do kill -0 $MAINPID; sleep 0.1; done
+        ordinal ledger deposit ACME 7 USD --ref one > /dev/null
+        ordinal ledger balance ACME | tr -d , | grep -o 10000007 | uniq
+        """,
+    )
+    assert output == [
+        "/etc/systemd/system/ordinal-nats.service",
+        "/etc/systemd/system/ordinal.service.d/node.conf",
+        "/var/lib/ordinal/nats.conf",
+        "node n1 of venue is open",
+        "/var/lib/ordinal/nats.conf",
+        "Reloaded server configuration",
+        "10000007",
     ]
