@@ -6,7 +6,6 @@ the same reason, its clocks tick every 100 ms unless a test sets `tick_interval_
 
 import os
 import re
-import shutil
 import time
 from functools import cache
 from pathlib import Path
@@ -174,7 +173,8 @@ def write_cluster(directory: Path, *replacements: tuple[str, str], append: str =
         text = replace_once(text, ("[venue]\n", f'[venue]\nlayout = "{layout}"\n'))
     text = replace_once(text, *replacements)
     directory.mkdir(parents=True, exist_ok=True)
-    shutil.copy(CLUSTER.with_suffix(".credentials.toml"), directory)
+    credentials = CLUSTER.with_suffix(".credentials.toml")
+    _write_atomically(directory / credentials.name, credentials.read_text())
     return _write_atomically(directory / "venue.toml", text + append)
 
 
@@ -195,6 +195,9 @@ DEMO = write_demo(CONFIGS.parent / "build" / "demo")
 """The demo without clearing. The path is fixed, because it appears in test ids, on which all workers must agree."""
 SINGLE = write_demo(DEMO.parent.with_name("demo-single"), layout="single")
 """The same in one process, which starts with a third of the CPU time. Prefer it, unless a test is about processes."""
+
+SEPARATE_CLUSTER = write_cluster(DEMO.parent.with_name("cluster-separate"))
+"""The cluster with process tables, in which each monitor and ledger service has a process of its own."""
 
 
 @cache

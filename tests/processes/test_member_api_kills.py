@@ -344,4 +344,4 @@ async def test_another_node_serves_a_retry_and_a_cursor_and_changes_its_gateway(
                 quote = await bolt.buy("GAMA", 1, 9)
             async with AsyncClient(first, "bolt") as bolt, aclosing(bolt.follow_events("start")) as events:
                 assert (await anext(it async for it in events if it.event == "canceled")).order_id == quote.order_id
-        await check_change_of_gateway(venue, second, find_gateway_of(venue, "acme@monitor-3"))
+        await check_change_of_gateway(venue, second, find_gateway_of(venue, "acme@services-3"))

@@ -1,4 +1,4 @@
-"""Statuses and ledger requests between hosts, through one NATS server with the permissions of config/cluster.toml."""
+"""Statuses and ledger requests between hosts, through one NATS server with the permissions of a cluster's config."""
 
 import asyncio
 import os
@@ -34,7 +34,7 @@ from ordinal.supervisor.node import check_node_stopped
 from ordinal.web.ledger_api.run_ledger import ApiServer
 from ordinal.web.valuation import MonitorLedger
 from tests.exchange.ledger.service.harness import funded_venue
-from tests.kit.configs import CONFIGS
+from tests.kit.configs import SEPARATE_CLUSTER
 from tests.kit.nats_cluster import running_server
 from tests.kit.ports import free_port_base, is_free
 from tests.kit.waiting import until_equal
@@ -45,7 +45,7 @@ pytestmark = pytest.mark.long
 @pytest.fixture(scope="module")
 def venue(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Venue]:
     """Start only the server of n1. Requests need no quorum."""
-    venue = load_venue(CONFIGS / "cluster.toml", free_port_base((41, 42, 43, 51)))
+    venue = load_venue(SEPARATE_CLUSTER, free_port_base((41, 42, 43, 51)))
     config = write_server_config(venue, "n1", tmp_path_factory.mktemp("nats"))
     with running_server(config) as server:
         while is_free(venue.port_base + 41):

@@ -1,12 +1,11 @@
 """`ordinal client` shows the book on a market data session and on an order-entry session."""
 
-import shutil
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-from tests.kit.configs import CONFIGS, write_demo
+from tests.kit.configs import write_cluster, write_demo
 from tests.kit.operations import run_admin
 from tests.kit.program import ordinal
 from tests.kit.running_venue import RunningVenue, running_venue
@@ -72,11 +71,8 @@ def test_http_port_comes_from_a_config_with_the_same_address(
         "book needs a market data session, or --http-port with the port of the venue's console, such as 9080"
     ]
     # The second gateway of this cluster has the venue's FIX port, and the monitor of its node has the HTTP port.
-    text = (CONFIGS / "cluster.toml").read_text()
-    text = text.replace("= 9011", f"= {venue.order_entry_port}").replace("= 9081", f"= {venue.http_port}")
-    shutil.copytree(CONFIGS, tmp_path / "config")
-    (tmp_path / "config" / "cluster.toml").write_text(text)
-    monkeypatch.setenv("ORDINAL_CONFIG", str(tmp_path / "config" / "cluster.toml"))
+    ports = ("= 9011", f"= {venue.order_entry_port}"), ("= 9081", f"= {venue.http_port}")
+    monkeypatch.setenv("ORDINAL_CONFIG", str(write_cluster(tmp_path, *ports)))
     assert type_lines(venue, 1, "ACME-1", "book NONE\n") == [
         "no instrument 'NONE'; GET /api/v1/instruments lists the symbols"
     ]

@@ -1,4 +1,4 @@
-"""Every command against config/cluster.toml, as from another host: none can see a node's data directory."""
+"""Every command against a cluster, as from another host: none can see a node's data directory."""
 
 import asyncio
 import csv

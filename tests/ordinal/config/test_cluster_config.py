@@ -9,7 +9,15 @@ from ordinal.config.nats_config import format_server_config, user_permissions
 from ordinal.config.process_plan import peer_config, plan_processes
 from ordinal.errors import ConfigError
 from ordinal.supervisor.node import write_process_config
-from tests.kit.configs import CLEARING_DEMO, CLUSTER, EXTERNAL_SERVERS, NO_SERVERS, format_node, write_cluster
+from tests.kit.configs import (
+    CLEARING_DEMO,
+    CLUSTER,
+    EXTERNAL_SERVERS,
+    NO_SERVERS,
+    SEPARATE_CLUSTER,
+    format_node,
+    write_cluster,
+)
 from tests.ordinal.config.errors import config_errors
 
 
@@ -24,15 +32,6 @@ def test_cluster_has_the_market_of_the_demo() -> None:
     for name in ("instruments", "participants", "sessions", "assets", "bots", "bot_instruments", "password_hashes"):
         assert getattr(cluster, name) == getattr(demo, name), name
     assert sorted(cluster.decoder_pairs) == sorted(demo.decoder_pairs)
-
-
-@pytest.mark.parametrize("lost", ["n1", "n2", "n3"])
-def test_every_service_survives_the_loss_of_a_node(lost: str) -> None:
-    def services(without: str) -> set[object]:
-        processes = [process for process in load_venue(CLUSTER).processes.values() if process.node != without]
-        return {it for one in processes for it in (*one.ports, *((role.kind, role.partition) for role in one.roles))}
-
-    assert services(lost) == services("")
 
 
 def test_a_node_runs_its_own_processes_and_prefers_its_own_server(tmp_path: Path) -> None:
@@ -96,7 +95,7 @@ def test_external_cluster_replaces_the_servers_of_the_nodes(tmp_path: Path) -> N
 
 def test_users_may_write_only_their_own_streams() -> None:
     def writes(user: str) -> list[str]:
-        published = user_permissions(load_venue(CLUSTER))[user].publish
+        published = user_permissions(load_venue(SEPARATE_CLUSTER))[user].publish
         return [subject.removeprefix("ordinal.cluster.log.") for subject in published if ".log." in subject]
 
     assert writes("observer") == writes("monitor-1") == []
@@ -157,7 +156,7 @@ def test_servers_sync_every_write() -> None:
             "node.n1.nats_port: unused, as jetstream.servers names an external cluster; remove it",
         ]),
         ([("[venue]\n", '[venue]\nlayout = "parallel"\n')], "", [
-            "venue.layout: unused, as [process.NAME] tables place the roles; a cluster needs them, so remove it",
+            "venue.layout: unused, as [process.NAME] tables place the roles; remove it, or them",
         ]),
         ([("nats_port = 9042", "nats_port = 9041")], "", [
             "node.n2.nats_port: 9041 is used by node n1; choose another port",

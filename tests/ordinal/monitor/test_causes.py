@@ -20,7 +20,7 @@ from ordinal.config.process_plan import plan_processes
 from ordinal.config.venue import Venue
 from ordinal.monitor import monitor as monitor_module
 from ordinal.monitor.monitor import Monitor
-from tests.kit.configs import CLUSTER, MONITORING, write_demo
+from tests.kit.configs import MONITORING, SEPARATE_CLUSTER, write_demo
 from tests.ordinal.monitor import faults
 from tests.ordinal.monitor.faults import IN_A_CLUSTER, ON_ONE_HOST, Fault, Inject, Round
 from tests.ordinal.monitor.prometheus_server import RULES, require_prometheus
@@ -165,7 +165,7 @@ async def test_each_fault_raises_one_alert_that_names_it(
     one_host: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, earlier: Fault
 ) -> None:
     cases = [(one_host, fault) for fault in ON_ONE_HOST]
-    cases += [] if earlier.steps else [(CLUSTER, fault) for fault in IN_A_CLUSTER]
+    cases += [] if earlier.steps else [(SEPARATE_CLUSTER, fault) for fault in IN_A_CLUSTER]
     series, alerts, pages = [], [], []
     for number, (venue_file, fault) in enumerate(cases):
         job = f"ordinal-{number}"

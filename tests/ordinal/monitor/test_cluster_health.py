@@ -1,4 +1,4 @@
-"""Health, metrics and the pipeline of config/cluster.toml, as the monitor of one node sees them."""
+"""Health, metrics and the pipeline of a cluster, as the monitor of one node sees them."""
 
 from collections.abc import Callable
 from datetime import UTC, datetime
@@ -34,10 +34,10 @@ from ordinal.config.process_plan import plan_processes
 from ordinal.monitor.health import HealthEvaluator
 from ordinal.monitor.metrics import VenueCollector
 from ordinal.monitor.pipeline import PipelineObserver
-from tests.kit.configs import CONFIGS
+from tests.kit.configs import SEPARATE_CLUSTER
 from tests.ordinal.monitor.demo_status import decoder_status, process_status
 
-VENUE = load_venue(CONFIGS / "cluster.toml")
+VENUE = load_venue(SEPARATE_CLUSTER)
 PLAN = plan_processes(VENUE, Path("/nowhere"))
 Polled = dict[str, PollResult]
 Fault = Callable[[Polled], None]

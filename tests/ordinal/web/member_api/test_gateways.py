@@ -28,7 +28,7 @@ from ordinal.config.venue import Venue as VenueConfig
 from ordinal.http.listener import bind_unix
 from ordinal.supervisor.nats_server import write_server_config
 from ordinal.web.member_api.gateways import Gateways, Link
-from tests.kit.configs import CONFIGS
+from tests.kit.configs import SEPARATE_CLUSTER
 from tests.kit.fix_client import framed, utc_now
 from tests.kit.in_process_venue import Venue, rejected_logons, venue
 from tests.kit.macos import needs_linux
@@ -246,7 +246,7 @@ async def test_a_gateway_keeps_the_session_of_a_silent_monitor_that_is_working()
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[VenueConfig]:
     """Start only the server of n1. Requests need no quorum."""
-    config = load_venue(CONFIGS / "cluster.toml", free_port_base((41, 42, 43, 51)))
+    config = load_venue(SEPARATE_CLUSTER, free_port_base((41, 42, 43, 51)))
     with running_server(write_server_config(config, "n1", tmp_path_factory.mktemp("nats"))) as server:
         while is_free(config.port_base + 41):
             with pytest.raises(subprocess.TimeoutExpired):
