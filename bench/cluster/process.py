@@ -40,7 +40,7 @@ def format_nodes(nodes: Iterable[str], gateway_offsets: Mapping[str, int]) -> It
 
 
 class ClusterLayout(VenueLayout):
-    """Places the gateways, decoders and monitors as config/cluster.toml does."""
+    """Places gateways on n1 and n2, the decoders on n1 and n3, and a monitor on each node."""
 
     def write(self, directory: Path) -> Path:
         """See VenueLayout."""
