@@ -160,12 +160,17 @@ def set_layout(config: Path, layout: str) -> Path:
     return _write_atomically(config, replace_once(text, ("[venue]\n", f'[venue]\nlayout = "{layout}"\n')))
 
 
-def write_cluster(directory: Path, *replacements: tuple[str, str], append: str = "", layout: str = SEPARATE) -> Path:
-    """Write the cluster's config, with empty accounts, and its credentials. Apply each (old, new) replacement once.
+def write_cluster(
+    directory: Path, *replacements: tuple[str, str], append: str = "", funded: bool = False, layout: str = SEPARATE
+) -> Path:
+    """Write the cluster's config and its credentials. Apply each (old, new) replacement once.
 
-    `layout` is a layout of a cluster, or SEPARATE for the tables in `cluster_processes.toml`.
+    `layout` is a layout of a cluster, or SEPARATE for the tables in `cluster_processes.toml`. The accounts start
+    empty, unless `funded` keeps the opening balances.
     """
-    text = remove_opening_balances(remove_accept_clock(CLUSTER.read_text()))
+    text = remove_accept_clock(CLUSTER.read_text())
+    if not funded:
+        text = remove_opening_balances(text)
     if layout == SEPARATE:
         tables = Path(__file__).with_name("cluster_processes.toml").read_text()
         text = re.sub(r"(\[node\.\w+]\nhost = .*\n\n)+", f"{tables}\n", text)

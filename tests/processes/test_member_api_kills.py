@@ -24,7 +24,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from exchange.telemetry.status_socket import fetch_status
 from ordinal import ApiError, AsyncClient, RejectError
 from ordinal.client.member import OrderEvent
-from tests.kit.configs import CLUSTER, DISTANT_DAY_END, write_demo
+from tests.kit.configs import DISTANT_DAY_END, write_cluster, write_demo
 from tests.kit.fix_client import values
 from tests.kit.member_client import MemberClient, build_order, open_member
 from tests.kit.operations import administer
@@ -318,7 +318,7 @@ def find_gateway_of(venue: RunningVenue, session: str) -> Path:
 
 
 async def test_another_node_serves_a_retry_and_a_cursor_and_changes_its_gateway(tmp_path: Path) -> None:
-    with running_venue(tmp_path / "data", CLUSTER) as venue:
+    with running_venue(tmp_path / "data", write_cluster(tmp_path, funded=True)) as venue:  # n3 has no gateway
         first, second = (f"http://{venue.host}:{venue.http_port + number}" for number in (0, 2))
         async with (
             AsyncClient(first, "acme", timeout_s=DEADLINE_S) as one,
@@ -344,4 +344,4 @@ async def test_another_node_serves_a_retry_and_a_cursor_and_changes_its_gateway(
                 quote = await bolt.buy("GAMA", 1, 9)
             async with AsyncClient(first, "bolt") as bolt, aclosing(bolt.follow_events("start")) as events:
                 assert (await anext(it async for it in events if it.event == "canceled")).order_id == quote.order_id
-        await check_change_of_gateway(venue, second, find_gateway_of(venue, "acme@services-3"))
+        await check_change_of_gateway(venue, second, find_gateway_of(venue, "acme@monitor-3"))
