@@ -1,4 +1,4 @@
-"""Part `move`: the outage of a move to a cluster and back, for a young venue and for one with 50 times its history.
+"""Part `move`: the outage of a move to a cluster and back, for a young venue and one with over 50 times its history.
 
 The history is copied while members trade. The outage lasts from the signal that stops the old venue until the new one
 has accepted an order.
@@ -31,7 +31,8 @@ from tests.kit.moves import Place, choose_place, list_move_arguments
 from tests.kit.ports import HOST, ORDER_ENTRY_OFFSET
 from tests.kit.running_venue import VenueError
 
-YOUNG_ORDERS, AGE_FACTOR = 5_000, 50
+YOUNG_ORDERS, OLD_ORDERS = 2_000, 300_000
+"""The orders during the measurement add to both, so the records differ by a smaller factor."""
 RATE, SAMPLE_S = 200, 2
 """The orders per second during the copy, and the length of one run of them."""
 NODES = 3
@@ -42,9 +43,9 @@ _runs = count()
 
 def measure(options: Options, scratch: Path) -> list[Table]:
     """Return a table for each direction."""
-    young_orders = options.resize(YOUNG_ORDERS)
-    young, old = (uvloop.run(_measure(scratch / str(it), it)) for it in (young_orders, AGE_FACTOR * young_orders))
-    columns = ["", f"After {young_orders:,} orders", f"After {AGE_FACTOR * young_orders:,} orders", "Ratio"]
+    sizes = [options.resize(orders) for orders in (YOUNG_ORDERS, OLD_ORDERS)]
+    young, old = (uvloop.run(_measure(scratch / str(orders), orders)) for orders in sizes)
+    columns = ["Measure", *(f"After {orders:,} orders" for orders in sizes), "Ratio"]
     return [
         Table(title, columns, [_compare(key, young[title][key], old[title][key]) for key in young[title]])
         for title in young

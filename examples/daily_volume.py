@@ -24,6 +24,7 @@ BLOCK_HEADER = struct.Struct("<4sBxHIQqIIQI")
 ARCHIVE_ROW = struct.Struct("<QIQII")
 ARCHIVE_TRAILER = struct.Struct("<QIII8s")
 DIGEST_HEADER = struct.Struct("<QQqqI")
+MOVED = 2  # the format of the blocks that a move has written
 STREAM_BOUND, TRADE, CALENDAR_SET, TRADE_AMENDED = 1, 42, 180, 221
 TAPE_KINDS = {*range(40, 58), 145, 150, 173, 182, *range(200, 205), 213, 221, 267, 311, 312, 321}
 
@@ -48,7 +49,7 @@ def read_segment(path):
 
 
 def read_blocks(log):
-    """Yield the partition number, first position, sequencing time, record count and body of each block."""
+    """Yield the format, partition number, first position, sequencing time, record count and body of each block."""
     log_offset = 0
     for path in sorted({path.with_suffix(".log") for path in log.glob("segment-*")}):
         data, offset = read_segment(path), SEGMENT_HEADER.size
@@ -59,9 +60,9 @@ def read_blocks(log):
             magic, version, number, _, first, sequenced, count, size, _, crc = BLOCK_HEADER.unpack_from(data, offset)
             start = offset + BLOCK_HEADER.size
             body = data[start : start + size]
-            is_intact = (magic, version, crc) == (b"ORDB", 1, zlib.crc32(data[offset : start - 4] + body))
-            require(is_intact, f"{path}: damaged at byte {offset}")
-            yield number, first, sequenced, count, msgpack.unpackb(body)
+            is_intact = (magic, crc) == (b"ORDB", zlib.crc32(data[offset : start - 4] + body))
+            require(is_intact and version in (1, MOVED), f"{path}: damaged at byte {offset}")
+            yield version, number, first, sequenced, count, msgpack.unpackb(body)
             offset = start + size
         log_offset += len(data) - SEGMENT_HEADER.size
 
@@ -76,7 +77,7 @@ class Partition:
         self.calendar, self.carried = {}, (None, 0)
         self.trade_days = {}
 
-    def read_block(self, first, sequenced, runs):
+    def read_block(self, version, first, sequenced, runs):
         require(first == self.end, f"{self.name}: expected position {self.end}, found {first}")
         for number, stream_first, event_time, payloads, _ in runs:
             stream = self.streams[number]
@@ -84,7 +85,7 @@ class Partition:
                 header = DIGEST_HEADER.pack(self.end, stream_position, event_time, sequenced, len(stream.encode()))
                 self.digest = sha256(self.digest + header + stream.encode() + payload).digest()
                 self.end += 1
-                if stream in ("streams", "refdata", "tape"):
+                if stream in ("refdata", "tape") or (stream == "streams" and version != MOVED):
                     record = msgpack.unpackb(payload, strict_map_key=False)
                     # A later release may add a kind that changes volumes.
                     require(stream != "tape" or record[0] in TAPE_KINDS, f"{self.name}: unknown kind {record[0]}")
@@ -128,9 +129,12 @@ def main(backup):
     volumes = defaultdict(Decimal)
     for log in (backup / "log", *sorted(backup.glob("sequencers/*/log"))):
         partitions = {}
-        for number, first, sequenced, count, body in read_blocks(log):
+        for version, number, first, sequenced, count, body in read_blocks(log):
             if count:
-                partitions[number].read_block(first, sequenced, body)
+                partitions[number].read_block(version, first, sequenced, body)
+            elif version == MOVED:
+                partitions[number].streams |= {stream: name for stream, name, _ in body}
+                partitions[number].end = first
             else:  # an epoch begins, at a later position if records were lost
                 partitions.setdefault(number, Partition(body[0], volumes)).end = first
         for partition in partitions.values():

@@ -1,4 +1,4 @@
-"""A cluster's logs as the source of a move, and as its copy (decision 274).
+"""A cluster's logs as the source of a move, and as its copy (decision 275).
 
 The log of the command partition decides, because no node starts without it: it is retired first, and opened last.
 This module loads the NATS client, so import it only for a cluster.

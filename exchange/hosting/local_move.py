@@ -1,4 +1,4 @@
-"""The data directory of the local engine as the source of a move, and as its copy (decision 274).
+"""The data directory of the local engine as the source of a move, and as its copy (decision 275).
 
 The log of the command partition decides, because no venue starts without it: it is retired first, and opened last.
 """
@@ -180,6 +180,8 @@ class LocalCopy:
         for partition, tokens in fencing_tokens.items():
             for stream, token in tokens.items():
                 homes[partition].bind(partition, stream, token)
+        for log in self._logs.values():
+            log.end_copy(last_time)
         self._commit()
         for sequencer in self._sequencers:
             if sequencer.directory in self._logs:

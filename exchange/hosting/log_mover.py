@@ -1,4 +1,4 @@
-"""Keeps the copy of a move equal to the beginning of its source, on any pair of engines (decision 274).
+"""Keeps the copy of a move equal to the beginning of its source, on any pair of engines (decision 275).
 
 The work is done in rounds. Each round appends the records that the source has gained, in batches. After a batch, it
 reads the copy back and notes how far that is **verified**. An interruption therefore costs at most one batch.

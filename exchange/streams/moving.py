@@ -1,4 +1,4 @@
-"""What an engine offers to a move, which continues a venue's log in another place (decision 274).
+"""What an engine offers to a move, which continues a venue's log in another place (decision 275).
 
 A move reads the records of a **source** through its history, and appends them to a **copy**. No position, time or
 payload changes. The copy stays closed to every other reader until the move has retired the source, so at most one of

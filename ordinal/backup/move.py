@@ -1,4 +1,4 @@
-"""`ordinal move`: continues a venue under another config, and loses nothing (docs/venue/move.md, decision 274).
+"""`ordinal move`: continues a venue under another config, and loses nothing (docs/venue/move.md, decision 275).
 
 A move has three stages. It **copies** the log, which it may do while the venue trades. It **retires** the old log, once
 the copy has every record. It then **completes** the copy, which only now can open. Until the second stage the old venue

@@ -85,7 +85,7 @@ class JetStreamTable(Table, frozen=True, kw_only=True):
     ] = ()
     replicas: Literal[1, 3, 5] = 3
     generation: Annotated[
-        int, Meta(ge=0, le=10**15, description="0, or the number that ordinal restore has asked you to set")
+        int, Meta(ge=0, le=10**15, description="0, or the number that you have set for a restore or a move")
     ] = 0
     authorities: Annotated[_Path, Meta(description=f"{_AUTHORITIES} the NATS servers")] | None = None
     certificate: (

@@ -4,6 +4,7 @@ import shutil
 import signal
 from contextlib import ExitStack
 from functools import partial
+from itertools import pairwise
 from pathlib import Path
 
 import pytest
@@ -20,14 +21,14 @@ from tests.kit.fix_client import FixClient, numbers, utc_now, values
 from tests.kit.member_client import add_token
 from tests.kit.moves import Place, choose_place, list_move_arguments, move, try_move
 from tests.kit.postgres import PostgresServer
-from tests.kit.releases import RELEASE_1_5_0, extract_release
+from tests.kit.releases import RELEASE_1_3_0, RELEASE_1_5_0, extract_release
 from tests.kit.running_venue import RunningVenue, call
 from tests.kit.stock_quickfix import StockClient
 from tests.kit.waiting import until, wait_for, wait_until
 from tests.ordinal.dropcopy.conftest import postgres  # noqa: F401 - a fixture
 from tests.ordinal.dropcopy.system.deployment import Deployment
 from tests.processes.killed_moves import kill_at_each_step
-from tests.processes.test_upgrade import CONTRACT, fill, rest
+from tests.processes.test_upgrade import CONTRACT, fill, rest, write_config
 
 pytestmark = pytest.mark.long
 
@@ -244,7 +245,11 @@ def test_release_1_5_refuses_the_old_log_and_its_second_disk(tmp_path: Path) -> 
     first = create_venue(tmp_path, add_second_disk(tmp_path), layout="single")
     with RunningVenue(first.data, first.config, release) as venue:
         venue.wait_for_banner()
-    move(first, first.as_host("last"))
+    last = first.as_host("last")
+    move(first, last)
+    moved = {path: path.read_bytes() for path in last.data.glob("log/segment-*")}
+    assert "block format version 2" in last.run("run", "--port-base", str(last.port_base), sources=release).stderr
+    assert {path: path.read_bytes() for path in last.data.glob("log/segment-*")} == moved
     refused = first.run("run", "--port-base", str(first.port_base), sources=release)
     assert "segment-0-venue-has-moved.log" in refused.stderr
     assert first.run("backup", str(tmp_path / "backup"), sources=release).returncode == 1
@@ -253,3 +258,52 @@ def test_release_1_5_refuses_the_old_log_and_its_second_disk(tmp_path: Path) -> 
     assert first.run("admin", "fill-disk", sources=release).returncode == 0
     refused = first.run("run", "--port-base", str(first.port_base), sources=release)
     assert "first-copy/log/segment-0-venue-has-moved.log" in refused.stderr
+
+
+def wait_until_overtaken(place: Place) -> None:
+    """Wait until retention has removed all that the venue has now."""
+    end = place.read().partitions["sym-2"].end
+    wait_until(lambda: place.read().find_floors().get("sym-2"), lambda floor: floor and floor.end > end, interval_s=1)
+
+
+@pytest.mark.soak
+async def test_a_venue_moves_on_and_on_while_retention_removes_its_history(tmp_path: Path) -> None:
+    limits = "\n[limits]\nhistory_s = 1\nsegment_blocks = 100\ncheckpoint_s = 1\n"
+    first = create_venue(tmp_path, ("[durability]\n", '[durability]\nhistory = "remove"\n'), append=limits)
+    small, large = first.as_cluster("small", nodes=1), first.as_cluster("large", nodes=3, generation=2)
+    small.config.write_text(f"{small.config.read_text()}nats_port = 9044\nroute_port = 9054\n")
+    places = [first, small, large, first.as_host("last")]
+    with first.running() as venue:
+        acme = await trade(venue)
+    for old, new in pairwise(places):
+        with ExitStack() as servers:
+            if new.is_cluster:
+                servers.enter_context(new.running_servers())
+            with old.running() as venue:
+                venue.wait_until_healthy()
+                move(old, new, "--prepare")
+                wait_until_overtaken(old)
+                assert old.run("backup", "--add", str(tmp_path / "backups")).returncode in (0, 4)
+                venue.assert_no_role_failed()
+            if old.is_cluster:
+                servers.enter_context(old.running_servers())
+            move(old, new)
+    with places[-1].running() as venue:
+        await check_offer_trades(venue, await venue.logged_on_again(acme))
+        venue.wait_until_healthy()
+
+
+async def test_the_log_of_an_earlier_release_opens_on_a_cluster_with_this_release_s_decoders(tmp_path: Path) -> None:
+    release = tmp_path / "release"
+    release.mkdir()
+    extract_release(RELEASE_1_3_0, release)
+    first = choose_place(write_config(release, tmp_path), tmp_path / "first")
+    with RunningVenue(first.data, first.config, release, port_base=first.port_base) as venue:
+        venue.wait_for_banner()
+        acme = await trade(venue)
+    cluster = first.as_cluster("cluster", nodes=1)
+    with cluster.running_servers():
+        move(first, cluster)
+    with cluster.running() as venue:
+        await check_offer_trades(venue, await venue.logged_on_again(acme))
+        venue.wait_until_healthy()

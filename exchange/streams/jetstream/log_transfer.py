@@ -374,7 +374,7 @@ class LogRestorer(Transfer):
 
 
 class LogRetirer(Transfer):
-    """Retires the logs that a venue leaves (decision 274). It needs an indexer's permissions, and a quorum."""
+    """Retires the logs that a venue leaves (decision 275). It needs an indexer's permissions, and a quorum."""
 
     async def retire(self, note: MoveNote) -> None:
         """Seal the logs, so that the servers store nothing more, and mark them. Raises LogError."""

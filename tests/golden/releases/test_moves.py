@@ -12,6 +12,7 @@ from tests.golden.releases.recorder import RELEASES, copy_as_data, unpack, using
 from tests.kit.fake_clock import FakeClock, needs_libfaketime
 from tests.kit.fix_client import FixClient, values
 from tests.kit.moves import Place, choose_place, move
+from tests.ordinal.history.audit.outsider import run_reader, select_lines
 
 pytestmark = pytest.mark.long
 
@@ -53,6 +54,8 @@ def test_the_published_digests_of_a_release_hold_after_a_move(release: str, tmp_
     last = move_there_and_back(unpack_venue(release, "backup", tmp_path))
     audit = last.run("audit", "--verify", str(tmp_path / release / "digests.txt"))
     assert audit.returncode == 0, audit.stdout + audit.stderr
+    (last.data / "manifest.json").touch()  # the log's clock is years ahead, so it cannot be backed up
+    assert select_lines(run_reader(last.data).stdout, "digest") == select_lines(audit.stdout, "digest")
 
 
 def test_a_lost_range_moves(tmp_path: Path) -> None:

@@ -23,8 +23,8 @@ BINDING_STREAM = "streams"
 BINDING_NUMBER = 0
 """Stream 0 of every partition holds the records that bind stream numbers to names."""
 
-MOVED_EPOCH = Epoch(0)
-"""The epoch of the blocks that a move has copied from another log (decision 274).
+MOVED_FORMAT, MOVED_EPOCH = 2, Epoch(0)
+"""The format and the epoch of the blocks that a move has copied from another log (decision 275).
 
 That log had other stream numbers, so the records of stream 0 bind nothing in such a block. Blocks of this epoch that
 have no records bind the streams instead.
@@ -122,9 +122,8 @@ def seal_block(
     body: bytes,
 ) -> bytes:
     """Encode a block, including its checksum."""
-    header = _HEADER_FIELDS.pack(
-        MAGIC, FORMAT_VERSION, partition, epoch, first, sequencing_time, count, len(body), synced
-    )
+    version = MOVED_FORMAT if epoch == MOVED_EPOCH else FORMAT_VERSION
+    header = _HEADER_FIELDS.pack(MAGIC, version, partition, epoch, first, sequencing_time, count, len(body), synced)
     return b"".join((header, _CRC.pack(zlib.crc32(body, zlib.crc32(header))), body))
 
 
@@ -135,7 +134,7 @@ def parse_header(data: bytes, start: int = 0) -> BlockHeader:
     magic, version, partition, epoch, first, time, count, body_size, synced, _ = _HEADER.unpack_from(data, start)
     if magic != MAGIC:
         raise DamagedBlockError("invalid block magic number")
-    if version != FORMAT_VERSION:
+    if version != FORMAT_VERSION and (version, epoch) != (MOVED_FORMAT, MOVED_EPOCH):
         raise DamagedBlockError(f"block format version {version} is not {FORMAT_VERSION}")
     return BlockHeader(partition, epoch, first, time, count, body_size, synced)
 

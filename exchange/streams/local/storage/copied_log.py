@@ -1,4 +1,4 @@
-"""Writes the log of one sequencer from the records of another log, for a move (decision 274).
+"""Writes the log of one sequencer from the records of another log, for a move (decision 275).
 
 A sequencer binds each stream with a record, but a copy has no position to spare. It therefore binds them with blocks
 that have no records, and marks all of its blocks with the MOVED_EPOCH.
@@ -38,6 +38,8 @@ from exchange.streams.local.storage.move_marks import MOVE_DISK
 from exchange.streams.local.storage.segment import SEGMENT_HEADER_SIZE, SegmentBytes, encode_index, write_archive
 from exchange.streams.moving import RemovedPart
 
+_Binding = tuple[int, str, int]
+"""A stream's number, name and fencing token."""
 _MIRROR_BYTES = 8 * 1024 * 1024
 _GAP_STREAM = f"{BINDING_STREAM}/removed"
 """An empty stream that is indexed in the gap, so that a reader of all streams stops even if each other one is whole."""
@@ -67,6 +69,11 @@ def _seal_run(partition: int, stream: int, run: ReadRun, synced: int) -> tuple[b
     position = Position(0) if run.position == UNPLACED else run.position
     block = seal_block(partition, MOVED_EPOCH, position, run.sequencing_time, count, synced, encode_runs(runs))
     return block, parse_header(block), runs
+
+
+def _seal_bindings(table: LoggedPartition, position: Position, streams: list[_Binding], synced: int) -> bytes:
+    body = msgpack.packb(streams)
+    return seal_block(table.number, MOVED_EPOCH, position, table.sequencing_time, Count(0), synced, body)
 
 
 class CopiedLog:
@@ -102,10 +109,14 @@ class CopiedLog:
         number = numbers.setdefault(stream, len(numbers))
         self._append_empty(table, Position(table.end), [(number, stream, fencing_token)])
 
-    def _append_empty(self, table: LoggedPartition, position: Position, streams: list[tuple[int, str, int]]) -> None:
-        body = msgpack.packb(streams)
-        block = seal_block(table.number, MOVED_EPOCH, position, table.sequencing_time, Count(0), self._log.synced, body)
+    def _append_empty(self, table: LoggedPartition, position: Position, streams: list[_Binding]) -> None:
+        block = _seal_bindings(table, position, streams, self._log.synced)
         self._log.append(block, parse_header(block), [])
+
+    def end_copy(self, at: LogTimeNs) -> None:
+        """Begin an ordinary epoch. Release 1.5 would cut off moved blocks at the end of a log, like a torn tail."""
+        self._log.commit_now()
+        self._log.begin_epochs(list(self.partitions), at)
 
     def commit(self) -> None:
         """Make the queued blocks durable. Also do what the first start would otherwise do for the whole history."""
@@ -166,6 +177,10 @@ class _RemovedSegment:
             number = numbers.setdefault(name, len(numbers))
             table.streams[number] = LoggedStream(name, number, StreamEnd(end))
         self._index_gap(table, spared)
+        # Only a reader without the index needs this block.
+        names = _seal_bindings(table, Position(0), [(number, name, 0) for name, number in numbers.items()], 0)
+        write_all(self._log.disk, descriptor, [names])
+        self._end += len(names)
         for run in spared:
             block, header, runs = _seal_run(table.number, numbers[run.stream], run, 0)
             write_all(self._log.disk, descriptor, [block])

@@ -1,7 +1,7 @@
 """The files with which a move closes a log: a source that it has retired, or a copy that it has not completed.
 
 Each has the name of a segment, but not a valid one. Releases that know nothing of moves therefore refuse the log too,
-whatever they were asked to do with it (decision 274).
+whatever they were asked to do with it (decision 275).
 """
 
 from pathlib import Path

@@ -16,7 +16,7 @@ from exchange.records.positions import Position, StreamPosition
 from exchange.runtime.reasons import reason_of
 from exchange.runtime.times import SECOND_NS, UtcNs
 from exchange.streams.api import LogError
-from exchange.streams.local.protocol.block import BINDING_NUMBER, DamagedBlockError
+from exchange.streams.local.protocol.block import BINDING_NUMBER, MOVED_EPOCH, DamagedBlockError
 from exchange.streams.local.storage.committer import write_file
 from exchange.streams.local.storage.disk import Disk, Worker
 from exchange.streams.local.storage.log import Log
@@ -92,7 +92,7 @@ def retain(disk: Disk, segment: Segment, retention: Retention, journals: Mapping
     kept = [(0, SEGMENT_HEADER_SIZE if removes else file.size)]
     in_file = SEGMENT_HEADER_SIZE - segment.base
     if removes:
-        kept += [(in_file + offset, in_file + end) for offset, end in _find_epoch_blocks(disk, segment, table)]
+        kept += [(in_file + offset, in_file + end) for offset, end in _find_naming_blocks(disk, segment, table)]
         for partition in table.partitions.values():
             for stream in partition.streams.values():
                 first = _find_first_kept(partition.name, stream, retention, journals)
@@ -118,19 +118,18 @@ def _find_permanent(index: SegmentIndex, table: LogTable, retention: Retention) 
                 yield from index.stream_offsets(partition.number, stream.number, 0)
 
 
-def _find_epoch_blocks(disk: Disk, segment: Segment, table: LogTable) -> Iterator[tuple[int, int]]:
-    """Yield the log offset range of each block that begins an epoch.
+def _find_naming_blocks(disk: Disk, segment: Segment, table: LogTable) -> Iterator[tuple[int, int]]:
+    """Yield the log offset range of each block that begins an epoch, or with which a move has bound streams.
 
-    These blocks have no records, but they name the partitions, which a reader without the index needs.
+    These blocks have no records, but they name partitions and streams, which a reader without the index needs.
     """
-    for start in table.starts:
-        if start.offset < segment.base:
-            continue
+    for first in {segment.base, *(start.offset for start in table.starts if start.offset > segment.base)}:
         with suppress(DamagedBlockError):  # accepted damage must not stop retention
-            for offset, header, block in read_blocks(disk, segment, start.offset):
-                if header.record_count:
+            for offset, header, block in read_blocks(disk, segment, first):
+                if not header.record_count:
+                    yield offset, offset + len(block)
+                elif header.epoch != MOVED_EPOCH:
                     break
-                yield offset, offset + len(block)
 
 
 def _find_first_kept(partition: str, stream: LoggedStream, retention: Retention, journals: Mapping[int, int]) -> int:
