@@ -15,28 +15,21 @@ from pathlib import Path
 
 from exchange.hosting.free_space import check_free_space, keep_free
 from exchange.hosting.local_move import LocalCopy, LocalSource, SequencerPlace
-from exchange.hosting.local_storage import BINDING_STREAM
-from exchange.hosting.log_mover import AddedRecords, LogMover, NotPrefixError
-from exchange.hosting.pending_commands import PendingCommands
+from exchange.hosting.log_mover import LogMover, NotPrefixError
 from exchange.hosting.process_config import INDEXER
 from exchange.record_text import printable
-from exchange.records.codec import encode
-from exchange.records.partitions import SESSION, PartitionKind, Ticks, select_by_ticks
-from exchange.records.platform import epochs, passwords
 from exchange.records.positions import End
-from exchange.records.trading.operator_commands import PENDING_STREAM, InstrumentHalted
 from exchange.runtime.reasons import reason_of, system_reason_of
 from exchange.streams.address import JetStreamAddress
 from exchange.streams.api import HistoryRemovedError, LogError, LogNotFoundError, Progress
 from exchange.streams.limits import StreamLimits
 from exchange.streams.moving import MOVE_GUIDE, LogCopy, LogSource, MovableHistory, MoveNote
-from exchange.streams.retention import find_journal_tail, matches_any
-from gateway.sessions.journal import mark_as_possibly_incomplete
 from ordinal.backup.move_checks import check_configs, check_log_fits
+from ordinal.backup.move_records import list_start_records
 from ordinal.config.deployment import Deployment
 from ordinal.config.process_plan import RESTORER, committer_dir, nats_password, sequencer_dir
 from ordinal.errors import CheckFailedError, CommandError, UnreachableError, UsageError
-from ordinal.history.venue_log import DATA_DIR_HINT, check_own_log, explain_stop, fetch_settled_ends, read_state
+from ordinal.history.venue_log import DATA_DIR_HINT, check_own_log, explain_stop, fetch_settled_ends
 from ordinal.supervisor.data_directory import prepare_data_dir
 from ordinal.supervisor.node import lock_data_dir
 
@@ -44,7 +37,6 @@ _NICENESS = 19
 """While the venue trades, the copy gets only the CPU time that is left."""
 _RETRIES = 4
 """How often a round is begun again if retention keeps overtaking it."""
-_NOT_JOURNALS = (BINDING_STREAM, f"{passwords.STREAMS}*", "_*")
 
 
 def prepare_move(old: Deployment, new: Deployment, progress: Progress) -> list[str]:
@@ -229,6 +221,7 @@ class _Move:
         """Copy the rest of a stopped venue, retire its log, and let the copy open. Return notices for the operator."""
         if not self.is_retired:
             self.copy_settled(mover)
+            list_start_records(self._old, self._new.venue, self._source.open_history())  # fail while that is harmless
             self.is_retired = None
         self._source.retire(MoveNote(self._id, self.destination))
         self.is_retired = True
@@ -237,55 +230,15 @@ class _Move:
         # A node may have been started since the check. Only now can the log no longer grow.
         history = self._source.open_history()
         mover.copy_round(history, _limit_ends(history, None), is_retired=True)
-        added, notices = dict(_list_outage_records(history)), list[str]()
-        if isinstance(self._source, LocalSource):
-            added |= _list_journal_records(history)
-            added |= _list_pending_commands(self._old.data_dir, history, notices)
-        mover.complete(history, added)
-        return notices
+        added = list_start_records(self._old, self._new.venue, history)
+        mover.complete(history, added.payloads)
+        return added.notices
 
 
 def _limit_ends(history: MovableHistory, settled: Mapping[str, End] | None) -> dict[str, End]:
     """Return the ends of a history, but at most the `settled` ones. None means that all records are settled."""
     ends = {name: stored.end for name, stored in history.partitions.items()}
     return ends if settled is None else {name: min(end, settled.get(name, End(0))) for name, end in ends.items()}
-
-
-def _list_outage_records(history: MovableHistory) -> AddedRecords:
-    """Return the records with which a start of one host tells decoders of the outage, so that grace periods restart."""
-    return {
-        (name, epochs.STREAM): [encode(epochs.EpochBegan(name, stored.epoch + 1, stored.end, ()))]
-        for name in select_by_ticks(history.partitions, Ticks.CLOCK)
-        if (stored := history.partitions[name]).end
-    }
-
-
-def _list_journal_records(history: MovableHistory) -> AddedRecords:
-    """Return a record for each session that a crash has left without its last journal records, or may have."""
-    added = {}
-    for stream, end in history.partitions[SESSION].stream_ends.items():
-        if end and not matches_any(stream, _NOT_JOURNALS):
-            tail = history.read_payloads(SESSION, stream, find_journal_tail(end), end)
-            if records := mark_as_possibly_incomplete(tail):
-                added[SESSION, stream] = records
-    return added
-
-
-def _list_pending_commands(data_dir: Path, history: MovableHistory, notices: list[str]) -> AddedRecords:
-    """Return the kill switches and halts that the next start would have sequenced first (decision 224)."""
-    added: dict[tuple[str, str], list[bytes]] = {}
-    for pending in PendingCommands(data_dir).read():
-        command, partitions = pending.command, PartitionKind.SYMBOL.select(history.partitions)
-        if isinstance(command, InstrumentHalted):
-            affected = [name for name in partitions if command.symbol in read_state(history, name).instruments]
-        else:
-            affected = [name for name in partitions if name == pending.partition]
-        for name in affected:
-            added.setdefault((name, PENDING_STREAM), []).append(encode(command))
-        outcome = "is in force" if affected else "is dropped, because the venue has nothing that it applies to"
-        if (notice := f"the pending {pending.subject} {outcome}") not in notices:
-            notices.append(notice)
-    return added
 
 
 def _describe_destination(new: Deployment) -> str:

@@ -293,7 +293,7 @@ async def test_a_venue_moves_on_and_on_while_retention_removes_its_history(tmp_p
         venue.wait_until_healthy()
 
 
-async def test_the_log_of_an_earlier_release_opens_on_a_cluster_with_this_release_s_decoders(tmp_path: Path) -> None:
+async def test_the_log_of_an_earlier_release_opens_on_a_cluster_with_the_installed_decoders(tmp_path: Path) -> None:
     release = tmp_path / "release"
     release.mkdir()
     extract_release(RELEASE_1_3_0, release)

@@ -25,7 +25,7 @@ from exchange.records.platform.decoder_commands import (
 from exchange.records.positions import End, Position
 from exchange.records.trading.reference_data import CONFIG
 from exchange.runtime.remedies import format_command
-from exchange.streams.api import SEQUENCED, HistoryRemovedError, level_name
+from exchange.streams.api import SEQUENCED, History, HistoryRemovedError, level_name
 from exchange.telemetry.log import logger
 from exchange.telemetry.status import PartitionStatus
 from ordinal.admin.maintenance.replicas import (
@@ -105,6 +105,20 @@ async def activate_installed(venue: Venue, data_dir: Path, only_new: bool = Fals
             )
         if reason := await adopt_latest_rules(peer, VenueWriter(venue, data_dir), is_start=True):
             log.warning("earlier rules apply", reason=reason)
+
+
+def list_activations(venue: Venue, history: History) -> list[DecoderActivated]:
+    """Return the records that replace each earlier version in the history of a stopped venue by the installed one.
+
+    Raises CheckFailedError if a version cannot take over.
+    """
+    activations = []
+    for pair in _pairs(venue):
+        installed = pair.installed_version(venue)
+        if logged_decisions(history, *pair).version not in (None, installed):
+            position = FindTakeover(*pair, installed).search(venue, history)
+            activations.append(DecoderActivated(*pair, position, installed, SOURCE_DIGEST, CONFIG, "installed"))
+    return activations
 
 
 async def _fetch_replicas(

@@ -40,6 +40,7 @@ from ordinal.api.admin_messages import (
 from ordinal.api.ledger.presenter import Presenter
 from ordinal.api.ledger.responses import Balance
 from ordinal.config.deployment import Deployment
+from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError, UnreachableError, UsageError
 from ordinal.history.audit.matcher_replay import replay_decoder
 from ordinal.history.audit.replay import DifferenceError, published_input_end
@@ -338,11 +339,15 @@ class FindTakeover(Struct, frozen=True):
 
     def run(self, deployment: Deployment) -> End:
         """Return the position. Raise CheckFailedError if the version does not reproduce the latest output."""
-        spec, pair = deployment.venue.decoders[self.kind], f"{self.kind} of {self.partition}"
+        return self.search(deployment.venue, read_log(deployment.observer))
+
+    def search(self, venue: Venue, history: History) -> End:
+        """Do what `run` does, in a history that is already open."""
+        spec, pair = venue.decoders[self.kind], f"{self.kind} of {self.partition}"
         if (installed := spec.factory(self.partition).version) != self.version:
             raise CheckFailedError(f"{pair}: version {installed} is installed, not {self.version}; restart the monitor")
         try:
-            return published_input_end(read_log(deployment.observer), spec, self.partition)
+            return published_input_end(history, spec, self.partition)
         except DifferenceError as difference:
             first = (
                 f"{pair}: installed version {self.version} cannot take over: since the last checkpoint, "
