@@ -39,6 +39,7 @@ from ordinal.config.tables import TlsTable, VenueTable
 from ordinal.config.venue import Venue
 from ordinal.errors import ConfigError, UsageError
 from ordinal.history.venue_log import check_own_log
+from ordinal.supervisor.data_directory import check_cluster_logs
 
 _ENTITY_TABLES = ("asset", "instrument_defaults", "instrument", "participant", "account", "session")
 _CALENDAR_KEYS = ("day_end", "time_zone", "session_reset")
@@ -143,11 +144,12 @@ def _check_venue_id(config: Path, data: Path | None) -> None:
 def _compare_with_start(config: Path, data: Path | None) -> list[str] | None:
     """Return the changed settings that only a restart applies, or None if there has been no start.
 
-    Raises ConfigError if the config is invalid.
+    Raises ConfigError if the config is invalid, or does not fit a cluster's logs.
     """
     if (running := load_deployment(data or default_data_dir(config))) is None:
         return None
     venue = load_venue(config, running.venue.port_base)
+    check_cluster_logs(venue, running.data_dir)
     # What the file does not set may have come from an option of the start.
     proxy = ProxySettings(
         venue.public_url or running.venue.public_url, venue.trusted_proxies or running.venue.trusted_proxies

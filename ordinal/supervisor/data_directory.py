@@ -77,14 +77,14 @@ def prepare_data_dir(venue: Venue, data: Path | None, node: str | None = None) -
     """Return `data` or the config's directory, and mark it as the engine's. The default has a subdirectory per node.
 
     Raises UsageError if the directory belongs to another venue or engine, is not the one that the config names, is in a
-    backup, is partly restored, or is read-only.
+    backup, is partly restored, or is read-only. Also if a cluster's config does not fit its logs.
     """
     if data is None:
-        default = prepare_data_dir(venue, default_data_dir(venue.file))
         if read_venue_key(venue.file, "data_dir"):
-            return default
+            return prepare_data_dir(venue, default_data_dir(venue.file), node)
+        default = prepare_data_dir(venue, default_data_dir(venue.file))
         link_data_dir(venue.file)
-        return default if node is None else prepare_data_dir(venue, default / node)
+        return default if node is None else prepare_data_dir(venue, default / node, node)
     check_named_data_dir(venue, data)
     check_outside_backups(data)
     remedy = "a venue cannot change its engine, so choose another directory"
@@ -99,12 +99,21 @@ def prepare_data_dir(venue: Venue, data: Path | None, node: str | None = None) -
         with suppress(LogNotFoundError):
             find_log_directories(data)
             raise UsageError(f"--data {data}: belongs to the local engine, but {venue.file} uses {JETSTREAM}; {remedy}")
+        check_cluster_logs(venue, data, node)
         make_directory(data)
         (data / _MARKER).touch()
         sync_directory(data)
     except OSError as error:
         raise explain_unwritable(data, error) from error
     return data
+
+
+def check_cluster_logs(venue: Venue, data_dir: Path, node: str | None = None) -> None:
+    """Raise ConfigError if the venue is a cluster, and has other servers, replicas or another name than its logs."""
+    if venue.jetstream is not None:
+        from ordinal.supervisor.cluster_changes import check_cluster_unchanged
+
+        check_cluster_unchanged(venue, data_dir, node)
 
 
 def check_named_data_dir(venue: Venue, data_dir: Path) -> None:

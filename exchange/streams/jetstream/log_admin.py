@@ -67,7 +67,13 @@ def check_log_config(address: JetStreamAddress, partition: str, info: LogInfo) -
     del required["metadata"]  # `fetch_info` checks it
     for key, expected in required.items():
         found = info.config.get(key, _DEFAULTS.get(key))
-        if found != expected and not (key == "num_replicas" and found > expected):
+        if key == "num_replicas":
+            if found < expected:
+                raise LogError(
+                    f"jetstream.replicas: {expected}, but JetStream stream {required['name']} has {found}; "
+                    f"set replicas = {found}, or get more with ordinal move (docs/venue/move.md)"
+                )
+        elif found != expected:
             raise LogError(
                 f"JetStream stream {required['name']} has an unsafe configuration: {key} is {json.dumps(found)}; "
                 f"set it to {json.dumps(expected)}"

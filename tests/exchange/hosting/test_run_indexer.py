@@ -292,7 +292,8 @@ async def test_unsuitable_server_is_rejected(admin: Connection, tmp_path: Path, 
         "set max_payload to at least 1052672",
         f"cannot create JetStream stream {name}: replicas > 1 not supported in non-clustered mode; "
         "use a cluster of 3 servers",
-        UNSAFE.format(log=name.replace("command", "sym-1")) + "num_replicas is 1; set it to 3",
+        f"jetstream.replicas: 3, but JetStream stream {name.replace('command', 'sym-1')} has 1; "
+        "set replicas = 1, or get more with ordinal move (docs/venue/move.md)",
         "JetStream is not enabled for NATS user admin; enable it on the servers and in the account",
     ]
 

@@ -1,0 +1,211 @@
+"""Refuses a config that does not fit the logs that a cluster has, before a NATS server runs with it (decision 274).
+
+A generation keeps the venue name, the replicas and the servers with which its logs were created. A node's store says
+what those are. A node whose store is empty asks the other servers.
+
+This module loads the NATS client, so import it only for a cluster.
+"""
+
+import re
+from collections.abc import Collection, Iterable
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+import uvloop
+
+from exchange.hosting.cluster_membership import (
+    Membership,
+    accepts_user,
+    derive_server_id,
+    fetch_membership,
+    read_memberships,
+)
+from exchange.hosting.process_config import INDEXER, NATS_CONFIG, name_indexer
+from exchange.streams.address import JetStreamAddress
+from ordinal.config.deployment import load_deployment
+from ordinal.config.process_plan import join_address, nats_password, nats_store_dir
+from ordinal.config.tables import JetStreamTable
+from ordinal.config.venue import Venue
+from ordinal.errors import ConfigError
+
+_STORE_NAME = re.compile(r"nats(?:-([0-9]+))?")
+_KEEP_NAMES = "restore the [node] tables: a replaced host keeps its node's name, and a further node has no NATS server"
+_MOVE = (
+    "To change the servers or the replicas, run `ordinal move OLD.toml --to NEW.toml` "
+    "with a new jetstream.generation (docs/venue/move.md)"
+)
+
+
+@dataclass(frozen=True, slots=True)
+class _ServerConfig:
+    """What the `nats.conf` of any release says about the cluster. It has no names of the other servers."""
+
+    name: str
+    server_count: int
+    nodes: tuple[str, ...]
+    """All nodes, with or without a server."""
+
+
+def check_cluster_unchanged(venue: Venue, data_dir: Path, node: str | None) -> None:
+    """Raise ConfigError if a JetStream venue's config does not fit its logs. Nothing is written.
+
+    `data_dir` is the directory of `node`. Without `node`, it may also be the one above the nodes' directories.
+    """
+    directories = {data_dir: node} if node is not None else {data_dir: None} | _find_node_dirs(venue, data_dir)
+    for directory, owner in directories.items():
+        _check_generation(venue, directory)
+        store = nats_store_dir(venue, directory)
+        written = _read_server_config(directory, store)
+        if memberships := read_memberships(store):
+            _check_store(venue, owner, store, memberships, written)
+        elif node in venue.server_nodes and not _is_written_for(venue, node, written):
+            uvloop.run(_check_new_server(venue, node))
+
+
+def _find_node_dirs(venue: Venue, parent: Path) -> dict[Path, str | None]:
+    """Return the nodes' directories, with their names. Those of earlier nodes count only if all have been renamed."""
+    names = set(venue.nodes)
+    configured = {path.parent.name for path in parent.glob(f"*/{NATS_CONFIG}")}
+    if names.isdisjoint(configured):
+        names |= configured
+    return {parent / name: name for name in sorted(names)}
+
+
+def _read_server_config(data_dir: Path, store: Path) -> _ServerConfig | None:
+    """Return the config that was last written for the server of this store, if any. It may have been edited."""
+    try:
+        text = (data_dir / NATS_CONFIG).read_text(errors="replace")
+    except OSError:
+        return None
+    name = re.search(r'"server_name": "(.+)"', text)
+    if name is None or f'/{store.name}"' not in text:
+        return None
+    return _ServerConfig(name[1], 1 + text.count("nats-route://"), tuple(re.findall(f'"{INDEXER}-(.+)"', text)))
+
+
+def _is_written_for(venue: Venue, node: str, written: _ServerConfig | None) -> bool:
+    """Return whether a node's server has been configured as it is now, as when only its store was emptied."""
+    return written is not None and (written.name, written.server_count) == (node, len(venue.server_nodes))
+
+
+def _check_generation(venue: Venue, data_dir: Path) -> None:
+    """Refuse a generation that another has succeeded. Its logs lack the later orders, and would issue IDs again."""
+    configured = _settings(venue).generation
+    stores = {int(match[1] or 0): it for it in data_dir.glob("nats*") if (match := _STORE_NAME.fullmatch(it.name))}
+    for generation, store in sorted(stores.items(), reverse=True):
+        if generation > configured and any(it.is_complete for it in read_memberships(store).values()):
+            problem = f"{configured}, but {store} has the logs of generation {generation}"
+            remedy = f"set generation = {generation}, or a higher one to restore a backup"
+            raise ConfigError(f"{venue.file}: jetstream.generation: {problem}; {remedy}")
+
+
+def _check_store(
+    venue: Venue, node: str | None, store: Path, memberships: dict[str, Membership], written: _ServerConfig | None
+) -> None:
+    """Check the config against a store that has logs. `node` is None if the store's node is not known."""
+    settings = _settings(venue)
+    if settings.servers and written is None:
+        return  # the store is that of an external server
+    if (membership := memberships.get(venue.name)) is None:
+        name = min(memberships)
+        problem = f'"{venue.name}", but {store} has the logs of the venue "{name}"'
+        raise ConfigError(f'{venue.file}: venue.name: {problem}; set name = "{name}", or use another data directory')
+    if written is not None and written.server_count == 1:
+        # A server that has left its cluster, as release 1.5 allowed, has the only logs that are up to date.
+        membership = replace(membership, replicas=1, members=frozenset())
+    if membership.members and written is not None and node not in (None, written.name):
+        problem = f"{store} is the store of the server {written.name}"
+        remedy = "keep that node's name, or correct --node or --data"
+        raise ConfigError(f"{venue.file}: node.{node}: {problem}; {remedy}")
+    problems = []
+    if not _has_same_servers(venue.server_nodes, membership, written):
+        known = (*venue.nodes, *(written.nodes if written else ()))
+        problems.append(_explain_servers(venue, f"{store} belongs to {_describe_members(membership, known)}"))
+    elif node is not None and node not in venue.server_nodes:
+        remedy = "give the node its server back, or if that store has long been out of use, move it away"
+        problems.append(f"node.{node}: has no NATS server, but {store} has logs; {remedy}")
+    if settings.replicas != membership.replicas and not _ran_with_fewer_replicas(venue, store.parent, membership):
+        problems.append(_explain_replicas(venue, membership, f"the logs in {store}"))
+    _raise_if_any(venue, problems)
+
+
+def _has_same_servers(names: Collection[str], membership: Membership, written: _ServerConfig | None) -> bool:
+    """Return whether these are the servers with which a store has run."""
+    ids, members = set(map(derive_server_id, names)), membership.members
+    if not members:
+        return len(names) == 1
+    if ids == members:
+        return True
+    # The members lack a server that has not started yet. They still include one that was renamed or removed under
+    # release 1.5, and that may get its name back. Either way, the last server config shows that nothing is new.
+    if written is None or written.server_count != len(names):
+        return False
+    known = {*map(derive_server_id, written.nodes), *membership.holders}
+    return ids <= known and (ids < members or members < ids)
+
+
+def _ran_with_fewer_replicas(venue: Venue, data_dir: Path, membership: Membership) -> bool:
+    """Return whether the last start already had this lower number, which release 1.5 applied only to new logs."""
+    deployment, replicas = load_deployment(data_dir), _settings(venue).replicas
+    started = None if deployment is None else deployment.venue.jetstream
+    return started is not None and started.replicas == replicas < membership.replicas
+
+
+async def _check_new_server(venue: Venue, node: str) -> None:
+    """Check the config against the other servers that are running. A cluster never forgets a server that has joined."""
+    others = [name for name in venue.server_nodes if name != node]
+    membership = await fetch_membership({name: _build_login(venue, name, name) for name in others})
+    if membership is None:
+        return
+    problems = []
+    if derive_server_id(node) not in membership.members and not await _is_awaited(venue, node, others, membership):
+        members = _describe_members(membership, venue.nodes)
+        problems.append(_explain_servers(venue, f"the running venue has its logs on {members}"))
+    if _settings(venue).replicas != membership.replicas:
+        problems.append(_explain_replicas(venue, membership, "the logs of the running servers"))
+    _raise_if_any(venue, problems)
+
+
+async def _is_awaited(venue: Venue, node: str, others: Iterable[str], membership: Membership) -> bool:
+    """Return whether a server is only late for the first start: it replaces none, and the others know its node."""
+    if not membership.members or not membership.members <= set(map(derive_server_id, venue.server_nodes)):
+        return False
+    return any([await accepts_user(*_build_login(venue, server, node)) for server in others])
+
+
+def _build_login(venue: Venue, server: str, node: str) -> tuple[JetStreamAddress, str]:
+    """Return the address and the user with which the indexer of `node` connects to one server."""
+    table, user = venue.nodes[server], name_indexer(node)
+    url = f"nats://{join_address(table.host, table.nats_port)}"
+    return JetStreamAddress(venue.name, (url,), nats_password(venue, user), _settings(venue).authorities), user
+
+
+def _describe_members(membership: Membership, names: Iterable[str]) -> str:
+    """Name the servers of a cluster, as far as they are among `names`."""
+    if not membership.members:
+        return "a single server"
+    named = sorted({name for name in names if derive_server_id(name) in membership.members})
+    if unnamed := len(membership.members) - len(named):
+        named.append(f"{unnamed} under another name")
+    return f"the servers {', '.join(named)}"
+
+
+def _explain_servers(venue: Venue, fact: str) -> str:
+    if _settings(venue).servers:
+        return f"jetstream.servers: names an external cluster, but {fact}; remove it, and restore the [node] tables"
+    return f"node: the NATS servers would be {', '.join(venue.server_nodes)}, but {fact}; {_KEEP_NAMES}"
+
+
+def _explain_replicas(venue: Venue, membership: Membership, logs: str) -> str:
+    found = membership.replicas
+    return f"jetstream.replicas: {_settings(venue).replicas}, but {logs} have {found}; set replicas = {found}"
+
+
+def _raise_if_any(venue: Venue, problems: list[str]) -> None:
+    if problems:
+        raise ConfigError([*(f"{venue.file}: {problem}" for problem in problems), _MOVE])
+
+
+def _settings(venue: Venue) -> JetStreamTable:
+    assert venue.jetstream is not None
+    return venue.jetstream
