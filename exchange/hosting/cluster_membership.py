@@ -1,6 +1,6 @@
 """Finds out which NATS servers hold a venue's logs, from a server's store or from the running servers.
 
-A server's identity is its name. Raft groups list their members by an ID that is derived from it.
+A server's identity is its name. Raft groups list their servers by an ID that is derived from it.
 
 This module loads the NATS client, so import it only for a cluster.
 """
@@ -33,14 +33,14 @@ _TIMEOUT_S = 2
 
 @dataclass(frozen=True, slots=True)
 class Membership:
-    """The servers of a venue's logs. `members` and `holders` are results of `derive_server_id`."""
+    """The servers of a venue's logs. `servers` and `log_servers` are results of `derive_server_id`."""
 
     replicas: int
     """The fewest that any of the logs has."""
-    members: frozenset[str]
+    servers: frozenset[str]
     """Every server that has ever joined the cluster. It is empty for a server that runs alone."""
-    holders: frozenset[str]
-    """The members that are known to have been assigned a copy of a log."""
+    log_servers: frozenset[str]
+    """The servers that are known to have been assigned a copy of a log."""
     is_complete: bool
     """False while a restore is filling the logs, or after it was interrupted."""
 
@@ -56,9 +56,9 @@ def derive_server_id(name: str) -> str:
     return "".join(_ID_DIGITS[byte % len(_ID_DIGITS)] for byte in digest[:_ID_LENGTH])
 
 
-def _build_membership(logs: list[_LogConfig], members: Iterable[str], holders: Iterable[str]) -> Membership:
+def _build_membership(logs: list[_LogConfig], servers: Iterable[str], log_servers: Iterable[str]) -> Membership:
     is_complete = not any(RESTORING in log.metadata for log in logs)
-    return Membership(min(log.num_replicas for log in logs), frozenset(members), frozenset(holders), is_complete)
+    return Membership(min(log.num_replicas for log in logs), frozenset(servers), frozenset(log_servers), is_complete)
 
 
 # --- a server's store
@@ -75,13 +75,13 @@ def read_memberships(store: Path) -> dict[str, Membership]:
             log = msgspec.json.decode(path.read_bytes(), type=_LogConfig)
             logs.setdefault(log.metadata[_VENUE], []).append(log)
     groups = {path.parent.name: _read_peers(path) for path in store.glob("jetstream/$SYS/_js_/*/peers.idx")}
-    members = groups.pop(_META_GROUP, [])
-    holders = [peer for peers in groups.values() for peer in peers]
-    return {venue: _build_membership(found, members, holders) for venue, found in logs.items()}
+    servers = groups.pop(_META_GROUP, [])
+    log_servers = [peer for peers in groups.values() for peer in peers]
+    return {venue: _build_membership(found, servers, log_servers) for venue, found in logs.items()}
 
 
 def _read_peers(path: Path) -> list[str]:
-    """Return the members of a Raft group. Its file has two 32-bit numbers, of which the second counts the IDs."""
+    """Return the servers of a Raft group. Its file has two 32-bit numbers, of which the second counts the IDs."""
     try:
         content = path.read_bytes()
     except OSError:
@@ -99,7 +99,7 @@ class _Peer(msgspec.Struct):
 
 class _Group(msgspec.Struct):
     replicas: list[_Peer] = []
-    """The members other than the server that answers. A follower may omit them."""
+    """The servers other than the server that answers. A follower may omit them."""
 
 
 class _Log(msgspec.Struct):
@@ -129,13 +129,13 @@ async def fetch_membership(logins: Mapping[str, tuple[JetStreamAddress, str]]) -
     """
     stores = await asyncio.gather(*(_fetch_store(server, *login) for server, login in logins.items()))
     logs: list[_Log] = []
-    members: set[str] = set()
+    servers: set[str] = set()
     for server, store in zip(logins, stores, strict=True):
         logs += (log for account in store.account_details for log in account.stream_detail)
         if store.meta_cluster is not None:
-            members |= {derive_server_id(server), *(it.peer for it in store.meta_cluster.replicas)}
-    holders = {it.peer for log in logs for it in log.cluster.replicas}
-    return _build_membership([log.config for log in logs], members | holders, holders) if logs else None
+            servers |= {derive_server_id(server), *(it.peer for it in store.meta_cluster.replicas)}
+    log_servers = {it.peer for log in logs for it in log.cluster.replicas}
+    return _build_membership([log.config for log in logs], servers | log_servers, log_servers) if logs else None
 
 
 async def _fetch_store(server: str, address: JetStreamAddress, user: str) -> _Store:

@@ -59,7 +59,7 @@ def check_cluster_unchanged(venue: Venue, data_dir: Path, node: str | None) -> N
         if memberships := read_memberships(store):
             _check_store(venue, owner, store, memberships, written)
         elif node in venue.server_nodes and not _is_written_for(venue, node, written):
-            uvloop.run(_check_new_server(venue, node))
+            uvloop.run(_check_new_server(venue, node, directory))
 
 
 def _find_node_dirs(venue: Venue, parent: Path) -> dict[Path, str | None]:
@@ -112,15 +112,15 @@ def _check_store(
         raise ConfigError(f'{venue.file}: venue.name: {problem}; set name = "{name}", or use another data directory')
     if written is not None and written.server_count == 1:
         # A server that has left its cluster, as release 1.5 allowed, has the only logs that are up to date.
-        membership = replace(membership, replicas=1, members=frozenset())
-    if membership.members and written is not None and node not in (None, written.name):
+        membership = replace(membership, replicas=1, servers=frozenset())
+    if membership.servers and written is not None and node not in (None, written.name):
         problem = f"{store} is the store of the server {written.name}"
         remedy = "keep that node's name, or correct --node or --data"
         raise ConfigError(f"{venue.file}: node.{node}: {problem}; {remedy}")
     problems = []
     if not _has_same_servers(venue.server_nodes, membership, written):
         known = (*venue.nodes, *(written.nodes if written else ()))
-        problems.append(_explain_servers(venue, f"{store} belongs to {_describe_members(membership, known)}"))
+        problems.append(_explain_servers(venue, f"{store} belongs to {_describe_servers(membership, known)}"))
     elif node is not None and node not in venue.server_nodes:
         remedy = "give the node its server back, or if that store has long been out of use, move it away"
         problems.append(f"node.{node}: has no NATS server, but {store} has logs; {remedy}")
@@ -131,45 +131,55 @@ def _check_store(
 
 def _has_same_servers(names: Collection[str], membership: Membership, written: _ServerConfig | None) -> bool:
     """Return whether these are the servers with which a store has run."""
-    ids, members = set(map(derive_server_id, names)), membership.members
-    if not members:
+    ids, joined = set(map(derive_server_id, names)), membership.servers
+    if not joined:
         return len(names) == 1
-    if ids == members:
+    if ids == joined:
         return True
-    # The members lack a server that has not started yet. They still include one that was renamed or removed under
+    # The store knows no server that has yet to start. It still knows one that was renamed or removed under
     # release 1.5, and that may get its name back. Either way, the last server config shows that nothing is new.
     if written is None or written.server_count != len(names):
         return False
-    known = {*map(derive_server_id, written.nodes), *membership.holders}
-    return ids <= known and (ids < members or members < ids)
+    known = {*map(derive_server_id, written.nodes), *membership.log_servers}
+    return ids <= known and (ids < joined or joined < ids)
 
 
 def _ran_with_fewer_replicas(venue: Venue, data_dir: Path, membership: Membership) -> bool:
     """Return whether the last start already had this lower number, which release 1.5 applied only to new logs."""
-    deployment, replicas = load_deployment(data_dir), _settings(venue).replicas
-    started = None if deployment is None else deployment.venue.jetstream
-    return started is not None and started.replicas == replicas < membership.replicas
+    started = _load_last_start(venue, data_dir)
+    return started is not None and _settings(started).replicas == _settings(venue).replicas < membership.replicas
 
 
-async def _check_new_server(venue: Venue, node: str) -> None:
+def _load_last_start(venue: Venue, data_dir: Path) -> Venue | None:
+    """Return the config with which a node last started in this generation, if it has."""
+    deployment = load_deployment(data_dir)
+    if deployment is None or deployment.venue.jetstream is None:
+        return None
+    return deployment.venue if deployment.venue.jetstream.generation == _settings(venue).generation else None
+
+
+async def _check_new_server(venue: Venue, node: str, data_dir: Path) -> None:
     """Check the config against the other servers that are running. A cluster never forgets a server that has joined."""
     others = [name for name in venue.server_nodes if name != node]
     membership = await fetch_membership({name: _build_login(venue, name, name) for name in others})
     if membership is None:
         return
     problems = []
-    if derive_server_id(node) not in membership.members and not await _is_awaited(venue, node, others, membership):
-        members = _describe_members(membership, venue.nodes)
-        problems.append(_explain_servers(venue, f"the running venue has its logs on {members}"))
+    if derive_server_id(node) not in membership.servers and not await _is_awaited(venue, node, data_dir, membership):
+        servers = _describe_servers(membership, venue.nodes)
+        problems.append(_explain_servers(venue, f"the running venue has its logs on {servers}"))
     if _settings(venue).replicas != membership.replicas:
         problems.append(_explain_replicas(venue, membership, "the logs of the running servers"))
     _raise_if_any(venue, problems)
 
 
-async def _is_awaited(venue: Venue, node: str, others: Iterable[str], membership: Membership) -> bool:
+async def _is_awaited(venue: Venue, node: str, data_dir: Path, membership: Membership) -> bool:
     """Return whether a server is only late for the first start: it replaces none, and the others know its node."""
-    if not membership.members or not membership.members <= set(map(derive_server_id, venue.server_nodes)):
+    if not membership.servers or not membership.servers <= set(map(derive_server_id, venue.server_nodes)):
         return False
+    if (started := _load_last_start(venue, data_dir)) is not None and node not in started.server_nodes:
+        return False  # they know it as a node without a server
+    others = [name for name in venue.server_nodes if name != node]
     return any([await accepts_user(*_build_login(venue, server, node)) for server in others])
 
 
@@ -180,12 +190,12 @@ def _build_login(venue: Venue, server: str, node: str) -> tuple[JetStreamAddress
     return JetStreamAddress(venue.name, (url,), nats_password(venue, user), _settings(venue).authorities), user
 
 
-def _describe_members(membership: Membership, names: Iterable[str]) -> str:
+def _describe_servers(membership: Membership, names: Iterable[str]) -> str:
     """Name the servers of a cluster, as far as they are among `names`."""
-    if not membership.members:
+    if not membership.servers:
         return "a single server"
-    named = sorted({name for name in names if derive_server_id(name) in membership.members})
-    if unnamed := len(membership.members) - len(named):
+    named = sorted({name for name in names if derive_server_id(name) in membership.servers})
+    if unnamed := len(membership.servers) - len(named):
         named.append(f"{unnamed} under another name")
     return f"the servers {', '.join(named)}"
 
