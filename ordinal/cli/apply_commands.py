@@ -146,10 +146,11 @@ def _compare_with_start(config: Path, data: Path | None) -> list[str] | None:
 
     Raises ConfigError if the config is invalid, or does not fit a cluster's logs.
     """
-    if (running := load_deployment(data or default_data_dir(config))) is None:
+    data_dir = data or default_data_dir(config)
+    if (running := load_deployment(data_dir)) is None:
         return None
     venue = load_venue(config, running.venue.port_base)
-    check_cluster_logs(venue, running.data_dir)
+    check_cluster_logs(venue, data_dir)
     # What the file does not set may have come from an option of the start.
     proxy = ProxySettings(
         venue.public_url or running.venue.public_url, venue.trusted_proxies or running.venue.trusted_proxies

@@ -80,7 +80,8 @@ def _read_server_config(data_dir: Path, store: Path) -> _ServerConfig | None:
     name = re.search(r'"server_name": "(.+)"', text)
     if name is None or f'/{store.name}"' not in text:
         return None
-    return _ServerConfig(name[1], 1 + text.count("nats-route://"), tuple(re.findall(f'"{INDEXER}-(.+)"', text)))
+    routes, nodes = re.findall("nats(?:-route)?://", text), re.findall(f'"{INDEXER}-(.+)"', text)
+    return _ServerConfig(name[1], 1 + len(routes), tuple(nodes))
 
 
 def _is_written_for(venue: Venue, node: str, written: _ServerConfig | None) -> bool:
