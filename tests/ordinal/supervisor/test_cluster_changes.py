@@ -314,6 +314,7 @@ def test_cluster_that_renamed_a_server_under_release_1_5_can_be_upgraded_and_rep
         cluster.write_server_configs(*RENAMED, *RENAMED)
     cluster.configure(("n1", "n2", "n5"))
     assert "would be n1, n2, n5" in cluster.refuse("nats-config", "n1")[0]
+    shutil.rmtree(cluster.data / "n3")
     for repaired in (THREE, FIVE[:4]):
         cluster.configure(repaired)
         cluster.write_server_configs(*THREE)
