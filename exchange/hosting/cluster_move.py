@@ -13,7 +13,9 @@ from exchange.hosting.cluster_storage import WAIT_S, connect
 from exchange.records.partitions import COMMAND
 from exchange.runtime.times import LogTimeNs
 from exchange.streams.address import JetStreamAddress
+from exchange.streams.api import LogError, LogNotFoundError
 from exchange.streams.jetstream.history import JetStreamHistory
+from exchange.streams.jetstream.log_admin import list_created_partitions
 from exchange.streams.jetstream.log_builder import LogBuilder
 from exchange.streams.jetstream.log_info import LogInfo
 from exchange.streams.jetstream.log_reader import MOVED, MOVING, RESTORING
@@ -43,6 +45,14 @@ class ClusterSource:
     def load_note(self) -> MoveNote | None:
         """Return the note of the move that has retired the logs, or has begun to."""
         return _read_note(self._run(LogRetirer.find_logs)[COMMAND], MOVED)
+
+    def check_logs(self) -> None:
+        """Raise LogError if the cluster has a partition that the address lacks."""
+        command = self._run(LogRetirer.find_logs)[COMMAND]
+        if command is None:
+            raise LogNotFoundError(f"the NATS cluster has no logs of venue {self._address.venue}")
+        if unknown := list_created_partitions(command).difference(self._address.partitions):
+            raise LogError(f"partition.{min(unknown)}: missing, but the cluster has it; add it to both configs")
 
     def retire(self, note: MoveNote) -> None:
         """Seal and mark every log."""

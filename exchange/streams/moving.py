@@ -80,6 +80,9 @@ class LogSource(Protocol):
     def load_note(self) -> MoveNote | None:
         """Return the note of the move that has retired the logs, or has begun to."""
 
+    def check_logs(self) -> None:
+        """Raise LogNotFoundError if there is no log, and LogError if one could not be copied in full, or retired."""
+
     def retire(self, note: MoveNote) -> None:
         """Durably make every release refuse the logs. This cannot be undone, but it can be repeated."""
 

@@ -143,11 +143,11 @@ class _Move:
         """Check that the old config reaches all of its logs, and return the note of their retirement, if any."""
         retirement = self._source.load_note()
         self.is_retired = retirement is not None
-        if isinstance(self._source, LocalSource):
-            try:
-                self._source.check_logs()
-            except LogNotFoundError as error:
-                raise UnreachableError(f"{error}; {DATA_DIR_HINT}") from error
+        try:
+            self._source.check_logs()
+        except LogNotFoundError as error:
+            raise UnreachableError(f"{error}; {'check OLD' if self._old.venue.nodes else DATA_DIR_HINT}") from error
+        if self._old.venue.jetstream is None:
             check_own_log(self._old.venue, self._old.data_dir)
         return retirement
 
