@@ -106,8 +106,12 @@ class _Move:
         if isinstance(error, NotPrefixError):
             cause = "It is of another venue, or was made before a restore"
             return CheckFailedError([f"{self.destination}: {error}", f"{cause}; {self._suggest_other_place()}"])
+        if isinstance(error, LogError) and error.retryable:
+            has_servers = self._old.venue.nodes or self._new.venue.nodes
+            remedy = "; check that each cluster's NATS servers are running with its own config" if has_servers else ""
+            return UnreachableError(f"{reason_of(error)}{remedy}")
         if isinstance(error, LogError):
-            return (UnreachableError if error.retryable else CheckFailedError)(reason_of(error))
+            return CheckFailedError(reason_of(error))
         if isinstance(error, OSError):
             return CheckFailedError(f"{error.filename or self.destination}: {system_reason_of(error)}")
         return CheckFailedError("interrupted")
