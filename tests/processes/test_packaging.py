@@ -20,7 +20,10 @@ DEMO_FILES = (
     "demo.toml", "demo.credentials.toml", "dropcopy.toml", "functions/split_payment.wat", "functions/tiered_fee.wat",
 )  # fmt: skip
 NEW_MODULES = [f"{package}/added/{name}.py" for package in PACKAGES for name in ("__init__", "nested/__init__")]
-STRAY_FILES = ("config/my.credentials.toml", "config/functions/my.wasm", "exchange/tls.key", "ordinal/game/static/.env")
+STRAY_FILES = (
+    "config/my.credentials.toml", "config/functions/my.wasm", "config/systemd/my.env", "exchange/tls.key",
+    "ordinal/game/static/.env",
+)  # fmt: skip
 WRITE_DEMO = """
 from ordinal.cli import init_command
 init_command.serve_venue = lambda *arguments, **options: None
@@ -62,10 +65,11 @@ def archive(sources: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture(scope="module")
 def expected(sources: Path) -> dict[str, bytes]:
-    """Return every file of the three packages and of the demo, by its name in the wheel."""
+    """Return every file of the three packages, of the demo and for systemd, by its name in the wheel."""
     names = [name for name in run(sources, "git", "ls-files", *PACKAGES).splitlines() if (sources / name).is_file()]
     files = {name: sources / name for name in names}
     files |= {f"ordinal/demo/{name}": sources / "config" / name for name in DEMO_FILES}
+    files |= {f"data/share/ordinal/systemd/{path.name}": path for path in (sources / "config/systemd").iterdir()}
     return {name: path.read_bytes() for name, path in files.items()}
 
 
@@ -114,7 +118,8 @@ def test_wheel_has_every_file(
         source = archive if way == "zip" else copy_build_context(sources, tmp_path)
     run(tmp_path, sys.executable, "-m", "pip", "wheel", "--quiet", "--no-deps", "--no-cache-dir", source)
     with zipfile.ZipFile(next(tmp_path.glob("*.whl"))) as wheel:
-        files = {name: wheel.read(name) for name in wheel.namelist() if ".dist-info/" not in name}
+        names = [name for name in wheel.namelist() if ".dist-info/" not in name]
+        files = {name.rpartition(".data/")[2]: wheel.read(name) for name in names}
     assert sorted(files) == sorted(expected), "list new data files under `include` in pyproject.toml"
     assert [name for name in files if files[name] != expected[name]] == []
 

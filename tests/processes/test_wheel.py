@@ -86,16 +86,6 @@ def test_wheel_installs_three_packages(site_packages: Path) -> None:
     assert installed == ["exchange", "gateway", "ordinal"]
 
 
-def test_wheel_installs_the_systemd_units(site_packages: Path) -> None:
-    assert sorted(path.name for path in site_packages.parents[2].glob("share/ordinal/systemd/*")) == [
-        "node.conf",
-        "ordinal-backup.service",
-        "ordinal-backup.timer",
-        "ordinal-nats.service",
-        "ordinal.service",
-    ]
-
-
 def test_project_keeps_its_modules_and_uses_the_fixture(site_packages: Path, tmp_path: Path) -> None:
     write_own_modules(tmp_path)
     (tmp_path / "test_firm.py").write_text(OWN_TESTS)
