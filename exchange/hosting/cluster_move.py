@@ -6,6 +6,7 @@ This module loads the NATS client, so import it only for a cluster.
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import replace
 from typing import TypeVar
 
@@ -54,6 +55,10 @@ class ClusterSource:
         if unknown := list_created_partitions(command).difference(self._address.partitions):
             raise LogError(f"partition.{min(unknown)}: missing, but the cluster has it; add it to both configs")
 
+    def hold(self) -> AbstractContextManager[None]:
+        """Do nothing: only their retirement stops a cluster's logs, and they have only settled records."""
+        return nullcontext()
+
     def retire(self, note: MoveNote) -> None:
         """Seal and mark every log."""
         self._run(lambda retirer: retirer.retire(note))
@@ -93,7 +98,7 @@ class ClusterCopy:
     def save_note(self, note: MoveNote) -> None:
         """Store the note with the log of the command partition, which is created for the first one."""
         action, marks = "UPDATE" if self._marks else "CREATE", _build_marks(note)
-        self._run(lambda restorer: restorer.mark(action, COMMAND, marks))
+        self._change(lambda restorer: restorer.mark(action, COMMAND, marks))
         self._marks = marks
 
     def begin(self, partitions: Sequence[str], removed: Mapping[str, RemovedPart], first_time: LogTimeNs) -> None:
@@ -108,7 +113,7 @@ class ClusterCopy:
                     await restorer.mark("CREATE", name, self._marks)
 
         self.close()
-        self._run(create)
+        self._change(create)
         builders = self._open_builders()
         for name, part in removed.items():
             builders[name].add_removed(part)
@@ -134,7 +139,7 @@ class ClusterCopy:
         for name, builder in self._open_builders().items():
             builder.complete(fencing_tokens[name], last_time)
         self._store()
-        self._run(LogRestorer.finish, self._builders)
+        self._change(LogRestorer.finish, self._builders)
 
     def close(self) -> None:
         """Disconnect."""
@@ -148,7 +153,19 @@ class ClusterCopy:
 
     def _store(self) -> None:
         messages = {name: builder.take_messages() for name, builder in self._builders.items()}
-        self._run(lambda restorer: restorer.store(messages))
+        self._change(lambda restorer: restorer.store(messages))
+
+    def _change(self, work: Callable[[LogRestorer], Awaitable[None]], partitions: Iterable[str] = ()) -> None:
+        """Do what `_run` does, unless another command has completed the copy. Its logs may then be in use."""
+
+        async def check_and_work(restorer: LogRestorer) -> None:
+            command = (await restorer.find_logs())[COMMAND]
+            found = None if command is None else command.config["metadata"].get(RESTORING, "")
+            if found != self._marks.get(RESTORING):
+                raise LogError("another command has begun or completed this move meanwhile; let only one run at a time")
+            await work(restorer)
+
+        self._run(check_and_work, partitions)
 
     def _run(self, work: Callable[[LogRestorer], Awaitable[_Result]], partitions: Iterable[str] = ()) -> _Result:
         """Do some work on a connection of its own. One that stayed open would miss its pings between two batches."""

@@ -12,11 +12,12 @@ from exchange.hosting.creation import remove_permit, save_permit
 from exchange.hosting.local_storage import (
     LOSS_MARKERS,
     find_log_directories,
+    has_data,
     has_log,
     has_pending_loss,
     load_retirement,
     load_sequencer_mark,
-    mark_log_as_lost,
+    note_log_has_existed,
 )
 from exchange.hosting.process_config import PERMANENT_PATTERNS
 from exchange.hosting.second_disk import accept_disk
@@ -27,7 +28,7 @@ from exchange.streams.local.history import LocalHistory
 from exchange.streams.local.replication.repair import ExpectedLog, explain_rollback, load_log_state
 from exchange.streams.local.storage.copied_log import CopiedLog, create_copied_log
 from exchange.streams.local.storage.log import lock_directory
-from exchange.streams.local.storage.log_reader import log_directory
+from exchange.streams.local.storage.log_reader import load_log, log_directory
 from exchange.streams.local.storage.log_table import explain_conflict
 from exchange.streams.local.storage.move_marks import (
     INCOMPLETE_MARK,
@@ -60,7 +61,7 @@ class LocalSource:
     def __init__(self, data_dir: Path, sequencers: Sequence[SequencerPlace]) -> None:
         self._data_dir = data_dir
         self._sequencers = sequencers
-        self.directories = _list_directories(data_dir, sequencers)
+        self._directories = _list_directories(data_dir, sequencers)
 
     def open_history(self) -> LocalHistory:
         """Open the history, even if it is retired."""
@@ -72,13 +73,13 @@ class LocalSource:
 
     def retire(self, note: MoveNote) -> None:
         """Put the mark into every log."""
-        for directory in self.directories:
+        for directory in self._directories:
             save_move_mark(log_directory(directory) / RETIRED_MARK, note)
 
     def check_logs(self) -> None:
         """Raise LogNotFoundError if there is no log, and LogError if one cannot be retired or copied in full."""
         find_log_directories(self._data_dir)
-        for directory in self.directories:
+        for directory in self._directories:
             if not has_log(directory):  # its disk might return later, and open the venue again
                 remedy = "mount its disk or, if that is lost, first start the venue with a config that does without it"
                 raise LogError(f"{directory}: has no log; {remedy}")
@@ -89,13 +90,13 @@ class LocalSource:
                 raise LogError(f"{segment}: has accepted damage, and a move cannot leave such a hole; {remedy}")
 
     @contextmanager
-    def hold_stopped(self) -> Iterator[None]:
+    def hold(self) -> Iterator[None]:
         """Lock the logs, and check what a start would check: that they have every settled record.
 
         Raises LogError if one is in use or may have lost records, and OSError.
         """
         with ExitStack() as locks:
-            for directory in self.directories:
+            for directory in self._directories:
                 locks.callback(MOVE_DISK.close, lock_directory(MOVE_DISK, log_directory(directory)))
             if self.load_note() is None and (problem := self._explain_doubt()):
                 raise LogError(f"{problem}; start the venue, which repairs that or says how to, and stop it again")
@@ -126,24 +127,32 @@ class LocalCopy:
         self._sequencers = sequencers
         self._limits = limits
         self._venue_id = venue_id
-        self.directories = _list_directories(data_dir, sequencers)
+        self._directories = _list_directories(data_dir, sequencers)
         self._logs: dict[Path, CopiedLog] = {}
         """The open logs, by the directory of their sequencer."""
         self._history: LocalHistory | None = None
 
     def load_note(self) -> MoveNote | None:
-        """Return the note of an incomplete copy, if there is one."""
-        return load_move_mark(_locate_mark(self._data_dir))
+        """Return the note of an incomplete copy, if there is one. Raises LogError if it has other sequencers."""
+        note = load_move_mark(_locate_mark(self._data_dir))
+        if note is not None and note.verified is not None:
+            configured = {log_directory(each.directory): each.partitions for each in self._sequencers}
+            for directory in find_log_directories(self._data_dir):
+                copied = {table.name for table in load_log(directory, MOVE_DISK).table.partitions.values()}
+                if not copied.issubset(configured.get(directory, ())):
+                    remedy = "restore each partition's `home`, or prepare another directory"
+                    raise LogError(f"{directory}: was copied for other sequencers than the config has; {remedy}")
+        return note
 
     def find_log(self) -> str:
-        """Return the name of any log in the data directory or on a second disk, or ""."""
-        return next((str(log_directory(each)) for each in self.directories if has_log(each)), "")
+        """Return any of the directories in which a venue has run, or "". Its pending commands would return."""
+        return next((str(each) for each in self._directories if has_data(self._data_dir, each)), "")
 
     def save_note(self, note: MoveNote) -> None:
         """Store the note. Only that in the data directory is kept current, because the others only close their logs."""
         remove_permit(self._data_dir)  # or the venue would start empty if the copy were deleted
         save_move_mark(_locate_mark(self._data_dir), note)
-        for directory in self.directories:
+        for directory in self._directories:
             if not _locate_mark(directory).exists():
                 if has_log(directory) and note.verified is None:
                     raise LogError(f"{log_directory(directory)}: a log exists; move it away")
@@ -152,7 +161,7 @@ class LocalCopy:
     def begin(self, partitions: Sequence[str], removed: Mapping[str, RemovedPart], first_time: LogTimeNs) -> None:
         """Delete what has been copied, and begin the log of each sequencer that has any of the partitions."""
         self.close()
-        for directory in self.directories:
+        for directory in self._directories:
             for file in MOVE_DISK.files(log_directory(directory), "*"):
                 file.unlink()
         for sequencer in self._sequencers:
@@ -186,13 +195,13 @@ class LocalCopy:
         for sequencer in self._sequencers:
             if sequencer.directory in self._logs:
                 self._logs[sequencer.directory].set_venue_id(self._venue_id)
-                mark_log_as_lost(self._data_dir, sequencer.directory)  # this only notes that there has been a log
+                note_log_has_existed(self._data_dir, sequencer.directory)
             else:
                 save_permit(sequencer.directory, self._venue_id)
             for name, directory in sequencer.committers.items():
                 accept_disk(self._data_dir, name, directory)
         self.close()
-        for directory in reversed(self.directories):
+        for directory in reversed(self._directories):
             MOVE_DISK.remove(_locate_mark(directory))
             MOVE_DISK.sync_directory(log_directory(directory))
 

@@ -93,7 +93,7 @@ def load_sequencer_mark(data_dir: Path, sequencer_dir: Path, disk: Disk = DISK) 
     return load_mark(disk, locate_mark(data_dir, sequencer_dir)) or load_mark(disk, sequencer_dir / MARK_FILE)
 
 
-def mark_log_as_lost(data_dir: Path, sequencer_dir: Path) -> None:
+def note_log_has_existed(data_dir: Path, sequencer_dir: Path) -> None:
     """Note that a sequencer has had a log, so that a start recovers it or refuses. Raises OSError."""
     DISK.make_directory(data_dir)
     save_empty_mark(DISK, locate_mark(data_dir, sequencer_dir))

@@ -22,11 +22,12 @@ from exchange.hosting.process_config import STARTUP_STREAMS
 from exchange.records.partitions import COMMAND, SESSION
 from exchange.records.positions import End, Position, Record, StreamPosition, skip_lost
 from exchange.records.trading.order_entry import ORDER_STREAMS
-from exchange.runtime.times import LogTimeNs
+from exchange.runtime.times import LogTimeNs, UtcNs
 from exchange.streams.api import UNPLACED, History, HistoryRemovedError, LogError, Progress, ReadRun, StoredPartition
 from exchange.streams.local.protocol.block import BINDING_STREAM, RECORD_OVERHEAD
 from exchange.streams.moving import LogCopy, MovableHistory, MoveNote, PartitionRun, RemovedPart
 from exchange.streams.retention import find_journal_tail, matches_any
+from exchange.streams.venue_time import VenueClock
 
 _BATCH_RUNS, _BATCH_BYTES = 16_384, 8 * 1024 * 1024
 """A batch ends with the run that reaches either limit."""
@@ -73,13 +74,14 @@ class LogMover:
             self._progress("copying", done, total)
         return done
 
-    def complete(self, source: History, added: AddedRecords) -> None:
+    def complete(self, source: History, added: AddedRecords, wall_clock: UtcNs) -> None:
         """Append records to the copy of a retired source, give it the fencing tokens, and let it open.
 
         After an interruption, the records are appended again. They must therefore be harmless when repeated.
         """
-        now = max(stored.last_time for stored in source.partitions.values())
         copied = self._copy.read().partitions
+        last_time = max(stored.last_time for stored in copied.values())
+        now = VenueClock(last_time, LogTimeNs(wall_clock)).advance(wall_clock)  # as a sequencer would stamp them
         ends = {name: max(stored.end, source.partitions[name].end) for name, stored in copied.items()}
         runs: list[PartitionRun] = []
         for (name, stream), payloads in added.items():
@@ -118,9 +120,7 @@ class LogMover:
             end = min(stored.end, source.partitions[name].end)
             if end < stored.end and not is_retired:
                 raise NotPrefixError(f"the copy of {name} ends at {stored.end}, but the venue's log at {end}")
-            if stored.end < verified[name]:
-                raise NotPrefixError(f"the copy of {name} has lost its records from {stored.end} on")
-            first = Position(max(verified[name] - 1, floors[name].end if name in floors else 0))
+            first = Position(max(min(verified[name], end) - 1, floors[name].end if name in floors else 0))
             _compare(name, source.records(name, first, end), copy.records(name, first, end), _explain_divergence)
 
     def _store(self, batch: Sequence[PartitionRun]) -> None:

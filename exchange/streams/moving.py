@@ -6,6 +6,7 @@ the two can ever open. Both keep the same `MoveNote`, by which a move that was i
 """
 
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import AbstractContextManager
 from typing import NamedTuple, Protocol
 
 import msgspec
@@ -83,6 +84,9 @@ class LogSource(Protocol):
     def check_logs(self) -> None:
         """Raise LogNotFoundError if there is no log, and LogError if one could not be copied in full, or retired."""
 
+    def hold(self) -> AbstractContextManager[None]:
+        """Keep the logs of a stopped venue from growing, if the engine can, and check that they have lost nothing."""
+
     def retire(self, note: MoveNote) -> None:
         """Durably make every release refuse the logs. This cannot be undone, but it can be repeated."""
 
@@ -94,7 +98,7 @@ class LogCopy(Protocol):
         """Return the note of an incomplete copy, or None if there is no such copy."""
 
     def find_log(self) -> str:
-        """Return the name of any log that exists in this place, or ""."""
+        """Return the name of a log or a directory in this place that has a venue's data, or ""."""
 
     def save_note(self, note: MoveNote) -> None:
         """Store the note. The first one closes the place to everything but a move."""
@@ -112,7 +116,7 @@ class LogCopy(Protocol):
         """Append runs. One that begins beyond its partition's end leaves a lost range."""
 
     def complete(self, fencing_tokens: Mapping[str, Mapping[str, int]], last_time: LogTimeNs) -> None:
-        """Store these tokens, by partition and stream, and let the venue open. `last_time` is its last record's."""
+        """Store these tokens, by partition and stream, and let the venue open. `last_time` is the last record's."""
 
     def close(self) -> None:
         """Release the files or connections."""

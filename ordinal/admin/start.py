@@ -70,7 +70,7 @@ async def publish_reference_data(
         is_new = state.is_new
         if is_new:
             check_self_contained(venue)
-        check_config_fits(venue, state)
+        _check_config_fits(venue, state)
         try:
             plan = await writer.plan(_select_for_start(venue, state, is_new))
         except InvalidKeysError as error:
@@ -93,7 +93,7 @@ async def publish_reference_data(
     return is_new
 
 
-def check_config_fits(venue: Venue, state: VenueState) -> None:
+def _check_config_fits(venue: Venue, state: VenueState) -> None:
     """Raise ConfigError if the deployment cannot serve the venue's entities."""
     _check_all_are_checked(venue, state)
     errors = ConfigErrors(venue.file)
@@ -103,7 +103,7 @@ def check_config_fits(venue: Venue, state: VenueState) -> None:
 
 def rehearse_start(venue: Venue, state: VenueState) -> None:
     """Raise the ConfigError with which `publish_reference_data` would refuse to continue a venue, if any."""
-    check_config_fits(venue, state)
+    _check_config_fits(venue, state)
     try:
         plan_changes(state, _select_for_start(venue, state, is_new=False), venue.facts, int(time.time()))
     except InvalidKeysError as error:

@@ -7,16 +7,19 @@ from exchange.reference.venue_state import VenueState
 from exchange.streams.moving import MOVE_GUIDE, MovableHistory
 from ordinal.admin.plans.writer import PlanLogFold
 from ordinal.admin.start import rehearse_start
-from ordinal.config.deployment import Deployment
+from ordinal.config.deployment import Deployment, load_deployment
 from ordinal.config.errors import ConfigErrors
 from ordinal.config.loader import check_tls_files
+from ordinal.config.process_plan import list_committer_dirs
 from ordinal.config.venue import Venue
-from ordinal.errors import UsageError
+from ordinal.errors import ConfigError, UsageError
 from ordinal.history.venue_log import check_configured
 
 
-def check_configs(old: Venue, new: Venue) -> None:
-    """Raise ConfigError unless `new` describes the same venue as `old`, in a place of its own."""
+def check_configs(deployment: Deployment, new: Venue) -> None:
+    """Raise ConfigError unless `new` describes the same venue as the old deployment, in a place of its own."""
+    old = deployment.venue
+    _check_no_disk_omitted(deployment)
     errors, remedy = ConfigErrors(new.file), f"copy it from {old.file}"
     for key, before, after in (("id", old.id, new.id), ("comp_id", old.comp_id, new.comp_id)):
         if before != after:
@@ -31,6 +34,17 @@ def check_configs(old: Venue, new: Venue) -> None:
     _check_credentials(old, new)
     if new.jetstream is None:  # each node of a cluster has files of its own
         check_tls_files(new)
+
+
+def _check_no_disk_omitted(old: Deployment) -> None:
+    """Raise ConfigError if the last start has used a second disk that the config lacks. It would not be retired."""
+    started = None if old.venue.nodes else load_deployment(old.data_dir)
+    used = [] if started is None else list_committer_dirs(started.venue, old.data_dir)
+    configured = {directory.resolve() for directory in list_committer_dirs(old.venue, old.data_dir)}
+    if omitted := [directory for directory in used if directory.resolve() not in configured]:
+        problem = f"missing, but the venue was last started with {omitted[0]}"
+        remedy = "put it back or, if that disk is lost, first start the venue without it"
+        raise ConfigError(f"{old.venue.file}: durability.second_disk: {problem}; {remedy}")
 
 
 def _check_credentials(old: Venue, new: Venue) -> None:

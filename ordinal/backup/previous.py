@@ -206,7 +206,7 @@ class Continuation:
         return self._write(previous, self._not_proved)
 
     def _has_moved_since(self, directory: Path) -> bool:
-        """Return whether the log has other files than a backup that it continues. Two clusters have the same."""
+        """Return whether a move has rewritten the log's files since a backup. Between two clusters, none does."""
         is_cluster = self._venue.jetstream is not None
         if is_cluster or has_saved_logs(directory):
             return is_cluster != has_saved_logs(directory)

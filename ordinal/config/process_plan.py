@@ -368,10 +368,10 @@ def _find_own_node(venue: Venue, data_dir: Path) -> str | None:
         directories = (data_dir, data_dir / str(indexer.node))
         if any(map(os.path.exists, (run_dir(each) / f"{indexer.name}.json" for each in directories))):
             return indexer.node
-    return next((name for name, node in venue.nodes.items() if _is_this_host(node.host)), None)
+    return next((name for name, node in venue.nodes.items() if is_this_host(node.host)), None)
 
 
-def _is_this_host(host: str) -> bool:
+def is_this_host(host: str) -> bool:
     """Return whether a host is an address or the name of this machine. It avoids DNS, which could block."""
     try:
         address = ipaddress.ip_address(host)

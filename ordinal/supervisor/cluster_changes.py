@@ -22,6 +22,7 @@ from exchange.hosting.cluster_membership import (
 )
 from exchange.hosting.process_config import INDEXER, NATS_CONFIG, name_indexer
 from exchange.streams.address import JetStreamAddress
+from exchange.streams.moving import MOVE_GUIDE
 from ordinal.config.deployment import load_deployment
 from ordinal.config.process_plan import join_address, nats_password, nats_store_dir
 from ordinal.config.tables import JetStreamTable
@@ -32,7 +33,7 @@ _STORE_NAME = re.compile(r"nats(?:-([0-9]+))?")
 _KEEP_NAMES = "restore the [node] tables: a replaced host keeps its node's name, and a further node has no NATS server"
 _MOVE = (
     "To change the servers or the replicas, run `ordinal move OLD.toml --to NEW.toml` "
-    "with a new jetstream.generation (docs/venue/move.md)"
+    f"with a new jetstream.generation ({MOVE_GUIDE})"
 )
 
 
@@ -142,7 +143,8 @@ def _has_same_servers(names: Collection[str], membership: Membership, written: _
     if written is None or written.server_count != len(names):
         return False
     known = {*map(derive_server_id, written.nodes), *membership.log_servers}
-    return ids <= known and (ids < joined or joined < ids)
+    has_left_earlier, has_yet_to_start = ids < joined, joined < ids
+    return ids <= known and (has_left_earlier or has_yet_to_start)
 
 
 def _ran_with_fewer_replicas(venue: Venue, data_dir: Path, membership: Membership) -> bool:

@@ -132,7 +132,7 @@ def prepare_start(venue: Venue, data: Path | None, node: str | None = None) -> P
     """
     data_dir = prepare_data_dir(venue, data, node)
     with suppress(OSError):  # the start reports a directory that cannot be used
-        check_not_moved(venue, data_dir)
+        _check_not_moved(venue, data_dir)
         _check_no_sequencer_dropped(venue, data_dir)
         if node == data_dir.name:
             _move_permit_to_node(venue, data_dir)
@@ -145,7 +145,7 @@ def prepare_start(venue: Venue, data: Path | None, node: str | None = None) -> P
     return data_dir
 
 
-def check_not_moved(venue: Venue, data_dir: Path) -> None:
+def _check_not_moved(venue: Venue, data_dir: Path) -> None:
     """Raise UsageError if a move has retired a log of one host, or is still filling it. Raises OSError."""
     for directory in (*list_sequencer_dirs(venue, data_dir), *list_committer_dirs(venue, data_dir)):
         try:

@@ -18,7 +18,7 @@ from ordinal.errors import CommandError
 from ordinal.history.venue_log import observer_config
 from tests.kit.configs import CONFIGS, DISTANT_DAY_END, SEQUENCER_2, SPREAD, write_demo
 from tests.kit.fix_client import FixClient, numbers, utc_now, values
-from tests.kit.member_client import add_token
+from tests.kit.member_client import add_token, open_member
 from tests.kit.moves import Place, choose_place, list_move_arguments, move, try_move
 from tests.kit.postgres import PostgresServer
 from tests.kit.releases import RELEASE_1_3_0, RELEASE_1_5_0, extract_release
@@ -111,7 +111,10 @@ class Market:
         expected = {"USD": f"{10_000_087 + 100 * step}.00", "ALFA": str(99_990 - 10 * step), "RAIN": "50"}
         wait_for(lambda: read_balances(venue, self.treasury), expected)
         _, listed = wait_until(lambda: self._call(venue, "orders?symbol=GAMA"), lambda reply: reply[0] == 200)
-        assert sorted(order["client_order_id"] for order in listed["orders"]) == ["WEB-1", "WEB-2"]
+        resting = {order["client_order_id"]: order["order_id"] for order in listed["orders"]}
+        assert sorted(resting) == ["WEB-1", "WEB-2"][step:]
+        async with open_member(venue, self.trader) as member:  # the monitor that has entered it no longer exists
+            await member.expect("DELETE", f"orders/{resting[min(resting)]}")
 
         assert "KILL" in await rest(await venue.logged_on("CRUX-2"), f"KILLED-{step}", "buy 1 ALFA 1.00")
         await check_cancel_on_disconnect(venue, f"GONE-{step}")

@@ -22,6 +22,7 @@ from exchange.streams.jetstream.log_reader import VENUE_ID, LogMissingError, Nat
 from exchange.streams.jetstream.parts import ENVELOPE_BYTES, Head, encode_head, split_into_parts
 from exchange.streams.jetstream.publication import MESSAGE_BYTES
 from exchange.streams.jetstream.subjects import Subjects
+from exchange.streams.moving import MOVE_GUIDE
 from exchange.streams.venue_id import derive_venue_id, explain_other_venue
 
 _TIMEOUT_S, _STORE_TIMEOUT_S = 1.0, 10.0
@@ -72,7 +73,7 @@ def check_log_config(address: JetStreamAddress, partition: str, info: LogInfo) -
             if found < expected:
                 raise LogError(
                     f"jetstream.replicas: {expected}, but JetStream stream {required['name']} has {found}; "
-                    f"set replicas = {found}, or get more with ordinal move (docs/venue/move.md)"
+                    f"set replicas = {found}, or get more with ordinal move ({MOVE_GUIDE})"
                 )
         elif found != expected:
             raise LogError(

@@ -87,7 +87,8 @@ class CommandKeeper:
             self._failure = str(error)
         else:
             self._kept.update(new)
-            self._failure = _explain_no_store(self._deployment)  # a move may have just passed it over
+            # A move may have read the pending commands just before this one was stored.
+            self._failure = _explain_no_store(self._deployment)
             await asyncio.sleep(CHECK_INTERVAL_NS / SECOND_NS)
 
     async def discard(self) -> list[str]:

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from exchange.hosting.local_storage import has_data, has_log, mark_log_as_lost, read_stored_id
+from exchange.hosting.local_storage import has_data, has_log, note_log_has_existed, read_stored_id
 from exchange.hosting.safe_mode_request import SafeModeRequest, save_request
 from exchange.hosting.second_disk import accept_disk, explain_unknown_disk, is_same_disk
 from exchange.runtime.reasons import system_reason_of
@@ -42,7 +42,7 @@ def _fill_disks(venue: Venue, data_dir: Path, attribution: Attribution) -> list[
         if has_log(directory) and not has_data(data_dir, original):
             # Pending kill switches are lost with that disk, and so is the proof that this copy is the latest.
             save_request(data_dir, SafeModeRequest(attribution.who, attribution.why))
-            mark_log_as_lost(data_dir, original)
+            note_log_has_existed(data_dir, original)
             lines.append(f"{original}: the next start recovers the log from {directory}")
             lines.append("The venue opens in safe mode. Before you leave it, check that it has the latest trades.")
         elif explain_unknown_disk(data_dir, committer.name, directory):

@@ -9,6 +9,8 @@ from exchange.hosting.engine import open_local_history
 from exchange.hosting.safe_mode_request import SafeModeRequest, save_request
 from exchange.records.positions import Position
 from exchange.streams.api import HistoryRemovedError
+from ordinal.config.loader import load_venue
+from ordinal.supervisor.data_directory import write_deployment
 from tests.golden.releases.recorder import RELEASES, copy_as_data, unpack
 from tests.kit.configs import replace_once
 from tests.kit.moves import Place, choose_place, move, try_move
@@ -72,7 +74,7 @@ def test_a_copy_of_records_that_the_venue_has_lost_is_refused(old: Place) -> Non
     move(old, new, "--prepare")
     replace_log(old, "backup")
     error = refuse(old, new)
-    assert "or was made before a restore; move that directory away, or choose another --to-data" in error
+    assert "or was made before a restore; move that whole directory away, or choose another" in error
     assert NOT_MOVED in error
 
 
@@ -144,8 +146,28 @@ def test_no_log_is_overwritten(old: Place) -> None:
     shutil.copytree(old.data, new.data)
     for place in (new, old):
         error = refuse(old, place, "--prepare")
-        assert f"{place.data}/log: a log exists, which a move never overwrites" in error
+        assert f"{place.data}: has a venue's data, which a move never overwrites" in error
         assert NOT_MOVED in error
+
+
+def test_a_directory_in_which_a_venue_has_run_is_refused_even_without_its_log(old: Place) -> None:
+    new = old.as_host("new")
+    shutil.copytree(old.data, new.data, ignore=shutil.ignore_patterns("log"))
+    assert "has a venue's data, which a move never overwrites" in refuse(old, new, "--prepare")
+
+
+def test_a_second_disk_that_the_config_no_longer_names_would_not_be_retired(old: Place) -> None:
+    text = replace_once(old.config.read_text(), ("settle_level = 1", f'second_disk = "{old.data}-2"'))
+    (old.data / "run").mkdir()
+    write_deployment(load_venue(old.beside("started", text).config), old.data)
+    assert f"the venue was last started with {old.data}-2" in refuse(old, old.as_host("new"), "--prepare")
+
+
+def test_a_nearly_full_disk_stops_only_a_copy_that_could_fill_it_during_trading(old: Place) -> None:
+    new = old.as_host("new")
+    old.config.write_text(old.config.read_text().replace("[limits]\n", f"[limits]\nlog_free_bytes = {10**15}\n"))
+    assert f"{old.data}: the copy would leave less than limits.log_free_bytes" in refuse(old, new, "--prepare")
+    move(old, new)
 
 
 def test_a_log_that_has_lost_its_end_does_not_move(old: Place) -> None:

@@ -105,12 +105,12 @@ class ConflictingLogError(LogError):
         self.committer = committer
 
 
-def load_log_state(data_dir: Path, disk: Disk = DISK) -> LogState:
+def load_log_state(data_dir: Path) -> LogState:
     """Return the state of a log without opening it for writing. Raises LogError if it is damaged, and OSError."""
     directory = log_directory(data_dir)
-    loaded = load_log(directory, disk)
-    complete = is_complete(disk, directory, loaded.segments)
-    return LogState(tuple(loaded.table.starts), loaded.end, complete, loaded.synced, load_venue_id(disk, directory))
+    loaded = load_log(directory, DISK)
+    complete = is_complete(DISK, directory, loaded.segments)
+    return LogState(tuple(loaded.table.starts), loaded.end, complete, loaded.synced, load_venue_id(DISK, directory))
 
 
 def choose_source(
