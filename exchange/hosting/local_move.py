@@ -21,7 +21,7 @@ from exchange.hosting.local_storage import (
 )
 from exchange.hosting.process_config import PERMANENT_PATTERNS
 from exchange.hosting.second_disk import accept_disk
-from exchange.runtime.times import LogTimeNs
+from exchange.runtime.times import LogTimeNs, UtcNs
 from exchange.streams.api import LogError
 from exchange.streams.limits import StreamLimits
 from exchange.streams.local.history import LocalHistory
@@ -121,12 +121,13 @@ class LocalCopy:
     """The logs that a move writes into a data directory and onto its second disks. `LogCopy` documents the methods."""
 
     def __init__(
-        self, data_dir: Path, sequencers: Sequence[SequencerPlace], limits: StreamLimits, venue_id: str
+        self, data_dir: Path, sequencers: Sequence[SequencerPlace], limits: StreamLimits, venue_id: str, now: UtcNs
     ) -> None:
         self._data_dir = data_dir
         self._sequencers = sequencers
         self._limits = limits
         self._venue_id = venue_id
+        self._now = now
         self._directories = _list_directories(data_dir, sequencers)
         self._logs: dict[Path, CopiedLog] = {}
         """The open logs, by the directory of their sequencer."""
@@ -166,7 +167,7 @@ class LocalCopy:
                 file.unlink()
         for sequencer in self._sequencers:
             if own := [name for name in sequencer.partitions if name in partitions]:
-                create_copied_log(sequencer.directory, self._limits, own, removed, first_time)
+                create_copied_log(sequencer.directory, self._limits, own, removed, first_time, self._now)
 
     def read(self) -> LocalHistory:
         """Return the history of all that is stored."""

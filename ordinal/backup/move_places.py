@@ -1,5 +1,6 @@
 """The two ends of a move: what each engine needs from a config to serve as the source, or as the copy."""
 
+import time
 from dataclasses import replace
 from pathlib import Path
 
@@ -36,7 +37,7 @@ def open_copy(new: Deployment) -> LogCopy:
     """Return the logs in which a venue will continue. Nothing is read or written yet."""
     limits = new.venue.limits.select(StreamLimits)
     if new.venue.jetstream is None:
-        return LocalCopy(new.data_dir, _list_sequencers(new), limits, new.venue.id)
+        return LocalCopy(new.data_dir, _list_sequencers(new), limits, new.venue.id, time.time_ns())
     from exchange.hosting.cluster_move import ClusterCopy
 
     return ClusterCopy(_find_address(new, RESTORER), RESTORER, limits.record_bytes)

@@ -28,7 +28,7 @@ from tests.kit.waiting import until, wait_for, wait_until
 from tests.ordinal.dropcopy.conftest import postgres  # noqa: F401 - a fixture
 from tests.ordinal.dropcopy.system.deployment import Deployment
 from tests.processes.killed_moves import kill_at_each_step
-from tests.processes.test_upgrade import CONTRACT, fill, rest, write_config
+from tests.processes.old_venues import CONTRACT, fill, rest, write_config
 
 pytestmark = pytest.mark.long
 

@@ -19,7 +19,7 @@ import psutil
 import pytest
 
 from exchange.matching.matcher import VERSION
-from tests.kit.configs import CLEARING_DEMO, CLUSTER, DISTANT_DAY_END, remove_accept_clock, replace_once
+from tests.kit.configs import CLUSTER
 from tests.kit.fix_client import FixClient, values
 from tests.kit.guide import Guide
 from tests.kit.operations import edit_config
@@ -36,6 +36,7 @@ from tests.kit.releases import (
 from tests.kit.running_venue import RunningVenue, call, records, running_venue
 from tests.kit.waiting import wait_for, wait_until
 from tests.ordinal.dropcopy.conftest import postgres  # noqa: F401 - a fixture
+from tests.processes.old_venues import CONTRACT, fill, rest, write_config
 from tests.processes.upgrade_members import FLOW_INSTRUMENTS, OrderFlow, check_books, start_ingestion, trading
 from tests.soak import soak_after
 from tests.tidy.sources import ROOT
@@ -48,15 +49,6 @@ BACK_UP, ALL_NODES, CHECK, GO_BACK = (
 )
 ACTIVATE = GUIDE.take("Activate a new decoder version")[0]
 ACTIVATE_WITHOUT_N3 = GUIDE.take("Lose a host during the upgrade")[0]
-CONTRACT = """
-[[instrument]]
-symbol = "RAIN"
-partition = "sym-2"
-tick = "0.01"
-lot = "1"
-largest_order = 100
-cash_settled = true
-"""
 WITHDRAWAL = {
     "reference": "wire-7",
     "operation": {"type": "withdrawal", "account": "DUNE", "amount": "100", "asset": "USD"},
@@ -108,19 +100,6 @@ def release_1_5(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
     yield from provide_release(RELEASE_1_5_0, 17, tmp_path_factory.mktemp("release"))
 
 
-def write_config(old_release: Path, directory: Path, shipped: Path = CLEARING_DEMO, append: str = "") -> Path:
-    """Write a real venue's config of the old release with fees, which the upgrade leaves as it is."""
-    text = replace_once(
-        remove_accept_clock((old_release / "config" / shipped.name).read_text()),
-        DISTANT_DAY_END,
-        *((f'symbol = "{it}"\n', f'symbol = "{it}"\ntaker_fee = "1"\n') for it in ("ALFA", "BETA")),
-    )
-    credentials = shipped.with_suffix(".credentials.toml").name
-    (directory / credentials).write_text((old_release / "config" / credentials).read_text())
-    (directory / "venue.toml").write_text(text + append)
-    return directory / "venue.toml"
-
-
 def run(venue: RunningVenue, *arguments: str, sources: Path | None = None) -> str:
     """Run a command that finds a cluster's servers by its config, and so needs the ports."""
     return venue.output(*arguments, "--port-base", str(venue.port_base), sources=sources)
@@ -151,18 +130,6 @@ def wait_for_totals(venue: RunningVenue, token: str, **totals: str) -> None:
         return {asset: balance["total"] for asset, balance in reply.get("balances", {}).items()}
 
     wait_until(read, lambda found: found == totals)
-
-
-async def rest(client: FixClient, cl_ord_id: str, terms: str) -> str:
-    """Send an order, and return its first report."""
-    await client.order(cl_ord_id, terms)
-    return (await client.until(f"|11={cl_ord_id}|"))[-1]
-
-
-async def fill(client: FixClient, cl_ord_id: str, terms: str) -> None:
-    """Send an order that fills at once."""
-    assert "|150=0|" in await rest(client, cl_ord_id, terms)
-    await client.until("|39=2|")
 
 
 @dataclass

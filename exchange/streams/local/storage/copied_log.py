@@ -8,14 +8,13 @@ as an archive that lacks a range of bytes, with an index that sends every reader
 """
 
 import asyncio
-import time
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 
 import msgpack
 
 from exchange.records.positions import Count, Position, StreamEnd, StreamPosition
-from exchange.runtime.times import SECOND_NS, LogTimeNs
+from exchange.runtime.times import SECOND_NS, LogTimeNs, UtcNs
 from exchange.streams.api import UNPLACED, ReadRun
 from exchange.streams.limits import StreamLimits
 from exchange.streams.local.protocol.block import (
@@ -46,13 +45,18 @@ _GAP_STREAM = f"{BINDING_STREAM}/removed"
 
 
 def create_copied_log(
-    directory: Path, limits: StreamLimits, partitions: Sequence[str], removed: Mapping[str, RemovedPart], at: LogTimeNs
+    directory: Path,
+    limits: StreamLimits,
+    partitions: Sequence[str],
+    removed: Mapping[str, RemovedPart],
+    first_time: LogTimeNs,
+    now: UtcNs,
 ) -> None:
-    """Begin a log in a sequencer's empty directory, as of the time `at`. Raises LogError or OSError."""
+    """Begin a log in a sequencer's empty directory, for records from `first_time` on. Raises LogError or OSError."""
     log = _open_log(directory, limits)
     try:
-        # Like the epoch after a loss, this one is above every epoch that a session's journal can name.
-        log.begin_epochs(partitions, at, min_epoch=time.time_ns() // SECOND_NS)
+        # Like the epoch after a loss, this one is above all of the venue's earlier ones. It also tells the logs apart.
+        log.begin_epochs(partitions, first_time, min_epoch=now // SECOND_NS)
     finally:
         log.close()
     if parts := {name: removed[name] for name in partitions if name in removed}:
