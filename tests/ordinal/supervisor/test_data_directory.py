@@ -20,7 +20,7 @@ from tests.kit.configs import CLUSTER, CONFIGS, DEMO, write_cluster, write_demo
 from tests.kit.ports import PORT_OFFSETS, free_port_base
 from tests.kit.program import ORDINAL, ordinal
 
-REMEDY = "a venue cannot change its engine, so choose another directory"
+REMEDY = "choose another directory, and to keep the venue, use ordinal move (docs/venue/move.md)"
 USE_LOCAL_DISK = "choose a directory on a local disk, not a shared folder or network drive (in WSL, not under /mnt)"
 
 

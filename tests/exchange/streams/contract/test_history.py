@@ -29,7 +29,7 @@ async def test_history_equals_the_subscribed_records(engine: Engine) -> None:
         received = (await publish_sample(writer)).records
         history = engine.history()
         assert [(r.position, r.stream, r.stream_position, r.payload) for r in history.records("sym-1")] == received
-        epoch, end, stream_ends, lost_ranges = history.partitions["sym-1"]
+        epoch, end, stream_ends, lost_ranges, *_ = history.partitions["sym-1"]
         assert lost_ranges == ()
         assert (epoch, end, stream_ends["tape"], stream_ends["orders/A/1"]) == (1, len(received), 4, 1)
         tape = history.stream_records("sym-1", "tape", StreamPosition(1))
