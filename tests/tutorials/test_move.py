@@ -56,7 +56,7 @@ def test_a_venue_from_init_moves_to_three_nodes(tmp_path: Path) -> None:
         assert "its old log is retired" in terminal.run(MOVE)
         for node in ("n1", "n2", "n3"):
             start(stack, terminal, node, NODE)
-        wait_until(lambda: terminal.run("ordinal health cluster.toml >/dev/null 2>&1 && echo ok || true"))
+        wait_until(lambda: terminal.run("ordinal status cluster.toml >/dev/null 2>&1 && echo ok || true"))
         assert "audit: no difference" in terminal.run(CHECK)
         terminal.run(deposit.format("cluster.toml"))
         assert "10000005.00" in terminal.run("ordinal ledger cluster.toml balance ACME").replace(",", "")

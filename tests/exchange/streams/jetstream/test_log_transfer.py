@@ -118,7 +118,7 @@ async def test_restore_may_be_interrupted_anywhere_and_overwrites_nothing(
     await venue.writers["sym-1"].write_randomly(STREAMS, 1)
     await save(venue.admin.address, tmp_path)
     connection = await connect(address := next_generation(venue.admin.address))
-    with pytest.raises(ConnectionError, match=r"^jetstream\.generation = 1 has no logs yet; run ordinal restore$"):
+    with pytest.raises(ConnectionError, match=r"^jetstream\.generation = 1 has no logs yet; run ordinal restore or"):
         await prepare_logs(connection, PARTITIONS)
     monkeypatch.setattr(log_transfer, "_WINDOW_MESSAGES", 1)
     request = Connection.request
