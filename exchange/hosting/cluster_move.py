@@ -12,6 +12,7 @@ from typing import TypeVar
 
 from exchange.hosting.cluster_storage import WAIT_S, connect
 from exchange.records.partitions import COMMAND
+from exchange.runtime.reasons import reason_of
 from exchange.runtime.times import LogTimeNs
 from exchange.streams.address import JetStreamAddress
 from exchange.streams.api import LogError, LogNotFoundError
@@ -83,9 +84,23 @@ class ClusterCopy:
         self._history: JetStreamHistory | None = None
         self._builders: dict[str, LogBuilder] = {}
 
+    def check_servers(self) -> None:
+        """Raise LogError unless each server can be reached, is in touch with a quorum, and can store the records."""
+
+        async def check(server: str) -> None:
+            async with connect(replace(self._address, servers=(server,)), self._user) as connection:
+                await LogRestorer(connection, (), WAIT_S).check_server(self._record_bytes)
+
+        for server in self._address.servers:
+            try:
+                asyncio.run(check(server))
+            except LogError as error:
+                reason = reason_of(error).removeprefix(f"no NATS server is reachable: {server} ")
+                problem = f"the new cluster's server {server} cannot be used: {reason}"
+                raise LogError(problem, error.retryable) from error
+
     def load_note(self) -> MoveNote | None:
-        """Return the note of an incomplete copy, if there is one. This also checks the servers."""
-        self._run(lambda restorer: restorer.check_server(self._record_bytes))
+        """Return the note of an incomplete copy, if there is one."""
         note = _read_note(self._run(LogRestorer.find_logs, [COMMAND])[COMMAND], MOVING)
         self._marks = {} if note is None else _build_marks(note)
         return note

@@ -133,6 +133,9 @@ class LocalCopy:
         """The open logs, by the directory of their sequencer."""
         self._history: LocalHistory | None = None
 
+    def check_servers(self) -> None:
+        """Do nothing, because one host has none."""
+
     def load_note(self) -> MoveNote | None:
         """Return the note of an incomplete copy, if there is one. Raises LogError if it has other sequencers."""
         note = load_move_mark(_locate_mark(self._data_dir))

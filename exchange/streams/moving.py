@@ -94,6 +94,9 @@ class LogSource(Protocol):
 class LogCopy(Protocol):
     """The logs in which a venue will continue. Every method raises LogError or OSError, and is durable on return."""
 
+    def check_servers(self) -> None:
+        """Raise LogError unless all of a cluster's servers work. The other methods need only a quorum."""
+
     def load_note(self) -> MoveNote | None:
         """Return the note of an incomplete copy, or None if there is no such copy."""
 

@@ -31,6 +31,7 @@ from ordinal.backup.move_places import (
 )
 from ordinal.backup.move_records import list_start_records
 from ordinal.config.deployment import Deployment
+from ordinal.config.process_plan import explain_other_data_dir
 from ordinal.errors import CheckFailedError, CommandError, UnreachableError, UsageError
 from ordinal.history.venue_log import DATA_DIR_HINT, check_own_log, explain_stop, fetch_settled_ends
 from ordinal.supervisor.data_directory import prepare_data_dir
@@ -139,6 +140,7 @@ class _Move:
             check_own_log(old.venue, old.data_dir)
         if self._retirement is None:
             check_log_fits(old, new, self._source.open_history())
+            self._copy.check_servers()
 
     def _load_retirement(self) -> None:
         self._retirement = self._source.load_note()
@@ -213,6 +215,8 @@ class _Move:
     def _hold_copy(self) -> Iterator[MoveNote | None]:
         """Lock a new data directory, and yield the note of the incomplete copy in the new place, if there is one."""
         venue, data_dir = self._new.venue, self._new.data_dir
+        if problem := explain_other_data_dir(venue, data_dir):
+            raise UsageError(f"--to-data {data_dir}: not allowed, because {problem}; omit it, or change that key")
         with nullcontext() if venue.nodes else lock_data_dir(prepare_data_dir(venue, data_dir)), closing(self._copy):
             yield self._copy.load_note()
 

@@ -1,6 +1,7 @@
 """`ordinal backup`, `ordinal restore` and `ordinal move`."""
 
 import shlex
+import signal
 import time
 from pathlib import Path
 from typing import Annotated
@@ -17,7 +18,7 @@ from ordinal.backup.commands import create_backup, list_changed_files, restore_b
 from ordinal.backup.manifest import CONFIG_DIR
 from ordinal.backup.move import move_venue, prepare_move
 from ordinal.cli.admin_target import By, Why
-from ordinal.cli.parameters import Config, Data, PortBase, print_notice, progress_bars
+from ordinal.cli.parameters import Config, Data, PlainTcp, PortBase, print_notice, progress_bars
 from ordinal.cli.venue_user import become_owner_of_backups, become_venue_user, check_new_disk
 from ordinal.config.deployment import Deployment
 from ordinal.config.loader import check_tls_files, load_venue
@@ -128,6 +129,7 @@ def move(
         Path | None, typer.Option(metavar="DIR", help="The data directory of NEW, if that is for one host.")
     ] = None,
     port_base: PortBase = None,
+    plain_tcp: PlainTcp = False,
 ) -> None:
     """Continue a venue under another config: on a cluster, on one host, or on a cluster of another size.
 
@@ -147,8 +149,9 @@ def move(
     else:
         become_venue_user(config, data, needed=[to])
     old = Deployment(load_venue(config, port_base), data or default_data_dir(config))
-    new = Deployment(load_venue(to, port_base), to_data or default_data_dir(to))
+    new = Deployment(load_venue(to, port_base, plain_tcp=plain_tcp), to_data or default_data_dir(to))
     set_up_logging("move", "error")
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that it says which venue can open
     with progress_bars() as progress:
         lines = (prepare_move if prepare else move_venue)(old, new, progress)
     for notice in list_shared_disks(new.venue, new.data_dir):

@@ -280,7 +280,8 @@ def create(config: Config, data: Data = None, port_base: PortBase = None) -> Non
     become_venue_user(config, data)
     venue = load_venue(config, port_base)
     if venue.jetstream is not None and venue.jetstream.generation:
-        raise UsageError(f"{config}: jetstream.generation: set, so only ordinal restore creates the logs; remove it")
+        problem = "set, so only ordinal restore or ordinal move creates the logs"
+        raise UsageError(f"{config}: jetstream.generation: {problem}; for a new venue, remove it")
     data_dir = create_venue(venue, data).resolve()
     _add_to_gitignore(data_dir, "*\n")
     for warning in list_shared_disks(venue, data_dir):

@@ -207,6 +207,7 @@ def create_venue(venue: Venue, data: Path | None) -> Path:
     """
     data_dir = prepare_data_dir(venue, data)
     try:
+        _check_not_moved(venue, data_dir)
         used = _list_used_dirs(venue, data_dir)
         if not used:
             _check_no_copy_survives(venue, data_dir)

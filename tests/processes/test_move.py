@@ -149,6 +149,8 @@ async def test_a_venue_moves_to_a_cluster_and_back_with_everything(tmp_path: Pat
 
         with cluster.running() as venue:
             await market.carry_on(venue, 0)
+            # On the old host, the new config may name the old data directory.
+            assert "kill switch" in cluster._replace(data=first.data).run("admin", "kill", "session", "ACME-2").stdout
             assert "was taken before the venue moved" in cluster.run("backup", "--add", backups).stdout
             move(cluster, last, "--prepare")
         with cluster.running_servers():
@@ -229,6 +231,7 @@ async def test_a_crashed_venue_moves_with_its_pending_kill_switch_and_skips_sequ
             venue.kill(*children)
             venue.stop(signal.SIGKILL)
     assert "PENDING" in first.run("admin", "kill", "participant", "CRUX").stderr
+    assert f"the new cluster's server nats://127.0.0.1:{first.port_base + 41} cannot" in try_move(first, cluster).stderr
     with cluster.running_servers():
         assert "the pending kill switch of participant CRUX is in force" in move(first, cluster)
     with cluster.running() as venue:

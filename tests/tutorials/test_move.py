@@ -52,7 +52,8 @@ def test_a_venue_from_init_moves_to_three_nodes(tmp_path: Path) -> None:
             terminal.run(CERTIFICATES)
             for node in ("n1", "n2", "n3"):
                 start(stack, terminal, node, SERVER)
-            assert "is ready to move" in terminal.run(PREPARE)
+            # The servers may not be listening yet.
+            wait_until(lambda: "is ready to move" in terminal.run(f"{PREPARE.strip()} || true"))
         assert "its old log is retired" in terminal.run(MOVE)
         for node in ("n1", "n2", "n3"):
             start(stack, terminal, node, NODE)

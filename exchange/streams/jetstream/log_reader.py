@@ -156,7 +156,7 @@ class NatsLogReader:
         info = await self.fetch_info_while_restoring(timeout_s)
         if MOVING in info.config["metadata"]:
             if not self._connection.address.is_moving:
-                raise ConnectionError(f"{self.partition} {INCOMPLETE_COPY}")
+                raise ConnectionError(f"JetStream stream {self.name} {INCOMPLETE_COPY}")
         elif RESTORING in info.config["metadata"]:
             raise ConnectionError(f"the restore of {self.partition} is not complete; if it has stopped, repeat it")
         return info

@@ -36,6 +36,7 @@ from exchange.runtime.reasons import system_reason_of
 from exchange.runtime.remedies import format_command
 from exchange.runtime.times import SECOND_NS
 from exchange.streams.api import History, LogError
+from exchange.streams.moving import MoveNote
 from ordinal.config.deployment import Deployment
 from ordinal.config.entity_checks import list_names
 from ordinal.config.process_plan import explain_other_data_dir
@@ -106,6 +107,8 @@ class CommandKeeper:
             remedy = "Orders can trade as soon as the venue returns. Repeat the command until it succeeds"
             if self._deployment.venue.nodes:
                 remedy = "Other nodes may be trading now. Repeat the command, also on them, until it succeeds"
+            elif _find_retirement(self._deployment):
+                remedy = "Orders may be trading there now. Repeat the command with that config"
             return [f"NOT KEPT: the {self._subject} is not pending: {self._failure}", remedy]
         if doubt := await _explain_other_directory(self._deployment):
             return [
@@ -189,12 +192,18 @@ def is_pending_halt(data_dir: Path, symbol: str) -> bool:
 def _explain_no_store(deployment: Deployment) -> str:
     if deployment.venue.nodes:
         return "a cluster keeps no command outside its log, because other nodes could trade without this one"
-    with suppress(LogError, OSError):  # a broken disk is what the spare file is for
-        if retirement := load_retirement(deployment.data_dir):
-            return f"the venue has moved to {retirement.destination}; give the command there"
+    if retirement := _find_retirement(deployment):
+        return f"the venue has moved to {retirement.destination}"
+    with suppress(OSError):  # a broken disk is what the spare file is for
         if not has_run(deployment.data_dir):
             return f"no venue has run in {deployment.data_dir}; mount its disk, or pass the right one with --data"
     return ""
+
+
+def _find_retirement(deployment: Deployment) -> MoveNote | None:
+    with suppress(LogError, OSError):  # a broken disk must not refuse a kill switch
+        return load_retirement(deployment.data_dir)
+    return None
 
 
 async def _explain_other_directory(deployment: Deployment) -> str:
