@@ -23,7 +23,7 @@ from exchange.streams.jetstream.log_info import LogInfo
 from exchange.streams.jetstream.log_reader import MOVED, MOVING, RESTORING
 from exchange.streams.jetstream.log_transfer import LogRestorer, LogRetirer
 from exchange.streams.jetstream.subjects import Subjects
-from exchange.streams.moving import MoveNote, PartitionRun, RemovedPart, decode_note, encode_note
+from exchange.streams.moving import CopyTakenError, MoveNote, PartitionRun, RemovedPart, decode_note, encode_note
 
 _Result = TypeVar("_Result")
 
@@ -177,7 +177,7 @@ class ClusterCopy:
             command = (await restorer.find_logs())[COMMAND]
             found = None if command is None else command.config["metadata"].get(RESTORING, "")
             if found != self._marks.get(RESTORING):
-                raise LogError("another command has begun or completed this move meanwhile; let only one run at a time")
+                raise CopyTakenError("another command has taken over this move; let only one run at a time")
             await work(restorer)
 
         self._run(check_and_work, partitions)

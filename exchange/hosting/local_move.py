@@ -21,6 +21,7 @@ from exchange.hosting.local_storage import (
 )
 from exchange.hosting.process_config import PERMANENT_PATTERNS
 from exchange.hosting.second_disk import accept_disk
+from exchange.runtime.reasons import system_reason_of
 from exchange.runtime.times import LogTimeNs, UtcNs
 from exchange.streams.api import LogError
 from exchange.streams.limits import StreamLimits
@@ -72,17 +73,30 @@ class LocalSource:
         return load_retirement(self._data_dir)
 
     def retire(self, note: MoveNote) -> None:
-        """Put the mark into every log."""
-        for directory in self._directories:
-            save_move_mark(log_directory(directory) / RETIRED_MARK, note)
+        """Put the mark into every log. All are written before any counts, so that a full disk retires none."""
+        for draft in self._write_drafts(note):
+            MOVE_DISK.rename(draft, draft.with_name(RETIRED_MARK))
+            MOVE_DISK.sync_directory(draft.parent)
+
+    def _write_drafts(self, note: MoveNote) -> list[Path]:
+        drafts = [log_directory(directory) / f"retiring-{note.id}" for directory in self._directories]
+        for draft in drafts:
+            try:
+                save_move_mark(draft, note)
+            except OSError as error:
+                raise LogError(f"{draft.parent}: cannot be retired: {system_reason_of(error)}; repair that") from error
+        return drafts
 
     def check_logs(self) -> None:
         """Raise LogNotFoundError if there is no log, and LogError if one cannot be retired or copied in full."""
         find_log_directories(self._data_dir)
         for directory in self._directories:
             if not has_log(directory):  # its disk might return later, and open the venue again
-                remedy = "mount its disk or, if that is lost, first start the venue with a config that does without it"
+                remedy = "mount its disk or, if that is lost, take it out of the config"
                 raise LogError(f"{directory}: has no log; {remedy}")
+        if self.load_note() is None:
+            for draft in self._write_drafts(MoveNote("trial", "")):
+                draft.unlink(missing_ok=True)
         for marker in (it for each in self._sequencers for it in log_directory(each.directory).glob(LOSS_MARKERS)):
             segment = marker.with_suffix(".log")
             if not SegmentBytes(MOVE_DISK, segment).is_removed:
@@ -158,8 +172,8 @@ class LocalCopy:
         save_move_mark(_locate_mark(self._data_dir), note)
         for directory in self._directories:
             if not _locate_mark(directory).exists():
-                if has_log(directory) and note.verified is None:
-                    raise LogError(f"{log_directory(directory)}: a log exists; move it away")
+                if has_log(directory):  # the config has gained it since the copy began
+                    raise LogError(f"{directory}: has a log, which a move never overwrites; choose an empty directory")
                 save_move_mark(_locate_mark(directory), note)
 
     def begin(self, partitions: Sequence[str], removed: Mapping[str, RemovedPart], first_time: LogTimeNs) -> None:

@@ -166,6 +166,8 @@ def list_lost_logs(data_dir: Path, sequencer_dirs: Sequence[Path]) -> list[Path]
     lost = []
     for directory in sequencer_dirs:
         try:
+            if reason := explain_move(directory):
+                raise NotApplicableError(reason)
             existing = load_log_state(directory)
         except LogError as error:
             remedy = f"to accept its loss, move {log_directory(directory)} away first"

@@ -22,15 +22,25 @@ PartitionRun = tuple[str, ReadRun]
 """A run, and the name of its partition."""
 
 
+class CopyTakenError(LogError):
+    """Another command has continued or completed the copy since this one has claimed it."""
+
+
 class MoveNote(msgspec.Struct, frozen=True):
-    """Identifies one move. `id` is random, and `destination` tells an operator where the venue has gone.
+    """Identifies one move by a random `id`. `destination` tells an operator where the venue has gone.
 
     In a copy, `verified` has the end up to which each partition was read back. It is None until `begin` has returned.
+    A copy gets a new ID before each attempt to retire its source, so that no earlier snapshot of it has that ID.
     """
 
     id: str
     destination: str
     verified: dict[str, End] | None = None
+    earlier_ids: tuple[str, ...] = ()
+
+    def completes(self, retirement: "MoveNote") -> bool:
+        """Return whether a log was retired for the copy that has this note. Two attempts may have overlapped."""
+        return retirement.id in (self.id, *self.earlier_ids)
 
 
 def encode_note(note: MoveNote) -> str:

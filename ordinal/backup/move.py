@@ -13,6 +13,8 @@ from collections.abc import Iterable, Iterator, Mapping
 from contextlib import closing, contextmanager, nullcontext, suppress
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from exchange.hosting.free_space import check_free_space, keep_free
 from exchange.hosting.log_mover import LogMover, NotPrefixError
 from exchange.hosting.pending_commands import PendingCommands
@@ -20,7 +22,7 @@ from exchange.records.positions import End
 from exchange.runtime.reasons import reason_of, system_reason_of
 from exchange.streams.api import History, HistoryRemovedError, LogError, LogNotFoundError, Progress
 from exchange.streams.limits import StreamLimits
-from exchange.streams.moving import MOVE_GUIDE, MoveNote
+from exchange.streams.moving import MOVE_GUIDE, CopyTakenError, MoveNote
 from ordinal.backup.move_checks import check_configs, check_log_fits
 from ordinal.backup.move_places import (
     describe_destination,
@@ -92,6 +94,8 @@ class _Move:
         try:
             yield
         except (CommandError, LogError, OSError, KeyboardInterrupt) as error:
+            if isinstance(error, CopyTakenError):  # the other command may have retired the old log
+                self._is_retirement_known = False
             failure = self._convert_error(error)
             raise type(failure)([*failure.lines, self._describe_state()]) from error
 
@@ -131,7 +135,9 @@ class _Move:
         """Check that the old config reaches all of its logs, and that the venue can continue under the new one."""
         old, new = self._old, self._new.venue
         self._load_retirement()
-        check_configs(old, new)
+        check_configs(old.venue, new)
+        if not old.venue.nodes and not new.nodes and old.data_dir.resolve() == self._new.data_dir.resolve():
+            raise UsageError(f"{old.data_dir}: is the data directory of both configs; choose another with --to-data")
         try:
             self._source.check_logs()
         except LogNotFoundError as error:
@@ -168,8 +174,8 @@ class _Move:
         """Copy until little is left, and return the number of records."""
         if self._retirement is not None:
             raise UsageError("--prepare: too late, because the old log is retired; omit it")
-        with self._hold_copy() as note:
-            mover = LogMover(self._copy, note or self._begin_copy(), self._progress, self._check_all_disks)
+        with self._hold_copy() as found:
+            mover = LogMover(self._copy, self._claim_copy(found), self._progress, self._check_all_disks)
             total = latest = self._copy_settled(mover)
             # Each round copies what was sequenced during the previous one, so this ends when that no longer halves.
             while latest:
@@ -183,10 +189,14 @@ class _Move:
         """Copy the rest of a stopped venue, retire its log, and let the copy open. Return notices for the operator."""
         with self._hold_stopped(), self._hold_copy() as found:
             self._load_retirement()  # again, now that no other move can change it on this host
-            if self._retirement is not None and (found is None or found.id != self._retirement.id):
+            if self._retirement is None:
+                note = self._claim_copy(found and _renew_id(found))
+            elif found is not None and found.completes(self._retirement):
+                note = found
+            else:
                 self._check_already_moved(self._retirement, found)
                 return []
-            note, history = found or self._begin_copy(), self._source.open_history()
+            history = self._source.open_history()
             mover = LogMover(self._copy, note, self._progress, self._check_copy_disks)
             if self._retirement is None:
                 self._check_still_prepared(note, history)
@@ -220,10 +230,13 @@ class _Move:
         with nullcontext() if venue.nodes else lock_data_dir(prepare_data_dir(venue, data_dir)), closing(self._copy):
             yield self._copy.load_note()
 
-    def _begin_copy(self) -> MoveNote:
-        if log := self._copy.find_log():
-            raise UsageError(f"{log}: has a venue's data, which a move never overwrites; {self._suggest_other_place()}")
-        note = MoveNote(secrets.token_hex(8), self._destination)
+    def _claim_copy(self, note: MoveNote | None) -> MoveNote:
+        """Store the note of a copy in every place that the new config has now. Without one, begin a copy."""
+        if note is None:
+            if log := self._copy.find_log():
+                problem = "has a venue's data, which a move never overwrites"
+                raise UsageError(f"{log}: {problem}; {self._suggest_other_place()}")
+            note = MoveNote(_generate_id(), self._destination)
         self._copy.save_note(note)
         return note
 
@@ -248,10 +261,18 @@ class _Move:
 
     def _retire(self, note: MoveNote) -> None:
         self._is_retirement_known = False
-        self._source.retire(MoveNote(note.id, self._destination))
+        self._source.retire(self._retirement or MoveNote(note.id, self._destination))
         self._load_retirement()
-        if self._retirement is None or self._retirement.id != note.id:
+        if self._retirement is None or not note.completes(self._retirement):
             raise CheckFailedError(f"{self._old.venue.file}: another move has retired its log at the same time")
+
+
+def _generate_id() -> str:
+    return secrets.token_hex(8)
+
+
+def _renew_id(note: MoveNote) -> MoveNote:
+    return replace(note, id=_generate_id(), earlier_ids=(*note.earlier_ids, note.id))
 
 
 def _check_free_space(deployment: Deployment, directories: Iterable[Path]) -> None:

@@ -16,10 +16,8 @@ from ordinal.errors import ConfigError, UsageError
 from ordinal.history.venue_log import check_configured
 
 
-def check_configs(deployment: Deployment, new: Venue) -> None:
-    """Raise ConfigError unless `new` describes the same venue as the old deployment, in a place of its own."""
-    old = deployment.venue
-    _check_no_disk_omitted(deployment)
+def check_configs(old: Venue, new: Venue) -> None:
+    """Raise ConfigError unless `new` describes the same venue as `old`."""
     errors, remedy = ConfigErrors(new.file), f"copy it from {old.file}"
     for key, before, after in (("id", old.id, new.id), ("comp_id", old.comp_id, new.comp_id)):
         if before != after:
@@ -59,6 +57,7 @@ def _check_credentials(old: Venue, new: Venue) -> None:
 
 def check_log_fits(old: Deployment, new: Venue, history: MovableHistory) -> None:
     """Raise UsageError unless the venue whose history this is can start under `new`. Raises LogError or OSError."""
+    _check_no_disk_omitted(old)
     for venue in (old.venue, new):
         check_configured(venue.file, venue.partitions, history.partitions)
     state = PlanLogFold().extend(record.payload for record in history.stream_records(COMMAND, plans.STREAM))

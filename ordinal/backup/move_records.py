@@ -5,19 +5,32 @@ start can do neither. Each record is harmless if it is repeated, as it is after 
 """
 
 from collections import defaultdict
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from exchange.hosting.local_storage import BINDING_STREAM
 from exchange.hosting.pending_commands import PendingCommands
-from exchange.records.codec import encode
+from exchange.records.codec import Payload, encode
 from exchange.records.partitions import COMMAND, SESSION, PartitionKind, Ticks, select_by_ticks
 from exchange.records.platform import decoder_commands, epochs, passwords, venue_time
-from exchange.records.trading.operator_commands import PENDING_STREAM, InstrumentHalted
+from exchange.records.trading import plans
+from exchange.records.trading.entities import name_token_session
+from exchange.records.trading.operator_commands import (
+    PENDING_STREAM,
+    InstrumentHalted,
+    KillScope,
+    KillSwitchSet,
+    decode_operator_command,
+    is_command_stream,
+)
 from exchange.streams.moving import MovableHistory
 from exchange.streams.retention import find_journal_tail, matches_any
 from gateway.sessions.journal import mark_as_possibly_incomplete
 from ordinal.admin.maintenance.activation import list_activations
+from ordinal.admin.plans.writer import PlanLogFold
 from ordinal.config.deployment import Deployment
 from ordinal.config.venue import Venue
 from ordinal.history.venue_log import read_state
@@ -46,6 +59,7 @@ def list_start_records(old: Deployment, new: Venue, history: MovableHistory) -> 
     if old.venue.jetstream is None:
         _mark_journals(records, history)
         _add_pending_commands(records, history, old.data_dir)
+    _pass_on_token_controls(records, history, old.venue, new)
     return records
 
 
@@ -72,3 +86,45 @@ def _add_pending_commands(records: StartRecords, history: MovableHistory, data_d
         outcome = "is in force" if affected else "is dropped, because the venue has nothing that it applies to"
         if (notice := f"the pending {pending.subject} {outcome}") not in records.notices:
             records.notices.append(notice)
+
+
+def _pass_on_token_controls(records: StartRecords, history: MovableHistory, old: Venue, new: Venue) -> None:
+    """Disable or kill a token's sessions on the new monitors, if one of its sessions on the old ones is.
+
+    A token has a session for each monitor (decision 138), so it would otherwise be free again under another name.
+    """
+    state = PlanLogFold().extend(record.payload for record in history.stream_records(COMMAND, plans.STREAM))
+    successors = {
+        name_token_session(token, monitor): [
+            name_token_session(token, other) for other in new.facts.monitors if other not in old.facts.monitors
+        ]
+        for token in state.tokens
+        for monitor in old.facts.monitors
+    }
+    plan: list[Payload] = []
+    for name, disabled in state.disabled.items():
+        for successor in successors.get(name, ()):
+            record = state.sessions[name]
+            plan.append(replace(record, session=replace(record.session, comp_id=successor)))
+            plan.append(replace(disabled, session=successor))
+    if plan:
+        records.payloads[COMMAND, plans.STREAM] += map(encode, [*plan, plans.PlanCommitted(len(plan))])
+    for partition in PartitionKind.SYMBOL.select(history.partitions):
+        pending = records.payloads.get((partition, PENDING_STREAM), [])
+        for name, switch in _find_session_kills([*_read_commands(history, partition), *pending]).items():
+            for successor in successors.get(name, ()):
+                records.payloads[partition, PENDING_STREAM].append(encode(replace(switch, name=successor)))
+
+
+def _read_commands(history: MovableHistory, partition: str) -> list[bytes]:
+    """Return the operator's commands in a symbol partition, in their order."""
+    streams = filter(is_command_stream, history.partitions[partition].stream_ends)
+    found = (record for stream in streams for record in history.stream_records(partition, stream))
+    return [record.payload for record in sorted(found, key=lambda record: record.position)]
+
+
+def _find_session_kills(commands: Iterable[bytes]) -> dict[str, KillSwitchSet]:
+    """Return the kill switches of sessions that these commands leave active, by session."""
+    switches = (it for it in map(decode_operator_command, commands) if isinstance(it, KillSwitchSet))
+    latest = {switch.name: switch for switch in switches if switch.scope is KillScope.SESSION}
+    return {name: switch for name, switch in latest.items() if switch.active}

@@ -12,13 +12,16 @@ import pytest
 from exchange.hosting.cluster_storage import connect
 from exchange.streams.api import LogError
 from exchange.streams.jetstream.log_reader import NatsLogReader
+from exchange.streams.moving import CopyTakenError
+from ordinal.backup.move_places import open_copy
+from ordinal.config.deployment import Deployment as VenueDeployment
 from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import OBSERVER
 from ordinal.errors import CommandError
 from ordinal.history.venue_log import observer_config
 from tests.kit.configs import CONFIGS, DISTANT_DAY_END, SEQUENCER_2, SPREAD, write_demo
 from tests.kit.fix_client import FixClient, numbers, utc_now, values
-from tests.kit.member_client import add_token, open_member
+from tests.kit.member_client import add_token, build_order, open_member
 from tests.kit.moves import Place, choose_place, list_move_arguments, move, try_move
 from tests.kit.postgres import PostgresServer
 from tests.kit.releases import RELEASE_1_3_0, RELEASE_1_5_0, extract_release
@@ -93,6 +96,9 @@ class Market:
             wait_until(partial(self._call, venue, "orders", order), lambda reply: reply[0] in (200, 201))
         venue.output("admin", "instrument", "halt", "BETA")
         venue.output("admin", "kill", "session", "CRUX-2")
+        self.stopped_tokens = [add_token(venue, name, "BOLT") for name in ("killed", "disabled")]
+        venue.output("admin", "kill", "session", "killed@services")
+        venue.output("admin", "session", "disable", "disabled@services")
 
     def _call(self, venue: RunningVenue, path: str, body: object = None) -> tuple[int, dict]:
         return call(f"http://{venue.host}:{venue.http_port}/api/v1/{path}", self.trader, body)
@@ -116,6 +122,9 @@ class Market:
         async with open_member(venue, self.trader) as member:  # the monitor that has entered it no longer exists
             await member.expect("DELETE", f"orders/{resting[min(resting)]}")
 
+        for token, refusal in zip(self.stopped_tokens, ("KILL_SWITCH", "disabled"), strict=True):
+            async with open_member(venue, token) as member:
+                assert refusal in str(await member.call("POST", "orders", build_order()))
         assert "KILL" in await rest(await venue.logged_on("CRUX-2"), f"KILLED-{step}", "buy 1 ALFA 1.00")
         await check_cancel_on_disconnect(venue, f"GONE-{step}")
 
@@ -313,3 +322,18 @@ async def test_the_log_of_an_earlier_release_opens_on_a_cluster_with_the_install
     with cluster.running() as venue:
         await check_offer_trades(venue, await venue.logged_on_again(acme))
         venue.wait_until_healthy()
+
+
+def test_a_prepare_that_outlives_the_move_cannot_close_the_cluster(tmp_path: Path) -> None:
+    first = create_venue(tmp_path, layout="single")
+    cluster = first.as_cluster("cluster", nodes=1)
+    with first.running():
+        pass
+    with cluster.running_servers():
+        move(first, cluster, "--prepare")
+        late = open_copy(VenueDeployment(load_venue(cluster.config, cluster.port_base), cluster.data))
+        note = late.load_note()
+        move(first, cluster)
+        with pytest.raises(CopyTakenError):
+            late.save_note(note)
+        assert cluster.read().partitions

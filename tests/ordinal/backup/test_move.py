@@ -145,10 +145,37 @@ def test_a_second_disk_that_is_not_mounted_could_not_be_retired(old: Place) -> N
 def test_no_log_is_overwritten(old: Place) -> None:
     new = old.as_host("new")
     shutil.copytree(old.data, new.data)
-    for place in (new, old):
-        error = refuse(old, place, "--prepare")
-        assert f"{place.data}: has a venue's data, which a move never overwrites" in error
-        assert NOT_MOVED in error
+    error = refuse(old, new, "--prepare")
+    assert f"{new.data}: has a venue's data, which a move never overwrites" in error
+    assert NOT_MOVED in error
+    assert "is the data directory of both configs" in refuse(old, old)
+
+
+def test_a_second_disk_that_is_added_later_is_not_overwritten_either(old: Place) -> None:
+    new = old.as_host("new")
+    move(old, new, "--prepare")
+    shutil.copytree(old.data, f"{old.data}-2")
+    new.config.write_text(replace_once(new.config.read_text(), ("settle_level = 1", f'second_disk = "{old.data}-2"')))
+    assert f"{old.data}-2: has a log, which a move never overwrites" in refuse(old, new)
+
+
+def test_a_snapshot_of_a_prepared_copy_cannot_be_completed_too(old: Place) -> None:
+    new, twin = old.as_host("new"), old.as_host("twin")
+    move(old, new, "--prepare")
+    shutil.copytree(new.data, twin.data)
+    move(old, new)
+    assert f"the venue has moved to {new.config}" in refuse(old, twin)
+    shutil.rmtree(new.data)
+    twin.data.rename(new.data)
+    assert "a retired log cannot move again" in refuse(old, new)
+
+
+def test_no_command_suggests_starting_a_retired_venue_again(old: Place) -> None:
+    move(old, old.as_host("new"))
+    for command in (["create"], ["admin", "accept-loss", "--why", "test"], ["admin", "kill", "venue"]):
+        error = old.run(*command).stderr
+        assert "the venue has moved to" in error
+        assert not any(advice in error for advice in ("start it", "away first", "until it succeeds"))
 
 
 def test_a_directory_in_which_a_venue_has_run_is_refused_even_without_its_log(old: Place) -> None:
