@@ -31,12 +31,12 @@ from exchange.streams.local.storage.copied_log import CopiedLog, create_copied_l
 from exchange.streams.local.storage.log import lock_directory
 from exchange.streams.local.storage.log_reader import load_log, log_directory
 from exchange.streams.local.storage.log_table import explain_conflict
-from exchange.streams.local.storage.move_marks import (
-    INCOMPLETE_MARK,
+from exchange.streams.local.storage.move_markers import (
+    INCOMPLETE_MARKER,
     MOVE_DISK,
-    RETIRED_MARK,
-    load_move_mark,
-    save_move_mark,
+    RETIRED_MARKER,
+    load_move_marker,
+    save_move_marker,
 )
 from exchange.streams.local.storage.segment import SegmentBytes
 from exchange.streams.moving import MoveNote, PartitionRun, RemovedPart
@@ -73,16 +73,16 @@ class LocalSource:
         return load_retirement(self._data_dir)
 
     def retire(self, note: MoveNote) -> None:
-        """Put the mark into every log. All are written before any counts, so that a full disk retires none."""
+        """Put the marker into every log. All are written before any counts, so that a full disk retires none."""
         for draft in self._write_drafts(note):
-            MOVE_DISK.rename(draft, draft.with_name(RETIRED_MARK))
+            MOVE_DISK.rename(draft, draft.with_name(RETIRED_MARKER))
             MOVE_DISK.sync_directory(draft.parent)
 
     def _write_drafts(self, note: MoveNote) -> list[Path]:
         drafts = [log_directory(directory) / f"retiring-{note.id}" for directory in self._directories]
         for draft in drafts:
             try:
-                save_move_mark(draft, note)
+                save_move_marker(draft, note)
             except OSError as error:
                 raise LogError(f"{draft.parent}: cannot be retired: {system_reason_of(error)}; repair that") from error
         return drafts
@@ -152,7 +152,7 @@ class LocalCopy:
 
     def load_note(self) -> MoveNote | None:
         """Return the note of an incomplete copy, if there is one. Raises LogError if it has other sequencers."""
-        note = load_move_mark(_locate_mark(self._data_dir))
+        note = load_move_marker(_locate_marker(self._data_dir))
         if note is not None and note.verified is not None:
             configured = {log_directory(each.directory): each.partitions for each in self._sequencers}
             for directory in find_log_directories(self._data_dir):
@@ -169,12 +169,12 @@ class LocalCopy:
     def save_note(self, note: MoveNote) -> None:
         """Store the note. Only that in the data directory is kept current, because the others only close their logs."""
         remove_permit(self._data_dir)  # or the venue would start empty if the copy were deleted
-        save_move_mark(_locate_mark(self._data_dir), note)
+        save_move_marker(_locate_marker(self._data_dir), note)
         for directory in self._directories:
-            if not _locate_mark(directory).exists():
+            if not _locate_marker(directory).exists():
                 if has_log(directory):  # the config has gained it since the copy began
                     raise LogError(f"{directory}: has a log, which a move never overwrites; choose an empty directory")
-                save_move_mark(_locate_mark(directory), note)
+                save_move_marker(_locate_marker(directory), note)
 
     def begin(self, partitions: Sequence[str], removed: Mapping[str, RemovedPart], first_time: LogTimeNs) -> None:
         """Delete what has been copied, and begin the log of each sequencer that has any of the partitions."""
@@ -202,7 +202,7 @@ class LocalCopy:
         self._commit()
 
     def complete(self, fencing_tokens: Mapping[str, Mapping[str, int]], last_time: LogTimeNs) -> None:
-        """Store the tokens, leave the files that a first start leaves, and remove the marks."""
+        """Store the tokens, leave the files that a first start leaves, and remove the markers."""
         homes = self._map_partitions()
         for partition, tokens in fencing_tokens.items():
             for stream, token in tokens.items():
@@ -220,7 +220,7 @@ class LocalCopy:
                 accept_disk(self._data_dir, name, directory)
         self.close()
         for directory in reversed(self._directories):
-            MOVE_DISK.remove(_locate_mark(directory))
+            MOVE_DISK.remove(_locate_marker(directory))
             MOVE_DISK.sync_directory(log_directory(directory))
 
     def close(self) -> None:
@@ -243,5 +243,5 @@ class LocalCopy:
             log.commit()
 
 
-def _locate_mark(directory: Path) -> Path:
-    return log_directory(directory) / INCOMPLETE_MARK
+def _locate_marker(directory: Path) -> Path:
+    return log_directory(directory) / INCOMPLETE_MARKER

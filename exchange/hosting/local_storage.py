@@ -42,7 +42,7 @@ from exchange.streams.local.storage.log_reader import (
     log_directory,
 )
 from exchange.streams.local.storage.log_table import LogState, LogTable, SegmentIndex, TableError, is_same_venue
-from exchange.streams.local.storage.move_marks import RETIRED_MARK, explain_closed_log, load_move_mark
+from exchange.streams.local.storage.move_markers import RETIRED_MARKER, explain_closed_log, load_move_marker
 from exchange.streams.local.storage.scrubber import save_suspects
 from exchange.streams.local.storage.segment import (
     SEGMENT_HEADER_SIZE,
@@ -109,7 +109,7 @@ def has_run(data_dir: Path) -> bool:
 
 def load_retirement(directory: Path) -> MoveNote | None:
     """Return the note of the move that has retired the log of a sequencer or committer. Raises LogError or OSError."""
-    return load_move_mark(log_directory(directory) / RETIRED_MARK)
+    return load_move_marker(log_directory(directory) / RETIRED_MARKER)
 
 
 def explain_move(directory: Path) -> str:

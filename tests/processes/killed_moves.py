@@ -41,7 +41,7 @@ def _move_until_new_step(arguments: list[str], steps_file: Path) -> None:
 
         setattr(owner, name, call if owner in (Disk, Committer) else call_async)
 
-    # The draft of a mark has a random name.
+    # The draft of a marker has a random name.
     watch(Disk, "rename", lambda _, __, path: f"write {path.parent / path.name.partition('retiring-')[0]}")
     watch(Disk, "remove", lambda _, path: f"remove {path}")
     watch(Committer, "commit_inline", lambda *_: "commit")

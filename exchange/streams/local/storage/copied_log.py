@@ -33,7 +33,7 @@ from exchange.streams.local.storage.committer import write_all, write_file
 from exchange.streams.local.storage.log import Log, create_segment
 from exchange.streams.local.storage.log_reader import LoadedLog, load_log, log_directory
 from exchange.streams.local.storage.log_table import INDEX_GRAIN, LoggedPartition, LoggedStream
-from exchange.streams.local.storage.move_marks import MOVE_DISK
+from exchange.streams.local.storage.move_markers import MOVE_DISK
 from exchange.streams.local.storage.segment import SEGMENT_HEADER_SIZE, SegmentBytes, encode_index, write_archive
 from exchange.streams.moving import RemovedPart
 

@@ -35,7 +35,7 @@ from exchange.streams.local.protocol.block import (
 from exchange.streams.local.storage.committer import write_all
 from exchange.streams.local.storage.disk import Disk
 from exchange.streams.local.storage.log_table import LogTable, SegmentEnds, SegmentIndex, SequencerStart
-from exchange.streams.local.storage.move_marks import explain_closed_log
+from exchange.streams.local.storage.move_markers import explain_closed_log
 
 SEGMENT_VERSION = 5
 _INDEX_VERSION = 5

@@ -10,38 +10,38 @@ from exchange.streams.local.storage.committer import write_file
 from exchange.streams.local.storage.disk import Disk
 from exchange.streams.moving import INCOMPLETE_COPY, MoveNote, decode_note, encode_note, explain_retired
 
-RETIRED_MARK = "segment-0-venue-has-moved.log"
-INCOMPLETE_MARK = "segment-0-move-is-incomplete.log"
-_MARKS = "segment-0-*.log"
+RETIRED_MARKER = "segment-0-venue-has-moved.log"
+INCOMPLETE_MARKER = "segment-0-move-is-incomplete.log"
+_MARKERS = "segment-0-*.log"
 
 
 class _MoveDisk(Disk):
     def files(self, directory: Path, pattern: str) -> list[Path]:
-        return [path for path in super().files(directory, pattern) if not path.match(_MARKS)]
+        return [path for path in super().files(directory, pattern) if not path.match(_MARKERS)]
 
 
 MOVE_DISK = _MoveDisk()
-"""The disk as a move sees it: no listing has the marks, so it can open the logs that they close."""
+"""The disk as a move sees it: no listing has the markers, so it can open the logs that they close."""
 
 
 def explain_closed_log(disk: Disk, directory: Path) -> str:
     """Return why only a move may use the log in a directory, with the remedy, or "". Raises LogError or OSError."""
-    for mark in disk.files(directory, _MARKS):
-        if mark.name == RETIRED_MARK:
-            return f"{directory}: {explain_retired(decode_note(disk.read(mark)))}"
+    for marker in disk.files(directory, _MARKERS):
+        if marker.name == RETIRED_MARKER:
+            return f"{directory}: {explain_retired(decode_note(disk.read(marker)))}"
         return f"{directory}: {INCOMPLETE_COPY}"
     return ""
 
 
-def save_move_mark(path: Path, note: MoveNote) -> None:
-    """Durably write a mark, and its log directory if needed. Raises OSError."""
+def save_move_marker(path: Path, note: MoveNote) -> None:
+    """Durably write a marker, and its log directory if needed. Raises OSError."""
     MOVE_DISK.make_directory(path.parent)
     write_file(MOVE_DISK, path, encode_note(note).encode())
     MOVE_DISK.sync_directory(path.parent)
 
 
-def load_move_mark(path: Path) -> MoveNote | None:
-    """Return the note in a mark, or None if there is no such mark. Raises LogError or OSError."""
+def load_move_marker(path: Path) -> MoveNote | None:
+    """Return the note in a marker, or None if there is no such marker. Raises LogError or OSError."""
     try:
         return decode_note(path.read_bytes())
     except FileNotFoundError:
