@@ -15,7 +15,7 @@ from ordinal.config.process_plan import OPERATOR, default_data_dir
 from ordinal.supervisor.nats_server import find_server
 from tests.containers.compose_files import CLUSTER_COMPOSE, COMPOSE, IMAGE, list_ports, load_services
 from tests.kit.configs import CLEARING_DEMO, CLUSTER, MONITORING
-from tests.kit.ports import PORT_OFFSETS, free_port_base
+from tests.kit.ports import PORT_OFFSETS, free_port_base, list_cluster_port_options
 from tests.kit.program import ORDINAL, ordinal
 from tests.kit.running_venue import running_venue, wait_until_healthy
 from tests.kit.waiting import DEADLINE_S, wait_for
@@ -158,5 +158,5 @@ def test_cluster_file_publishes_every_port_and_runs_every_node(tmp_path: Path) -
         (monitor,) = (it for it in venue.processes_running("monitor") if it.node == name)
         assert runner["healthcheck"]["test"] == build_healthcheck(monitor.ports["http"])
     config = shutil.copytree(CLUSTER.parent, tmp_path / "config")
-    written = ordinal("nats-config", str(config / "cluster.toml"), "--node", "n1")
+    written = ordinal("nats-config", str(config / "cluster.toml"), "--node", "n1", *list_cluster_port_options())
     assert (written.returncode, written.stdout) == (0, f"{tmp_path}/data/cluster/n1/nats.conf\n")

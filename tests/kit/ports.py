@@ -43,6 +43,11 @@ def free_port_base(offsets: tuple[int, ...]) -> int:
     raise OSError(f"no free ports between {FIRST_BASE} and {LAST_BASE}")
 
 
+def list_cluster_port_options() -> list[str]:
+    """Return the options that give a cluster free ports. A node with a new directory asks the other servers."""
+    return ["--port-base", str(free_port_base(CLUSTER_PORT_OFFSETS))]
+
+
 def _reserve(port: int) -> bool:
     """Reserve a block by binding one of its unused ports. Return False if another process has reserved it.
 

@@ -21,6 +21,7 @@ from ordinal.config.loader import load_venue
 from ordinal.dropcopy.database.store import Database
 from ordinal.supervisor.node import lock_data_dir
 from tests.kit.configs import CONFIGS, write_cluster, write_demo
+from tests.kit.ports import list_cluster_port_options
 from tests.kit.running_venue import running_venue
 from tests.ordinal.history.reporting.market import Market
 
@@ -108,7 +109,8 @@ def test_a_new_data_directory_is_durable_and_private(public: Path, syncs: Syncs)
 def test_the_files_of_a_new_venue_and_a_new_node_are_durable(tmp_path: Path, syncs: Syncs) -> None:
     new = tmp_path / "new"
     run("init", new / "a" / "venue")
-    run("nats-config", write_cluster(tmp_path / "config"), "--node", "n1", "--data", new / "b" / "n1")
+    node = ("--node", "n1", "--data", new / "b" / "n1", *list_cluster_port_options())
+    run("nats-config", write_cluster(tmp_path / "config"), *node)
     assert syncs.list_losable(new) == []
 
 

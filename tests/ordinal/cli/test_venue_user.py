@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.kit.configs import write_cluster
+from tests.kit.ports import list_cluster_port_options
 from tests.kit.program import ORDINAL
 
 pytestmark = [pytest.mark.long, pytest.mark.skipif(os.geteuid() != 0, reason="needs root")]
@@ -50,7 +51,7 @@ def test_config_of_a_nats_server_belongs_to_the_venues_user(folder: Path) -> Non
     config = write_cluster(folder)
     for path in folder.iterdir():
         os.chown(path, USER, USER)
-    assert run(folder, f"nats-config {config} --node n1")[0] == 0
+    assert run(folder, f"nats-config {config} --node n1 {' '.join(list_cluster_port_options())}")[0] == 0
     assert (len(list(folder.rglob("nats.conf"))), list_owners(folder)) == (1, {USER})
 
 
@@ -76,5 +77,5 @@ def test_venue_that_root_has_started_stays_roots(folder: Path) -> None:
     (node / "run").mkdir(parents=True)
     (node / "run/deployment").touch()
     os.chown(node.parent, USER, USER)
-    assert run(folder, f"nats-config {config} --node n1") == (0, "")
+    assert run(folder, f"nats-config {config} --node n1 {' '.join(list_cluster_port_options())}") == (0, "")
     assert list_owners(node) == {0}

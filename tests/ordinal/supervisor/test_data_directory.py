@@ -17,7 +17,7 @@ from ordinal.config.process_plan import default_data_dir
 from ordinal.errors import UsageError
 from ordinal.supervisor.data_directory import make_run_dir, prepare_data_dir
 from tests.kit.configs import CLUSTER, CONFIGS, DEMO, write_cluster, write_demo
-from tests.kit.ports import PORT_OFFSETS, free_port_base
+from tests.kit.ports import CLUSTER_PORT_OFFSETS, PORT_OFFSETS, free_port_base
 from tests.kit.program import ORDINAL, ordinal
 
 REMEDY = "choose another directory, and to keep the venue, use ordinal move (docs/venue/move.md)"
@@ -101,7 +101,8 @@ def test_local_data_is_rejected_after_the_config_changes_to_jetstream(
 def test_jetstream_data_is_rejected_after_the_config_changes_to_local(
     command: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    assert prepare_data_dir(load_venue(write_cluster(Path())), None, "n1") == Path.cwd() / "data/venue/n1"
+    cluster = load_venue(write_cluster(Path()), free_port_base(CLUSTER_PORT_OFFSETS))
+    assert prepare_data_dir(cluster, None, "n1") == Path.cwd() / "data/venue/n1"
     name, *options = command.split()
     assert run_command([name, str(write_demo(Path())), *options]) == 2
     assert capsys.readouterr().err.endswith(f": belongs to the jetstream engine, but venue.toml uses local; {REMEDY}\n")

@@ -20,6 +20,7 @@ from ordinal.supervisor.crash_count import CrashCount
 from ordinal.supervisor.host import Host
 from tests.kit.configs import CLUSTER, DEMO, demo_venue, write_demo
 from tests.kit.fix_client import trade_once
+from tests.kit.ports import list_cluster_port_options
 from tests.kit.program import checkout
 from tests.kit.running_venue import running_venue
 from tests.kit.waiting import until, wait_until
@@ -58,7 +59,7 @@ def test_an_address_that_is_not_there_yet_is_no_usage_error(
     monkeypatch: pytest.MonkeyPatch,
     capsys: pytest.CaptureFixture[str],
 ) -> None:
-    real_bind = socket.socket.bind
+    real_bind, ports = socket.socket.bind, list_cluster_port_options()
 
     def bind(probe: socket.socket, address: str) -> None:
         if probe.family != socket.AF_UNIX:
@@ -66,7 +67,7 @@ def test_an_address_that_is_not_there_yet_is_no_usage_error(
         real_bind(probe, address)
 
     monkeypatch.setattr(socket.socket, "bind", bind)
-    assert run_command([*command, "--data", str(tmp_path)]) == 1
+    assert run_command([*command, "--data", str(tmp_path), *ports]) == 1
     lines = capsys.readouterr().err.splitlines()
     assert {line.partition(" on 127.0.0.1: ")[2] for line in lines} == {f"reason; {remedy}"}
 
@@ -97,8 +98,9 @@ def test_a_full_or_broken_disk_is_no_usage_error(
     def fail(*_: object, **__: object) -> None:
         raise OSError(number, "Reason")
 
+    ports = list_cluster_port_options()
     monkeypatch.setattr(Path, "mkdir", fail)
-    assert run_command([*command, "--data", str(tmp_path / "data")]) == exit_code
+    assert run_command([*command, "--data", str(tmp_path / "data"), *ports]) == exit_code
     assert capsys.readouterr().err == f"--data {tmp_path / 'data'}: Reason; {remedy}\n"
 
 
