@@ -24,6 +24,8 @@ class Rules(IntEnum):
     """Matchers apply three limits on orders differently, as docs/reference/formats.md lists."""
     RELEASE_1_5 = 6
     """A refused replace restricts its order, and the price band measures from the reference price in every phase."""
+    RELEASE_2_0 = 7
+    """Any replace that is rejected for the market's state restricts its order, and the price band is published."""
 
     @property
     def release(self) -> str:
