@@ -22,8 +22,8 @@ DEPTH = 10
 BID, OFFER, TRADE = b"0", b"1", b"2"
 _MESSAGE = re.compile(rb"\x0135=(.)(\x01.*?\x01)10=\d{3}\x01", re.DOTALL)
 _SYMBOL = re.compile(rb"\x0155=([^\x01]+)")
-_LEVEL = re.compile(rb"\x01269=([01])\x01(?:55=[^\x01]+\x01)?270=([^\x01]+)(?:\x01271=(\d+)\x01346=(\d+))?")
-_TRADE_TIME = re.compile(rb"\x01272=(\d{8})\x01273=([\d:]{8})(\.\d+)")
+_LEVEL = re.compile(rb"\x01269=([01])\x01(?:55=[^\x01]+\x01)?270=([^\x01]+)(?:\x01271=(\d+).*?\x01346=(\d+))?")
+_TRADE_TIME = re.compile(rb"\x01269=2\x01.*?\x01272=(\d{8})\x01273=([\d:]{8})(\.\d+)")
 _QUIET_S = 0.3
 
 Levels = tuple[tuple[str, str, int], ...]

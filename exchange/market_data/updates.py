@@ -211,14 +211,27 @@ class _Updates:
             update.is_new_phase |= record.phase is not update.instrument.phase
             update.is_new_definition = True
         elif isinstance(record, TradingDayStarted):
-            for symbol, instrument in state.instruments.items():
-                if instrument.summary.statistics is not None:
-                    self._get(symbol).is_new_day = True
+            self._start_day(record)
+            return
         elif isinstance(record, TimeSetBack):
             self._get(record.symbol).is_new_day = True
         state.apply(record)
         if isinstance(record, InstrumentDefined | InstrumentRedefined) and record.symbol not in self.by_symbol:
             self._get(record.symbol).is_new_instrument = True
+
+    def _start_day(self, record: TradingDayStarted) -> None:
+        """Start a trading day, without turning back the time of a book.
+
+        The heartbeat that ends a day can follow the next day's first orders. The decoder's own state takes the
+        heartbeat's time even then, because it must equal the checkpoints of earlier releases.
+        """
+        instruments = self._state.instruments
+        times = {symbol: it.time for symbol, it in instruments.items() if it.summary.statistics is not None}
+        for symbol in times:
+            self._get(symbol).is_new_day = True
+        self._state.apply(record)
+        for symbol, time in times.items():
+            instruments[symbol].time = max(time, record.time)
 
     def _get(self, symbol: str) -> InstrumentUpdate:
         if symbol not in self.by_symbol:

@@ -50,7 +50,7 @@ class MarketDataApplication:
 
     def __init__(self, feed: MarketDataFeed, references: Mapping[str, OperatorReader], limits: GatewayLimits) -> None:
         self.limits = limits
-        self.market = SharedMarket(feed.instruments)
+        self.market = SharedMarket(feed.instruments, feed.markets)
         self.handlers: dict[SessionContext, MarketDataHandler] = {}
         """The sessions that are logged on."""
         self.conflations = 0

@@ -132,21 +132,21 @@ class MarketDataEncoder:
 
     # --- snapshots
 
-    def render_snapshot(self, instrument: InstrumentState, view: View, now_ns: UtcNs) -> MessageSeries:
+    def render_snapshot(self, instrument: InstrumentState, view: View, book_time: UtcNs) -> MessageSeries:
         """Return a MarketDataSnapshotFullRefresh(W). Levels that do not fit follow as new entries of increments."""
         key = instrument.definition.symbol, view
         if key not in self._snapshots:
-            self._snapshots[key] = MessageSeries(self._render_snapshot(instrument, view, now_ns))
+            self._snapshots[key] = MessageSeries(self._render_snapshot(instrument, view, book_time))
         return self._snapshots[key]
 
     def _render_snapshot(
-        self, instrument: InstrumentState, view: View, now_ns: UtcNs
+        self, instrument: InstrumentState, view: View, book_time: UtcNs
     ) -> Iterator[tuple[Message, bool]]:
         """Render the W, and copy the levels for the messages that follow it."""
         texts, symbol = UNIT_TEXTS[instrument.definition.units], f"55={instrument.definition.symbol}\x01"
-        head, summary = symbol, []
+        head, summary, time = symbol, [], self._format_entry_time(book_time)
         if Tag.LAST_UPDATE_TIME in self._snapshot_tags:
-            head += f"779={self._format_time(instrument.time or now_ns)}\x01"
+            head += f"779={self._format_time(book_time)}\x01"
         if EntryType.TRADE in view.entry_types:
             head += _format_total_volume(instrument, self._snapshot_tags)
             last_trade = instrument.summary.trades[-1:]
@@ -169,11 +169,11 @@ class MarketDataEncoder:
             for side, entry_type in _ENTRY_TYPE_OF_SIDE.items()
             if entry_type in view.entry_types
         ]
-        entries = (start + _format_level(level, texts) for start, side in levels for level in side)
+        entries = (start + _format_level(level, texts, time) for start, side in levels for level in side)
         first = next(split_by_size(entries, self.entries_bytes - sum(map(len, summary))), [])
         remaining = sum(len(side) for _, side in levels) - len(first)
         body = head.encode("latin-1") + _encode_entries(first + summary, is_continued=remaining > 0)
-        increments = _format_new_levels(levels, len(first), symbol, texts)
+        increments = _format_new_levels(levels, len(first), symbol, texts, time)
         return _continue_snapshot(body, split_by_size(increments, self.entries_bytes), remaining)
 
     # --- increments
@@ -216,10 +216,13 @@ class MarketDataEncoder:
                 trade = self._format_trade(instrument, amended.trade, symbol, tags)
                 entries.append(f"279={action}\x01{trade}")
             entries[-1] += _format_total_volume(instrument, tags)
+        time = self._format_entry_time(instrument.time)
         for action, side, level in update.level_changes(view.depth):
             if (entry_type := _ENTRY_TYPE_OF_SIDE[side]) in wanted:
                 is_delete = action is UpdateAction.DELETE
-                values = f"270={texts.prices[level.price]}\x01" if is_delete else _format_level(level, texts)
+                values = (
+                    f"270={texts.prices[level.price]}\x01{time}" if is_delete else _format_level(level, texts, time)
+                )
                 entries.append(f"279={action}\x01269={entry_type}\x01{symbol}{values}")
         if update.is_new_statistics:
             entries += [
@@ -252,8 +255,7 @@ class MarketDataEncoder:
             return ""
         if terms.settles_at is None:
             return f"270={terms.announced_price}\x01{self._expected_flag}"
-        date, _, time = self._format_time(terms.settles_at).partition("-")
-        return f"270={terms.announced_price}\x01272={date}\x01273={time}\x01{self._expected_flag}"
+        return f"270={terms.announced_price}\x01{self._format_entry_time(terms.settles_at)}{self._expected_flag}"
 
     def _encode_increments(self, entries: Iterable[str]) -> list[Message]:
         parts = list(split_by_size(entries, self.entries_bytes))
@@ -267,21 +269,24 @@ class MarketDataEncoder:
         """Format a closing price entry, with the price and time of the trade that set it unless there is none."""
         if trade is None:
             return f"269=5\x01{symbol}{flag}"
-        date, _, time = self._format_time(trade.time).partition("-")
         price = UNIT_TEXTS[trade.units].prices[trade.price]
-        return f"269=5\x01{symbol}270={price}\x01272={date}\x01273={time}\x01{flag}"
+        return f"269=5\x01{symbol}270={price}\x01{self._format_entry_time(trade.time)}{flag}"
 
     def _format_trade(
         self, instrument: InstrumentState, trade: PublicTrade, symbol: str, tags: frozenset[bytes]
     ) -> str:
         texts = UNIT_TEXTS[trade.units]
-        date, _, time = self._format_time(trade.time).partition("-")
         trade_id = f"278={instrument.format_trade_id(trade)}\x01" if Tag.MD_ENTRY_ID in tags else ""
         aggressor = f"2446={trade.aggressor}\x01" if Tag.AGGRESSOR_SIDE in tags and trade.aggressor else ""
         return (
             f"269=2\x01{trade_id}{symbol}270={texts.prices[trade.price]}\x01271={texts.quantities[trade.quantity]}\x01"
-            f"272={date}\x01273={time}\x01{aggressor}"
+            f"{self._format_entry_time(trade.time)}{aggressor}"
         )
+
+    def _format_entry_time(self, time_ns: UtcNs) -> str:
+        """Format MDEntryDate(272) and MDEntryTime(273), the only time that W and X have in every stock dictionary."""
+        date, _, time = self._format_time(time_ns).partition("-")
+        return f"272={date}\x01273={time}\x01"
 
     def _format_time(self, time_ns: UtcNs) -> str:
         text = timestamp_text(time_ns).decode()
@@ -388,11 +393,11 @@ def split_by_size(texts: Iterable[str], limit: int) -> Iterator[list[str]]:
 
 
 def _format_new_levels(
-    levels: list[tuple[str, list[DisplayedLevel]]], skipped: int, symbol: str, texts: UnitTexts
+    levels: list[tuple[str, list[DisplayedLevel]]], skipped: int, symbol: str, texts: UnitTexts, time: str
 ) -> Iterator[str]:
     """Yield the levels after the first `skipped` as new entries. Each side comes with its MDEntryType(269)."""
     for start, level in islice(((start, level) for start, side in levels for level in side), skipped, None):
-        yield f"279=0\x01{start}{symbol}{_format_level(level, texts)}"
+        yield f"279=0\x01{start}{symbol}{_format_level(level, texts, time)}"
 
 
 def _continue_snapshot(body: bytes, parts: Iterator[list[str]], remaining: int) -> Iterator[tuple[Message, bool]]:
@@ -412,8 +417,8 @@ def _encode_entries(entries: list[str], is_continued: bool) -> bytes:
     return f"268={len(entries)}\x01{''.join(entries)}".encode("latin-1")
 
 
-def _format_level(level: DisplayedLevel, texts: UnitTexts) -> str:
-    return f"270={texts.prices[level.price]}\x01271={texts.quantities[level.quantity]}\x01346={level.orders}\x01"
+def _format_level(level: DisplayedLevel, texts: UnitTexts, time: str) -> str:
+    return f"270={texts.prices[level.price]}\x01271={texts.quantities[level.quantity]}\x01{time}346={level.orders}\x01"
 
 
 def _format_statistic(entry_type: EntryType, instrument: InstrumentState) -> str:

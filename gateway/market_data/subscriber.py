@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from exchange.market_data.backlog import Backlog
-from exchange.market_data.state import InstrumentState
+from exchange.market_data.state import InstrumentState, MarketState
 from exchange.market_data.updates import InstrumentUpdate
 from exchange.records.trading.phases import TradingPhase
 from exchange.runtime.times import UtcNs
@@ -71,11 +71,12 @@ MARKET_DATA_DEPTH = 100
 class SharedMarket:
     """What all subscribers of a gateway read.
 
-    `instruments`: the feed's state, by symbol. `listed`: the partition of each symbol in reference data, which can be
-    ahead of the feed. `stale`: the partitions whose market data is not current.
+    `instruments` and `partitions`: the feed's state, by name. `listed`: the partition of each symbol in reference data,
+    which can be ahead of the feed. `stale`: the partitions whose market data is not current.
     """
 
     instruments: Mapping[str, InstrumentState]
+    partitions: Mapping[str, MarketState]
     listed: dict[str, str] = field(default_factory=dict)
     stale: list[str] = field(default_factory=list)
 
@@ -402,7 +403,9 @@ class FixSubscriber:
         instruments, encoder = self._market.instruments, self._encoder
         if subscription.book is not None:
             instrument = instruments[symbol]
-            snapshot = encoder.render_snapshot(instrument, subscription.book.view, now_ns)
+            # Not the gateway's clock for a book without events, because the feed may not have its first order yet.
+            book_time = instrument.time or self._market.partitions[instrument.partition].time
+            snapshot = encoder.render_snapshot(instrument, subscription.book.view, book_time)
             message, is_continued = snapshot.render(0)
             if is_continued:
                 prefix = encoder.format_prefix(subscription.request_id, instrument, instrument.sequence)

@@ -194,6 +194,28 @@ async def test_quickfix_books_equal_ordinal_book_after_kills(scratch: Path, layo
         assert all(len(set(book.trade_ids)) == len(book.trade_ids) for book in books)
 
 
+def test_quickfix_book_has_the_transact_time_of_the_replace_that_it_shows(scratch: Path) -> None:
+    with running_venue(scratch / "venue", write_demo(scratch, market_data=True)) as venue:
+        for name, version in SESSIONS.items():
+            with (
+                StockClient(scratch, venue.order_entry_port, name.replace("MD", "1"), version=version) as trader,
+                StockClient(scratch, venue.market_data_port, name, version=version) as subscriber,
+            ):
+                subscriber.send_text("35=V|262=M1|263=1|264=1|265=1|267=1|269=0|146=1|55=ALFA|", version)
+                assert subscriber.report()[268] == "0"
+                terms = {21: "1", 55: "ALFA", 54: "1", 38: "10", 40: "2"}
+                for msg_type, fields, actions in (
+                    ("D", terms | {11: "A1", 44: "9.90"}, ["0"]),
+                    ("G", terms | {11: "A2", 41: "A1", 44: "9.91"}, ["2", "0"]),
+                    ("F", {11: "A3", 41: "A2", 55: "ALFA", 54: "1", 38: "10"}, ["2"]),
+                ):
+                    trader.send(msg_type, fields)
+                    time = trader.report()[60]
+                    _, entries = parse_refresh(subscriber.reports.get(timeout=DEADLINE_S))
+                    assert [(it[279], f"{it[272]}-{it[273]}") for it in entries] == [(it, time) for it in actions]
+                assert subscriber.rejected == []
+
+
 @asynccontextmanager
 async def subscribed(venue: RunningVenue, comp_id: str, symbol: str) -> AsyncIterator[FixClient]:
     client = await venue.logged_on(comp_id, port=venue.market_data_port)
@@ -217,7 +239,7 @@ async def test_venue_trades_and_subscribers_are_told_while_the_decoders_are_down
                 reason = "sym-1 has stale market data"
                 await wait_until(lambda: [reason] * (reason not in venue.http("/health/ready")[1]))
                 assert venue.http("/health/ready")[0] == 200
-            await subscriber.until("|279=0|269=0|55=ALFA|270=9.90|271=10|346=1|")
+            await subscriber.until("|279=0|269=0|55=ALFA|270=9.90|271=10|")
             assert b"MARKET_DATA_CURRENT" in subscriber.received or await subscriber.until("|148=MARKET_DATA_CURRENT|")
         trader.close()
 
@@ -261,5 +283,5 @@ async def test_session_added_at_run_time_is_served(scratch: Path) -> None:
         async with subscribed(venue, "NEW-MD", "HOTL") as subscriber:
             await subscriber.until("|262=M1|55=HOTL|268=0|")
             await trader.order("A1", "buy 20 HOTL 9.5")
-            await subscriber.until("|279=0|269=0|55=HOTL|270=9.5|271=20|346=1|")
+            await subscriber.until("|279=0|269=0|55=HOTL|270=9.5|271=20|")
         trader.close()

@@ -1,6 +1,7 @@
 """Market data sessions on a gateway that also serves order entry and drop copy, over real sockets."""
 
 import asyncio
+import re
 import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -41,8 +42,9 @@ def find_handler(running: Venue) -> application.MarketDataHandler:
 
 
 async def read_bodies(client: FixClient, count: int) -> list[str]:
-    """Read frames, and remove the header fields other than MsgType."""
-    return [frame.partition("49=")[0] + frame.partition("|52=T|")[2] for frame in await client.frames(count)]
+    """Read frames, and remove the header fields other than MsgType, and the times of entries."""
+    frames = [re.sub(r"272=\d{8}\|273=[\d:.]+\|", "", frame) for frame in await client.frames(count)]
+    return [frame.partition("49=")[0] + frame.partition("|52=T|")[2] for frame in frames]
 
 
 async def assert_nothing_follows_an_order(running: Venue, trader: FixClient, subscriber: FixClient) -> None:
@@ -111,7 +113,7 @@ async def test_slow_subscriber_is_conflated_and_does_not_delay_others(monkeypatc
         assert not running.connection("ACME-MD").writable.is_set()
         book = RebuiltBook(0)
         book.apply({35: "W"}, [])
-        frames = await slow.until("|148=MARKET_DATA_CONFLATED|") + await slow.until(f"|270={rounds}.39|")
+        frames = await slow.until("|148=MARKET_DATA_CONFLATED|") + await slow.until("|270=1.00|")
         assert values(frames, 148) == ["MARKET_DATA_STALE", "MARKET_DATA_CONFLATED"]
         for frame in frames:
             if not frame.startswith("35=B|"):

@@ -21,6 +21,7 @@ from exchange.records.trading.market_data import (
     InstrumentDefined,
     InstrumentRedefined,
     MarketDataRecord,
+    MarketHeartbeat,
     OpenInterestChanged,
     PhaseChanged,
     PublicTrade,
@@ -49,6 +50,7 @@ from tests.kit.dictionaries import Dictionaries, own_dictionaries, stock_diction
 
 NOW = 1_767_603_600_123_456_000
 """2026-01-05 09:00:00.123456 UTC."""
+AT = "272=20260105|273=09:00:00.123456|"
 UNITS = (1, 2, 1, 0)
 BOOK = "267=2|269=0|269=1|"
 ALFA = "146=1|55=ALFA|"
@@ -59,8 +61,8 @@ def define(symbol: str) -> InstrumentDefined:
     return InstrumentDefined(symbol, UNITS, 1_000, None, symbol, "USD")
 
 
-def level(side: Side, price: int, quantity: int, symbol: str = "ALFA") -> BookChanged:
-    return BookChanged(symbol, 7, NOW, ((side, price, quantity, min(quantity, 1)),), None, True)
+def level(side: Side, price: int, quantity: int, symbol: str = "ALFA", time: int = NOW) -> BookChanged:
+    return BookChanged(symbol, 7, time, ((side, price, quantity, min(quantity, 1)),), None, True)
 
 
 def trade(price: int, quantity: int, number: int = 0, units: Units = UNITS) -> BookChanged:
@@ -75,11 +77,13 @@ class Client:
         version: Version = Version.FIX_4_4,
         extended: Dictionaries | None = None,
         entries_bytes: int = 60_000,
+        decimals: int | None = None,
         **limits: int,
     ) -> None:
         self.state = MarketState("sym-1")
-        self.market = SharedMarket(self.state.instruments)
-        self._format = select_wire_format(version.begin_string, Dialect.EXTENDED if extended else Dialect.STRICT, None)
+        self.market = SharedMarket(self.state.instruments, {"sym-1": self.state})
+        dialect = Dialect.EXTENDED if extended else Dialect.STRICT
+        self._format = select_wire_format(version.begin_string, dialect, decimals)
         self._dictionaries = extended or stock_dictionaries(version)
         self.encoder = MarketDataEncoder(self._format, entries_bytes, SharedOutput())
         self.subscriber = FixSubscriber(self.market, self.encoder, replace(DEFAULT_GATEWAY_LIMITS, **limits))
@@ -133,12 +137,13 @@ def test_snapshot_and_increment_in_fix_4_4() -> None:
     client = Client()
     client.publish(level(Side.BUY, 990, 10), level(Side.BUY, 991, 5), level(Side.SELL, 1001, 7), trade(995, 3))
     assert client.request("V", f"262=M1|263=1|264=0|265=1|267=7|269=0|269=1|269=2|{STATISTICS}269=B|{ALFA}") == [
-        "35=W|262=M1|55=ALFA|268=8|269=0|270=9.91|271=5|346=1|269=0|270=9.90|271=10|346=1|269=1|270=10.01|271=7|346=1|"
+        f"35=W|262=M1|55=ALFA|268=8|269=0|270=9.91|271=5|{AT}346=1|269=0|270=9.90|271=10|{AT}346=1|"
+        f"269=1|270=10.01|271=7|{AT}346=1|"
         "269=2|270=9.95|271=3|272=20260105|273=09:00:00.123456|269=4|270=9.95|269=7|270=9.95|269=8|270=9.95|269=B|271=3|"
     ]
     assert client.publish(trade(991, 5, 1), level(Side.BUY, 991, 0), level(Side.BUY, 990, 4)) == [
         "35=X|262=M1|268=7|279=0|269=2|278=sym-1-7-T1|55=ALFA|270=9.91|271=5|272=20260105|273=09:00:00.123456|"
-        "279=2|269=0|55=ALFA|270=9.91|279=1|269=0|55=ALFA|270=9.90|271=4|346=1|279=0|269=4|55=ALFA|270=9.95|"
+        f"279=2|269=0|55=ALFA|270=9.91|{AT}279=1|269=0|55=ALFA|270=9.90|271=4|{AT}346=1|279=0|269=4|55=ALFA|270=9.95|"
         "279=0|269=7|55=ALFA|270=9.95|279=0|269=8|55=ALFA|270=9.91|279=0|269=B|55=ALFA|271=8|"
     ]
     assert client.publish(TradingDayStarted(NOW)) == [
@@ -165,11 +170,11 @@ def test_fix_5_0_chains_book_sequence_numbers_across_filtered_updates() -> None:
     client = Client(Version.FIX_5_0_SP2)
     client.publish(level(Side.BUY, 990, 10))
     assert client.request("V", f"262=M1|263=1|264=1|{BOOK}{ALFA}") == [
-        "35=W|1180=ALFA|1181=1|262=M1|55=ALFA|779=20260105-09:00:00.123456|268=1|269=0|270=9.90|271=10|346=1|"
+        f"35=W|1180=ALFA|1181=1|262=M1|55=ALFA|779=20260105-09:00:00.123456|268=1|269=0|270=9.90|271=10|{AT}346=1|"
     ]
     assert client.publish(level(Side.BUY, 980, 1)) == []
     assert client.publish(level(Side.BUY, 990, 4)) == [
-        "35=X|1180=ALFA|1181=3|1350=1|262=M1|268=1|279=1|269=0|55=ALFA|270=9.90|271=4|346=1|"
+        f"35=X|1180=ALFA|1181=3|1350=1|262=M1|268=1|279=1|269=0|55=ALFA|270=9.90|271=4|{AT}346=1|"
     ]
 
 
@@ -193,15 +198,68 @@ def test_empty_book_has_a_snapshot_without_entries(version: Version) -> None:
     assert client.subscriber.subscription_count == 0
 
 
+MIDNIGHT = 1_767_657_600_000_000_000
+"""The start of 2026-01-06 in UTC."""
+
+
+def list_times(sent: list[str]) -> list[list[str]]:
+    """Return the times of each message's entries, in the format of TransactTime(60)."""
+    return [[f"{entry[272]}-{entry[273]}" for entry in entries] for _, entries in map(parse_refresh, sent)]
+
+
+@pytest.mark.parametrize(
+    ("version", "decimals", "before", "after"),
+    [
+        (Version.FIX_4_2, None, "20260105-23:59:59.999", "20260106-00:00:00.000"),
+        (Version.FIX_4_4, None, "20260105-23:59:59.999999", "20260106-00:00:00.000000"),
+        (Version.FIX_4_4, 0, "20260105-23:59:59", "20260106-00:00:00"),
+        (Version.FIX_5_0_SP2, None, "20260105-23:59:59.999999", "20260106-00:00:00.000000"),
+    ],
+)
+def test_every_level_has_the_time_of_its_books_last_event(
+    version: Version, decimals: int | None, before: str, after: str
+) -> None:
+    client = Client(version, decimals=decimals)
+    client.publish(level(Side.BUY, 990, 1), level(Side.SELL, 995, 1, time=MIDNIGHT - 1))
+    client.publish(level(Side.BUY, 990, 1, "BETA", time=MIDNIGHT))
+    assert list_times(client.request("V", f"262=M1|263=1|264=1|265=1|{BOOK}{ALFA}")) == [[before, before]]
+    assert list_times(client.request("V", f"262=M2|263=1|264=0|265=0|{BOOK}{ALFA}")) == [[before, before]]
+    # The last event lies outside the top of the book.
+    events = level(Side.BUY, 990, 0, time=MIDNIGHT - 1), level(Side.SELL, 999, 1, time=MIDNIGHT)
+    delete, full_refresh = list_times(client.publish(*events))
+    assert (delete, full_refresh) == ([after], [after, after])
+
+
+def test_rest_of_a_snapshot_keeps_its_time_while_the_book_changes() -> None:
+    sent = start_deep_snapshot().publish(level(Side.BUY, 988, 5, time=MIDNIGHT))
+    assert list_times(sent) == [["20260105-09:00:00.123456"]] * 2 + [["20260106-00:00:00.000000"]]
+
+
+def test_late_start_of_a_trading_day_does_not_turn_back_the_time_of_a_book() -> None:
+    client = Client()
+    client.publish(trade(990, 1))
+    client.request("V", f"262=M1|263=1|264=0|{BOOK}{ALFA}")
+    sent = client.publish(level(Side.BUY, 990, 1, time=MIDNIGHT + 5_000), TradingDayStarted(MIDNIGHT))
+    assert list_times(sent) == [["20260106-00:00:00.000005"]]
+
+
+def test_book_without_events_has_the_time_of_the_feed_and_not_that_of_the_gateway() -> None:
+    client = Client(Version.FIX_5_0_SP2)
+    client.publish(MarketHeartbeat(NOW - 2_000_000_000))
+    assert client.request("V", f"262=M1|263=0|264=0|{BOOK}{ALFA}") == [
+        "35=W|1180=ALFA|1181=0|262=M1|55=ALFA|779=20260105-08:59:58.123456|268=0|"
+    ]
+
+
 def test_level_that_moves_into_view_is_sent() -> None:
     client = Client()
     client.publish(*(level(Side.BUY, price, 1) for price in range(991, 996)))
     client.request("V", f"262=M1|263=1|264=3|265=1|{BOOK}{ALFA}")
     assert client.publish(level(Side.BUY, 995, 0)) == [
-        "35=X|262=M1|268=2|279=2|269=0|55=ALFA|270=9.95|279=0|269=0|55=ALFA|270=9.92|271=1|346=1|"
+        f"35=X|262=M1|268=2|279=2|269=0|55=ALFA|270=9.95|{AT}279=0|269=0|55=ALFA|270=9.92|271=1|{AT}346=1|"
     ]
     assert client.publish(level(Side.BUY, 996, 2)) == [
-        "35=X|262=M1|268=2|279=2|269=0|55=ALFA|270=9.92|279=0|269=0|55=ALFA|270=9.96|271=2|346=1|"
+        f"35=X|262=M1|268=2|279=2|269=0|55=ALFA|270=9.92|{AT}279=0|269=0|55=ALFA|270=9.96|271=2|{AT}346=1|"
     ]
     assert client.publish(level(Side.BUY, 991, 9)) == []
 
@@ -211,7 +269,7 @@ def test_full_refresh_is_sent_only_when_the_view_changes() -> None:
     client.publish(level(Side.BUY, 990, 1))
     client.request("V", f"262=M1|263=1|264=1|265=0|267=1|269=0|{ALFA}")
     assert client.publish(level(Side.BUY, 980, 1), level(Side.SELL, 999, 1)) == []
-    assert client.publish(level(Side.BUY, 990, 0)) == ["35=W|262=M1|55=ALFA|268=1|269=0|270=9.80|271=1|346=1|"]
+    assert client.publish(level(Side.BUY, 990, 0)) == [f"35=W|262=M1|55=ALFA|268=1|269=0|270=9.80|271=1|{AT}346=1|"]
 
 
 def test_full_refreshes_and_conflated_updates_are_not_rendered_with_the_update() -> None:
@@ -225,8 +283,8 @@ def test_full_refreshes_and_conflated_updates_are_not_rendered_with_the_update()
         assert client.subscriber.on_updates(updates, 2**30, NOW) == []
         assert client.publish(level(Side.BUY, 980, 2, "BETA"), room_bytes=0) == []
     assert client.read_due()[1:] == [
-        "35=W|262=M2|55=BETA|268=1|269=0|270=9.80|271=2|346=1|",
-        "35=W|262=M1|55=ALFA|268=1|269=0|270=9.90|271=1|346=1|",
+        f"35=W|262=M2|55=BETA|268=1|269=0|270=9.80|271=2|{AT}346=1|",
+        f"35=W|262=M1|55=ALFA|268=1|269=0|270=9.90|271=1|{AT}346=1|",
     ]
 
 
@@ -280,7 +338,7 @@ def test_request_id_is_reusable_only_after_unsubscribe() -> None:
     ]
     assert len(client.publish(level(Side.BUY, 990, 1), level(Side.BUY, 990, 1, "BETA"))) == 1
     assert client.request("V", "262=M1|263=2|") == []
-    assert client.request("V", beta) == ["35=W|262=M1|55=BETA|268=1|269=0|270=9.90|271=1|346=1|"]
+    assert client.request("V", beta) == [f"35=W|262=M1|55=BETA|268=1|269=0|270=9.90|271=1|{AT}346=1|"]
     assert client.publish(level(Side.BUY, 990, 2)) == []
 
 
@@ -315,11 +373,12 @@ def test_invalid_request_is_rejected_as_a_whole(version: Version) -> None:
 
 
 def test_snapshot_that_is_too_large_continues_in_increments() -> None:
-    client = Client(entries_bytes=80)
+    client = Client(entries_bytes=150)
     client.publish(level(Side.BUY, 990, 1), level(Side.SELL, 991, 2), level(Side.SELL, 992, 3), trade(990, 1))
     assert client.request("V", f"262=M1|263=0|264=0|267=3|269=0|269=1|269=4|{ALFA}") == [
-        "35=W|262=M1|55=ALFA|268=3|269=0|270=9.90|271=1|346=1|269=1|270=9.91|271=2|346=1|269=4|270=9.90|58=CONTINUED|",
-        "35=X|262=M1|268=1|279=0|269=1|55=ALFA|270=9.92|271=3|346=1|",
+        f"35=W|262=M1|55=ALFA|268=3|269=0|270=9.90|271=1|{AT}346=1|269=1|270=9.91|271=2|{AT}346=1|"
+        f"269=4|270=9.90|58=CONTINUED|",
+        f"35=X|262=M1|268=1|279=0|269=1|55=ALFA|270=9.92|271=3|{AT}346=1|",
     ]
 
 
@@ -334,9 +393,9 @@ def start_deep_snapshot() -> Client:
 
 def test_deep_snapshot_is_rendered_message_by_message_and_updates_follow_it() -> None:
     assert start_deep_snapshot().publish(level(Side.BUY, 988, 5)) == [
-        "35=X|262=M1|268=1|279=0|269=0|55=ALFA|270=9.89|271=1|346=1|58=CONTINUED|",
-        "35=X|262=M1|268=1|279=0|269=0|55=ALFA|270=9.88|271=1|346=1|",
-        "35=X|262=M1|268=1|279=1|269=0|55=ALFA|270=9.88|271=5|346=1|",
+        f"35=X|262=M1|268=1|279=0|269=0|55=ALFA|270=9.89|271=1|{AT}346=1|58=CONTINUED|",
+        f"35=X|262=M1|268=1|279=0|269=0|55=ALFA|270=9.88|271=1|{AT}346=1|",
+        f"35=X|262=M1|268=1|279=1|269=0|55=ALFA|270=9.88|271=5|{AT}346=1|",
     ]
 
 
@@ -349,8 +408,8 @@ def test_updates_without_room_wait_for_each_view_until_it_is_unsubscribed() -> N
         client.encoder.clear()
         assert client.subscriber.on_updates(updates, 1, NOW) == []
     assert client.request("V", "262=M1|263=2|") == [
-        "35=X|262=M2|268=1|279=0|269=0|55=ALFA|270=9.88|271=1|346=1|",
-        "35=X|262=M2|268=1|279=1|269=0|55=ALFA|270=9.88|271=2|346=1|",
+        f"35=X|262=M2|268=1|279=0|269=0|55=ALFA|270=9.88|271=1|{AT}346=1|",
+        f"35=X|262=M2|268=1|279=1|269=0|55=ALFA|270=9.88|271=2|{AT}346=1|",
     ]
 
 
@@ -376,7 +435,7 @@ def test_session_without_room_is_conflated_and_notified() -> None:
     assert client.read_due() == [
         "35=B|148=MARKET_DATA_CONFLATED|33=1|"
         "58=the session fell behind, so updates and trades were skipped; snapshots follow|",
-        "35=W|262=M1|55=ALFA|268=1|269=0|270=9.90|271=99|346=1|",
+        f"35=W|262=M1|55=ALFA|268=1|269=0|270=9.90|271=99|{AT}346=1|",
     ]
 
 
