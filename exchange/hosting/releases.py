@@ -13,7 +13,7 @@ from exchange.hosting.status_client import StatusClient
 from exchange.records.trading.rules import LATEST_RULES, Rules
 from exchange.telemetry.status import HostStatus, ProcessStatus
 
-PREVIOUS_RELEASE = Rules.RELEASE_1_4
+PREVIOUS_RELEASE = Rules.RELEASE_1_5
 _STORAGE_SERVICES = frozenset(("committer", "sequencer", INDEXER))
 
 

@@ -35,9 +35,9 @@ done
 ip link set lo up
 useradd --system {UNIT["User"]}
 runuser -u {UNIT["User"]} -- {ORDINAL} --version >/dev/null || exit {NO_ACCESS}
-mkdir -p /opt/ordinal-1/bin /opt/ordinal-1/share/ordinal /opt/ordinal-1.5.0/bin /etc/systemd/system
+mkdir -p /opt/ordinal-1/bin /opt/ordinal-1/share/ordinal /opt/ordinal-2.0.0/bin /etc/systemd/system
 ln -s {ORDINAL} /opt/ordinal-1/bin/ordinal
-ln -s {ORDINAL} /opt/ordinal-1.5.0/bin/ordinal
+ln -s {ORDINAL} /opt/ordinal-2.0.0/bin/ordinal
 ln -s {ROOT}/config/systemd /opt/ordinal-1/share/ordinal/systemd
 ln -s /opt/ordinal-1 /opt/ordinal
 

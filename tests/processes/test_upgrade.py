@@ -1,6 +1,6 @@
 """Upgrades a venue that an earlier release itself has written, with the commands of docs/venue/rolling-upgrade.md.
 
-The tests take the releases from the git history. They upgrade 1.4.0 during trading, and every release with a stop.
+The tests take the releases from the git history. They upgrade 1.5.0 during trading, and every release with a stop.
 """
 
 import os
@@ -53,7 +53,7 @@ WITHDRAWAL = {
     "reference": "wire-7",
     "operation": {"type": "withdrawal", "account": "DUNE", "amount": "100", "asset": "USD"},
 }
-TOO_OLD = "release 1.5 cannot run beside release 1.3, which runs in "
+TOO_OLD = "release 2.0 cannot run beside release 1.4, which runs in "
 
 
 def provide_release(commit: str, matcher_version: int, directory: Path) -> Iterator[Path]:
@@ -296,7 +296,8 @@ def test_every_command_of_the_guide_is_followed() -> None:
         pytest.param("release_1_2", signal.SIGTERM, id="1.2 stopped", marks=pytest.mark.soak),
         pytest.param("release_1_3", signal.SIGTERM, id="1.3 stopped", marks=pytest.mark.soak),
         pytest.param("release_1_4", signal.SIGTERM, id="1.4 stopped", marks=pytest.mark.soak),
-        pytest.param("release_1_4", signal.SIGKILL, id="1.4 killed", marks=pytest.mark.soak),
+        pytest.param("release_1_5", signal.SIGTERM, id="1.5 stopped", marks=pytest.mark.soak),
+        pytest.param("release_1_5", signal.SIGKILL, id="1.5 killed", marks=pytest.mark.soak),
     ],
 )
 async def test_upgrade_with_downtime(
@@ -323,7 +324,7 @@ async def test_upgrade_with_downtime(
     assert "command holds reference data that this version cannot read" in downgrade.stderr
     venue.output("audit", "--verify", str(tmp_path / "digests.txt"))
 
-    if release == "release_1_4":
+    if release == "release_1_5":
         data.rename(tmp_path / "upgraded")
         follow(venue, GO_BACK, old_release)
         with running_venue(data, config, old_release) as venue:
@@ -340,13 +341,13 @@ def check_old_command_cannot_activate(venue: RunningVenue, old_release: Path) ->
 
 
 @pytest.mark.soak
-def test_no_process_starts_beside_release_1_3(release_1_3: Path, tmp_path: Path) -> None:
-    with running_venue(tmp_path / "data", write_config(release_1_3, tmp_path), install(tmp_path, release_1_3)) as venue:
+def test_no_process_starts_beside_release_1_4(release_1_4: Path, tmp_path: Path) -> None:
+    with running_venue(tmp_path / "data", write_config(release_1_4, tmp_path), install(tmp_path, release_1_4)) as venue:
         install(tmp_path, ROOT)
         venue.kill("services")
         refusal, *_ = venue.wait_for_events("cannot start")
         assert refusal["reason"].startswith(TOO_OLD)
-        remedy = "; stop the whole venue and start it with release 1.5, or first upgrade every process to release 1.4 "
+        remedy = "; stop the whole venue and start it with release 2.0, or first upgrade every process to release 1.5 "
         assert remedy in refusal["reason"]
 
         decisions = records(venue, "command", "operator")
@@ -381,10 +382,10 @@ def restart_in_turn(venue: RunningVenue, names: list[str], flow: OrderFlow) -> N
         restart_process(venue, name)
 
 
-async def test_upgrade_during_trading(release_1_0: Path, release_1_4: Path, tmp_path: Path) -> None:
-    config = write_config(release_1_4, tmp_path, append=FLOW_INSTRUMENTS)
-    with running_venue(tmp_path / "data", config, install(tmp_path, release_1_4)) as venue:
-        history = await write_history(venue, release_1_4)
+async def test_upgrade_during_trading(release_1_0: Path, release_1_5: Path, tmp_path: Path) -> None:
+    config = write_config(release_1_5, tmp_path, append=FLOW_INSTRUMENTS)
+    with running_venue(tmp_path / "data", config, install(tmp_path, release_1_5)) as venue:
+        history = await write_history(venue, release_1_5)
         with trading(venue, release_1_0, nodes=1) as flow:
             begin_upgrade(venue)
             assert read_missing_steps(venue).startswith("restart gateway-1, activate matcher sym-1 ")
@@ -394,37 +395,26 @@ async def test_upgrade_during_trading(release_1_0: Path, release_1_4: Path, tmp_
             flow.wait_for_trades()
         venue.wait_for_events("rules adopted")
         await continue_history(venue, history)
-    assert [event["release"] for event in venue.events("rules adopted")] == ["1.5"]
-
-
-async def test_supervisor_of_1_5_starts_the_processes_of_this_release(release_1_5: Path, tmp_path: Path) -> None:
-    config = write_config(release_1_5, tmp_path)
-    with running_venue(tmp_path / "data", config, install(tmp_path, release_1_5)) as venue:
-        history = await write_history(venue, release_1_5)
-        install(tmp_path, ROOT)
-        for name in venue.pids():
-            restart_process(venue, name)
-            venue.wait_until_healthy()
-        await continue_history(venue, history)
+    assert [event["release"] for event in venue.events("rules adopted")] == ["2.0"]
 
 
 @pytest.mark.soak
-async def test_going_back_before_the_activation_loses_nothing(release_1_4: Path, tmp_path: Path) -> None:
-    config, data = write_config(release_1_4, tmp_path, append=FLOW_INSTRUMENTS), tmp_path / "data"
-    with running_venue(data, config, install(tmp_path, release_1_4)) as venue:
-        history = await write_history(venue, release_1_4)
-        with trading(venue, release_1_4, nodes=1) as flow:
+async def test_going_back_before_the_activation_loses_nothing(release_1_5: Path, tmp_path: Path) -> None:
+    config, data = write_config(release_1_5, tmp_path, append=FLOW_INSTRUMENTS), tmp_path / "data"
+    with running_venue(data, config, install(tmp_path, release_1_5)) as venue:
+        history = await write_history(venue, release_1_5)
+        with trading(venue, release_1_5, nodes=1) as flow:
             begin_upgrade(venue)
             names = ["sequencer", "gateway-1"]
             restart_in_turn(venue, names, flow)
 
-            install(tmp_path, release_1_4)
+            install(tmp_path, release_1_5)
             restart_in_turn(venue, [*names, "services"], flow)
             venue.wait_until_healthy()
             flow.wait_for_trades()
         venue.assert_no_role_failed()
         venue.assert_no_events("checkpoint rejected", "rules adopted")
-    follow(venue, CHECK, release_1_4)
+    follow(venue, CHECK, release_1_5)
     with running_venue(data, config) as venue:
         await continue_history(venue, history)
 
@@ -432,33 +422,33 @@ async def test_going_back_before_the_activation_loses_nothing(release_1_4: Path,
 @pytest.mark.soak
 @pytest.mark.parametrize(("layout", "gateways"), [("standard", ["gateway-1"]), ("low-latency", [])])
 async def test_going_back_after_the_activation_needs_only_a_stop(
-    release_1_4: Path, tmp_path: Path, layout: str, gateways: list[str]
+    release_1_5: Path, tmp_path: Path, layout: str, gateways: list[str]
 ) -> None:
-    config, data = write_config(release_1_4, tmp_path, append=FLOW_INSTRUMENTS), tmp_path / "data"
+    config, data = write_config(release_1_5, tmp_path, append=FLOW_INSTRUMENTS), tmp_path / "data"
     edit_config(config, ("[venue]\n", f'[venue]\nlayout = "{layout}"\n'))
-    with running_venue(data, config, install(tmp_path, release_1_4)) as venue:
-        history = await write_history(venue, release_1_4)
-        with trading(venue, release_1_4, nodes=1) as flow:
+    with running_venue(data, config, install(tmp_path, release_1_5)) as venue:
+        history = await write_history(venue, release_1_5)
+        with trading(venue, release_1_5, nodes=1) as flow:
             begin_upgrade(venue)
             restart_in_turn(venue, gateways, flow)
             activate_in_turn(venue, ACTIVATE.splitlines()[:1], flow)  # the last activation would end the upgrade
             flow.wait_for_trades()
-    with running_venue(data, config, release_1_4) as venue:
+    with running_venue(data, config, release_1_5) as venue:
         venue.wait_until_healthy()
-    follow(venue, CHECK, release_1_4)
+    follow(venue, CHECK, release_1_5)
     with running_venue(data, config) as venue:
         await continue_history(venue, history)
 
 
 @pytest.mark.soak
-def test_crash_does_not_complete_the_upgrade_and_a_late_downgrade_is_named(release_1_4: Path, tmp_path: Path) -> None:
-    config = write_config(release_1_4, tmp_path)
-    with running_venue(tmp_path / "data", config, install(tmp_path, release_1_4)) as venue:
+def test_crash_does_not_complete_the_upgrade_and_a_late_downgrade_is_named(release_1_5: Path, tmp_path: Path) -> None:
+    config = write_config(release_1_5, tmp_path)
+    with running_venue(tmp_path / "data", config, install(tmp_path, release_1_5)) as venue:
         begin_upgrade(venue)
         follow(venue, ACTIVATE)
         wait_for(lambda: read_missing_steps(venue), "restart gateway-1")
 
-        install(tmp_path, release_1_4)
+        install(tmp_path, release_1_5)
         last = venue.pids()["gateway-1"]
         venue.process.send_signal(signal.SIGSTOP)  # so that the process stays down until the monitor has seen that
         try:
@@ -471,24 +461,24 @@ def test_crash_does_not_complete_the_upgrade_and_a_late_downgrade_is_named(relea
         install(tmp_path, ROOT)
         restart_process(venue, "gateway-1")
         venue.wait_until_healthy()
-        install(tmp_path, release_1_4)
+        install(tmp_path, release_1_5)
         restart_process(venue, "gateway-1")
-        problem = "the venue has the rules of release 1.5, but an earlier release runs in gateway-1; "
+        problem = "the venue has the rules of release 2.0, but an earlier release runs in gateway-1; "
         assert wait_until(venue.health, lambda health: problem in str(health))["status"] != "ok"
 
 
 @pytest.mark.soak
-async def test_cluster_is_upgraded_node_by_node_while_it_trades(release_1_4: Path, tmp_path: Path) -> None:
-    config = write_config(release_1_4, tmp_path, CLUSTER, FLOW_INSTRUMENTS)
-    with running_venue(tmp_path / "data", config, install(tmp_path, release_1_4)) as venue:
-        history, nodes = await write_history(venue, release_1_4), list_nodes(venue)
-        with trading(venue, release_1_4, nodes=3) as flow:
+async def test_cluster_is_upgraded_node_by_node_while_it_trades(release_1_5: Path, tmp_path: Path) -> None:
+    config = write_config(release_1_5, tmp_path, CLUSTER, FLOW_INSTRUMENTS)
+    with running_venue(tmp_path / "data", config, install(tmp_path, release_1_5)) as venue:
+        history, nodes = await write_history(venue, release_1_5), list_nodes(venue)
+        with trading(venue, release_1_5, nodes=3) as flow:
             install(tmp_path, ROOT)
             nodes["n1"] = restart_node(venue, nodes["n1"])
             wait_until(lambda: "restart gateway-2" in read_missing_steps(venue))
             flow.wait_for_trades()
 
-            install(tmp_path, release_1_4)  # until the activation, the operator can go back
+            install(tmp_path, release_1_5)  # until the activation, the operator can go back
             nodes["n1"] = restart_node(venue, nodes["n1"])
             venue.wait_until_healthy()
             flow.wait_for_trades()
@@ -514,10 +504,10 @@ async def test_cluster_is_upgraded_node_by_node_while_it_trades(release_1_4: Pat
 
 
 @pytest.mark.soak
-async def test_upgrade_goes_on_after_the_only_running_matcher_is_lost(release_1_4: Path, tmp_path: Path) -> None:
-    config = write_config(release_1_4, tmp_path, CLUSTER)
-    with running_venue(tmp_path / "data", config, install(tmp_path, release_1_4)) as venue:
-        history, nodes = await write_history(venue, release_1_4), list_nodes(venue)
+async def test_upgrade_goes_on_after_the_only_running_matcher_is_lost(release_1_5: Path, tmp_path: Path) -> None:
+    config = write_config(release_1_5, tmp_path, CLUSTER)
+    with running_venue(tmp_path / "data", config, install(tmp_path, release_1_5)) as venue:
+        history, nodes = await write_history(venue, release_1_5), list_nodes(venue)
         install(tmp_path, ROOT)
         restart_node(venue, nodes["n1"])
         wait_until(lambda: "activate matcher sym-1" in read_missing_steps(venue))
@@ -553,7 +543,7 @@ def run_activate(venue: RunningVenue, *arguments: str) -> tuple[int, str]:
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("release", ["1.0", "1.1", "1.2", "1.3"])
+@pytest.mark.parametrize("release", ["1.0", "1.1", "1.2", "1.3", "1.4"])
 async def test_older_cluster_is_upgraded_only_all_at_once(
     request: pytest.FixtureRequest, tmp_path: Path, release: str
 ) -> None:
@@ -566,15 +556,15 @@ async def test_older_cluster_is_upgraded_only_all_at_once(
         wait_until(lambda: not Path(f"/proc/{pid}/cwd").exists())
         options = "--node", "n1", "--data", str(data / "n1"), "--port-base", str(venue.port_base)
         refused = ordinal("run", str(config), *options)
-        assert (refused.returncode, TOO_OLD.replace("1.3", release) in refused.stderr) == (2, True), refused.stderr
+        assert (refused.returncode, TOO_OLD.replace("1.4", release) in refused.stderr) == (2, True), refused.stderr
     await upgrade_stopped_cluster(data, config, history)
 
 
 @pytest.mark.soak
-async def test_cluster_of_the_previous_release_is_upgraded_with_a_stop(release_1_4: Path, tmp_path: Path) -> None:
-    config, data = write_config(release_1_4, tmp_path, CLUSTER), tmp_path / "data"
-    with running_venue(data, config, release_1_4) as venue:
-        history = await write_history(venue, release_1_4)
+async def test_cluster_of_the_previous_release_is_upgraded_with_a_stop(release_1_5: Path, tmp_path: Path) -> None:
+    config, data = write_config(release_1_5, tmp_path, CLUSTER), tmp_path / "data"
+    with running_venue(data, config, release_1_5) as venue:
+        history = await write_history(venue, release_1_5)
     await upgrade_stopped_cluster(data, config, history)
 
 
@@ -625,7 +615,7 @@ def test_ingestion_books_each_fill_once_across_both_upgrades(release_1_0: Path, 
             check_books(member, exec_ids, fills, positions=["ALFA 29 0", "RAIN 0 60"])
 
 
-@pytest.mark.parametrize("release", soak_after(1, [f"release_1_{minor}" for minor in range(5)]))
+@pytest.mark.parametrize("release", soak_after(1, [f"release_1_{minor}" for minor in range(6)]))
 def test_old_clients_work_with_this_release(request: pytest.FixtureRequest, tmp_path: Path, release: str) -> None:
     old_release = request.getfixturevalue(release)
     with running_venue(tmp_path / "data", write_config(old_release, tmp_path)) as venue:

@@ -25,6 +25,7 @@ from exchange.records.registry import decode_record
 from exchange.records.tables import Table, flatten_annotation, list_keys
 from exchange.records.trading import entities
 from exchange.records.trading.additions import find_required_rules, list_gates
+from exchange.records.trading.rules import Rules
 from exchange.runtime.times import DAY_NS
 from ordinal.cli.app import run_command
 from ordinal.web.public_api import run_tape_query
@@ -40,6 +41,8 @@ from tests.tidy.sources import ROOT
 
 PARTITIONS = ("sym-1", "sym-2", "user-1", "user-2", "clearing", "command", "session")
 SINCE_1_3 = RELEASES[RELEASES.index("1.3.0") :]
+RULES = sorted(Rules)
+"""Those of each golden log, and then of any release that has none yet."""
 FIRST_VOLUMES = {"ALFA": 120, "GAMA": 7, "RAIN": 100}
 VOLUMES = {"1.0.0": FIRST_VOLUMES, "1.1.0": FIRST_VOLUMES | {"BETA": 1, "SNOW": 100}}
 VOLUMES["1.2.0"] = VOLUMES["1.1.0"] | {"EPSI": 2, "HAIL": 180}
@@ -110,13 +113,14 @@ def list_used(value: object) -> Iterator[str]:
 def test_the_log_formats_name_everything_that_each_release_adds(tmp_path: Path) -> None:
     pages = [*(unpack(name, tmp_path) / "records.md" for name in RELEASES), ROOT / "docs/reference/records.md"]
     sections = (ROOT / "docs/reference/formats.md").read_text().split("\n#")
-    for minor, (earlier, later) in enumerate(pairwise(map(list_documented, pages)), 1):
-        text = "".join(it for it in sections if it.startswith(f"## Additions of release 1.{minor}\n"))
+    for index, (earlier, later) in enumerate(pairwise(map(list_documented, pages)), 1):
+        release = RULES[index].release if index < len(RULES) else "after the last member of Rules"
+        text = "".join(it for it in sections if it.startswith(f"## Additions of release {release}\n"))
         added = later - earlier
         for name in added:
             structure, _, key = name.partition(".")
             mention = f"(records.md#{structure.lower()})" if structure in added else f"`{key}`"
-            assert mention in text, f"the additions of release 1.{minor} lack {name}"
+            assert mention in text, f"the additions of release {release} lack {name}"
 
 
 def read_choices(rows: list[str]) -> dict[str, set[str]]:
@@ -129,20 +133,20 @@ def test_each_key_and_choice_of_an_entity_waits_for_the_rules_of_its_release(tmp
     pages = [read_tables(unpack(name, tmp_path) / "records.md") for name in RELEASES]
     for model in (it for it in Table.__subclasses__() if it.__module__ == entities.__name__):
         released = [read_choices(page.get(model.__name__, [])) for page in pages]
-        # The number of releases that lack something is the minor number of the release that adds it.
+        # The number of releases that lack something is the index of the rules that add it.
         model_added = sum(not keys for keys in released)
         for name, key in list_keys(model).items():
             key_added = sum(name not in keys for keys in released)
-            gates = [gate.rules.release for gate in list_gates(key) if gate.only is None]
-            expected = [f"1.{key_added}"] if key_added > model_added else []
-            assert gates == expected, f"{model.__name__}.{name} needs Since(Rules.RELEASE_1_{key_added})"
+            gates = [gate.rules for gate in list_gates(key) if gate.only is None]
+            expected = [RULES[key_added]] if key_added > model_added else []
+            assert gates == expected, f"{model.__name__}.{name} needs Since(Rules.{RULES[key_added].name})"
             literals = (part for part in flatten_annotation(key.annotation) if get_origin(part) is Literal)
             for choice in (choice for part in literals for choice in get_args(part)):
                 added = sum(json.dumps(choice) not in keys.get(name, ()) for keys in released)
                 if added > key_added:
                     required = find_required_rules(key, (choice,) if key.is_list else choice)
-                    remedy = f"Since(Rules.RELEASE_1_{added}, only=...)"
-                    assert required.release == f"1.{added}", f"{model.__name__}.{name} = {choice!r} needs {remedy}"
+                    remedy = f"Since(Rules.{RULES[added].name}, only=...)"
+                    assert required == RULES[added], f"{model.__name__}.{name} = {choice!r} needs {remedy}"
 
 
 @pytest.mark.long

@@ -211,8 +211,8 @@ async def test_existing_venue_adopts_the_latest_rules_once_every_reader_knows_th
         await writer.reconcile(peer)
         before = len(await peer.read("sym-1", "refdata"))
         adopt = partial(adopt_latest_rules, peer, writer, is_start=True)
-        old_status = partial(HostStatus, ready=True, services={}, known_rules=5)
-        waiting = "the rules of release 1.0 still apply; those of 1.5 follow once you "
+        old_status = partial(HostStatus, ready=True, services={}, known_rules=6)
+        waiting = "the rules of release 1.0 still apply; those of 2.0 follow once you "
 
         too_old = await serve_status(run / "sequencer.sock", "sequencer", partial(old_status, known_rules=1))
         with closing(too_old), pytest.raises(UsageError, match=r"beside release 1\.0, which runs in sequencer; stop"):
@@ -227,13 +227,13 @@ async def test_existing_venue_adopts_the_latest_rules_once_every_reader_knows_th
                 await activate(peer)
                 assert await adopt() == waiting + "restart gateway-1"
             assert (await adopt(is_start=False)).startswith(waiting + "start gateway-1, start matcher-a, ")
-            with closing(await serve_status(run / "gateway-1.sock", "gateway-1", partial(old_status, known_rules=6))):
+            with closing(await serve_status(run / "gateway-1.sock", "gateway-1", partial(old_status, known_rules=7))):
                 assert [await adopt(), await adopt()] == [None, None]
         published = [*map(decode_reference_data, (await peer.read("sym-1", "refdata"))[before:])]
-    why = "rules of release 1.5"
+    why = "rules of release 2.0"
     assert published == [
         LimitSet("remembered_order_days", 4),
-        LimitSet("rules", 6, why=why),
+        LimitSet("rules", 7, why=why),
         ParticipantSet(dune, why=why),
     ]
 
@@ -533,7 +533,7 @@ async def test_safe_mode_is_refused_only_beside_a_process_that_is_too_old(
         ):
             await enter()
         assert await fetch_safe_mode(VENUE, tmp_path) is None
-        with closing(await serve_status(socket, "gateway-1", partial(status, known_rules=5))):
+        with closing(await serve_status(socket, "gateway-1", partial(status, known_rules=6))):
             await enter()
         assert await fetch_safe_mode(VENUE, tmp_path) is not None
 
