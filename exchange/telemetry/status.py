@@ -47,8 +47,6 @@ class ProcessStatus(Struct, kw_only=True):
     """How its installed files have changed since it started, if they have."""
     certificate_problems: dict[str, str] = {}
     """What is wrong with the TLS certificate of a service's ports, by code."""
-    certificate_problem: str = ""
-    """What release 1.4 reports instead: why clients reject the certificate, or soon will."""
 
 
 # --- sequencers and committers

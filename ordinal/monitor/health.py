@@ -592,7 +592,7 @@ def _check_certificates(polled: Mapping[str, PollResult], nodes: Mapping[str, st
     findings = {}
     for process, result in polled.items():
         services = result.status.services.values() if isinstance(result.status, HostStatus) else [result.status]
-        texts = {code: text for it in services if it is not None for code, text in _list_certificate_problems(it)}
+        texts = {code: text for it in services if it is not None for code, text in it.certificate_problems.items()}
         if texts:
             # A later release may have a code that this one does not know.
             codes = {code: Code.__members__.get(code, Code.CERTIFICATE_NOT_LOADED) for code in texts}
@@ -600,13 +600,6 @@ def _check_certificates(polled: Mapping[str, PollResult], nodes: Mapping[str, st
             problems = tuple(Problem(codes[code], text, subject=subject) for code, text in texts.items())
             findings[process] = Finding(f"{process} certificate", problems)
     return findings
-
-
-def _list_certificate_problems(status: ProcessStatus) -> list[tuple[str, str]]:
-    """Return the code and the text of each problem. A process of release 1.4 reports only a text."""
-    if text := status.certificate_problem:
-        return [(Code.CERTIFICATE_EXPIRING if " expires at " in text else Code.CERTIFICATE_INVALID, text)]
-    return list(status.certificate_problems.items())
 
 
 def _check_clock(polled: Mapping[str, PollResult]) -> Finding | None:

@@ -6,7 +6,7 @@ from dataclasses import replace
 from functools import partial
 
 import pytest
-from msgspec import convert, structs, to_builtins
+from msgspec import structs, to_builtins
 
 from exchange.hosting.polling import PollResult
 from exchange.hosting.process_config import CommitterEntry, Role
@@ -79,23 +79,6 @@ def test_process_of_release_1_4_that_has_started_later_is_named() -> None:
     health = evaluate_with(partial(run_release, 5))
     assert (health.status, [check.name for check in unhealthy(health)]) == ("degraded", ["installation"])
     assert unhealthy(health)[0].reason.startswith("release 2.0 cannot run beside release 1.4, which runs in gateway-1;")
-
-
-@pytest.mark.parametrize(
-    ("verb", "status", "code"),
-    [("expires", "degraded", "CERTIFICATE_EXPIRING"), ("expired", "failed", "CERTIFICATE_INVALID")],
-)
-def test_certificate_problem_of_release_1_4_is_reported(verb: str, status: str, code: str) -> None:
-    text = f"its TLS certificate {verb} at 2027-01-01 00:00 UTC; renew it, and restart the process"
-
-    def report_problem(results: Round, now: float) -> None:
-        gateway = results["gateway-1"].status
-        document = to_builtins(gateway) | {"certificate_problem": text}
-        results["gateway-1"] = PollResult(convert(document, type(gateway)), "", now)
-
-    health = evaluate_with(report_problem)
-    assert (health.status, [cause.code for cause in health.causes]) == (status, [code])
-    assert [check.reason for check in health.checks if check.name == "gateway-1 certificate"] == [text]
 
 
 def test_idle_venue_is_ok_with_a_check_per_partition_replica_and_gateway() -> None:
