@@ -192,7 +192,7 @@ async def test_new_venue_has_the_latest_rules_before_anything_else(
     async with running("local", tmp_path, monkeypatch):
         await publish_reference_data(VENUE, tmp_path)
         async with operator_peer(VENUE, tmp_path) as peer:
-            assert decode_reference_data((await peer.read("sym-2", "refdata"))[0]) == LimitSet("rules", 6)
+            assert decode_reference_data((await peer.read("sym-2", "refdata"))[0]) == LimitSet("rules", 7)
 
 
 async def test_existing_venue_adopts_the_latest_rules_once_every_reader_knows_them(
