@@ -18,8 +18,10 @@ from typing import Any
 import aiohttp
 import uvloop
 
-from bench.machine import read_cpu_us, read_resident_mib
+from bench.latency import tabulate
+from bench.machine import ROOT, read_cpu_us, read_resident_mib
 from bench.options import Options
+from bench.venues import check_out, ordinal_command
 from docs.generators.figures import Cell, Table
 from tests.kit.running_game import CASES, RunningGame
 from tests.kit.running_venue import VenueError
@@ -30,12 +32,13 @@ _LIMIT_REJECTS = ("POSITION_LIMIT",)
 
 
 class _Player:
-    def __init__(self, http: aiohttp.ClientSession, number: int) -> None:
+    def __init__(self, http: aiohttp.ClientSession, number: int, subscription: dict[str, object]) -> None:
         self.name = f"Player {number}"
         self.order_ms: list[float] = []
         self.poll_ms: list[float] = []
         self.accepted: set[str] = set()
         self._http = http
+        self._subscription = subscription
         self._random = random.Random(number)
         self._token = ""
 
@@ -52,7 +55,7 @@ class _Player:
 
     async def watch(self) -> None:
         """Read what the screen shows, until cancelled."""
-        book = self._follow("stream", {"type": "subscribe", "symbol": _SYMBOL, "depth": 5})
+        book = self._follow("stream", self._subscription)
         events = self._follow("member/stream", {"type": "authenticate", "token": self._token})
         await asyncio.gather(book, events, self._poll())
 
@@ -101,15 +104,25 @@ class _Player:
 
 def measure(options: Options, scratch: Path) -> list[Table]:
     """Return the figures. Raise VenueError if a request fails, an order is lost or a result is wrong."""
-    with RunningGame(scratch / "data", CASES / "estimate.toml") as game:
-        rows = uvloop.run(_play(game, options.resize(ORDERS_EACH, 2)))
-    return [Table(f"{PLAYERS} players, each with one order a second", ["Measure", "Value"], rows)]
+    trees, columns = {"Value": ROOT}, {}
+    if options.baseline:
+        trees[f"Value at {options.baseline}"] = check_out(options.baseline, scratch / "baseline")
+    for number, (name, tree) in enumerate(trees.items()):
+        with RunningGame(scratch / f"data-{number}", CASES / "estimate.toml", program=ordinal_command(tree)) as game:
+            columns[name] = dict(uvloop.run(_play(game, options.resize(ORDERS_EACH, 2), _read_subscription(tree))))
+    return [tabulate(options, f"{PLAYERS} players, each with one order a second", columns)]
 
 
-async def _play(game: RunningGame, orders_each: int) -> list[list[Cell]]:
+def _read_subscription(tree: Path) -> dict[str, object]:
+    """Return the message with which a source tree's pages subscribe to the book."""
+    script = (tree / "ordinal" / "web" / "console" / "static" / "feed.js").read_text()
+    return {"type": "subscribe", "symbol": _SYMBOL, "depth": 5} | ({"slow": True} if "slow: true" in script else {})
+
+
+async def _play(game: RunningGame, orders_each: int, subscription: dict[str, object]) -> list[list[Cell]]:
     async with AsyncExitStack() as stack:
         sessions = [await stack.enter_async_context(aiohttp.ClientSession(game.url)) for _ in range(PLAYERS)]
-        players = [_Player(http, number) for number, http in enumerate(sessions)]
+        players = [_Player(http, number, subscription) for number, http in enumerate(sessions)]
         pids = await asyncio.to_thread(game.venue.pids)
         join_s = await _time(asyncio.gather(*(player.join(game.join_code) for player in players)))
         async with asyncio.TaskGroup() as screens:

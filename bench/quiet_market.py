@@ -19,13 +19,12 @@ from bench.rounds import WORST_ROUND, Statistic, split_into_rounds, summarize_ro
 from bench.targets import DEADLINE_S, paused_collector, start_venue
 from bench.venues import check_out
 from docs.generators.figures import Cell, Table
-from exchange.market_data.feed import MarketDataLimits
 from tests.kit.configs import DISTANT_DAY_END, write_demo
 from tests.kit.fix_client import FixClient
 from tests.kit.running_venue import RunningVenue, VenueError
 
 ROUND_ORDERS, WARM_UP_ORDERS = 20, 2
-QUIET_S = 2 * MarketDataLimits().conflation_ms / 1000
+QUIET_S = 0.2
 """The shortest time from a book update to the next order of the same venue."""
 _GAP_S = 0.02, 0.07
 """The pause before any order. It is random, so that orders meet the venues' timers at every phase."""

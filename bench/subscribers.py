@@ -1,14 +1,14 @@
 """Market data subscribers in a subprocess. They parse nothing until a round has ended, so they use little CPU."""
 
 import asyncio
-import calendar
+import gc
 import json
+import random
 import re
 import sys
 import time
 from collections import Counter
 from collections.abc import Iterator
-from datetime import datetime
 
 import aiohttp
 import msgspec
@@ -23,8 +23,9 @@ BID, OFFER, TRADE = b"0", b"1", b"2"
 _MESSAGE = re.compile(rb"\x0135=(.)(\x01.*?\x01)10=\d{3}\x01", re.DOTALL)
 _SYMBOL = re.compile(rb"\x0155=([^\x01]+)")
 _LEVEL = re.compile(rb"\x01269=([01])\x01(?:55=[^\x01]+\x01)?270=([^\x01]+)(?:\x01271=(\d+)\x01346=(\d+))?")
-_TRADE_TIME = re.compile(rb"\x01272=(\d{8})\x01273=([\d:]{8})(\.\d+)")
+_TRADE_ID = re.compile(rb"\x01278=([^\x01]+)")
 _QUIET_S = 0.3
+_MAX_SAMPLES = 100_000
 
 Levels = tuple[tuple[str, str, int], ...]
 """Price, quantity and orders of each level, best first."""
@@ -33,14 +34,14 @@ Books = tuple[tuple[Levels, Levels], ...]
 
 
 class RoundReport(msgspec.Struct):
-    """The subscribers' distinct books with their counts, and the delay of each trade by protocol."""
+    """The subscribers' distinct books with their counts, and by protocol the lead of each fill over each subscriber."""
 
     books: list[tuple[Books, int]]
-    delays_ns: dict[str, list[int]]
+    leads_ns: dict[str, list[int]]
 
 
 class Subscriber(LoadSession):
-    """Stores messages with their arrival time on the wall clock, which the venue's timestamps use too."""
+    """Stores messages with their arrival time on the monotonic clock, which all processes share."""
 
     def __init__(self, comp_id: str) -> None:
         super().__init__(comp_id)
@@ -63,7 +64,7 @@ class Subscriber(LoadSession):
         if not self.logged_on.done():
             self._handle_administrative(data)
             return
-        self.arrivals.append((time.time_ns(), data))
+        self.arrivals.append((time.perf_counter_ns(), data))
         if b"\x01112=" in data:
             self._write_administrative("0", f"112={TEST_REQUEST_ID.findall(data)[-1].decode()}\x01")
 
@@ -77,9 +78,12 @@ class Subscriber(LoadSession):
                 elif msg_type not in b"01":
                     raise LoadError(f"{self.comp_id}: unexpected MsgType {msg_type.decode()}: {body!r}")
 
-    def apply_messages(self) -> None:
-        """Update the books. Raise LoadError if a message leaves an invalid book."""
-        for _, body in self.read_messages():
+    def apply_messages(self) -> dict[str, int]:
+        """Update the books, and return each new trade's arrival time by ID. Raise LoadError for an invalid book."""
+        trades: dict[str, int] = {}
+        for arrival_ns, body in self.read_messages():
+            if b"\x01279=" in body:  # a snapshot repeats the last trade
+                trades |= {trade_id.decode(): arrival_ns for trade_id in _TRADE_ID.findall(body)}
             symbol = _SYMBOL.search(body)[1]
             for side, price, quantity, orders in _LEVEL.findall(body):
                 if quantity:
@@ -89,6 +93,7 @@ class Subscriber(LoadSession):
             bids, asks = self._levels[symbol, BID], self._levels[symbol, OFFER]
             if max(len(bids), len(asks)) > DEPTH or (bids and asks and max(bids) >= min(asks)):
                 raise LoadError(f"{self.comp_id}: the book of {symbol.decode()} is crossed or too deep")
+        return trades
 
     @property
     def books(self) -> Books:
@@ -100,26 +105,26 @@ class Subscriber(LoadSession):
         return tuple(zip(sides[::2], sides[1::2], strict=True))
 
 
-def _measure_delays(probe: Subscriber) -> list[int]:
-    """Return the time from the sequencing of each aggressive order to the arrival of its trade."""
-    return [
-        arrival_ns
-        - int((calendar.timegm(time.strptime((date + clock).decode(), "%Y%m%d%H:%M:%S")) + float(part)) * 1e9)
-        for arrival_ns, body in probe.read_messages()
-        for date, clock, part in _TRADE_TIME.findall(body)
-    ]
+def _measure_leads(fills: dict[str, int], trades: dict[str, int]) -> list[int]:
+    """Return the time from each fill to its trade, given their arrival times. Raise LoadError if they do not match."""
+    if fills.keys() != trades.keys():
+        raise LoadError(f"members received {len(fills):,} trades, but a subscriber had {len(trades):,}")
+    return [trades[trade_id] - fill_ns for trade_id, fill_ns in fills.items()]
 
 
-async def _follow_websocket(host: str, port: int, delays: list[int]) -> None:
-    """Append the same delays for the WebSocket, until cancelled."""
+async def _follow_websocket(host: str, port: int, arrivals: list[tuple[int, str]]) -> None:
+    """Append each message with its arrival time, until cancelled."""
     async with aiohttp.ClientSession() as http, http.ws_connect(f"http://{host}:{port}/api/v1/stream") as stream:
         for symbol in SYMBOLS:
             await stream.send_json({"type": "subscribe", "symbol": symbol, "depth": DEPTH})
         async for frame in stream:
-            arrival_ns, message = time.time_ns(), json.loads(frame.data)
-            if message["type"] == "update":
-                times = (datetime.fromisoformat(trade["time"]).timestamp() for trade in message["trades"])
-                delays += [arrival_ns - int(seconds * 1e9) for seconds in times]
+            arrivals.append((time.perf_counter_ns(), frame.data))  # noqa: PERF401 (the stream has no end)
+
+
+def _take_websocket_trades(arrivals: list[tuple[int, str]]) -> dict[str, int]:
+    messages = [(arrival_ns, json.loads(text)) for arrival_ns, text in arrivals]
+    arrivals.clear()
+    return {trade["id"]: at for at, message in messages if message["type"] == "update" for trade in message["trades"]}
 
 
 async def _wait_until_quiet(sessions: list[Subscriber]) -> None:
@@ -132,27 +137,33 @@ async def _wait_until_quiet(sessions: list[Subscriber]) -> None:
 
 
 async def _main(host: str, port: int, http_port: int, comp_ids: list[str]) -> None:
-    """Subscribe the last session to trades and the others to books. Print a RoundReport for each line of input."""
-    sessions, websocket_delays = [], []
-    following = asyncio.create_task(_follow_websocket(host, http_port, websocket_delays))
+    """Subscribe, and print a RoundReport for each line of input, which has the arrival times of a round's fills."""
+    sessions, websocket_arrivals = [], []
+    following = asyncio.create_task(_follow_websocket(host, http_port, websocket_arrivals))
     for comp_id in comp_ids:
         sessions.append(session := await connect(Subscriber(comp_id), host, port))
         await session.logged_on
-        session.subscribe(*((TRADE,) if comp_id == comp_ids[-1] else (BID, OFFER)))
-    *subscribers, probe = sessions
-    while await asyncio.to_thread(sys.stdin.buffer.readline):
+        session.subscribe(BID, OFFER, TRADE)
+    gc.disable()
+    while line := await asyncio.to_thread(sys.stdin.buffer.readline):
+        fills, fix_leads = json.loads(line), []
         await _wait_until_quiet(sessions)
         for session in sessions:
             if session.failure is not None:
                 raise LoadError(session.failure)
             session.send_heartbeat()  # between rounds, so that no heartbeat is due during one
-        for subscriber in subscribers:
-            subscriber.apply_messages()
-        books = Counter(subscriber.books for subscriber in subscribers)
-        report = RoundReport(list(books.items()), {"FIX": _measure_delays(probe), "WebSocket": websocket_delays})
-        print(msgspec.json.encode(report).decode(), flush=True)
-        websocket_delays.clear()
+        for session in sessions:
+            fix_leads += _measure_leads(fills, session.apply_messages())
+        leads = {
+            "FIX": random.sample(fix_leads, min(len(fix_leads), _MAX_SAMPLES)),
+            "WebSocket": _measure_leads(fills, _take_websocket_trades(websocket_arrivals)),
+        }
+        books = Counter(session.books for session in sessions)
+        print(msgspec.json.encode(RoundReport(list(books.items()), leads)).decode(), flush=True)
     following.cancel()
+    for session in sessions:
+        session.close()
+    await asyncio.sleep(_QUIET_S)  # the same sessions may log on again at once
 
 
 if __name__ == "__main__":

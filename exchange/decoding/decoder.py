@@ -133,14 +133,18 @@ class DecoderSpec:
     """Every partition of a kind, or one partition by name."""
     outputs: tuple[OutputStreams, ...]
     read_level: ReadLevel = ReadLevel.SETTLED
-    batched: bool = False
-    """Whether input arrives once per `delivery_interval_ms`. Set it unless a client waits for the output."""
+    max_interval_ms: int | None = 0
+    """Caps the venue's `delivery_interval_ms` for the input: 0 if an order waits for the output, None for no cap."""
     snapshot_mode: SnapshotMode = SnapshotMode.IN_PROCESS
     required: bool = True
     """Whether a venue with its input and output partitions must run it.
 
     Health is `failed` while a required pair is down, except that a market can trade without clearing.
     """
+
+    def limit_interval(self, venue_interval_ms: int) -> int:
+        """Return the delivery interval of the input in milliseconds, given the venue's `delivery_interval_ms`."""
+        return venue_interval_ms if self.max_interval_ms is None else min(venue_interval_ms, self.max_interval_ms)
 
     def __post_init__(self) -> None:
         # A new epoch may discard unsettled input, but not its effects in another partition (architecture, rule 3).

@@ -119,7 +119,7 @@ class DecoderDriver:
             self._resumed_at,
             wants=self._wants,
             interval_ms=self._interval_ms,
-            replica_group="" if self._interval_ms else self.decoder.kind,
+            replica_group=self.decoder.kind,
         )
 
     def _wants(self, stream: str) -> bool:

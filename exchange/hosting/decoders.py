@@ -56,6 +56,9 @@ def _create_projection(name: str, entry: ProjectionEntry) -> Decoder:
     return Projection(name, entry)
 
 
+MARKET_DATA_INTERVAL_MS = 5
+"""The delivery interval of the market data decoders. It bounds how often a busy partition wakes them and the feeds."""
+
 DECODERS = (
     DecoderSpec(
         kind="matcher",
@@ -87,7 +90,7 @@ DECODERS = (
         factory=_create_clearing_partitioner,
         input=PartitionKind.SYMBOL,
         outputs=(OutputStreams(trades_stream("{source}"), into=PartitionKind.CLEARING),),
-        batched=True,
+        max_interval_ms=None,
     ),
     DecoderSpec(
         kind="risk",
@@ -101,7 +104,7 @@ DECODERS = (
         factory=_create_market_data_decoder,
         input=PartitionKind.SYMBOL,
         outputs=(OutputStreams(market_data.STREAM, optional=True),),
-        batched=True,
+        max_interval_ms=MARKET_DATA_INTERVAL_MS,
         snapshot_mode=SnapshotMode.FORKED,
         required=False,
     ),

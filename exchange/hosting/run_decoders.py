@@ -232,7 +232,7 @@ def _build_driver(config: ProcessConfig, role: Role, clients: dict[str, StreamCl
         clients=clients,
         limits=config.limits.select(CheckpointLimits),
         encode=encode_in_child if spec.snapshot_mode is SnapshotMode.FORKED else encode_in_process,
-        interval_ms=stream_limits.delivery_interval_ms if spec.batched else 0,
+        interval_ms=spec.limit_interval(stream_limits.delivery_interval_ms),
         # A delivery of busts or function calls can take longer than hang_timeout_s.
         on_progress=partial(mark_progress, config.status_path),
         has_ticks=_has_ticks,

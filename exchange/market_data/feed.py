@@ -1,7 +1,10 @@
-"""The market data feed of a process: follows the `market-data` streams and publishes conflated updates to listeners.
+"""The market data feed of a process: follows the `market-data` streams and publishes their updates to listeners.
 
 The FIX port and the WebSocket API each use one. The feed changes its state only while it calls its listeners, so a
 snapshot taken at any other time joins the next update exactly.
+
+The feed does not wait until these records are settled, which would cost a sync for each update. The decoder computes
+them from the settled tape, so it writes the same records again if a crash loses them (architecture, rule 3).
 """
 
 import asyncio
@@ -12,6 +15,7 @@ from functools import partial
 
 from exchange.decoding.checkpoints.restore import restore_latest_parts
 from exchange.market_data.state import STATE_PARTS, InstrumentState, MarketState, restore_state
+from exchange.market_data.update_timer import UpdateTimer
 from exchange.market_data.updates import InstrumentUpdate, apply_records
 from exchange.records.platform.venue_time import MAX_CLOCK_STEP_NS
 from exchange.records.positions import End, Position, StreamEnd
@@ -26,8 +30,8 @@ from exchange.records.trading.market_data import (
     decode_market_data,
 )
 from exchange.records.trading.phases import TradingPhase
-from exchange.runtime.times import MILLISECOND_NS, Instant, MonotonicNs, MonotonicSeconds, UtcNs
-from exchange.streams.api import SETTLED, Detail, ReadGapError, ReadRun, StreamClient, retry_until_connected
+from exchange.runtime.times import MILLISECOND_NS, Instant, MonotonicNs, UtcNs
+from exchange.streams.api import SEQUENCED, Detail, ReadGapError, ReadRun, StreamClient, retry_until_connected
 from exchange.telemetry.log import logger
 
 log = logger()
@@ -35,10 +39,6 @@ log = logger()
 Listener = Callable[[Mapping[str, InstrumentUpdate]], None]
 """Receives the updates by symbol. It must use them before it returns, and must not block."""
 
-UPDATE_PERCENT = 20
-"""The listeners' share of the time. Beyond it, updates are conflated for longer, so that commands and orders get by."""
-_LONGEST_INTERVAL_S = 1.0
-"""The longest interval that this share can cause."""
 _MAX_PENDING_RECORDS = 10_000
 """A backlog of this size is published without waiting for the conflation interval."""
 
@@ -47,14 +47,14 @@ _MAX_PENDING_RECORDS = 10_000
 class MarketDataLimits:
     """Each name gives its unit."""
 
-    conflation_ms: int = 100
-    """Minimum interval between updates. Changes to a price level within it are netted. Every trade is sent."""
+    conflation_ms: int = 0
+    """Minimum interval between updates. With 0, changes to a price level are netted only if the load demands it."""
     market_data_stale_ms: int = 5_000
     """Age of a partition's latest market data record at which subscribers are notified that its books are stale."""
 
 
 class MarketDataFeed:
-    """The public state of every instrument, from settled records.
+    """The public state of every instrument, from the settled tape.
 
     Add to and remove from `listeners` at any time. `markets` has the state of each partition that has been loaded.
     """
@@ -63,8 +63,7 @@ class MarketDataFeed:
         self._clients = clients
         self.limits = limits
         self._readers: dict[str, _PartitionReader] = {}
-        self._timer: asyncio.TimerHandle | None = None
-        self._next_publish_s: MonotonicSeconds = 0.0
+        self._timer = UpdateTimer(self._publish, limits.conflation_ms)
         self.markets: dict[str, MarketState] = {}
         self.instruments: dict[str, InstrumentState] = {}
         """By symbol, in the order of loading. An instrument that has moved has the state of its latest partition."""
@@ -83,7 +82,7 @@ class MarketDataFeed:
             # The decoder already writes in batches, so a delivery interval here would only add delay.
             client = self._clients[partition]
             client.subscribe(
-                partition, reader, SETTLED, Position(cut.end), (STREAM,), STREAM.__eq__, detail=Detail.PAYLOADS
+                partition, reader, SEQUENCED, Position(cut.end), (STREAM,), STREAM.__eq__, detail=Detail.PAYLOADS
             )
             await reader.caught_up.wait()
             reader.on_pending = self._schedule
@@ -99,27 +98,23 @@ class MarketDataFeed:
     def close(self) -> None:
         """Stop publishing. The subscriptions end with their stream clients."""
         self.listeners.clear()
-        if self._timer is not None:
-            self._timer.cancel()
+        self._timer.cancel()
 
     def _schedule(self, pending_records: int = 0) -> None:
         if pending_records >= _MAX_PENDING_RECORDS:
-            self._publish()
-        elif self._timer is None:
-            delay_s = max(0.0, self._next_publish_s - time.monotonic())
-            self._timer = asyncio.get_running_loop().call_later(delay_s, self._publish)
+            self._timer.publish_now()
+        else:
+            self._timer.request()
 
-    def _publish(self) -> None:
-        if self._timer is not None:
-            self._timer.cancel()
-            self._timer = None
+    def _publish(self) -> bool:
+        """Apply the pending records and call the listeners. Return whether any instrument had an update."""
+        has_updates = False
         readers = [self._readers[partition] for partition in self.markets]
         while readers := [reader for reader in readers if reader.has_events]:
             if updates := [update for reader in readers for update in reader.apply_events().values()]:
-                began_s = time.monotonic()
                 self._notify(updates)
-                paced_s = min((time.monotonic() - began_s) * 100 / UPDATE_PERCENT, _LONGEST_INTERVAL_S)
-                self._next_publish_s = began_s + max(self.limits.conflation_ms / 1000, paced_s)
+                has_updates = True
+        return has_updates
 
     def _notify(self, changes: Iterable[InstrumentUpdate]) -> None:
         updates = select_updates(self.instruments, self.markets.values(), changes)
@@ -168,6 +163,8 @@ class _PartitionReader:
         """When the last record was received, and its sequencing time."""
         self._first_time: UtcNs = 0
         """The sequencing time of the first records applied. A new partition's state has no time until a heartbeat."""
+        self._time_before_crash: UtcNs | None = None
+        """The latest time in any record that was received before the partition was last truncated."""
 
     def measure_age_ns(self, wall_ns: UtcNs, monotonic_ns: MonotonicNs) -> int:
         """Return the nanoseconds by which the state is behind venue time, which may differ from the wall clock."""
@@ -182,14 +179,17 @@ class _PartitionReader:
         self._check_caught_up()
 
     def on_truncated(self, cut: Position) -> Position:
-        """Raise ReadGapError, so that the feed restarts. Settled records are truncated only by an accepted loss."""
-        raise ReadGapError(f"{self.state.partition} {STREAM}: settled records from position {cut} on were lost")
+        """Keep the state, and read on from the cut. The records that come a second time are skipped."""
+        self._time_before_crash = max([self.state.time, *map(_get_time, self._pending)])
+        return cut
 
     def on_records(self, run: ReadRun) -> None:
         if run.first > self._next_position:
             raise ReadGapError(
                 f"{self.state.partition} {STREAM}: expected position {self._next_position}, got {run.first}"
             )
+        if self._time_before_crash is not None:
+            self._check_repeated(run.payloads[: self._next_position - run.first], self._time_before_crash)
         self._received = Instant(MonotonicNs(time.monotonic_ns()), run.sequencing_time)
         # Output follows its input in the partition, so the first runs can hold records that the checkpoint includes.
         for record in map(decode_market_data, run.payloads[self._next_position - run.first :]):
@@ -203,6 +203,14 @@ class _PartitionReader:
             if not self._is_mid_event:
                 self._complete_count = len(self._pending)
         self._next_position = max(self._next_position, run.first + len(run.payloads))
+
+    def _check_repeated(self, payloads: Iterable[bytes], latest_time: UtcNs) -> None:
+        """Raise ReadGapError, so that the feed restarts, if records at known positions describe new events.
+
+        The decoder has then lost its input too, which happens only if the operator has accepted a loss.
+        """
+        if any(_get_time(decode_market_data(payload)) > latest_time for payload in payloads):
+            raise ReadGapError(f"{self.state.partition} {STREAM}: records that were published have been lost")
 
     def on_level(self, end: End) -> None:
         if self.on_pending is None:
@@ -231,3 +239,8 @@ class _PartitionReader:
     def _check_caught_up(self) -> None:
         if self._initial_end is not None and self._next_position >= self._initial_end and not self.state.is_mid_event:
             self.caught_up.set()
+
+
+def _get_time(record: MarketDataRecord) -> UtcNs:
+    """Return the time of a record's event, or 0 for a kind that has none."""
+    return getattr(record, "time", 0)

@@ -2,6 +2,7 @@
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
+from copy import copy
 from enum import IntEnum
 from itertools import groupby
 from operator import attrgetter
@@ -62,6 +63,7 @@ class InstrumentUpdate:
         self.is_new_definition = False
         self.is_new_day = False
         self.is_new_phase = False
+        self._old_units = instrument.definition.units
         self._previous_indication = instrument.indication
         self._old_terms, self._old_open_interest = instrument.terms, instrument.open_interest
         self._old_close, self._old_previous_close = instrument.summary.close, instrument.summary.previous_close
@@ -112,6 +114,26 @@ class InstrumentUpdate:
         for (side, price), level in previous.items():
             self._previous_levels[side].setdefault(price, level)
         self.trades += trades
+
+    def merge(self, later: Sequence["InstrumentUpdate"]) -> "InstrumentUpdate":
+        """Return one update in place of this one and all that have followed it. None of them is changed."""
+        updates, instrument = [self, *later], later[-1].instrument if later else self.instrument
+        if any(each.is_new_instrument for each in updates) or instrument.definition.units != self._old_units:
+            restart = InstrumentUpdate(instrument)
+            restart.is_new_instrument = True
+            return restart
+        merged = copy(self)  # it keeps the values from before the first update
+        merged.trades = [trade for each in updates for trade in each.trades]
+        merged.amendments = [amendment for each in updates for amendment in each.amendments]
+        merged.is_new_definition = any(each.is_new_definition for each in updates)
+        merged.is_new_day = any(each.is_new_day for each in updates)
+        merged.is_new_phase = any(each.is_new_phase for each in updates)
+        merged._previous_levels = {Side.BUY: {}, Side.SELL: {}}
+        for each in reversed(updates):  # the earliest previous level of a price must remain
+            for side, levels in each._previous_levels.items():
+                merged._previous_levels[side].update(levels)
+        merged._changes, merged._sides, merged._previous_tops = {}, {}, {}
+        return merged
 
     def level_changes(self, depth: int) -> list[LevelChange]:
         """Return the changes that turn the previous best `depth` levels into the current ones. The result is cached.

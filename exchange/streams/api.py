@@ -399,14 +399,11 @@ class StreamClient(Protocol):
         acknowledged: bool = False,
         is_wanted: bool = False,
         preempts: bool = False,
-        participant: str = "",
     ) -> ExclusivePublication:
         """Take ownership of a stream, at its end. The claim and all earlier records are settled on return.
 
         NEXT_TOKEN is rejected while another live process holds the stream, unless `preempts` is set. An explicit higher
-        token always preempts the holder. For a journal, `participant` says whose reports it records, so that the engine
-        can hold back market data until they have left (decision 53).
-        Waits while the engine is unreachable. Raises ClaimRejectedError.
+        token always preempts the holder. Waits while the engine is unreachable. Raises ClaimRejectedError.
         """
 
     def subscribe(
@@ -426,9 +423,9 @@ class StreamClient(Protocol):
         `streams` selects streams by name, and None requires read access to the whole partition. `wants` narrows the
         selection, for a reader that cannot list the names in advance. `detail` applies only together with `streams`.
 
-        With a delivery interval `interval_ms`, new records arrive in one batch per interval, so that a reader off the
-        order path is not woken for each order. A backlog is still delivered at full speed. The engine may end an
-        interval early for the first event on a quiet market, once its reports are on their way (decision 53).
+        With a delivery interval `interval_ms`, new records arrive in at most one batch per interval, so that a busy
+        market does not wake a reader off the order path for each order (decision 53). A record waits only if its
+        interval has had a batch already. A backlog is still delivered at full speed.
 
         Subscribers that give the same `replica_group` publish the same output, so only one of them is needed promptly.
         The engine may serve the others in batches (decision 62).
@@ -477,3 +474,12 @@ async def retry_until_connected(call: Callable[[], Awaitable[_Result]]) -> _Resu
             return await call()
         except ConnectionError:
             await asyncio.sleep(_RETRY_S)
+
+
+def find_interval_end(now_s: float, interval_ms: int) -> float:
+    """Return the time at which the current delivery interval ends, in the seconds of an event loop's clock.
+
+    Intervals end at multiples of their length, so that a process with several subscriptions is woken once for all.
+    """
+    now_ms = round(now_s * 1000)  # a timer that is due at a multiple can see a time just before it
+    return (now_ms // interval_ms + 1) * interval_ms / 1000

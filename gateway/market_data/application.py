@@ -1,6 +1,7 @@
 """The application on the market data port. It connects the feed to each session's FixSubscriber (decision 58)."""
 
 import asyncio
+import random
 from collections.abc import Iterable, Mapping, Sequence
 
 from exchange.market_data.backlog import SharedOutput
@@ -75,7 +76,7 @@ class MarketDataApplication:
 
     def profile(self, session: SessionContext) -> SessionProfile:
         """See Application."""
-        return SessionProfile(frozenset(REQUEST_ID_TAGS))
+        return SessionProfile(frozenset(REQUEST_ID_TAGS), sends_ahead=True)
 
     def validate_logon(self, session: SessionContext, now: Instant) -> None:
         """Accept every Logon."""
@@ -142,7 +143,9 @@ class MarketDataApplication:
     def _publish(self, updates: Mapping[str, InstrumentUpdate]) -> None:
         self._clear_caches()
         now = instant()
-        for handler in list(self.handlers.values()):
+        handlers = list(self.handlers.values())
+        random.shuffle(handlers)  # or the session that logged on first would always learn of a trade first
+        for handler in handlers:
             handler.on_updates(updates, now)
 
     def _clear_caches(self) -> None:

@@ -225,9 +225,10 @@ class FixSubscriber:
         messages: list[Message] = []
         for subscription in self._active.values():
             for symbol, sequence in subscription.sequences.items():
-                if sequence is None:
-                    if symbol in updates or symbol == _ALL_SYMBOLS:  # the feed may not have had the instrument before
-                        self._schedule_snapshot(subscription, symbol)
+                if symbol not in updates and symbol != _ALL_SYMBOLS:
+                    continue
+                if sequence is None:  # the feed may not have had the instrument before
+                    self._schedule_snapshot(subscription, symbol)
                 elif not self._is_affected(subscription, symbol, updates):
                     continue
                 elif subscription.book is not None and (
@@ -263,9 +264,7 @@ class FixSubscriber:
                 any(update.is_new_phase or update.is_new_instrument for update in updates.values())
                 and find_session_status(self._market.instruments.values()) is not subscription.session_status
             )
-        update = updates.get(symbol)
-        if update is None:
-            return False
+        update = updates[symbol]
         if update.is_new_instrument:
             return True
         if subscription.book is None:

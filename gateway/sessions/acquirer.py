@@ -28,7 +28,8 @@ from gateway.limits import GatewayLimits
 from gateway.messages.dictionary.wire_format import WireFormat, select_wire_format
 from gateway.messages.venue_session import create_session
 from gateway.sessions.handler import SessionHandler
-from gateway.sessions.journal import LOSS, JournalState, ReadCursor, Resets, SessionJournal, recover
+from gateway.sessions.journal import LOSS, NO_EPOCH, JournalState, ReadCursor, Resets, SessionJournal, recover
+from gateway.sessions.journal_lag import find_max_ahead
 from gateway.sessions.journal_reader import tail
 from gateway.sessions.message_store import MessageStore
 from gateway.sessions.owned_session import OwnedSession
@@ -51,6 +52,8 @@ class SessionProfile(NamedTuple):
     """By user stream: where the backlog of a new session starts."""
     ack_interval_s: int = 0
     """See SessionSettings."""
+    sends_ahead: bool = False
+    """Whether output may run ahead of the journal, because the application has nothing to resend. See MessageStore."""
 
 
 class SessionAcquirer:
@@ -101,8 +104,9 @@ class SessionAcquirer:
             if state.wire_format.begin_string == begin_string or state.is_fresh:
                 state.wire_format = wire_format  # the previous owner's config may have differed
             fix = self._create_fix_session(entry, profile, state.numbers, wire_format)
-            journal = SessionJournal(state, writer.next, self._epoch)
-            store = MessageStore(fix, journal, self._clients[SESSION], writer, self._feed_names)
+            journal = SessionJournal(state, writer.next, NO_EPOCH)
+            max_ahead = find_max_ahead(self._limits) if profile.sends_ahead else 0
+            store = MessageStore(fix, journal, self._clients[SESSION], writer, self._feed_names, max_ahead)
             owned = OwnedSession(fix, store, connection, self._limits, self._pacer)
             owned.handler = await open_handler(owned)
         except BaseException:
@@ -112,9 +116,10 @@ class SessionAcquirer:
             owned.stop()
             owned.close()
             raise ClaimRejectedError(ClaimRejectReason.FENCED, f"{entry.comp_id} was acquired by another gateway")
-        journal.partition_epoch = self._epoch  # it may have changed while the application recovered
+        if not profile.sends_ahead:  # a journal that lags behind the output is complete in no epoch
+            journal.partition_epoch = self._epoch
+            writer.on_resumed = partial(self._resume, journal)
         store.write_state(reason)
-        writer.on_resumed = partial(self._resume, journal)
         return owned
 
     def _create_fix_session(
@@ -150,16 +155,10 @@ class SessionAcquirer:
         `is_wanted` takes the journal over once its owner has been silent for that long.
         """
         deadline = asyncio.get_running_loop().time() + _RELEASE_WAIT_S
-        participant = entry.participant if entry.purpose == "order_entry" else ""
         while True:
             try:
                 return await self._clients[SESSION].claim(
-                    SESSION,
-                    entry.comp_id,
-                    acknowledged=True,
-                    is_wanted=is_wanted,
-                    preempts=preempts,
-                    participant=participant,
+                    SESSION, entry.comp_id, acknowledged=True, is_wanted=is_wanted, preempts=preempts
                 )
             except ClaimRejectedError as error:
                 is_releasing = (
@@ -230,6 +229,7 @@ class SessionAcquirer:
         """Return whether the journal has every sequence number that was used (architecture, sessions: owners).
 
         It may not if the sequencer died after the previous owner: unsettled records of sent messages may be lost.
+        Nor does it if the owner sent ahead of the journal, and did not release the session.
         """
         # The epoch is 0 while the sequencer is down, and it is then unknown whether records were lost.
         return 0 < self._epoch <= state.partition_epoch or (is_last and state.reason == StateChangeReason.YIELDED)

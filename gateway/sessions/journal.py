@@ -48,6 +48,8 @@ LOSS_NOTICE = "loss notice"
 """The key of `applied_resets` that tracks the losses for which the session was sent a News(B). It causes no reset."""
 _IN_DOUBT = "delivery in doubt"
 """The key of `applied_resets` that stores `is_delivery_in_doubt`, because a released record cannot gain a field."""
+NO_EPOCH = 0
+"""A `partition_epoch` before all real ones. The next owner then assumes that further messages may have been sent."""
 MAX_UNACKED_RECORDS = 8_192
 """At this many records, the older half is merged into the next. A reset may then resend more than necessary."""
 
@@ -250,12 +252,12 @@ def mark_as_possibly_incomplete(tail: Iterable[bytes]) -> list[bytes]:
     """Return the record that a move appends to the tail of a journal from one host, or none if it was released.
 
     A power failure can lose the last records of a journal, which the next owner concludes from a later epoch. Epochs do
-    not move with a venue, so this record has one that is earlier than all.
+    not move with a venue, so this record has none.
     """
     state, last_state, is_last = recover(tail)
     if is_last and last_state.reason == StateChangeReason.YIELDED:
         return []
-    return [encode(state.to_record(StateChangeReason.UPDATED, partition_epoch=0))]
+    return [encode(state.to_record(StateChangeReason.UPDATED, NO_EPOCH))]
 
 
 class UnackedRecords:
@@ -352,7 +354,7 @@ class SessionJournal:
         return encode(state.to_record(reason, self.partition_epoch))
 
     def record_used(self, used: Sequence[SentEntry], feeds: Sequence[str]) -> list[bytes]:
-        """Return the records for used outbound sequence numbers, at least one per sending time."""
+        """Return the records for used outbound sequence numbers. A message that can be resent keeps its own time."""
         payloads: list[bytes] = []
         runs: list[Run] = []
         sending_time = size = 0
@@ -369,7 +371,7 @@ class SessionJournal:
                 self.acknowledge(sent.acked_seq_num)
                 payloads.append(self.reset(sent.sequence_index, self.state.settled_inbound_seq_num))
                 continue
-            elif runs and isinstance(runs[-1], AdministrativeRun) and sent.sending_time == sending_time:
+            elif runs and isinstance(runs[-1], AdministrativeRun):
                 runs[-1] = AdministrativeRun(runs[-1].count + 1)
                 continue
             else:
@@ -396,7 +398,7 @@ class SessionJournal:
         self.position += 1
         ends = state.apply(record)
         # The new record is tracked in place of its predecessor if neither has anything to resend. Market data writes
-        # ten such records a second. Some are kept, so that acknowledgements still make progress.
+        # such records all day. Some are kept, so that acknowledgements still make progress.
         if (
             len(unacked_seq_nums) > _MIN_UNACKED_RECORDS
             and state.last_application <= unacked_seq_nums[-2]

@@ -31,6 +31,11 @@ def find_max_lag(limits: GatewayLimits) -> int:
     return limits.unsettled_seq_nums // 2
 
 
+def find_max_ahead(limits: GatewayLimits) -> int:
+    """Return the number of unsettled sequence numbers up to which market data is sent without its journal records."""
+    return find_max_lag(limits) // 2
+
+
 def find_resume_bytes(limits: GatewayLimits) -> int:
     """Return the size of the waiting output below which input and reports continue."""
     return max(1, limits.outbound_bytes // 2)

@@ -1,4 +1,9 @@
-"""Journals a session's outbound messages before they are sent (architecture, sessions: journal)."""
+"""Journals a session's outbound messages before they are sent (architecture, sessions: journal).
+
+Market data is the exception. It is never resent, so the next owner must only avoid its sequence numbers. A record for
+each update of each subscriber would fill the log, and keep the sequencer from the orders. Such a session therefore
+*sends ahead* of its journal, by fewer numbers than the next owner skips after a failure (decision 58).
+"""
 
 import asyncio
 from collections import deque
@@ -9,12 +14,16 @@ from exchange.streams.api import ExclusivePublication, StreamClient
 from gateway.fix.session.session import Session
 from gateway.sessions.journal import SessionJournal
 
+_RECORD_MESSAGES = 500
+"""A session that sends ahead writes a record for this many messages."""
+
 
 class MessageStore:
     """Writes one session's journal, and holds its output until the journal records are sequenced.
 
     `journal_lag.py` decides what pauses if `held_bytes` grows. `feed_names` maps the stream numbers
-    in `Session.send_applications` to user stream names.
+    in `Session.send_applications` to user stream names. Up to `max_ahead` unsettled sequence numbers, output is sent
+    ahead of the journal. It is 0 for a session that has reports.
     """
 
     def __init__(
@@ -24,7 +33,9 @@ class MessageStore:
         client: StreamClient,
         writer: ExclusivePublication,
         feed_names: Sequence[str],
+        max_ahead: int = 0,
     ) -> None:
+        self.max_ahead = max_ahead
         self.journal = journal
         self.client = client
         self.writer = writer
@@ -52,11 +63,27 @@ class MessageStore:
     def store_output(self) -> bool:
         """Journal the session's new output, and hold it for `pop_sendable`. Return whether any output is sendable."""
         data, held = self._fix.data_to_send(), self._held
-        self.record_sent()
+        if self.max_ahead and self.count_unsettled() <= self.max_ahead:
+            awaited_end = 0
+            if self._is_record_due():
+                self.record_sent()
+        else:
+            self.record_sent()
+            awaited_end = self.writer.next
         if data:
-            held.append((self.writer.next, data))
+            held.append((awaited_end, data))
             self.held_bytes += len(data)
         return held[0][0] <= self.writer.appended if held else False
+
+    def _is_record_due(self) -> bool:
+        """Return whether a session that sends ahead should journal its messages now."""
+        # After a failure, the client would be asked for a request that the journal lacks, and subscribe twice.
+        state = self.journal.state
+        has_new_input = self._progress.next_in != state.settled_inbound_seq_num + 1
+        if has_new_input or self._is_state_due or self._fix.sequence_index != state.sequence_index:
+            return True
+        # In time for the records to settle before the output would have to wait for them.
+        return len(self._progress.sent) >= min(_RECORD_MESSAGES, self.max_ahead // 2)
 
     def pop_sendable(self) -> bytes:
         """Remove and return the output whose journal records are sequenced."""

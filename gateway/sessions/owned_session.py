@@ -225,6 +225,8 @@ class OwnedSession:
         if self.active:
             self._count(ClientEvent.DISCONNECT)
         self.active, self._replay = False, None
+        if self.store.max_ahead:
+            self.store.record_sent()
         writer = self.store.writer
         writer.on_appended = writer.on_lost = writer.on_wanted = None
         if trusted := self.fix.trusted_seq_num:

@@ -204,10 +204,14 @@ class Candles(Response, frozen=True):
 
 
 class Subscribe(Request, frozen=True, tag="subscribe"):
-    """Requests a snapshot of an instrument, followed by updates."""
+    """Requests a snapshot of an instrument, followed by updates.
+
+    With `slow`, updates come at most ten times a second, which is enough for a screen.
+    """
 
     symbol: Symbol
     depth: Depth = 10
+    slow: bool = False
 
 
 class Unsubscribe(Request, frozen=True, tag="unsubscribe"):

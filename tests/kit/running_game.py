@@ -6,6 +6,7 @@ import signal
 import ssl
 import urllib.error
 import urllib.request
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, NamedTuple, Self
 
@@ -30,14 +31,17 @@ class Player(NamedTuple):
 class RunningGame:
     """Starts a game on loopback, and waits for its banner. As a context manager, it stops the game on exit."""
 
-    def __init__(self, data: Path, case: Path, *options: str) -> None:
+    def __init__(self, data: Path, case: Path, *options: str, program: Sequence[str] = ()) -> None:
         self._data = data
+        self._program = program
         self._clients: list[Client] = []
         self._start(case, options, None)
 
     def _start(self, case: Path, options: tuple[str, ...], port_base: int | None) -> None:
         options = "--host", RunningVenue.host, *options
-        self.venue = RunningVenue(self._data, case, None, *options, subcommand="game", port_base=port_base)
+        self.venue = RunningVenue(
+            self._data, case, None, *options, program=self._program, subcommand="game", port_base=port_base
+        )
         try:
             self.venue.wait_for_banner()
         except BaseException:

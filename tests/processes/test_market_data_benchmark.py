@@ -11,9 +11,12 @@ from bench.options import Options
 @pytest.mark.long
 @pytest.mark.soak
 def test_subscribers_have_correct_books_under_load(tmp_path: Path) -> None:
-    table, worst = market_data.measure(Options(rounds=1, scale=0.1), tmp_path)
-    assert [row[0] for row in table.rows[2:]] == ["Trade to subscriber, FIX", "Trade to subscriber, WebSocket"]
-    assert worst.rows == table.rows
+    tables = market_data.measure(Options(rates=(500,), rounds=1, scale=0.05), tmp_path)
+    assert [table.columns[1] for table in tables] == ["standard"] * 3 + ["cluster"] * 3
+    assert [row[0] for row in tables[0].rows[2:]] == [
+        "500 requests/s, 10 subscribers, FIX",
+        "500 requests/s, 10 subscribers, WebSocket",
+    ]
 
 
 @pytest.mark.long

@@ -12,14 +12,12 @@ from msgspec import structs
 from exchange.decoding.checkpoints.checkpointer import Checkpointer
 from exchange.decoding.driver import DecoderDriver
 from exchange.decoding.runner import Runner
-from exchange.market_data import feed
 from exchange.market_data.decoder import MarketDataDecoder
 from exchange.market_data.summary import TradeSummary
 from exchange.matching.market import Market
 from exchange.matching.matcher import Matcher
 from exchange.records.positions import End, Position
 from exchange.records.trading.trade_tape import Trade
-from exchange.streams.api import SEQUENCED
 from exchange.streams.local import appender, client
 from exchange.streams.local.sequencer import Sequencer
 from exchange.streams.local.storage import log
@@ -152,7 +150,6 @@ def _settle(sequencer: Sequencer, settled: Any) -> None:
 def unsettled_market_data(_: World) -> Iterator[Replacement]:
     """Show subscribers market data of orders that can still be lost."""
     yield from read_live_edge("marketdata")
-    yield feed, "SETTLED", SEQUENCED
 
 
 def crossing_orders_displayed(_: World) -> Iterator[Replacement]:

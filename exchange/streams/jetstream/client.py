@@ -256,7 +256,6 @@ class JetStreamClient:
         acknowledged: bool = False,
         is_wanted: bool = False,
         preempts: bool = False,
-        participant: str = "",
     ) -> JetStreamPublication:
         """Take ownership of a stream. With `is_wanted` it takes over from a silent owner, with `preempts` from any."""
         opened = self._partition(partition)

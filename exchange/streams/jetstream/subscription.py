@@ -11,6 +11,7 @@ from exchange.streams.api import (
     ReadRun,
     StreamClientError,
     SubscriptionHandler,
+    find_interval_end,
     retry_until_connected,
 )
 from exchange.streams.jetstream.excerpts import StartupReader, is_startup_stream
@@ -46,7 +47,9 @@ class JetStreamSubscription:
         self._first = first
         self._streams = streams
         self._wants = wants
-        self._interval_s = interval_ms / 1000
+        self._interval_ms = interval_ms
+        self._interval_end_s = 0.0
+        """The loop's time at which the delivery interval of the latest batch ends."""
         self._has_backlog = True
         self._pending: list[ReadRun] = []
         self._pending_bytes = 0
@@ -83,9 +86,9 @@ class JetStreamSubscription:
             await self._read_backlog()
         self._has_backlog = False
         self._deliver_pending()
-        while self._interval_s:
+        while self._interval_ms:
             await self._is_due.wait()
-            await asyncio.sleep(self._interval_s)
+            await asyncio.sleep(self._interval_end_s - asyncio.get_running_loop().time())
             self._deliver_pending()
 
     async def _read_backlog(self) -> None:
@@ -120,7 +123,7 @@ class JetStreamSubscription:
             if is_full:
                 self._discard_pending()
         elif self._pending or self._tailer.fold.end > self.end:
-            if is_full or not self._interval_s:
+            if is_full or not self._interval_ms:
                 self._deliver_pending()
             else:
                 self._is_due.set()
@@ -136,11 +139,15 @@ class JetStreamSubscription:
 
     def _deliver(self, runs: list[ReadRun], end: End) -> None:
         streams, wants, first = self._streams, self._wants, Position(self.end)
+        has_records = False
         for run in runs:
             if (streams is None or run.stream in streams) and (wants is None or wants(run.stream)):
                 if run.position >= first or run.position == UNPLACED:
                     self._handler.on_records(run)
                 elif run.position + len(run.payloads) > first:
                     self._handler.on_records(run.slice(first - run.position))
+                has_records = True
+        if has_records and self._interval_ms:
+            self._interval_end_s = find_interval_end(asyncio.get_running_loop().time(), self._interval_ms)
         self.end = end
         self._handler.on_level(end)

@@ -228,13 +228,12 @@ class LocalClient(asyncio.Protocol):
         acknowledged: bool = False,
         is_wanted: bool = False,
         preempts: bool = False,
-        participant: str = "",
     ) -> OwnedWriter:
         """Claim a stream and return a writer positioned at its end, even across restarts. Raises ClaimRejectedError."""
         former = self._writers.get((partition, stream))
         if isinstance(former, OwnedWriter):
             await former.drain()  # only that writer can republish its records after a sequencer failure
-        writer = OwnedWriter(self, partition, stream, acknowledged, participant)
+        writer = OwnedWriter(self, partition, stream, acknowledged)
         while True:
             if not self.connected:
                 await asyncio.sleep(_FIRST_RETRY_S)
@@ -558,7 +557,7 @@ class LocalClient(asyncio.Protocol):
         request = self._next_request_id()
         self._waiting[request] = partial(self._on_claim_reply, writer, outcome)
         fields = request, writer.partition, writer.name, fencing_token, writer.acknowledged, is_wanted, preempts
-        self._send(control_frame(FrameType.OWN, *fields, writer.participant))
+        self._send(control_frame(FrameType.OWN, *fields, ""))  # a sequencer of release 1.5 expects one more field
 
     def _on_claim_reply(self, writer: OwnedWriter, outcome: _ClaimResult | None, reply: replies.Reply) -> None:
         if isinstance(reply, replies.Failed) and reply.code in _CLAIM_REJECTIONS:

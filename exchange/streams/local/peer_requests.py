@@ -79,8 +79,6 @@ class _OpenStream:
     tag: str | None
     is_acknowledged: bool = False
     """Whether the client waits for each append, as for a journal."""
-    participant: str = ""
-    """The participant whose reports this journal records, if any."""
     is_lost: bool = False
     """Whether the stream has a new owner. The client's further writes are dropped."""
 
@@ -157,8 +155,8 @@ class PeerWriter:
 
     def own(self, body: bytes) -> None:
         """Handle an ownership claim. It is confirmed once it is settled."""
-        request, name, stream_name, fencing_token, acknowledged, is_wanted, preempts, participant = typed_fields(
-            body, int, str, str, int, bool, bool, bool, str
+        request, name, stream_name, fencing_token, acknowledged, is_wanted, preempts = typed_fields(
+            body, int, str, str, int, bool, bool, bool
         )
         appender = _find_appender(self._sequencer, name)
         stream = self._bind_for_writing(request, appender, stream_name)
@@ -178,7 +176,7 @@ class PeerWriter:
             raise RequestFailedError(request, reject_reason, reason)
         if holder is not None and holder is not self:
             holder.fence_out(appender, stream)
-        self._register_writer(appender, _OpenStream(stream, None, acknowledged, participant))
+        self._register_writer(appender, _OpenStream(stream, None, acknowledged))
         reply = partial(self._reply_to_claim, request, appender, stream, stream.fencing_token)
         self._sequencer.add_claim(PendingClaim(appender, stream, reply))
 
@@ -252,8 +250,6 @@ class PeerWriter:
                 self._report_difference(appender, stream)
             if opened.is_acknowledged:
                 self._appended[number][run.stream] = stream.end
-                if sequencer.early_deliveries.due:
-                    sequencer.early_deliveries.on_journaled(opened.participant)
         sequencer.schedule_flush(appender, self._connection if self._appended else None)
 
     def take_acknowledgements(self) -> list[bytes]:

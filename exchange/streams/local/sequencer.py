@@ -23,7 +23,6 @@ from exchange.streams.access import AccessTable
 from exchange.streams.api import COMMITTED_1, ClaimRejectReason, level_name
 from exchange.streams.limits import StreamLimits
 from exchange.streams.local.appender import Appender, SealedBlock, epoch_payloads
-from exchange.streams.local.early_delivery import EarlyDeliveries
 from exchange.streams.local.memory import MemoryServer
 from exchange.streams.local.ownership import PendingClaim, ReconnectTracker
 from exchange.streams.local.protocol.block import Run
@@ -127,8 +126,6 @@ class Sequencer:
         self.appenders: dict[str, Appender] = {}
         self.by_number: dict[int, Appender] = {}
         self.subscriptions = SubscriptionTable()
-        self.early_deliveries = EarlyDeliveries()
-        self._user_partitions = frozenset(PartitionKind.USER.select(partitions))
         self._progress_updates = 0
         for name in partitions:
             appender = self._add_appender(name)
@@ -159,8 +156,9 @@ class Sequencer:
     def _record_start(self, loss: AcceptedLoss | None, ticking: Container[str]) -> None:
         """Record the new epochs first, so that no reader sees an epoch's records without its EpochBegan."""
         self._record_epochs(loss)
+        user_partitions = PartitionKind.USER.select(self.appenders)
         for name, appender in self.appenders.items():
-            if (name in ticking or name in self._user_partitions) and loss is not None:
+            if (name in ticking or name in user_partitions) and loss is not None:
                 self._record_loss(appender, loss)
             if name in ticking and appender.end:
                 # Decoders that count clock ticks must know about the outage, during which none were appended.
@@ -303,8 +301,6 @@ class Sequencer:
             serve(readers)
         for peer in acknowledged:
             peer.write_queued()
-        if acknowledged and self.early_deliveries.due:
-            self._loop.call_soon(self.early_deliveries.serve)  # a gateway in this process sends its reports first
         # Sync after delivery, so that readers at the live edge work in parallel with the disk. If no reader or claim is
         # waiting, defer to the next sync or progress update: an order thus shares a sync with its trade tape records.
         if self._awaited and self._unsynced:
@@ -327,8 +323,6 @@ class Sequencer:
             return
         self.log.append(sealed.block, sealed.header, sealed.runs)
         self._unsynced.append((self.log.end, appender, sealed))
-        if appender.name in self._user_partitions:
-            self.early_deliveries.on_sequenced(appender, sealed.streams)
         if self.subscriptions.announce(appender, sealed):
             self._awaited = True
         if not self._progress_due:

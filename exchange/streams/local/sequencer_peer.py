@@ -18,6 +18,7 @@ from exchange.runtime.reasons import reason_of
 from exchange.streams.api import (
     SEQUENCED,
     LogError,
+    find_interval_end,
 )
 from exchange.streams.local.memory import MemoryTransport
 from exchange.streams.local.peer_requests import PeerReader, PeerWriter, RequestFailedError
@@ -94,10 +95,7 @@ class Peer(asyncio.Protocol):
         self._waiting_reads.clear()
         ended, self._subscriptions = self._subscriptions.values(), {}
         for subscription in ended:
-            if subscription.interval_ms:
-                self._sequencer.early_deliveries.remove(subscription)
-            else:
-                self._sequencer.subscriptions.remove(subscription)
+            self._sequencer.subscriptions.remove(subscription)
         if any(subscription.replica_group for subscription in ended):  # a standby may have become the lead
             asyncio.get_running_loop().call_soon(self._sequencer.subscriptions.serve_replicas)
 
@@ -218,25 +216,8 @@ class Peer(asyncio.Protocol):
         if subscription is None:
             return
         self._subscriptions[subscription.number] = subscription
-        if subscription.interval_ms:
-            self._deliver_batch(subscription)
-        else:
-            self._sequencer.subscriptions.add(subscription)
-            self._deliver(subscription)
-
-    def _deliver_batch(self, subscription: ServedSubscription) -> None:
-        """Serve a subscription with a delivery interval. On a busy market, only this timer does."""
-        if self._subscriptions.get(subscription.number) is not subscription:
-            return
-        # Subscriptions are served at multiples of the interval, so a process with several wakes and publishes once.
-        loop, interval_s = asyncio.get_running_loop(), subscription.interval_ms / 1000
-        loop.call_at((round(loop.time() / interval_s) + 1) * interval_s, self._deliver_batch, subscription)
-        self._sequencer.early_deliveries.start_interval(subscription)
-        self.queue_blocks(subscription)
-        # A failed delivery ends all subscriptions and closes the connection.
-        if self._subscriptions and not self._paused:
-            self._queued += take_level_updates([subscription])
-        self.write_queued()
+        self._sequencer.subscriptions.add(subscription)
+        self._deliver(subscription)
 
     def _on_ignore(self, body: bytes) -> None:
         """Record the numbers of the streams that a subscription ignores."""
@@ -254,7 +235,7 @@ class Peer(asyncio.Protocol):
         (number,) = typed_fields(body, int)
         self._sequencer.flush()  # standbys in other processes must receive only blocks that are written
         subscription = self._subscriptions.get(number)
-        if subscription is None or subscription.interval_ms:
+        if subscription is None:
             return  # a reader that must rewind has no subscription until it subscribes again
         table = self._sequencer.subscriptions
         table.remove(subscription)
@@ -297,22 +278,31 @@ class Peer(asyncio.Protocol):
 
         Returns whether frames now wait for `write_queued`.
         """
-        if self._paused or self._transport is None or subscription.deferred:
+        if self._paused or self._transport is None or subscription.deferred or subscription.is_resting:
             return False
         try:
-            self._queued += subscription.next_frames(self._sequencer.log.reader, self._delivery_budget)
+            frames = subscription.next_frames(self._sequencer.log.reader, self._delivery_budget)
         except (LogError, OSError) as error:
             # Damaged or unreadable history disconnects only the peer that needs it, with the location as the reason.
             # Readers at the live edge keep trading.
             self._reject(reason_of(error))
             return False
+        self._queued += frames
         if subscription.deferred:
             self.write_queued()  # a full socket then holds back the peer's other subscriptions
             asyncio.get_running_loop().call_soon(self._resume_delivery, subscription)
+        elif frames and subscription.interval_ms:
+            self._rest(subscription)
         return bool(self._queued)
 
+    def _rest(self, subscription: ServedSubscription) -> None:
+        """Send a subscription nothing more until the end of its delivery interval."""
+        subscription.is_resting = True
+        loop = asyncio.get_running_loop()
+        loop.call_at(find_interval_end(loop.time(), subscription.interval_ms), self._resume_delivery, subscription)
+
     def _resume_delivery(self, subscription: ServedSubscription) -> None:
-        subscription.deferred = False
+        subscription.deferred = subscription.is_resting = False
         if self._subscriptions.get(subscription.number) is subscription:
             self._deliver(subscription)
 
@@ -323,7 +313,7 @@ class Peer(asyncio.Protocol):
         behind = [
             each
             for each in self._subscriptions.values()
-            if each.sent_position < each.appender.levels[SEQUENCED] and not each.interval_ms
+            if each.sent_position < each.appender.levels[SEQUENCED] and not each.is_resting
         ]
         # Blocks come first: a replica does not publish output that it knows to be settled, so it would not be compared.
         for subscription in behind:

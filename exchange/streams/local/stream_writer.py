@@ -185,17 +185,13 @@ class OwnedWriter(StreamWriter):
         "on_lost",
         "on_resumed",
         "on_wanted",
-        "participant",
         "yielded",
     )
 
-    def __init__(
-        self, connection: WriterConnection, partition: str, name: str, acknowledged: bool, participant: str = ""
-    ) -> None:
+    def __init__(self, connection: WriterConnection, partition: str, name: str, acknowledged: bool) -> None:
         super().__init__(connection, partition, name, None, from_end=True)
         self.yielded = False
         self.acknowledged = acknowledged
-        self.participant = participant
         self.fencing_token = 0
         self.appended = StreamEnd(0)
         self.on_appended: Callable[[], None] | None = None

@@ -60,6 +60,8 @@ class ServedSubscription:
     sent_level_end: End = End(0)
     deferred: bool = False
     """Whether the scan budget is used up and delivery continues in the next event loop iteration."""
+    is_resting: bool = False
+    """Whether the current delivery interval has had its batch."""
     _ignored: frozenset[int] = frozenset()
     _numbers: frozenset[int] = frozenset()
     _stream_count: int = 0
@@ -83,7 +85,7 @@ class ServedSubscription:
         frames: list[Frame] = []
         appender = self.appender
         end = appender.levels[self.level]
-        if self.next >= end:  # as for most timers
+        if self.next >= end:
             self.deferred = False
             return frames
         # A reader either lists the streams that it wants, or takes all but those that it has asked to ignore.
@@ -227,7 +229,7 @@ class ReplicaGroup:
 
 
 class SubscriptionTable:
-    """The subscriptions without a delivery interval. Of a replica group, only the lead is served at once.
+    """All subscriptions. Of a replica group, only the lead is served at once.
 
     A new block is announced only to the readers of its streams. That decides when a reader is served, and never what
     it is sent: `next_frames` examines every block, and each progress update serves every subscription.

@@ -18,6 +18,7 @@ from msgspec.structs import replace
 
 from exchange.market_data.backlog import SharedOutput
 from exchange.market_data.summary import find_period
+from exchange.market_data.update_timer import UpdateTimer
 from exchange.market_data.updates import InstrumentUpdate
 from exchange.record_text import UNIX_EPOCH, to_nanoseconds
 from exchange.records.trading.entities import Token
@@ -145,6 +146,8 @@ ROUTES = (
 
 
 _HEARTBEAT_S = 1.0
+SLOW_UPDATE_MS = 100
+"""The shortest interval between the updates of a subscription with `slow`."""
 _BURST_PERCENT = 50
 """The share of the event loop for sending bursts, so that orders, commands and health get by."""
 
@@ -170,7 +173,10 @@ class PublicApi:
         self._connections: dict[WebSocketSubscriber, WebSocketConnection] = {}
         self._places: WebSocketPlaces[WebSocketConnection] = WebSocketPlaces(limits.websocket_connections)
         self._heartbeat: asyncio.TimerHandle | None = None
-        source.listeners.append(self._send_updates)
+        self._slow_updates: dict[str, list[InstrumentUpdate]] = {}
+        """By symbol: the feed's updates that the slow subscriptions have yet to get."""
+        self._slow_timer = UpdateTimer(self._send_slow_updates, SLOW_UPDATE_MS)
+        source.listeners.append(self._on_updates)
         source.on_interrupted.append(self._close_connections)
 
     def add_to(self, application: web.Application) -> None:
@@ -227,8 +233,25 @@ class PublicApi:
                     return authenticate(self._get_tokens(), f"Bearer {secret}")
         return None
 
-    def _send_updates(self, updates: Mapping[str, InstrumentUpdate]) -> None:
-        for subscriber in send_updates(self._connections, updates, self._source.get_market(), self._output):
+    def _on_updates(self, updates: Mapping[str, InstrumentUpdate]) -> None:
+        if not self._connections and not self._slow_updates:
+            return
+        self._send_updates(updates, is_slow=False)
+        for symbol, update in updates.items():
+            self._slow_updates.setdefault(symbol, []).append(update)
+        self._slow_timer.request()
+
+    def _send_slow_updates(self) -> bool:
+        pending, self._slow_updates = self._slow_updates, {}
+        wanted = {symbol for subscriber in self._connections for symbol in subscriber.symbols[True]}
+        merged = {symbol: first.merge(later) for symbol, (first, *later) in pending.items() if symbol in wanted}
+        self._send_updates(merged, is_slow=True)
+        for subscriber in self._connections:
+            subscriber.join_slow_updates()
+        return True
+
+    def _send_updates(self, updates: Mapping[str, InstrumentUpdate], is_slow: bool) -> None:
+        for subscriber in send_updates(self._connections, updates, self._source.get_market(), self._output, is_slow):
             self._connections[subscriber].close_as_costly()
 
     def _schedule_heartbeat(self) -> None:
@@ -243,6 +266,8 @@ class PublicApi:
         send_heartbeats(self._connections, self._source.get_market(), time.time_ns())
 
     def _close_connections(self) -> None:
+        self._slow_timer.cancel()
+        self._slow_updates.clear()
         if self._heartbeat is not None:
             self._heartbeat.cancel()
             self._heartbeat = None

@@ -1,6 +1,7 @@
 """The WebSocket protocol: subscriptions, sequence numbers and the distribution of updates. Sans-I/O."""
 
 import heapq
+import random
 from collections import defaultdict
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -59,6 +60,9 @@ class _BookSubscription:
     """The book sequence number of the latest message sent."""
     current_from: int | None
     """The position in the backlog from which the book is current. None while it is stale in the venue."""
+    asks_for_slow: bool
+    is_slow: bool = False
+    """Whether it gets the slow updates. Its snapshot is ahead of those, so it gets the prompt ones until their next."""
 
 
 class WebSocketSubscriber:
@@ -72,31 +76,47 @@ class WebSocketSubscriber:
         """The token holder or the address whose share of the work this uses."""
         self.demand = 0
         """Grows with the number and the depths of the subscriptions."""
-        self._on_queued = on_queued
+        self.on_queued = on_queued
         self._max_subscriptions = max_subscriptions
         self._sequences = count(1)
         """A message gets its number when it is sent, so that a heartbeat can overtake the backlog."""
         self._heartbeat: bytes | None = None
         self._is_between_messages = True
         self.subscriptions: dict[str, _BookSubscription] = {}
+        self.symbols: dict[bool, set[str]] = {False: set(), True: set()}
+        """The symbols of `subscriptions`, by `is_slow`."""
 
     def handle(self, request: messages.ClientMessage | messages.Reject, market: MarketPresenter) -> Callable[[], bytes]:
         """Execute the result of `parse_message`, and queue the reply. Return what encodes it, once it is complete."""
         encode = cache(partial(_encode_fields, self._execute(request, market)))
-        self.demand = sum(_DEPTH_WORK + each.depth for each in self.subscriptions.values())
+        self._index_subscriptions()
         self.backlog.add(_frame_later(self._sequences, [encode], b""), 0)
         return encode
 
+    def _index_subscriptions(self) -> None:
+        self.demand = sum(_DEPTH_WORK + each.depth for each in self.subscriptions.values())
+        self.symbols = {False: set(), True: set()}
+        for symbol, subscription in self.subscriptions.items():
+            self.symbols[subscription.is_slow].add(symbol)
+
+    def join_slow_updates(self) -> None:
+        """Move the subscriptions that have asked for it to the slow updates. Call this when those have caught up."""
+        if joining := [each for each in self.subscriptions.values() if each.asks_for_slow and not each.is_slow]:
+            for subscription in joining:
+                subscription.is_slow = True
+            self._index_subscriptions()
+
     def send(self, fields: bytes, own_fields: bytes = b"") -> None:
-        """Queue the output of `_encode_fields` as the connection's next message. `own_fields` begins with a comma."""
+        """Queue the output of `_encode_fields` as the next message, without calling `on_queued`.
+
+        `own_fields` begins with a comma.
+        """
         self.backlog.add(_frame(self._sequences, fields, own_fields), len(fields))
-        self._on_queued()
 
     def send_later(self, encoders: Sequence[Callable[[], bytes]], own_fields: bytes) -> None:
         """Queue messages full of trades like `send`, without encoding them yet."""
         frames = _frame_later(self._sequences, encoders, own_fields)
         self.backlog.add(frames, len(encoders) * TRADES_PER_MESSAGE * TRADE_BYTES)
-        self._on_queued()
 
     def track_stale_symbols(self, stale_in_venue: Container[str]) -> list[str]:
         """Return the symbols that are stale only here: their updates are late, or those of a recovery still wait."""
@@ -114,7 +134,7 @@ class WebSocketSubscriber:
     def send_heartbeat(self, fields: bytes) -> None:
         """Queue a heartbeat ahead of the backlog, in place of any that has not been sent."""
         self._heartbeat = fields
-        self._on_queued()
+        self.on_queued()
 
     @property
     def has_pending(self) -> bool:
@@ -132,7 +152,8 @@ class WebSocketSubscriber:
 
     def clear(self) -> None:
         """End all subscriptions, and discard the backlog. `on_queued` may call this."""
-        self.subscriptions, self.demand, self._heartbeat = {}, 0, None
+        self.subscriptions, self._heartbeat = {}, None
+        self._index_subscriptions()
         self.backlog.clear()
 
     def _execute(
@@ -142,14 +163,15 @@ class WebSocketSubscriber:
             return request
         try:
             if isinstance(request, messages.Subscribe):
-                return self._subscribe(request.symbol, request.depth, market)
+                return self._subscribe(request, market)
             if self.subscriptions.pop(request.symbol, None) is None:
                 raise ApiError("unknown_subscription", f"this connection has no subscription to {request.symbol!r}")
             return messages.Unsubscribed(request.symbol)
         except ApiError as error:
             return messages.Reject(error.code, error.message, request.symbol)
 
-    def _subscribe(self, symbol: str, depth: int, market: MarketPresenter) -> messages.Snapshot:
+    def _subscribe(self, request: messages.Subscribe, market: MarketPresenter) -> messages.Snapshot:
+        symbol, depth = request.symbol, request.depth
         presenter = market.get_presenter(symbol)
         if symbol in self.subscriptions:
             raise ApiError("duplicate_subscription", f"already subscribed to {symbol!r}; unsubscribe first")
@@ -157,7 +179,8 @@ class WebSocketSubscriber:
             message = f"a connection may have {self._max_subscriptions} subscriptions; unsubscribe, or open another"
             raise ApiError("too_many_subscriptions", message)
         snapshot = presenter.present_snapshot(depth)
-        self.subscriptions[symbol] = _BookSubscription(depth, snapshot.book_sequence, None if snapshot.stale else 0)
+        current_from = None if snapshot.stale else 0
+        self.subscriptions[symbol] = _BookSubscription(depth, snapshot.book_sequence, current_from, request.slow)
         return snapshot
 
 
@@ -166,16 +189,18 @@ def send_updates(
     updates: Mapping[str, InstrumentUpdate],
     market: MarketPresenter,
     output: SharedOutput,
+    is_slow: bool = False,
 ) -> list[WebSocketSubscriber]:
     """Send the feed's updates, and return the subscribers that have missed theirs because of WEBSOCKET_UPDATE_WORK.
 
-    The client that has caused the least work goes next, with the subscriber that asks for the least.
+    With `is_slow` they go to the slow subscriptions, and otherwise to all others. The client that has caused the least
+    work is queued next, with the subscriber that asks for the least. The connections then write in a random order.
     """
     waiting: dict[str | int, list[WebSocketSubscriber]] = defaultdict(list)
-    affected = (each for each in subscribers if not each.subscriptions.keys().isdisjoint(updates.keys()))
+    affected = [each for each in subscribers if not each.symbols[is_slow].isdisjoint(updates)]
     for subscriber in sorted(affected, key=attrgetter("demand"), reverse=True):
         waiting[subscriber.site].append(subscriber)
-    queues, distribution = list(waiting.values()), _Distribution(updates, market, output)
+    queues, distribution = list(waiting.values()), _Distribution(updates, market, output, is_slow)
     heap = [(0, queue[-1].demand, number) for number, queue in enumerate(queues)]
     heapq.heapify(heap)
     while heap and (before := distribution.work) < WEBSOCKET_UPDATE_WORK:
@@ -183,13 +208,20 @@ def send_updates(
         distribution.send_to(queues[number].pop())
         if queues[number]:
             heapq.heappush(heap, (work + distribution.work - before, queues[number][-1].demand, number))
+    random.shuffle(affected)
+    for subscriber in affected:
+        if subscriber.has_pending:
+            subscriber.on_queued()
     return [subscriber for queue in queues for subscriber in queue]
 
 
 class _Distribution:
     """Sends one set of updates, and counts the work in messages. Each update is encoded once per depth."""
 
-    def __init__(self, updates: Mapping[str, InstrumentUpdate], market: MarketPresenter, output: SharedOutput) -> None:
+    def __init__(
+        self, updates: Mapping[str, InstrumentUpdate], market: MarketPresenter, output: SharedOutput, is_slow: bool
+    ) -> None:
+        self._is_slow = is_slow
         self.work = 0
         self._output = output
         self._updates = updates
@@ -201,7 +233,7 @@ class _Distribution:
 
     def send_to(self, subscriber: WebSocketSubscriber) -> None:
         for symbol, subscription in subscriber.subscriptions.items():
-            if (update := self._updates.get(symbol)) is None:
+            if (update := self._updates.get(symbol)) is None or subscription.is_slow != self._is_slow:
                 continue
             self.work += 1
             if (key := (symbol, subscription.depth)) not in self._encoded:

@@ -7,6 +7,7 @@ from hashlib import sha256
 from importlib.metadata import version
 from pathlib import Path
 
+import psutil
 import pytest
 
 from exchange.runtime.times import SECOND_NS
@@ -90,14 +91,9 @@ def test_syntax_error_names_the_line(text: str, output: str) -> None:
     assert str(rejected.value) == output
 
 
-def is_in_use(port: int) -> bool:
-    """Whether the port is in use. Does not connect to it."""
-    with socket.socket() as probe:
-        try:
-            probe.bind(("127.0.0.1", port))
-        except OSError:
-            return True
-    return False
+def is_listening(port: int) -> bool:
+    """Whether this process listens on the port. Does not connect to it. A port can be bound before it listens."""
+    return any(it.laddr.port == port and it.status == psutil.CONN_LISTEN for it in psutil.Process().net_connections())
 
 
 async def test_an_initiator_and_an_acceptor_can_be_played_against_each_other(tmp_path: Path) -> None:
@@ -108,7 +104,7 @@ async def test_an_initiator_and_an_acceptor_can_be_played_against_each_other(tmp
     acceptor = Certification("127.0.0.1", port, theirs, listen=True)
     listening = play_all(acceptor, tmp_path / "acceptor.fix")
     acceptor_result = asyncio.ensure_future(anext(listening))
-    await until(lambda: is_in_use(port))
+    await until(lambda: is_listening(port))
     initiator = Certification("127.0.0.1", port, NAMES)
     outcomes = [outcome async for outcome in play_all(initiator, tmp_path / "initiator.fix")]
     assert [outcome.failure for outcome in (*outcomes, await acceptor_result)] == ["", ""]
@@ -136,7 +132,7 @@ async def test_listener_closes_a_connection_that_no_step_expects(tmp_path: Path)
     port = free_port()
     listening = play_all(Certification("127.0.0.1", port, NAMES, listen=True), tmp_path)
     outcome = asyncio.ensure_future(anext(listening))
-    await until(lambda: is_in_use(port))
+    await until(lambda: is_listening(port))
     (_, expected), (reader, extra) = [await asyncio.open_connection("127.0.0.1", port) for _ in range(2)]
     expected.close()
     assert (await outcome).failure == ""

@@ -26,7 +26,7 @@ export function subscribe(symbol, depth, onChange, signal) {
     socket = new WebSocket(url.href.replace(/^http/, "ws"), listSubprotocols());
     sequence = 0;
     measureDelay = createDelayMeter();
-    socket.onopen = () => socket.send(JSON.stringify({ type: "subscribe", symbol, depth }));
+    socket.onopen = () => socket.send(JSON.stringify({ type: "subscribe", symbol, depth, slow: true }));
     socket.onmessage = ({ data }) => receive(JSON.parse(data));
     socket.onclose = reconnect;
     timer = setTimeout(reconnect, SILENCE_MS);

@@ -1,0 +1,62 @@
+"""Decides when the next market data update is published: at once, unless the load demands a pause (decision 57).
+
+An update costs time for each subscriber. If every change were sent at once, many subscribers of a busy market would
+take the CPU from the orders. The timer therefore measures how long each update takes, and keeps all of them within
+UPDATE_PERCENT of the time. The changes that arrive during a pause are conflated into the next update.
+
+Time that was not used is saved up to a limit. The few updates that follow a trade thus all leave at once, and one
+update that happens to be slow causes no pause.
+"""
+
+import asyncio
+import time
+from collections.abc import Callable
+
+from exchange.runtime.times import MonotonicSeconds
+
+UPDATE_PERCENT = 20
+"""The share of the time for sending updates. Beyond it, they are conflated, so that orders and commands get by."""
+_SAVED_S = 0.1
+"""The longest past period whose unused share can still be spent."""
+_LONGEST_PAUSE_S = 1.0
+"""The longest pause that the share can cause."""
+
+
+class UpdateTimer:
+    """Calls `publish` after each request, at most once per `interval_ms`. It returns whether it has sent anything."""
+
+    def __init__(self, publish: Callable[[], bool], interval_ms: int) -> None:
+        self._publish = publish
+        self._interval_s = interval_ms / 1000
+        self._timer: asyncio.TimerHandle | None = None
+        self._published_s: MonotonicSeconds = -self._interval_s
+        self._paid_until_s: MonotonicSeconds = 0.0
+        """The time at which the updates so far have taken exactly their share."""
+
+    def request(self) -> None:
+        """Publish as soon as the interval and the share allow, but not before the caller has returned."""
+        if self._timer is None:
+            delay_s = max(self._published_s + self._interval_s, self._paid_until_s) - time.monotonic()
+            self._timer = asyncio.get_running_loop().call_later(max(delay_s, 0), self.publish_now)
+
+    def publish_now(self) -> None:
+        """Publish without waiting."""
+        self.cancel()
+        began_s = time.monotonic()
+        if self._publish():
+            self._published_s = began_s
+            # The tasks that write the update to their sockets run before this callback, so their time counts too.
+            asyncio.get_running_loop().call_soon(self._charge, began_s)
+
+    def cancel(self) -> None:
+        """Withdraw the request, if there is one."""
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+
+    def _charge(self, began_s: MonotonicSeconds) -> None:
+        cost_s = (time.monotonic() - began_s) * 100 / UPDATE_PERCENT
+        self._paid_until_s = min(max(self._paid_until_s, began_s - _SAVED_S) + cost_s, began_s + _LONGEST_PAUSE_S)
+        if self._timer is not None:  # it was set without this cost
+            self.cancel()
+            self.request()
