@@ -393,6 +393,24 @@ tests:
               summary: "ALFA has been halted for 15 minutes."
               runbook: docs/venue/monitoring.md#ordinalinstrumenthalted
 
+  - name: a price band that keeps an instrument from trading alerts with the command, until it trades
+    interval: 1m
+    input_series:
+      - series: 'ordinal_band_blocked_participants{job="ordinal",instance="m",symbol="ALFA"}'
+        values: '_ 1 2 stale'
+    alert_rule_test:
+      - {alertname: OrdinalBandBlocksTrading, eval_time: 0m, exp_alerts: []}
+      - alertname: OrdinalBandBlocksTrading
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {job: ordinal, symbol: ALFA, severity: warning}
+            exp_annotations:
+              summary: >-
+                Nothing trades in ALFA, because its price band rejects most orders. If the price has really
+                moved, run: ordinal admin instrument change ALFA --set reference_price=PRICE
+              runbook: docs/venue/monitoring.md#ordinalbandblockstrading
+      - {alertname: OrdinalBandBlocksTrading, eval_time: 3m, exp_alerts: []}
+
   - name: a kill switch alerts once for all partitions
     interval: 1m
     input_series:

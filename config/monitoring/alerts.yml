@@ -38,15 +38,15 @@ groups:
             {{- end }}.
           runbook: docs/venue/monitoring.md#ordinalfailed
 
-      # One alert for each cause, except the two that have alerts of their own.
+      # One alert for each cause, except the three that have alerts of their own.
       # With last_over_time, neither a fault that comes and goes nor a restart of the monitor restarts the wait.
       # A monitor that is cut off from its cluster blames the other nodes, so it counts only if all are cut off.
       - alert: OrdinalProblem
         expr: |
           max by (job, check, code) (
             (
-              ordinal_problem{code!~"SAFE_MODE|STORE_FAULT"}
-              or last_over_time(ordinal_problem{code!~"SAFE_MODE|STORE_FAULT"}[30s])
+              ordinal_problem{code!~"SAFE_MODE|STORE_FAULT|BAND_BLOCKS_TRADING"}
+              or last_over_time(ordinal_problem{code!~"SAFE_MODE|STORE_FAULT|BAND_BLOCKS_TRADING"}[30s])
             )
             unless on (job, instance) (
               ordinal_problem{code="NO_LEADER"}
@@ -63,7 +63,8 @@ groups:
       - alert: OrdinalDegraded
         expr: |
           max by (job) (ordinal_health{status!="ok"}) == 1
-          unless on (job) ALERTS{alertname=~"Ordinal(Failed|Problem|SafeMode|ServerStoreFault)", alertstate="firing"}
+          unless on (job)
+          ALERTS{alertname=~"Ordinal(Failed|Problem|SafeMode|ServerStoreFault|BandBlocksTrading)", alertstate="firing"}
         for: 3m
         labels: {severity: warning}
         annotations:
@@ -169,6 +170,16 @@ groups:
         annotations:
           summary: "{{ $labels.symbol }} has been halted for 15 minutes."
           runbook: docs/venue/monitoring.md#ordinalinstrumenthalted
+
+      # The matchers have already waited for 30 seconds, and ignore a mistyped price.
+      - alert: OrdinalBandBlocksTrading
+        expr: max by (job, symbol) (ordinal_band_blocked_participants) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            Nothing trades in {{ $labels.symbol }}, because its price band rejects most orders. If the price has really
+            moved, run: ordinal admin instrument change {{ $labels.symbol }} --set reference_price=PRICE
+          runbook: docs/venue/monitoring.md#ordinalbandblockstrading
 
       - alert: OrdinalKillSwitchActive
         expr: max by (job, scope) (ordinal_kill_switches) > 0

@@ -196,6 +196,7 @@ def _build_status(driver: Driver) -> DecoderStatus:
             trades=dict(matcher.activity.trades),
             volume=matcher.activity.sum_volumes(),
             suspended=matcher.suspended_participants,
+            blocked_by_band=matcher.blocked_by_band,
         )
     return status
 

@@ -31,6 +31,7 @@ from exchange.records.trading import clock, market_data, reference_data, trade_t
 from exchange.records.trading.clock import BASE_TICK_MS, TICK_INTERVALS_MS
 from exchange.records.trading.entities import Calendar, Instrument
 from exchange.records.trading.market_data import (
+    BandChanged,
     BookChanged,
     HaltExplained,
     IndicationChanged,
@@ -65,6 +66,7 @@ from exchange.records.trading.rules import RULES, Rules
 from exchange.records.trading.terms import NO_TERMS, read_terms
 from exchange.records.trading.trade_tape import (
     AuctionIndicated,
+    BandSet,
     Display,
     InstrumentStateChanged,
     ListingChanged,
@@ -82,7 +84,7 @@ from exchange.records.trading.trade_tape import (
 )
 from exchange.runtime.times import UtcNs
 
-VERSION = 8
+VERSION = 9
 """Increment when the output or snapshot bytes of the decoder change (docs/internals/decoder-versions.md)."""
 
 _INPUT_STREAMS = (trade_tape.STREAM, clock.HEARTBEAT_STREAM, reference_data.STREAM, venue_time.STREAM)
@@ -344,6 +346,8 @@ class MarketDataDecoder:
             )
         elif isinstance(record, TermsSet) and record.symbol in self._state.instruments:
             self._emit(TermsChanged(record.symbol, record.transact_time, record.terms))
+        elif isinstance(record, BandSet) and record.symbol in self._state.instruments:
+            self._emit(BandChanged(record.symbol, record.cause, record.transact_time, record.band, record.auction_end))
         elif isinstance(record, OpenInterestCounted) and record.symbol in self._state.instruments:
             self._emit(OpenInterestChanged(record.symbol, record.transact_time, record.quantity))
         elif isinstance(record, TradeAmended) and record.symbol in self._state.instruments:

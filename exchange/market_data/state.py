@@ -14,8 +14,10 @@ from msgspec import structs
 from exchange.decoding.decoder import Part
 from exchange.market_data.summary import Candle, TradeSummary
 from exchange.matching.order_book import MAX_RUN_LENGTH, PriceLadder
+from exchange.records.trading.bands import AuctionEnd, Band
 from exchange.records.trading.ids import format_trade_id
 from exchange.records.trading.market_data import (
+    BandChanged,
     BookChanged,
     HaltExplained,
     IndicationChanged,
@@ -98,6 +100,7 @@ class InstrumentState(msgspec.Struct):
     - `indication`: set while an auction would trade.
     - `open_interest`: the sum of a contract's long positions as decimal text, or None if it is not known.
     - `halt_reason`: the reason that was given with the current halt, if any.
+    - `band_record`: the source of `band` and `auction_end`. While it is unset, a snapshot is that of release 1.5.
     """
 
     partition: str
@@ -113,6 +116,21 @@ class InstrumentState(msgspec.Struct):
     terms: Terms = NO_TERMS
     open_interest: str | None = None
     halt_reason: str | None = None
+    band_record: BandChanged | msgspec.UnsetType = msgspec.UNSET
+
+    @property
+    def band(self) -> Band | None:
+        """The price band that applies to the next order, if any."""
+        record, trades = self.band_record, self.summary.trades
+        if record is msgspec.UNSET or record.band is None:
+            return None
+        return record.band.follow(trades[-1].price) if trades and trades[-1].cause > record.cause else record.band
+
+    @property
+    def auction_end(self) -> AuctionEnd | None:
+        """When the current auction is due to end, if it has a time limit."""
+        # The record that withdraws it follows the change of phase, and can be in the next update.
+        return None if self.band_record is msgspec.UNSET or not self.phase.is_auction else self.band_record.auction_end
 
     @property
     def status_reason(self) -> str | None:
@@ -201,6 +219,8 @@ class MarketState(msgspec.Struct):
             self._advance(record).indication = None if record.price is None else record
         elif isinstance(record, TermsChanged):
             self._note_change(record).terms = record.terms
+        elif isinstance(record, BandChanged):
+            self._note_change(record).band_record = record
         elif isinstance(record, OpenInterestChanged):
             self._note_change(record).open_interest = record.quantity
         elif isinstance(record, PublicTradeAmended):
@@ -232,7 +252,7 @@ class MarketState(msgspec.Struct):
             self.time = record.time
         self.is_mid_event = not record.ends_event
 
-    def _note_change(self, record: TermsChanged | OpenInterestChanged) -> InstrumentState:
+    def _note_change(self, record: TermsChanged | BandChanged | OpenInterestChanged) -> InstrumentState:
         """Note a record that says nothing of how far the books are complete."""
         instrument = self.instruments[record.symbol]
         instrument.sequence += 1

@@ -9,6 +9,7 @@ from typing import NamedTuple, cast
 
 from exchange.market_data.state import FULL_DEPTH, DisplayedLevel, DisplayedSide, InstrumentState, MarketState
 from exchange.records.trading.market_data import (
+    BandChanged,
     BookChanged,
     IndicationChanged,
     InstrumentDefined,
@@ -51,7 +52,8 @@ class InstrumentUpdate:
     trade, in order, and `amendments` every bust and correction. An amendment can refer to one of `trades`.
 
     `is_new_instrument` means that the update continues no earlier one, so a subscriber needs a snapshot.
-    `is_new_definition` is set if the instrument was listed, changed or delisted.
+    `is_new_definition` is set if the instrument was listed, changed or delisted. `is_new_band` is set if a record has
+    stated the price band and the auction's end. Any trade can move the band without that.
     """
 
     def __init__(self, instrument: InstrumentState) -> None:
@@ -62,7 +64,8 @@ class InstrumentUpdate:
         self.is_new_definition = False
         self.is_new_day = False
         self.is_new_phase = False
-        self._previous_indication = instrument.indication
+        self.is_new_band = False
+        self._previous_indication, self._old_auction_end = instrument.indication, instrument.auction_end
         self._old_terms, self._old_open_interest = instrument.terms, instrument.open_interest
         self._old_close, self._old_previous_close = instrument.summary.close, instrument.summary.previous_close
         self._previous_levels: dict[Side, dict[int, DisplayedLevel | None]] = {Side.BUY: {}, Side.SELL: {}}
@@ -89,6 +92,11 @@ class InstrumentUpdate:
     def is_new_indication(self) -> bool:
         """Whether the indication of an auction was set, changed or cleared."""
         return self.instrument.indication is not self._previous_indication
+
+    @property
+    def is_new_auction_end(self) -> bool:
+        """Whether the time limit of an auction was set, changed or withdrawn."""
+        return self.instrument.auction_end != self._old_auction_end
 
     @property
     def is_new_terms(self) -> bool:
@@ -198,6 +206,8 @@ class _Updates:
         state = self._state
         if isinstance(record, IndicationChanged | OpenInterestChanged):
             self._get(record.symbol)
+        elif isinstance(record, BandChanged):
+            self._get(record.symbol).is_new_band = True
         elif isinstance(record, TermsChanged):
             self._get(record.symbol).is_new_definition = True
         elif isinstance(record, PublicTradeAmended):

@@ -24,6 +24,7 @@ from exchange.matching.order_book import Book, BookSide, Order, WaitingOrders
 from exchange.matching.order_types import AT_THE_CLOSE, STOP
 from exchange.records.amounts import to_exact
 from exchange.records.codec import MAX_INT
+from exchange.records.trading.bands import BASIS_POINTS, AuctionEnd, Band, find_limits
 from exchange.records.trading.entities import DEFAULT_QUOTE_ASSET, DEFAULT_QUOTE_SCALE, Instrument, Units
 from exchange.records.trading.order_entry import BOOK_SIDES, OrderAttributes, Side
 from exchange.records.trading.phases import TradingPhase
@@ -34,9 +35,6 @@ from exchange.runtime.times import UtcNs
 _BUY = int(Side.BUY)
 _SELL = int(Side.SELL)
 
-BASIS_POINTS = 10_000
-"""100%, in basis points."""
-
 WIDE_BAND_FACTOR = 4
 """The width of the wide band, as a multiple of the ordinary one."""
 
@@ -44,6 +42,8 @@ ANY_PRICE = 1, MAX_INT
 """The lowest and the highest price, in ticks, where there is no band."""
 
 NO_RATES = 0, 0
+
+PublishedBand = tuple[Band | None, AuctionEnd | None]
 
 
 class AuctionPrice(NamedTuple):
@@ -85,6 +85,7 @@ class TradedInstrument:
         "barred",
         "base_asset",
         "book",
+        "changed_bands",
         "confirmed_at",
         "fee_rates",
         "has_auction_orders",
@@ -107,6 +108,7 @@ class TradedInstrument:
         "prices_start",
         "protection",
         "protection_bps",
+        "published_band",
         "quote_asset",
         "quote_scale",
         "rules",
@@ -175,6 +177,10 @@ class TradedInstrument:
         self.lowest_price, self.highest_price = ANY_PRICE
         """The band that applies now, in ticks."""
         self.is_band_held = False
+        self.published_band: PublishedBand | None = None, None
+        """What readers of the tape know, or None if they must be told again. Derived; see `public_bands.py`."""
+        self.changed_bands: dict[str, None] = {}
+        """That of the market, once the instrument is in one."""
         self.phase = TradingPhase.CONTINUOUS
         self.auction: Auction | None = None
         """None unless the phase is an auction."""
@@ -236,18 +242,26 @@ class TradedInstrument:
         """Let the band follow a trade in continuous trading: now or, if it is held, once the stops have executed."""
         if self.confirmed_at is None:
             return
+        if self.band_center is None:
+            self.changed_bands[self.symbol] = None  # it is no longer wide
         self.band_center = price
         if self.volatility_auction_s and self.rules >= Rules.RELEASE_1_5:
             self.is_band_held = self.must_run_stops = True
-        else:
-            self.lowest_price, self.highest_price = self._find_band(price)
+            self.changed_bands[self.symbol] = None
+        elif self.price_band is not None:
+            self.lowest_price, self.highest_price = find_limits(price, self.price_band)
+
+    def republish_band(self) -> None:
+        """Have the band published even if it is unchanged, because readers would derive it from the wrong trade."""
+        if self.price_band is not None:
+            self.published_band = self.changed_bands[self.symbol] = None
 
     def is_confirmed_by(self, maker: Order) -> bool:
         """Return whether a trade with a resting order confirms the operator's price."""
         assert self.operator_price is not None
         if self.price_band is None or maker.position > self.band_start:
             return self.is_in_wide_band(maker.price)
-        lowest, highest = self._find_band(self.operator_price)  # the order may have been priced before the news
+        lowest, highest = find_limits(self.operator_price, self.price_band)  # it may have been priced before the news
         return lowest <= maker.price <= highest
 
     def follow_uncross(self, price: int, position: int) -> None:
@@ -261,31 +275,26 @@ class TradedInstrument:
     def update_band(self) -> None:
         """Compute the band from the reference price and the phase. It is no longer held."""
         self.is_band_held = False
-        if self.band_center is None or self.is_band_wide:
+        self.changed_bands[self.symbol] = None
+        if self.band_center is None or self.price_band is None or self.is_band_wide:
             self.lowest_price, self.highest_price = self.find_wide_band()
         else:
-            self.lowest_price, self.highest_price = self._find_band(self.band_center)
+            self.lowest_price, self.highest_price = find_limits(self.band_center, self.price_band)
 
     def find_wide_band(self) -> tuple[int, int]:
         """Return the lowest and the highest price of the wide band, in ticks, whether or not it applies now."""
         reference = self.reference_price
         if reference is None or self.price_band is None or self.rules < Rules.RELEASE_1_5:
             return ANY_PRICE
-        lowest, highest = self._find_band(reference, WIDE_BAND_FACTOR)
+        lowest, highest = find_limits(reference, self.price_band, WIDE_BAND_FACTOR)
         # Without this floor, a band of 25 % or more would let an offer at one tick pass.
-        ordinary_lowest, _ = self._find_band(reference)
+        ordinary_lowest, _ = find_limits(reference, self.price_band)
         return max(lowest, ordinary_lowest // WIDE_BAND_FACTOR), highest
 
     def is_in_wide_band(self, price: int) -> bool:
         """Return whether a price in ticks is within the wide band."""
         lowest, highest = self.find_wide_band()
         return lowest <= price <= highest
-
-    def _find_band(self, center: int, factor: int = 1) -> tuple[int, int]:
-        assert self.price_band is not None
-        width = center * self.price_band // BASIS_POINTS or 1  # at least one tick, so that a low price can move
-        lowest, highest = center - factor * width, center + factor * width
-        return lowest if lowest > 1 else 1, highest if highest < MAX_INT else MAX_INT
 
     def rejects_price(self, price: int, side: Side) -> bool:
         """Return whether the band rejects a limit price in ticks."""
@@ -310,6 +319,7 @@ class TradedInstrument:
         has_ordinary_band = self.price_band is not None and self.confirmed_at is not None and cause >= self.band_start
         self.band_center = price if has_ordinary_band else None
         self.update_band()
+        self.republish_band()
         self.book.bids.is_changed = True  # the last trade price affects the indicative price
 
     def clear_prices(self, position: int) -> None:

@@ -22,6 +22,7 @@ from exchange.matching.market import Market
 from exchange.matching.open_lots import OpenLots, OwnOrders
 from exchange.matching.order_book import Order
 from exchange.matching.order_types import MARKET, STOP_TYPES
+from exchange.matching.public_bands import describe_band
 from exchange.records.amounts import EXACT_DECIMALS
 from exchange.records.codec import decimal_text
 from exchange.records.trading.order_entry import NewOrder
@@ -43,6 +44,7 @@ def find_violation(market: Market) -> str | None:
         ("an order waits for funds exactly if its participant's credit lists it as parked", _find_stranded_orders),
         ("reserved credit equals what the open orders need", _find_wrong_reservations),
         ("the open lots that limits count equal those of the orders", _find_wrong_open_lots),
+        ("the published price bands and auction ends are those that apply", _find_unpublished_bands),
     )
     for statement, find_counterexamples in invariants:
         if counterexample := next(find_counterexamples(market), None):
@@ -64,6 +66,12 @@ def _find_wrong_levels(market: Market) -> Iterator[str]:
             for better, worse in pairwise(side.levels()):
                 if side.sign * better.price <= side.sign * worse.price:
                     yield f"the level of {symbol} at {better.price} ticks precedes that at {worse.price}"
+
+
+def _find_unpublished_bands(market: Market) -> Iterator[str]:
+    for symbol, instrument in market.instruments.items():
+        if (current := describe_band(market, instrument)) != instrument.published_band:
+            yield f"{symbol} has {current}, but has published {instrument.published_band}"
 
 
 def _find_stray_orders(market: Market) -> Iterator[str]:

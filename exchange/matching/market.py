@@ -150,6 +150,8 @@ class Market:
         """The results that have not been paid yet, by symbol. In a move, one arrives before its contract."""
         self.closing_times: dict[str, UtcNs] = {}
         """By symbol, those that have yet to come. They follow from the terms, so snapshots omit them."""
+        self.changed_bands: dict[str, None] = {}
+        """The symbols whose band or auction end the current input may have changed. It is empty between inputs."""
         self.fees = FeeRates()
         self.positions = Positions()
         self.open_lots: dict[str, OpenLots] = {}
@@ -193,6 +195,15 @@ class Market:
     def scheduled_phase(self) -> TradingPhase:
         """The phase of the last transition that was applied."""
         return TradingPhase.CONTINUOUS if self.schedule is None else self.schedule.period.phase
+
+    def add_instrument(self, instrument: TradedInstrument) -> None:
+        """Add an instrument. A relisted one keeps its place in the order of creation."""
+        self.instruments[instrument.symbol] = instrument
+        instrument.changed_bands = self.changed_bands
+
+    def note_auction_ends(self) -> None:
+        """Have the end of every auction published if it has changed."""
+        self.changed_bands.update((it.symbol, None) for it in self.instruments.values() if it.auction is not None)
 
     def apply_reference_data(self, record: RefdataRecord | None, now: UtcNs) -> None:
         """Apply a `refdata` record sequenced at `now`. Ignore listings, gateway settings and None."""

@@ -26,6 +26,7 @@ from exchange.matching.instrument import TradedInstrument
 from exchange.matching.invariants import find_violation
 from exchange.matching.live_orders import LiveOrders
 from exchange.matching.market import Market, OrderSource
+from exchange.matching.public_bands import publish_bands
 from exchange.matching.shared_values import LARGE_ORDERS
 from exchange.matching.snapshot import restore_market, snapshot_market
 from exchange.matching.tape_writer import Activity, TapeWriter
@@ -93,7 +94,7 @@ from exchange.records.trading.reject_reasons import Reject, RejectReason
 from exchange.records.trading.rules import Rules
 from exchange.runtime.times import UtcNs
 
-VERSION = 17
+VERSION = 18
 """Increment when the output or snapshot bytes of the matcher change (docs/internals/decoder-versions.md)."""
 
 _IGNORED_STREAMS = (trade_tape.STREAM, clock.HEARTBEAT_STREAM, market_data.STREAM, "streams")
@@ -171,6 +172,11 @@ class Matcher:
         """The orders and trades since this matcher was created, for inspection."""
         return self._tape.activity
 
+    @property
+    def blocked_by_band(self) -> dict[str, int]:
+        """The number of rejected participants in each instrument that its band keeps from trading, for inspection."""
+        return self.activity.band_rejects.list_blocked(self.instruments, self._tape.now)
+
     def is_in_use(self, symbol: str) -> bool:
         """Return whether an instrument has an open order, or may have a position. An unknown one has neither."""
         instrument, positions = self.instruments.get(symbol), self._market.positions
@@ -197,11 +203,13 @@ class Matcher:
         if source is None:
             if stream == clock.STREAM and payload == clock.TICK_PAYLOAD:
                 self._on_tick(stream_position, now)
+                publish_bands(self._market, self._tape)
                 outputs.append(self._acknowledge_tick(stream_position, now))
             else:
                 self._on_venue_record(stream, payload, now)
                 if stream in _STREAMS_WITH_DEADLINES or operator_commands.is_command_stream(stream):
                     self._market.next_deadline = 0
+                publish_bands(self._market, self._tape)
             return outputs
         if now >= self._market.next_deadline:
             self._phases.apply_deadlines()
@@ -219,6 +227,8 @@ class Matcher:
             self._tape.write_input_rejected(stream)
         else:
             self._on_rare_record(source, record, event_time)
+        if self._market.changed_bands:
+            publish_bands(self._market, self._tape)
         return outputs
 
     def reject_quarantined(
@@ -230,6 +240,7 @@ class Matcher:
         if stream == CREDIT and self._market.rules >= Rules.RELEASE_1_1:
             for participant in self._credit.list_affected(payload):
                 self._suspend(participant)
+            publish_bands(self._market, self._tape)
         if stream == clock.STREAM and payload == clock.TICK_PAYLOAD:
             # A replica that did not crash on this tick has already published the heartbeat.
             outputs.append(self._acknowledge_tick(stream_position, now))

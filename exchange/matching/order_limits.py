@@ -74,6 +74,8 @@ class OrderLimits:
         elif not instrument.lowest_price <= (attributes.price or 0) <= instrument.highest_price:
             reason = validate_band(attributes, instrument)
         if reason is not None and not keeps_priority:
+            if reason is RejectReason.PRICE_OUTSIDE_BAND:
+                self._tape.activity.band_rejects.add(instrument, participant, attributes, self._tape.now)
             stated = request if isinstance(request, ReplaceOrder) else attributes
             return build_reject(reason, instrument, stated.quantity, stated.price)
 

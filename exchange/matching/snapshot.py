@@ -15,6 +15,7 @@ from exchange.matching.instrument import Auction, AuctionPrice, Starter, TradedI
 from exchange.matching.market import AppliedSchedule, Market
 from exchange.matching.order_book import Order
 from exchange.matching.positions import PositionsSnapshot
+from exchange.matching.public_bands import describe_band
 from exchange.matching.quotas import Quotas
 from exchange.matching.shared_values import create_sharer
 from exchange.matching.trade_history import TradeHistorySnapshot
@@ -193,6 +194,7 @@ def _restore_state(market: Market, state: MarketSnapshot, parts: Mapping[str, by
     share_name: _ShareName = create_sharer()
     for instrument in state.instruments:
         _restore_instrument(market, instrument, share_name)
+    market.changed_bands.clear()
     market.funds.changed.clear()  # restoring the orders has filled it
     market.funds.changed.update(dict.fromkeys(state.changed_budgets))
 
@@ -300,7 +302,7 @@ def _snapshot_instrument(instrument: TradedInstrument) -> InstrumentSnapshot:
 
 def _restore_instrument(market: Market, state: InstrumentSnapshot, share_name: _ShareName) -> None:
     instrument = TradedInstrument(state.symbol, state.units, state.max_order_qty, state.price_band, market.rules)
-    market.instruments[state.symbol] = instrument
+    market.add_instrument(instrument)
     band = BandSnapshot() if state.band is msgspec.UNSET else state.band
     instrument.enter_phase(state.phase, state.auction_end)
     if instrument.auction is not None and state.indicated is not None:
@@ -326,6 +328,7 @@ def _restore_instrument(market: Market, state: InstrumentSnapshot, share_name: _
     if band.held is not None:
         instrument.lowest_price, instrument.highest_price = band.held
         instrument.is_band_held = True
+    instrument.published_band = describe_band(market, instrument)
     for encoded in msgspec.msgpack.decode(state.orders, type=list[msgspec.Raw]):
         order = _restore_order(market, _decode_order(encoded), share_name)
         side, _ = instrument.sides[order.attributes.side]

@@ -8,6 +8,7 @@ import msgspec
 from msgspec import structs
 
 from exchange.decoding.trade_window import TradeWindow
+from exchange.matching.band_rejects import BandRejectCounter
 from exchange.matching.cl_ord_ids import ResolvedOrder
 from exchange.matching.connection_tracker import ConnectionState
 from exchange.matching.fee_rates import Fees
@@ -17,6 +18,7 @@ from exchange.matching.order_book import MakerFill, Order, OrderQueue
 from exchange.records.codec import encode
 from exchange.records.positions import Destination
 from exchange.records.trading import trade_tape
+from exchange.records.trading.bands import AuctionEnd, Band
 from exchange.records.trading.credit import BudgetReport, PositionConverted
 from exchange.records.trading.entities import Instrument, Units
 from exchange.records.trading.operator_commands import KillSwitchSet
@@ -40,6 +42,7 @@ from exchange.records.trading.reject_reasons import Reject, RejectReason
 from exchange.records.trading.scripts import SendMessage
 from exchange.records.trading.trade_tape import (
     AuctionIndicated,
+    BandSet,
     BudgetReported,
     CancelReason,
     CancelRejected,
@@ -95,6 +98,7 @@ class Activity:
         self.trades: defaultdict[str, int] = defaultdict(int)
         self.lots: defaultdict[tuple[str, Units], int] = defaultdict(int)
         """Traded lots, by symbol and by the units at the time of the trade."""
+        self.band_rejects = BandRejectCounter(self.orders, self.trades)
 
     def sum_volumes(self) -> dict[str, Decimal]:
         """Return the traded quantity by symbol, in the unit of OrderQty(38)."""
@@ -475,7 +479,7 @@ class TapeWriter:
         self._append(record)
 
     def write_trade_amended(self, record: TradeAmended) -> None:
-        """Write a TradeAmended, which is the only output of its cause."""
+        """Write a TradeAmended, which is the first output of its cause."""
         self._append(record, 2)
 
     def write_kill_switch(self, command: KillSwitchSet, orders: int) -> None:
@@ -511,6 +515,10 @@ class TapeWriter:
     def write_terms(self, instrument: TradedInstrument) -> None:
         """Write a TermsSet. It takes no ordinal."""
         self._append(TermsSet(*self._header(), instrument.symbol, instrument.terms), 0)
+
+    def write_band(self, symbol: str, band: Band | None, auction_end: AuctionEnd | None) -> None:
+        """Write a BandSet. It takes no ordinal."""
+        self._append(BandSet(*self._header(), symbol, band, auction_end), 0)
 
     def write_open_interest(self, instrument: TradedInstrument) -> None:
         """Write an OpenInterestCounted. It takes no ordinal."""

@@ -71,6 +71,7 @@ def restart_extensions(market: Market, now: UtcNs) -> None:
         auction = instrument.auction
         if auction is not None and auction.next_phase is not None and instrument.volatility_auction_s:
             auction.end = max(auction.end or 0, _find_extension_end(market, instrument, now))
+    market.note_auction_ends()
 
 
 def _find_extension_end(market: Market, instrument: TradedInstrument, now: UtcNs) -> UtcNs:

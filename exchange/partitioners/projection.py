@@ -44,6 +44,7 @@ from exchange.records.trading.reference_data import InstrumentDelisted, LimitSet
 from exchange.records.trading.rules import RULES, Rules
 from exchange.records.trading.trade_tape import (
     AuctionIndicated,
+    BandSet,
     ContractSettled,
     InstrumentStateChanged,
     ListingChanged,
@@ -155,7 +156,7 @@ def _matches_instrument(symbol: str, record: Payload) -> bool:
             return record.symbol == symbol
         case OrderDisplayed() | AuctionIndicated() | TradeAmended() | ContractSettled():
             return record.symbol == symbol
-        case TermsSet() | OpenInterestCounted():
+        case TermsSet() | OpenInterestCounted() | BandSet():
             return record.symbol == symbol
         case ChangeRequest() | StatusRequest() | InvalidOrder() | MassRequest():
             return record.symbol == symbol

@@ -229,3 +229,6 @@ class Kind(IntEnum):
 
     INSTRUMENT_MOVED = 410
     FILTER_CHANGED = 411
+
+    BAND_SET = 420
+    BAND_CHANGED = 421

@@ -57,6 +57,7 @@ class Code(StrEnum):
     # The market
     SAFE_MODE = "SAFE_MODE"
     PAYMENT_OVERDUE = "PAYMENT_OVERDUE"
+    BAND_BLOCKS_TRADING = "BAND_BLOCKS_TRADING"
     # Clusters
     NODE_DOWN = "NODE_DOWN"
     NODE_SLOW = "NODE_SLOW"

@@ -275,6 +275,8 @@ class TradingStatus(Struct):
     """In the unit of OrderQty(38)."""
     suspended: list[str] = []
     """The participants whose credit budgets are suspended."""
+    blocked_by_band: dict[str, int] = {}
+    """The number of rejected participants, for each instrument that its price band keeps from trading."""
 
 
 class DecoderStatus(Struct, kw_only=True):

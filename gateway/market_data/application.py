@@ -233,6 +233,7 @@ class MarketDataHandler(SessionHandler):
         elif backlog.is_late and backlog.lost_s > MARKET_DATA_BEHIND_S:
             self._conflate("market_data_behind_s")
         subscriber.check_lateness()
+        subscriber.send_bands()
         self.schedule_pending()
 
     def _conflate(self, limit: str) -> None:

@@ -33,7 +33,7 @@ from gateway.fix.dictionary.tags import (
 from gateway.market_data.requests import TRADING_SESSION_ID, EntryType, View
 from gateway.messages.dictionary.message_table import fields, messages, walk_tags
 from gateway.messages.dictionary.wire_format import Dialect, WireFormat
-from gateway.messages.news import halt_news
+from gateway.messages.news import auction_end_news, halt_news
 from gateway.messages.value_texts import SECURITY_ID_SOURCES, UNIT_TEXTS, UnitTexts
 
 _ENTRY_TYPE_OF_SIDE: Final = {Side.BUY: EntryType.BID, Side.SELL: EntryType.OFFER}
@@ -290,8 +290,10 @@ class MarketDataEncoder:
     # --- reference data
 
     def render_status(self, request_id: bytes, instrument: InstrumentState, is_unsolicited: bool) -> list[Message]:
-        """Return a SecurityStatus(f) with the phase and any indication, and then the reason if a halt has one."""
+        """Return a SecurityStatus(f) with the phase and any indication, and then an auction's end or a halt's reason."""
         status = render_security_status(request_id, instrument, is_unsolicited, self._status_tags)
+        if (end := instrument.auction_end) is not None:
+            return [status, auction_end_news(instrument.definition.symbol, end)]
         if instrument.phase is not TradingPhase.HALTED or instrument.halt_reason is None:
             return [status]
         return [status, halt_news(instrument.definition.symbol, instrument.halt_reason)]

@@ -12,6 +12,7 @@ from typing import Final
 from exchange.market_data.backlog import Backlog
 from exchange.market_data.state import InstrumentState
 from exchange.market_data.updates import InstrumentUpdate
+from exchange.records.trading.bands import Band
 from exchange.records.trading.phases import TradingPhase
 from exchange.runtime.times import UtcNs
 from gateway.fix.codec.fields import Fields, encode_fields, printable_value
@@ -21,6 +22,7 @@ from gateway.fix.dictionary.tags import (
     MARKET_DATA_REQUEST,
     MARKET_DATA_REQUEST_REJECT,
     SECURITY_LIST_REQUEST,
+    SECURITY_STATUS_REQUEST,
     TRADING_SESSION_STATUS_REQUEST,
     Tag,
 )
@@ -49,7 +51,7 @@ from gateway.market_data.requests import (
     validate_instrument,
     validate_session_request,
 )
-from gateway.messages.news import news
+from gateway.messages.news import band_news, news
 from gateway.messages.rejects import GatewayRejectReason
 from gateway.messages.value_texts import join_symbols
 
@@ -65,6 +67,8 @@ _BUSINESS_REJECT_REASONS: Final[Mapping[object, int]] = {
 }
 MARKET_DATA_DEPTH = 100
 """Maximum MarketDepth(264), other than 0 for the full book. A larger one is rejected with 281=5."""
+_BAND_STEPS = 10
+"""A band that trades have moved by this fraction of its width is sent at once, however many were sent just before."""
 
 
 @dataclass(slots=True)
@@ -91,7 +95,8 @@ class _Subscription:
 
     `sequences` has the last book sequence number sent for each symbol, or None if that symbol needs a snapshot. Status
     and list subscriptions have no sequence numbers, and store 0. `route` has the encoded reply routing fields.
-    `session_status` is the last status sent for a TradingSessionStatusRequest.
+    `session_status` is the last status sent for a TradingSessionStatusRequest. `band` is the last price band sent for a
+    SecurityStatusRequest, and `has_had_band` is whether there has been any.
     """
 
     msg_type: bytes
@@ -101,6 +106,8 @@ class _Subscription:
     book: MarketDataRequest | None
     sequences: dict[str, int | None]
     session_status: TradingSessionStatus | None = None
+    band: Band | None = None
+    has_had_band: bool = False
     is_canceled: bool = False
 
 
@@ -136,6 +143,8 @@ class FixSubscriber:
         self._late_changes: set[str] = set()
         """The symbols that need a notice because they have entered or left `_late`."""
         self._ever_late: set[str] = set()
+        self._moving_bands: dict[_Subscription, str] = {}
+        """The symbol of each subscription that has been sent a change of its band in the current second."""
         self._continuation: _Continuation | None = None
         self._announced_stale: dict[str, bool | None] = {}
         """By partition: the last staleness sent to the client, or None if a gap fill may have replaced that News."""
@@ -157,6 +166,7 @@ class FixSubscriber:
         self._late.clear()
         self._late_changes.clear()
         self._ever_late.clear()
+        self._moving_bands.clear()
         self.notice = self._continuation = self._staleness_after = None
 
     def on_request(self, message: ApplicationMessage, now_ns: UtcNs) -> list[Message]:
@@ -269,9 +279,42 @@ class FixSubscriber:
         if update.is_new_instrument:
             return True
         if subscription.book is None:
-            is_redefined = update.is_new_terms and self._encoder.has_terms_in_status
-            return update.is_new_phase or update.is_new_indication or is_redefined
+            return self._is_new_status(update) or self._is_band_due(subscription, update)
         return affects_view(update, subscription.book.view)
+
+    def _is_new_status(self, update: InstrumentUpdate) -> bool:
+        is_redefined = update.is_new_terms and self._encoder.has_terms_in_status
+        is_new_auction = update.is_new_indication or update.is_new_auction_end
+        return update.is_new_instrument or update.is_new_phase or is_new_auction or is_redefined
+
+    def _is_band_due(self, subscription: _Subscription, update: InstrumentUpdate) -> bool:
+        """Return whether to send the band now. Of the small moves that trades cause, most wait for `send_bands`."""
+        if not (update.is_new_band or update.trades):
+            return False
+        band, sent = update.instrument.band, subscription.band
+        if band is None or sent is None or update.is_new_band or subscription not in self._moving_bands:
+            return band != sent
+        return band != sent and abs(band.lowest - sent.lowest) * _BAND_STEPS >= sent.highest - sent.lowest
+
+    def _render_band(self, subscription: _Subscription, symbol: str, is_snapshot: bool = False) -> list[Message]:
+        """Return the News with a band that has changed. A snapshot repeats it, because it may have been lost."""
+        band = self._market.instruments[symbol].band
+        if band == subscription.band and not (is_snapshot and subscription.has_had_band):
+            return []
+        subscription.band, subscription.has_had_band = band, True
+        if not is_snapshot:
+            self._moving_bands[subscription] = symbol
+        return [band_news(symbol, band)]
+
+    def send_bands(self) -> None:
+        """Queue the price bands that trades have moved since they were last sent. Call this every second."""
+        moving, self._moving_bands = self._moving_bands, {}
+        for subscription, symbol in moving.items():
+            if subscription.sequences.get(symbol) is not None and (messages := self._render_band(subscription, symbol)):
+                size = sum(map(_measure, messages))
+                self._encoder.output.end += size
+                self.backlog.add(self._prepare_update(subscription, symbol, Increments(messages, size)), size)
+                self._waiting[subscription, symbol] = None
 
     def _render_session_status(self, subscription: _Subscription, is_unsolicited: bool) -> list[Message]:
         subscription.session_status = status = find_session_status(self._market.instruments.values())
@@ -289,7 +332,10 @@ class FixSubscriber:
         elif subscription.msg_type == TRADING_SESSION_STATUS_REQUEST:
             messages = self._render_session_status(subscription, is_unsolicited=True)
         else:
-            messages = encoder.render_status(subscription.request_id, updates[symbol].instrument, is_unsolicited=True)
+            update, messages = updates[symbol], []
+            if self._is_new_status(update):
+                messages = encoder.render_status(subscription.request_id, update.instrument, is_unsolicited=True)
+            messages += self._render_band(subscription, symbol)
         size = sum(map(_measure, messages))
         encoder.output.end += size
         return Increments(messages, size)
@@ -410,8 +456,9 @@ class FixSubscriber:
             return [message]
         if subscription.msg_type == TRADING_SESSION_STATUS_REQUEST:
             return self._render_session_status(subscription, is_unsolicited=False)
-        if subscription.msg_type != SECURITY_LIST_REQUEST:
-            return encoder.render_status(subscription.request_id, instruments[symbol], is_unsolicited=False)
+        if subscription.msg_type == SECURITY_STATUS_REQUEST:
+            status = encoder.render_status(subscription.request_id, instruments[symbol], is_unsolicited=False)
+            return status + self._render_band(subscription, symbol, is_snapshot=True)
         symbols = [symbol]
         if symbol == _ALL_SYMBOLS:
             symbols = sorted(name for name, it in instruments.items() if it.phase is not TradingPhase.DELISTED)

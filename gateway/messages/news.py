@@ -11,6 +11,7 @@ from zlib import crc32
 
 from exchange.records.codec import decimal_text
 from exchange.records.platform.epochs import RecordsLost
+from exchange.records.trading.bands import AuctionEnd, Band
 from exchange.records.trading.ids import format_exec_id
 from exchange.records.trading.news import NewsDelivered
 from exchange.records.trading.trade_tape import CancelRejected, ContractSettled, ReplaceRejected, TapeRecord
@@ -21,6 +22,7 @@ from gateway.fix.codec.messages import Message
 from gateway.fix.dictionary.tags import NEWS
 from gateway.messages.application_sequencing import build_heartbeat_report
 from gateway.messages.dictionary.wire_format import Dialect
+from gateway.messages.value_texts import UNIT_TEXTS, join_symbols
 
 _WITHOUT_EXEC_ID = (CancelRejected, ReplaceRejected)
 
@@ -158,6 +160,22 @@ def operator_news(record: NewsDelivered, participant: str) -> Message:
 def halt_news(symbol: str, reason: str) -> Message:
     """Build the News that follows the SecurityStatus(f) of a halt. That message has no text in FIX 4.2."""
     return _free_text_news("HALT_REASON", f"{symbol} {reason}")
+
+
+def band_news(symbol: str, band: Band | None) -> Message:
+    """Build the News with an instrument's price band. Decision 277 says why SecurityStatus(f) does not have it."""
+    values = "none"
+    if band is not None:
+        prices = UNIT_TEXTS[band.units].prices
+        values = f"low {prices[band.lowest]} high {prices[band.highest]} rejects {band.rejects.name.lower()}"
+        values += "" if band.follows_bps is None else f" follows_bps {band.follows_bps}"
+    return news("PRICE_BAND", (f"{join_symbols([symbol])} {values}",))
+
+
+def auction_end_news(symbol: str, end: AuctionEnd) -> Message:
+    """Build the News that follows the SecurityStatus(f) of an auction with a time limit."""
+    values = f"time {timestamp_text(end.time).decode()} extended {'Y' if end.is_extended else 'N'}"
+    return news("AUCTION_END", (f"{join_symbols([symbol])} {values}",))
 
 
 def _free_text_news(headline: str, text: str, fields: bytes = b"") -> Message:

@@ -29,6 +29,7 @@ StatusReason = Annotated[
     str | None, Meta(description="Why trading has stopped, for people. Null while it goes on or follows the schedule.")
 ]
 Side = Literal["buy", "sell"]
+BandRejects = Literal["outside", "through", "nothing"]
 Action = Literal["new", "change", "delete"]
 Interval = Literal["1s", "5s", "15s", "30s", "1m", "5m", "15m", "30m", "1h", "4h", "1d"]
 Cursor = Annotated[
@@ -72,6 +73,25 @@ class Indication(Response, frozen=True):
     imbalance_side: Side | None
 
 
+class Band(Response, frozen=True):
+    """The price band that applies to the next order. A limit price from `low` to `high` passes it.
+
+    It `rejects` any price `outside` it, only a bid above it and an offer below it (`through`), or `nothing`. In the last
+    case, a trade outside it starts a volatility auction instead, and an auction price outside it extends the auction.
+    """
+
+    low: Decimal
+    high: Decimal
+    rejects: BandRejects
+
+
+class AuctionEnd(Response, frozen=True):
+    """When an auction with a time limit is due to end. It can be extended once, and then has `extended` set."""
+
+    time: Time
+    extended: bool
+
+
 class Instrument(Response, frozen=True):
     """An instrument with its best prices. `statistics` is null before the first trade of the day.
 
@@ -109,6 +129,8 @@ class Instrument(Response, frozen=True):
     announced_price: Decimal | None = None
     settles_at: Time | None = None
     status_reason: StatusReason = None
+    band: Band | None = None
+    auction_end: AuctionEnd | None = None
 
 
 class Instruments(Response, frozen=True, omit_defaults=True):
@@ -140,6 +162,8 @@ class Book(Response, frozen=True):
     asks: list[Level]
     indication: Indication | None
     status_reason: StatusReason = None
+    band: Band | None = None
+    auction_end: AuctionEnd | None = None
 
 
 class TradeFields(Response, Generic[_Number, _Time], frozen=True):
@@ -248,7 +272,7 @@ class Update(Response, frozen=True, tag="update"):
 
     `amended_trades` replace the trades with the same `id`, which may be in `trades`. A busted trade has quantity zero.
     Of more than 500 trades, the rest follow in updates with the same `book_sequence` and without `changes`.
-    The last six fields are those of an Instrument, and always have their current values.
+    The last eight fields are those of an Instrument, and always have their current values.
     """
 
     symbol: str
@@ -269,6 +293,8 @@ class Update(Response, frozen=True, tag="update"):
     settles_at: Time | None = None
     settlement_price: Decimal | None = None
     status_reason: StatusReason = None
+    band: Band | None = None
+    auction_end: AuctionEnd | None = None
 
 
 class Heartbeat(Response, frozen=True, tag="heartbeat"):

@@ -36,12 +36,21 @@ class Level(NamedTuple):
     quantity: Decimal
 
 
+class Band(NamedTuple):
+    """The lowest and the highest limit price within the price band, and which prices beyond them it rejects."""
+
+    low: Decimal
+    high: Decimal
+    rejects: messages.BandRejects
+
+
 class Book(NamedTuple):
     """An order book, best prices first. `last` is the price of the day's last trade, and `status` the trading phase.
 
     A `stale` book may be out of date. `time` is that of the latest change, and `status_reason` says why trading has
-    stopped. The other fields are those of a contract: `announced_price` will be paid at `settles_at` unless the
-    operator replaces it; `settlement_price` has been paid.
+    stopped. `band` applies to the next order, and `auction_ends_at` is the time limit of an auction. The other fields
+    are those of a contract: `announced_price` will be paid at `settles_at` unless the operator replaces it;
+    `settlement_price` has been paid.
     """
 
     symbol: str
@@ -57,6 +66,8 @@ class Book(NamedTuple):
     settlement_price: Decimal | None = None
     time: datetime | None = None
     status_reason: str | None = None
+    band: Band | None = None
+    auction_ends_at: datetime | None = None
 
 
 class _LocalBook:
@@ -78,6 +89,7 @@ class _LocalBook:
 
     def present(self, is_late: bool) -> Book:
         latest = self._latest
+        band, auction_end = latest.band, latest.auction_end
         bids, asks = ([Level(*level) for level in sorted(levels.items())] for levels in self._sides.values())
         return Book(
             symbol=latest.symbol,
@@ -93,6 +105,8 @@ class _LocalBook:
             settles_at=_read_time(latest.settles_at),
             settlement_price=_read_number(latest.settlement_price),
             time=_read_time(latest.time),
+            band=None if band is None else Band(Decimal(band.low), Decimal(band.high), band.rejects),
+            auction_ends_at=None if auction_end is None else _read_time(auction_end.time),
         )
 
 

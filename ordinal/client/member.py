@@ -45,7 +45,7 @@ from ordinal.api.schemas import Response
 from ordinal.client.disconnect_watch import DisconnectWatch
 from ordinal.client.frames import make_rows, to_frame
 from ordinal.client.http import REPEAT_AFTER_S, HttpClient, HttpRequest, NotSentError, format_target, open_client
-from ordinal.client.local_book import RECONNECT_S, Book, BookFeed, Level
+from ordinal.client.local_book import RECONNECT_S, Band, Book, BookFeed, Level
 from ordinal.client.market_data import Candle, Instrument, Moment, Number, Trade, format_bound, read_number
 from ordinal.client.runtime import limit_time, reason_of
 from ordinal.client.timed_streams import TimedStream
@@ -54,6 +54,7 @@ __all__ = [
     "ApiError",
     "AsyncClient",
     "Balance",
+    "Band",
     "Book",
     "Candle",
     "Client",

@@ -455,7 +455,7 @@ class _Search:
         if record.stream == self._user_stream or (is_home and record.stream == trade_tape.STREAM):
             responses = split_tape_record(payload) if isinstance(payload, Trade | TradeAmended) else (payload,)
             for response in responses:
-                if isinstance(response, TapeRecord):
+                if isinstance(response, TapeRecord) and not isinstance(response, trade_tape.BandSet):
                     self._on_response(partition, record, payload.kind.name.lower(), response)
         elif (
             is_home

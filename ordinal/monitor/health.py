@@ -8,6 +8,7 @@ Both replicas take cuts at the same positions, so different digests at one posit
 """
 
 import math
+import shlex
 from collections import deque
 from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
@@ -60,6 +61,7 @@ from exchange.telemetry.status import (
 )
 from ordinal.monitor.assessment import Assessment, Stage
 from ordinal.monitor.capacity import check_capacity, check_memory
+from ordinal.monitor.market_state import list_blocked_by_band
 
 CLOCK_CHECK = "venue time"
 """The name of the check that exists while venue time disagrees with a system clock."""
@@ -198,7 +200,7 @@ class HealthEvaluator:
         checks += (*(check for _, check in replicas), *gateways.values(), *ledgers.values(), *committers.values())
         clock, certificates = _check_clock(polled), _check_certificates(polled, self._supervisors)
         checks += tuple(filter(None, (*damaged.values(), clock, _check_budgets(polled), *certificates.values())))
-        checks += (*_check_scrubs(polled), *_check_installations(polled, self.rules))
+        checks += (*_check_scrubs(polled), *_check_installations(polled, self.rules), *_check_bands(polled))
         checks += (*_check_retention(polled), *_check_indexes(polled), *_check_checkpoints(polled))
         checks += tuple(check_capacity(list_statuses(polled, LedgerStatus), self._ledger_limits, self.member_streams))
         checks += tuple(check_memory(self._list_resident_bytes(polled), self._host_memory_bytes))
@@ -582,6 +584,17 @@ def _check_budgets(polled: Mapping[str, PollResult]) -> Finding | None:
     problem = f"the orders of {names} are rejected, because a record about their credit was quarantined"
     remedy = format_command("admin", f"reset-budgets {suspended[0]}")
     return Finding.from_fault("budgets", Code.BUDGETS_SUSPENDED, f"{problem}: {remedy}")
+
+
+def _check_bands(polled: Mapping[str, PollResult]) -> Iterator[Finding]:
+    """Yield a check if a price band keeps several participants from trading. One alone must not affect health."""
+    blocked = list_blocked_by_band(list_statuses(polled, DecoderHostStatus))
+    if symbols := [symbol for symbol, participants in blocked.items() if participants > 1]:
+        others = f" and {len(symbols) - 1} more" if len(symbols) > 1 else ""
+        problem = f"nothing trades in {symbols[0]}{others}, because the price band rejects most orders"
+        remedy = format_command("admin", f"instrument change {shlex.quote(symbols[0])} --set reference_price=PRICE")
+        reason = f"{problem}; if the price has really moved (docs/venue/markets.md), run {remedy}"
+        yield Finding.from_fault("price bands", Code.BAND_BLOCKS_TRADING, reason)
 
 
 def _check_certificates(polled: Mapping[str, PollResult], nodes: Mapping[str, str]) -> dict[str, Finding]:

@@ -29,6 +29,13 @@ def select_markets(hosts: Iterable[DecoderHostStatus]) -> dict[str, MarketState]
     return markets
 
 
+def list_blocked_by_band(hosts: Iterable[DecoderHostStatus]) -> dict[str, int]:
+    """Return the number of rejected participants for each instrument that its price band keeps from trading."""
+    # Any replica counts, because one that has just restarted has not seen the earlier rejects.
+    reports = (role.trading.blocked_by_band for host in hosts for role in host.decoders if role.trading is not None)
+    return dict(sorted(item for report in reports for item in report.items()))
+
+
 def list_active_switches(hosts: Iterable[DecoderHostStatus]) -> list[KillSwitchStatus]:
     """Return the active kill switches, once for each partition in which they apply."""
     return [switch for market in select_markets(hosts).values() for switch in market.kill_switches]

@@ -57,7 +57,7 @@ from exchange.telemetry.status import (
     select_unread,
 )
 from gateway.messages.rejects import CODES
-from ordinal.monitor.market_state import select_markets
+from ordinal.monitor.market_state import list_blocked_by_band, select_markets
 from ordinal.monitor.trading import PartitionTotals, update_totals
 
 _FREE_BYTES = "Free bytes on the log's disk."
@@ -175,6 +175,7 @@ class VenueCollector(Collector):
         yield _audit_metric(hosts, self._faults.audit_mismatches)
         yield from _trading_metrics(self._trading, self._labels)
         yield from _market_metrics(self._trading, self._faults, self._labels)
+        yield _band_metric(hosts)
         yield _gauge("safe_mode", "1 while the venue is in safe mode.", (), [((), self.is_in_safe_mode)])
         backups = [] if self.last_backup is None else [((), self.last_backup / SECOND_NS)]
         yield _gauge(
@@ -540,6 +541,16 @@ def _market_metrics(
             for scope in map(str.lower, KillScope.__members__)
             if counts[scope] or partition in markets
         ),
+    )
+
+
+def _band_metric(hosts: Iterable[DecoderHostStatus]) -> Metric:
+    blocked = list(list_blocked_by_band(hosts).items())[:NAMED_INSTRUMENTS]
+    return _gauge(
+        "band_blocked_participants",
+        "Participants that the price band keeps rejecting while nothing trades. Absent for other instruments.",
+        ("symbol",),
+        (((symbol,), participants) for symbol, participants in blocked),
     )
 
 

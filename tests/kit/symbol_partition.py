@@ -25,7 +25,7 @@ from exchange.records.trading.order_entry import (
 from exchange.records.trading.reference_data import LimitSet
 from exchange.records.trading.reject_reasons import RejectReason
 from exchange.records.trading.rules import LATEST_RULES, RULES
-from exchange.records.trading.trade_tape import BudgetReported, Trade, decode_tape
+from exchange.records.trading.trade_tape import BandSet, BudgetReported, Trade, decode_tape
 from tests.kit.decoders import decode_snapshot, encode_snapshot
 from tests.kit.records import UNITS, instrument_set, participant_set
 
@@ -53,6 +53,8 @@ class EmptyPartition:
         """Nanoseconds from the event time of a record to its sequencing."""
         self.reports: list[Any] = []
         """The budget reports that the last `put` has caused."""
+        self.bands: list[BandSet] = []
+        """The price bands that the last `put` has published."""
         self._stream_ends: Counter[str] = Counter()
         self.set_rules(LATEST_RULES)
 
@@ -73,13 +75,14 @@ class EmptyPartition:
         return self.matcher.apply(*record)
 
     def put(self, stream: str, request: Sequence[Any] | None) -> list[Any]:
-        """Sequence one record (None for a clock tick) and return its tape records, except the budget reports."""
+        """Sequence one record (None for a clock tick) and return its tape records, except budgets and bands."""
         outputs = self.put_bytes(stream, b"" if request is None else encode(request))
         outputs = [output for output in outputs if output[0] != ("sym-1", "heartbeat")]
         records = [decode_tape(payload) for _, payload in outputs]
         assert outputs == [(("sym-1", "tape"), encode(record)) for record in records]
         self.reports = [record.report for record in records if isinstance(record, BudgetReported)]
-        return [record for record in records if not isinstance(record, BudgetReported)]
+        self.bands = [record for record in records if isinstance(record, BandSet)]
+        return [record for record in records if not isinstance(record, BudgetReported | BandSet)]
 
     def restart(self) -> None:
         """Check the matcher's invariants, and replace it with one restored from a snapshot."""

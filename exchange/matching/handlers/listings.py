@@ -151,7 +151,7 @@ class ListingHandler:
     def _list(self, delisted: TradedInstrument | None, listing: Instrument, halted: bool) -> None:
         rules = self._market.rules
         instrument = delisted or TradedInstrument(listing.symbol, listing.units, listing.max_order_qty, None, rules)
-        self._market.instruments[listing.symbol] = instrument
+        self._market.add_instrument(instrument)
         instrument.clear_prices(self._tape.cause)
         instrument.apply_listing(listing, self._tape.cause)
         if delisted is not None or halted:

@@ -48,6 +48,7 @@ class PhaseHandler:
         market = self._market
         previous = market.scheduled_phase
         market.schedule = None if schedule is None else AppliedSchedule(schedule, find_period(schedule, self._tape.now))
+        market.note_auction_ends()
         if market.scheduled_phase is not previous:
             self._enter_scheduled_phase(self._list_active())
 
@@ -69,6 +70,7 @@ class PhaseHandler:
             if instrument.auction is not None and instrument.auction.end is not None:
                 instrument.auction.end = max(self._tape.now, instrument.auction.end - step_ns)
             self.follow_terms(instrument)
+        self._market.note_auction_ends()
         if self._market.schedule is not None:
             self.on_schedule(self._market.schedule.hours)
 
@@ -196,6 +198,7 @@ class PhaseHandler:
 
     def _enter_scheduled_phase(self, instruments: list[TradedInstrument]) -> None:
         phase = self._market.scheduled_phase
+        self._market.note_auction_ends()
         for instrument in instruments:
             if self._market.is_in_safe_mode:
                 self._market.missed_transitions[instrument.symbol] = None

@@ -149,6 +149,7 @@ class ScriptHandler:
         )
         other = Order(COUNTERPARTY, COUNTERPARTY, b"", self._tape.cause, f"FILL-{self._tape.cause}", terms)
         other.leaves, other.notional = 0, step.price * step.quantity
+        self._market.instruments[terms.symbol].republish_band()  # this trade does not move it
         if target.terminal_status is None:
             self._executor.trade_with(order, other)
             return None

@@ -10,6 +10,7 @@ import msgspec
 
 from exchange.records.codec import Payload
 from exchange.records.kinds import Kind
+from exchange.records.trading.bands import AuctionEnd, Band
 from exchange.records.trading.entities import NO_IDENTIFIERS, Identifiers, Units
 from exchange.records.trading.order_entry import Side
 from exchange.records.trading.phases import TradingPhase
@@ -129,6 +130,16 @@ class TermsChanged(Payload, frozen=True, tag=Kind.TERMS_CHANGED.value):
     terms: Terms
 
 
+class BandChanged(Payload, frozen=True, tag=Kind.BAND_CHANGED.value):
+    """An instrument's price band and the end of its auction, as in a BandSet. They include the trades of `cause`."""
+
+    symbol: str
+    cause: int
+    time: UtcNs
+    band: Band | None
+    auction_end: AuctionEnd | None
+
+
 class OpenInterestChanged(Payload, frozen=True, tag=Kind.OPEN_INTEREST_CHANGED.value):
     """The sum of a contract's long positions, as decimal text. None means that it is not known."""
 
@@ -206,6 +217,7 @@ MarketDataRecord = (
     | HaltExplained
     | IndicationChanged
     | TermsChanged
+    | BandChanged
     | OpenInterestChanged
     | PublicTradeAmended
     | MarkChanged

@@ -14,6 +14,7 @@ import msgspec
 
 from exchange.records.codec import Payload
 from exchange.records.kinds import Kind
+from exchange.records.trading.bands import AuctionEnd, Band
 from exchange.records.trading.credit import BudgetReport
 from exchange.records.trading.entities import NO_IDENTIFIERS, Identifiers, Units
 from exchange.records.trading.fees import Fee as Fee
@@ -478,6 +479,17 @@ class TermsSet(TapeRecord, frozen=True, tag=Kind.TERMS_SET.value):
     terms: Terms
 
 
+class BandSet(TapeRecord, frozen=True, tag=Kind.BAND_SET.value):
+    """An instrument's price band and the end of its auction, after all other output of the cause. It takes no ordinal.
+
+    `band` is None if there is none, or if the phase accepts no orders. `auction_end` is None without a time limit.
+    """
+
+    symbol: str
+    band: Band | None
+    auction_end: AuctionEnd | None
+
+
 class OpenInterestCounted(TapeRecord, frozen=True, tag=Kind.OPEN_INTEREST_COUNTED.value):
     """The sum of a contract's long positions has changed. It takes no ordinal.
 
@@ -567,6 +579,7 @@ TapePayload = (
     | InstrumentStateChanged
     | ListingChanged
     | TermsSet
+    | BandSet
     | OpenInterestCounted
     | ContractSettled
     | PositionSettled

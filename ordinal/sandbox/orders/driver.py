@@ -24,6 +24,7 @@ from exchange.records.trading.order_entry import (
 from exchange.records.trading.reject_reasons import RejectReason
 from exchange.records.trading.scripts import ReleaseRequest, ScriptStep, SendMessage, decode_script_step
 from exchange.records.trading.trade_tape import (
+    BandSet,
     CommandRejected,
     ConnectionStateReported,
     OrderRejected,
@@ -203,7 +204,7 @@ class RuleDriver:
     def _on_tape_record(self, record: TapePayload) -> None:
         self._last_cause = record.cause
         self._finish_through(record.cause - 1)
-        if self._unfinished and self._unfinished[0].position == record.cause:
+        if self._unfinished and self._unfinished[0].position == record.cause and not isinstance(record, BandSet):
             self._unfinished[0].answer = record
         self.orders.on_tape_record(record)
         if isinstance(record, ConnectionStateReported):

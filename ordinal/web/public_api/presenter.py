@@ -136,6 +136,8 @@ class InstrumentPresenter:
             close=_format_price(self._summary.close),
             previous_close=_format_price(self._summary.previous_close),
             indication=self._present_indication(),
+            band=self._present_band(),
+            auction_end=self._present_auction_end(),
             cash_settled=instrument.terms.cash_settled or (listing is not None and listing.cash_settled),
             description=instrument.terms.description,
             max_price=instrument.terms.max_price,
@@ -156,6 +158,8 @@ class InstrumentPresenter:
             bids=self._present_side(self._instrument.bids.top(depth)),
             asks=self._present_side(self._instrument.asks.top(depth)),
             indication=self._present_indication(),
+            band=self._present_band(),
+            auction_end=self._present_auction_end(),
         )
 
     def present_trades(self, limit: int) -> messages.Trades:
@@ -180,7 +184,7 @@ class InstrumentPresenter:
         """Return the first message for subscribers to this depth, or None if nothing has changed for them."""
         changes = update.level_changes(depth)
         is_new_state = update.is_new_statistics or update.is_new_phase or update.is_new_indication
-        if not (changes or is_new_state or update.is_new_terms or update.is_new_open_interest):
+        if not (changes or is_new_state or update.is_new_terms or update.is_new_open_interest or update.is_new_band):
             return None
         if self._update_trades is None:
             self._update_trades = self._present_trades_from(update, 0)
@@ -199,6 +203,8 @@ class InstrumentPresenter:
             close=_format_price(self._summary.close),
             previous_close=_format_price(self._summary.previous_close),
             indication=self._present_indication(),
+            band=self._present_band(),
+            auction_end=self._present_auction_end(),
             **self._present_life(),
         )
 
@@ -273,6 +279,16 @@ class InstrumentPresenter:
             imbalance=quantity_text(int(indication.imbalance), self._units),
             imbalance_side=None if indication.imbalance_side is None else _SIDES[indication.imbalance_side],
         )
+
+    def _present_band(self) -> messages.Band | None:
+        if (band := self._instrument.band) is None:
+            return None
+        rejects = cast(messages.BandRejects, band.rejects.name.lower())
+        return messages.Band(price_text(band.lowest, band.units), price_text(band.highest, band.units), rejects)
+
+    def _present_auction_end(self) -> messages.AuctionEnd | None:
+        end = self._instrument.auction_end
+        return None if end is None else messages.AuctionEnd(time_text(end.time), end.is_extended)
 
     def _present_statistics(self) -> messages.Statistics | None:
         day = self._summary.statistics

@@ -183,6 +183,7 @@ STOP_APPENDING = stop_log("sequenced", "committed:1", "committed:2")
 STOP_SETTLING = stop_log("committed:2")
 _FULL = {"free_bytes": 0, "free_bytes_low": True}
 _SUSPENDED = documents.TradingStatus(0, 0, {}, {}, {}, {}, ["ACME"])
+_BLOCKED = documents.TradingStatus(0, 0, {}, {}, {}, {}, blocked_by_band={"ALFA": 2})
 _ON_DISK = change(lambda it: it.hosts["node"], disk_waits=["sequencer"])
 
 ON_ONE_HOST = (
@@ -259,6 +260,7 @@ ON_ONE_HOST = (
     ),
     failed("auditor:sym-1 AUDIT_MISMATCH", change_replicas("auditor-1", difference="tape[1]", position=FROZEN_END)),
     degraded("budgets BUDGETS_SUSPENDED", change_first_replica("matcher-a", trading=_SUSPENDED)),
+    degraded("price bands BAND_BLOCKS_TRADING", change_first_replica("matcher-a", trading=_BLOCKED)),
     failed("gateway-1 ORDERS_STALLED", change("gateway-1", stalled_partitions=["sym-1", "sym-2"]), lose_member_api),
     degraded("gateway-1 OVERLOADED", change("gateway-1", input_wait_ms=10_000)),
     degraded("gateway-1 PORT_FULL", change("gateway-1", full_ports=[9001, 9002])),

@@ -38,7 +38,11 @@ LASTING = Fault(
     ("certificate CERTIFICATE_EXPIRING", "partitioner-b PROCESS_DOWN"),
     (faults.report_certificate("CERTIFICATE_EXPIRING"), faults.stop("partitioner-b")),
 )
-OWN_ALERTS = {"SAFE_MODE": "OrdinalSafeMode", "STORE_FAULT": "OrdinalServerStoreFault"}
+OWN_ALERTS = {
+    "SAFE_MODE": "OrdinalSafeMode",
+    "STORE_FAULT": "OrdinalServerStoreFault",
+    "BAND_BLOCKS_TRADING": "OrdinalBandBlocksTrading",
+}
 FURTHER_ALERTS = {
     "REPLICAS_DIFFER": "OrdinalOutputDiffers",
     "AUDIT_MISMATCH": "OrdinalOutputDiffers",

@@ -14,9 +14,11 @@ from exchange.records.trading.operator_commands import is_command_stream
 from exchange.records.trading.order_entry import GATEWAY_STREAMS
 from exchange.records.trading.reference_data import STREAM as REFERENCE_DATA
 from exchange.records.trading.reference_data import decode_reference_data
-from exchange.records.trading.trade_tape import BudgetReported, OpenInterestCounted, TermsSet
+from exchange.records.trading.trade_tape import BandSet, BudgetReported, OpenInterestCounted, TermsSet
 from tests.exchange.matching.oracle import SlowMatcher
 from tests.simulation.checkers.evidence import Evidence
+
+_NOT_IN_THE_ORACLE = BudgetReported | TermsSet | OpenInterestCounted | BandSet
 
 
 def check(evidence: Evidence) -> None:
@@ -37,9 +39,7 @@ def check(evidence: Evidence) -> None:
             caused = slow.apply(record.position, *times, record.stream, request)
             expected += caused
         written = [decode_record(record.payload) for record, _ in evidence.tape(partition)]
-        written = [
-            record for record in written if not isinstance(record, BudgetReported | TermsSet | OpenInterestCounted)
-        ]
+        written = [record for record in written if not isinstance(record, _NOT_IN_THE_ORACLE)]
         for position, (one, other) in enumerate(zip(expected, written, strict=False)):
             assert one == other, f"{partition} tape {position}: written {other!r}, expected {one!r}"
         assert len(expected) == len(written), f"{partition}: tape of {len(written)}, expected {len(expected)}"

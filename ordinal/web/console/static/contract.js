@@ -40,9 +40,19 @@ export function hasEnded(instrument) {
   return (instrument.settlement_price ?? instrument.announced_price) != null || isPastClosingTime(instrument);
 }
 
-/** Return why trading has stopped, and the description and the terms that an instrument has. Most have none. */
+const BAND_EFFECTS = {
+  outside: "Prices outside it are rejected",
+  through: "Bids above it and offers below it are rejected",
+  nothing: "Prices outside it trade only in an auction",
+};
+
+function describeBand({ low, high, rejects }) {
+  return [`${grouped(low)} to ${grouped(high)}`, el("span.muted", ` · ${BAND_EFFECTS[rejects]}`)];
+}
+
+/** Return why trading has stopped, and the band, the description and the terms that an instrument has, if any. */
 export function describeTerms(instrument) {
-  const { description, quote, closes_at, settlement_price, status_reason } = instrument;
+  const { description, quote, closes_at, settlement_price, status_reason, band, auction_end } = instrument;
   const inQuote = (price) => price != null && `${grouped(price)} ${quote}`;
   const result = [
     ["Settlement price", inQuote(settlement_price)],
@@ -50,6 +60,8 @@ export function describeTerms(instrument) {
     ["Will be paid", instrument.announced_price != null && paymentTime(instrument.settles_at)],
   ].filter(([, value]) => value);
   const terms = [
+    [auction_end?.extended ? "Extended auction ends" : "Auction ends", moment(auction_end?.time)],
+    ["Price band", band && describeBand(band)],
     ["Pays at most", inQuote(instrument.max_price)],
     [isPastClosingTime(instrument) ? "Trading ended" : "Trading ends", !result.length && moment(closes_at)],
     ["Open interest", settlement_price == null && grouped(instrument.open_interest)],

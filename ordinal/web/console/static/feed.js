@@ -110,6 +110,5 @@ function applyUpdate(book, update) {
   }
   const { position, time, status, statistics, close, previous_close, indication } = update;
   Object.assign(book, { book_sequence, position, time, status, statistics, close, previous_close, indication });
-  book.status_reason = update.status_reason;
-  for (const key of CONTRACT_KEYS) book[key] = update[key];
+  for (const key of ["status_reason", "band", "auction_end", ...CONTRACT_KEYS]) book[key] = update[key];
 }
