@@ -20,7 +20,7 @@ _FORGET_AFTER_NS = 900 * SECOND_NS
 
 @dataclass(slots=True)
 class _Series:
-    """The rejects since `first`. `market` has the instrument's count of trades and its band, and `orders` its orders."""
+    """The rejects since `first`. `market` has the count of trades and the band then, and `orders` that of orders."""
 
     market: tuple[int, int, int]
     orders: int

@@ -295,7 +295,7 @@ class MarketDataEncoder:
     # --- reference data
 
     def render_status(self, request_id: bytes, instrument: InstrumentState, is_unsolicited: bool) -> list[Message]:
-        """Return a SecurityStatus(f) with the phase and any indication, and then an auction's end or a halt's reason."""
+        """Return a SecurityStatus(f) with the phase and any indication, then an auction's end or a halt's reason."""
         status = render_security_status(request_id, instrument, is_unsolicited, self._status_tags)
         if (end := instrument.auction_end) is not None:
             return [status, auction_end_news(instrument.definition.symbol, end)]

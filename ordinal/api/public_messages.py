@@ -76,8 +76,8 @@ class Indication(Response, frozen=True):
 class Band(Response, frozen=True):
     """The price band that applies to the next order. A limit price from `low` to `high` passes it.
 
-    It `rejects` any price `outside` it, only a bid above it and an offer below it (`through`), or `nothing`. In the last
-    case, a trade outside it starts a volatility auction instead, and an auction price outside it extends the auction.
+    It `rejects` any price `outside` it, only a bid above it and an offer below it (`through`), or `nothing`. With
+    `nothing`, a trade outside it starts a volatility auction instead, and an auction price outside it extends one.
     """
 
     low: Decimal

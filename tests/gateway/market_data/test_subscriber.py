@@ -13,8 +13,10 @@ import quickfix
 from exchange.market_data.backlog import SharedOutput
 from exchange.market_data.state import MarketState
 from exchange.market_data.updates import apply_records
+from exchange.records.trading.bands import AuctionEnd, Band, BandRejects
 from exchange.records.trading.entities import Identifiers, Units
 from exchange.records.trading.market_data import (
+    BandChanged,
     BookChanged,
     HaltExplained,
     IndicationChanged,
@@ -576,6 +578,54 @@ def test_security_status_has_the_phase_and_the_indication(
     assert client.publish(enter(TradingPhase.CLOSED)) == [head + closed]
     for phase in TradingPhase:
         assert len(client.publish(enter(phase))) == 1
+
+
+BAND = BandChanged("ALFA", 6, NOW, Band(UNITS, 9_500, 10_500, BandRejects.OUTSIDE, 500, None), None)
+BAND_NEWS = "35=B|148=PRICE_BAND|33=1|58=ALFA {}|"
+
+
+def describe_band(low: str, high: str) -> str:
+    return BAND_NEWS.format(f"low {low} high {high} rejects outside follows_bps 500")
+
+
+@pytest.mark.parametrize("version", Version)
+def test_news_after_the_status_have_the_band_and_the_end_of_an_auction(version: Version) -> None:
+    client, wide = Client(version), Band(UNITS, 8_000, 12_000, BandRejects.NOTHING, None, None)
+    client.publish(BAND)
+    assert client.request("e", "324=S|55=ALFA|263=1|")[1:] == [describe_band("95.00", "105.00")]
+    started = BandChanged("ALFA", 8, NOW, wide, AuctionEnd(NOW + 60 * 10**9, is_extended=False))
+    assert client.publish(enter(TradingPhase.VOLATILITY_AUCTION), started)[1:] == [
+        "35=B|148=AUCTION_END|33=1|58=ALFA time 20260105-09:01:00.123456 extended N|",
+        BAND_NEWS.format("low 80.00 high 120.00 rejects nothing"),
+    ]
+    assert client.publish(BandChanged("ALFA", 9, NOW, wide, AuctionEnd(NOW + 120 * 10**9, is_extended=True)))[1:] == [
+        "35=B|148=AUCTION_END|33=1|58=ALFA time 20260105-09:02:00.123456 extended Y|"
+    ]
+    halted = client.publish(enter(TradingPhase.HALTED), BandChanged("ALFA", 10, NOW, None, None))
+    assert halted[1:] == [BAND_NEWS.format("none")]
+    client.subscriber.on_gap_fill()
+    assert client.read_due()[2:] == [BAND_NEWS.format("none")]
+
+
+def test_small_moves_of_the_band_are_sent_once_a_second() -> None:
+    def count_second() -> list[str]:
+        client.subscriber.send_bands()
+        return client.read_due()
+
+    client = Client()
+    client.publish(BAND)
+    client.request("e", "324=S|55=ALFA|263=1|")
+    assert client.publish(trade(10_000, 1)) == []
+    assert client.publish(trade(10_020, 1)) == [describe_band("95.19", "105.21")]
+    assert client.publish(trade(10_040, 1)) + client.publish(trade(10_060, 1)) == []
+    assert client.request("e", "324=T|55=ALFA|263=0|")[1:] == [describe_band("95.57", "105.63")]
+    assert count_second() == [describe_band("95.57", "105.63")]
+    assert client.publish(trade(10_200, 1)) == [describe_band("96.90", "107.10")]
+    assert count_second() == []
+    assert client.publish(trade(10_220, 1)) == [describe_band("97.09", "107.31")]
+    client.publish(trade(10_240, 1))
+    client.request("e", "324=S|55=ALFA|263=2|")
+    assert count_second() == []
 
 
 def test_indication_entries_are_set_and_cleared() -> None:

@@ -1,13 +1,16 @@
 """The operator moves a price band, and ends an auction whose price is outside it."""
 
+import asyncio
 from pathlib import Path
 
 import pytest
 
+from ordinal import AsyncClient
 from tests.kit.configs import write_demo
 from tests.kit.fix_client import FixClient, summarize_reports, utc_now, values
 from tests.kit.operations import admin, administer, apply, edit_config
 from tests.kit.running_venue import RunningVenue, running_venue
+from tests.kit.waiting import DEADLINE_S
 
 pytestmark = pytest.mark.long
 
@@ -48,6 +51,26 @@ async def test_reference_price_moves_the_band_and_an_old_file_does_not_move_it_b
         assert (status != 0, "reference_price" in output, "--confirm" in output) == (True, True, True), output
         assert apply(venue, "--confirm")[0] == 0
         assert await enter(client, "F", "sell 1 DLTA 50") == "PRICE_OUTSIDE_BAND"
+
+
+async def test_members_see_the_band_and_the_end_of_an_auction(venue: RunningVenue) -> None:
+    units = "--partition", "sym-1", "--tick", "1", "--lot", "1", "--largest-order", "9"
+    administer(venue, "instrument", "add", "SEEN", *units, "--price-band", "5", "--reference-price", "1000")
+    client, feed = await venue.logged_on("BOLT-1"), await venue.logged_on("BOLT-MD", port=venue.market_data_port)
+    await feed.send(feed.frame("e", "324=S|55=SEEN|263=1|"))
+    await feed.until("|58=SEEN low 800 high 1200 rejects through|")
+    for price in (1000, 1010, 1011, 1012):
+        assert [await enter(client, f"{it}-{price}", f"{it} 1 SEEN {price}") for it in ("buy", "sell")] == ["", ""]
+    await feed.until("|58=SEEN low 962 high 1062 rejects outside follows_bps 500|")
+    assert [await enter(client, f"P{it}", f"buy 1 SEEN {it}") for it in (1063, 1062)] == ["PRICE_OUTSIDE_BAND", ""]
+
+    administer(venue, "phase", "reopening-auction", "SEEN", "--for", "600")
+    end = values((await feed.until("|148=AUCTION_END|")), 58)
+    end = next(text for text in end if text.startswith("SEEN time ")).split()[2]
+    async with AsyncClient(f"http://127.0.0.1:{venue.http_port}", "bolt") as member, asyncio.timeout(DEADLINE_S):
+        book = await anext(it async for it in member.follow_book("SEEN") if it.auction_ends_at)
+    assert (book.band, f"{book.auction_ends_at:%Y%m%d-%H:%M:%S.%f}") == ((812, 1212, "through"), end)
+    administer(venue, "instrument", "delist", "SEEN", "--confirm")
 
 
 async def test_operator_is_told_of_an_extension_and_can_force_the_uncross(venue: RunningVenue) -> None:

@@ -102,6 +102,19 @@ def one_host(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return write_demo(tmp_path_factory.mktemp("causes"), two_disks, append=MORE_PROCESSES, clearing=True)
 
 
+@pytest.mark.parametrize(("participants", "status"), [(1, "ok"), (2, "degraded")])
+async def test_band_that_rejects_one_participant_has_a_series_but_leaves_health_alone(
+    one_host: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, participants: int, status: str
+) -> None:
+    watch = Watch(one_host, tmp_path / "data", monkeypatch)
+    trading = TradingStatus(0, 0, {}, {}, {}, {}, blocked_by_band={"ALFA": participants})
+    scrape = await watch.scrape_after(faults.change_first_replica("matcher-a", trading=trading))
+    assert scrape['ordinal_band_blocked_participants{symbol="ALFA"}'] == f"{participants}.0"
+    health = watch.monitor.health
+    has_command = any(it.reason.endswith("instrument change ALFA --set reference_price=PRICE") for it in health.checks)
+    assert (health.status, has_command) == (status, status == "degraded")
+
+
 def list_series(job: str, scrapes: list[Scrape]) -> list[dict[str, str]]:
     """Return promtool's input for the successive scrapes of one job."""
     series = []

@@ -596,6 +596,25 @@ async def test_market_order_joins_an_auction_at_its_bound(page: Page, traded: Tr
     await expect_rows(page, ".trades tbody tr", "* 740 10 Auction")
 
 
+async def test_market_shows_the_band_and_the_end_of_an_auction(page: Page, traded: TradedVenue) -> None:
+    body = {"tick": "1", "lot": "1", "largest_order": 99, "price_band": "5", "reference_price": "700"}
+    body["volatility_auction_s"] = 600
+    url, headers = f"{traded.url}/api/v1/admin/instruments/BAND", {"Authorization": "Bearer demo"}
+    assert (await page.request.put(url, data=body, headers=headers)).ok
+    terms = page.locator(".chart .contract")
+    async with AsyncClient(traded.url, "bolt") as bolt, AsyncClient(traded.url, "acme") as acme:
+        await bolt.sell("BAND", 1, 740)
+        await sign_in(page, traded, "ACME", "market?symbol=BAND")
+        await expect(terms).to_have_text("Price band560 to 840 · Prices outside it trade only in an auction")
+        await acme.buy("BAND", 1, 740)
+        await expect(terms).to_contain_text("Price band703 to 777")
+        await bolt.sell("BAND", 1, 800)
+        await acme.buy("BAND", 1, 800)
+        await expect(terms).to_contain_text(re.compile(r"Auction ends\d+ .*Price band592 to 888"))
+        await bolt.cancel_all("BAND")
+        await acme.cancel_all("BAND")
+
+
 async def test_price_follows_the_side_unless_it_was_typed(page: Page, offers: Offers) -> None:
     await offers.bolt.buy(offers.symbol, 10, 700)
     await expect_rows(page, ".bids .level", "700 10 10")

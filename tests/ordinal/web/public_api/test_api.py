@@ -102,7 +102,7 @@ async def test_rest_shows_the_book_trades_and_candles(api: ApiClient, member: Fi
     assert not (await api.get("trades", symbol=symbol, limit=2))[1]["has_more"]
     bids, asks = [level("99.5", "0.500", 2), level("99.0", "0.100")], [level("101.0", "0.497")]
     book = {"symbol": symbol, "book_sequence": 7, "position": ANY, "time": trades[0]["time"], "status": "continuous"}
-    book |= {"stale": False, "indication": None, "status_reason": None}
+    book |= {"stale": False, "indication": None, "status_reason": None, "band": None, "auction_end": None}
     assert await api.get("book", symbol=symbol, depth=0) == (200, book | {"bids": bids, "asks": asks})
     assert (await api.get("book", symbol=symbol, depth=1))[1]["bids"] == bids[:1]
     totals = {"open": "100.0", "high": "101.0", "low": "100.0", "volume": "0.004", "trades": 2}
@@ -112,6 +112,7 @@ async def test_rest_shows_the_book_trades_and_candles(api: ApiClient, member: Fi
         "symbol": symbol, "partition": "sym-1", "status": "continuous", "stale": False, "tick": "0.5", "lot": "0.001",
         "base": "BTC", "quote": "USD", "bid": bids[0], "ask": asks[0], "statistics": totals | {"last": "101.0"},
         "close": None, "previous_close": None, "indication": None, "min_notional": "0.05", "status_reason": None,
+        "band": None, "auction_end": None,
         "name": "Bitcoin", "identifiers": {"ric": "BTC="}, "settlement_price": None, "cash_settled": False,
         "description": None, "max_price": None, "max_position": None, "closes_at": None, "open_interest": None,
         "announced_price": None, "settles_at": None,

@@ -5,13 +5,16 @@ import json
 from collections.abc import Callable, Iterator
 from typing import Any, get_args
 
+import msgspec
 import pytest
 from msgspec.structs import astuple
 
 from exchange.market_data.backlog import SharedOutput
 from exchange.market_data.state import DisplayedLevel, MarketState
 from exchange.market_data.updates import apply_records
+from exchange.records.trading.bands import AuctionEnd, Band, BandRejects
 from exchange.records.trading.market_data import (
+    BandChanged,
     BookChanged,
     IndicationChanged,
     InstrumentDefined,
@@ -117,7 +120,7 @@ def test_new_trading_day_clears_the_statistics_of_subscribers() -> None:
             "position": 6, "time": "1970-01-01T00:00:10.000000Z", "status": "continuous", "changes": [], "trades": [],
             "amended_trades": [], "statistics": None, "close": None, "previous_close": "10", "indication": None,
             "closes_at": None, "open_interest": None, "announced_price": None, "settles_at": None,
-            "settlement_price": None, "status_reason": None,
+            "settlement_price": None, "status_reason": None, "band": None, "auction_end": None,
         }
     ]  # fmt: skip
 
@@ -139,6 +142,31 @@ def test_update_has_the_phase_the_indication_and_busted_trades() -> None:
         {"id": "sym-1-5-T0", "time": "1970-01-01T00:00:05.000000Z", "price": "10", "quantity": "0", "aggressor": None}
     ]
     assert (busted["statistics"], market.get_presenter("ALFA").present_trades(10).trades) == (None, [])
+
+
+def test_every_message_has_the_band_and_the_end_of_an_auction() -> None:
+    market, sent = build_market(), []
+    session = Session(sent)
+    session.handle(Subscribe("ALFA"), market)
+    wide, end = Band(UNITS, 80, 120, BandRejects.NOTHING, None, None), AuctionEnd(60 * 10**9, is_extended=True)
+    for records in (
+        [BandChanged("ALFA", 4, 0, Band(UNITS, 95, 105, BandRejects.OUTSIDE, 500, max_price=106), None)],
+        [trade(5, 104)],
+        [PhaseChanged("ALFA", 6, 0, TradingPhase.VOLATILITY_AUCTION), BandChanged("ALFA", 6, 0, wide, end)],
+    ):
+        send_updates([session], apply_records(market.partitions["sym-1"], records), market, SharedOutput())
+    in_auction = (
+        {"low": "80", "high": "120", "rejects": "nothing"},
+        {"time": "1970-01-01T00:01:00.000000Z", "extended": True},
+    )
+    assert [(it["band"], it["auction_end"]) for it in map(json.loads, sent)] == [
+        ({"low": "95", "high": "105", "rejects": "outside"}, None),
+        ({"low": "99", "high": "106", "rejects": "outside"}, None),
+        in_auction,
+    ]
+    presenter = market.get_presenter("ALFA")
+    for message in (presenter.present_instrument(), presenter.present_book(1), presenter.present_snapshot(1)):
+        assert msgspec.to_builtins((message.band, message.auction_end)) == in_auction
 
 
 def test_every_phase_is_a_documented_status() -> None:
