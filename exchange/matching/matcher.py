@@ -93,7 +93,7 @@ from exchange.records.trading.reject_reasons import Reject, RejectReason
 from exchange.records.trading.rules import Rules
 from exchange.runtime.times import UtcNs
 
-VERSION = 17
+VERSION = 18
 """Increment when the output or snapshot bytes of the matcher change (docs/internals/decoder-versions.md)."""
 
 _IGNORED_STREAMS = (trade_tape.STREAM, clock.HEARTBEAT_STREAM, market_data.STREAM, "streams")

@@ -1,7 +1,8 @@
 """The one list of the checks that an order must pass, whether it is new or the result of a replace.
 
 A check that is added to `OrderLimits.check` applies to both, also when they are resent or have waited for funds. An
-exemption must be written out. The checks are in the order of the reject precedence (docs/reference/rules.md).
+exemption must be written out. The checks are in the order of the reject precedence (docs/reference/rules.md). One that
+finds a replace wrong in itself also belongs in `check_terms`, which `check` does not call because that costs time.
 
 Two limits have another place in that precedence, and are shared in the same way. `largest_order` comes earlier, in
 `validate_order_attributes`, and funds come later, in `CreditHandler.check`.
@@ -100,6 +101,13 @@ class OrderLimits:
         if instrument.max_price is not None and replaced is None and participant not in market.credit:
             return Reject(RejectReason.CREDIT_CHECK_REQUIRED)
         return None
+
+    def check_terms(
+        self, request: ReplaceOrder, attributes: OrderAttributes, instrument: TradedInstrument
+    ) -> Reject | None:
+        """Return the first reject of `check` that means that a replace is wrong in itself, or None."""
+        reject = self._check_options(request, attributes, instrument)
+        return reject or (None if instrument.max_price is None else check_max_price(attributes, instrument))
 
     def _check_options(
         self, request: NewOrder | ReplaceOrder, attributes: OrderAttributes, instrument: TradedInstrument

@@ -34,6 +34,7 @@ from exchange.records.trading.order_entry import (
 )
 from exchange.records.trading.phases import TradingPhase
 from exchange.records.trading.reject_reasons import Reject, RejectReason
+from exchange.records.trading.rules import Rules
 from exchange.runtime.times import UtcNs
 
 _AUCTION_ONLY = (AT_THE_OPENING, AT_THE_CLOSE)
@@ -113,14 +114,18 @@ def validate_band(attributes: OrderAttributes, instrument: TradedInstrument) -> 
     return RejectReason.PRICE_OUTSIDE_BAND if instrument.rejects_price(attributes.price, attributes.side) else None
 
 
-def _validate_phase(attributes: OrderAttributes, phase: TradingPhase) -> RejectReason | None:
+def _validate_phase(attributes: OrderAttributes, instrument: TradedInstrument) -> RejectReason | None:
     """Return why the phase does not accept an otherwise valid order, or None."""
+    phase = instrument.phase
     if phase not in ACCEPTED:
         return RejectReason.MARKET_CLOSED if phase is TradingPhase.CLOSED else RejectReason.INSTRUMENT_HALTED
     if attributes.time_in_force not in ACCEPTED[phase][attributes.order_type]:
         return RejectReason.WRONG_PHASE
     options = attributes.options
-    if phase is not _CONTINUOUS and options is not None and (options.min_qty or options.post_only):
+    if phase is _CONTINUOUS or options is None:
+        return None
+    # An auction has no aggressor, so a post-only order may cross the book. None is left crossing after the uncross.
+    if options.min_qty or (options.post_only and instrument.rules < Rules.RELEASE_2_0):
         return RejectReason.WRONG_PHASE
     return None
 
@@ -187,7 +192,7 @@ def validate_against_market(attributes: OrderAttributes, instrument: TradedInstr
         return None  # it never meets the book
     if instrument.has_ended:
         return RejectReason.CONTRACT_CLOSED
-    reason = _validate_phase(attributes, instrument.phase)
+    reason = _validate_phase(attributes, instrument)
     if reason is not None or instrument.phase is not _CONTINUOUS:
         return reason or validate_band(attributes, instrument)
     options, price = attributes.options or NO_OPTIONS, attributes.price

@@ -1,7 +1,9 @@
-"""What is left of an order when its replace is refused for time or load (docs/reference/rules.md, refused replaces).
+"""What is left of an order when its replace is refused (docs/reference/rules.md, refused replaces).
 
-A replace is half a cancel and half a new order. A busy venue may refuse the new order, but never a cancel. If it kept
-the order unchanged, a market maker whose replaces are all refused would go on offering prices that it left minutes ago.
+A replace is half a cancel and half a new order. The venue may refuse the new order, because it is busy or because of
+the market's state or a limit, but it never refuses a cancel. If it kept the order unchanged, a market maker would go on
+offering prices that it has left, and just when the market moves. A replace that is wrong in itself is not refused but
+only rejected, because it does not show what its member wants. `RejectCause` tells the two apart.
 
 So the half that takes risk away still applies. From the refusal on, the order trades no more than the replace allows,
 at no worse a price, and no later. A lower quantity can be applied in place. Any other change would be a new order, so

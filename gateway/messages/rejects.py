@@ -283,8 +283,6 @@ class RejectMapping(NamedTuple):
     api_sentence: str = ""
 
 
-_REFUSED_REPLACE = "A replace with this reject can still [reduce or cancel](rules.md#refused-replaces) its order."
-
 REJECT_MAPPINGS: Final[dict[int, RejectMapping]] = {
     RejectReason.QUARANTINED: RejectMapping(
         OTHER,
@@ -297,8 +295,7 @@ REJECT_MAPPINGS: Final[dict[int, RejectMapping]] = {
         None,
         "the rate limit is exceeded",
         "Reduce the rate and send the request again, or ask the operator to raise `records_per_s`. Cancels are still "
-        "accepted. A session with `throttle = true` that keeps exceeding its own limit is logged out. "
-        f"{_REFUSED_REPLACE}",
+        "accepted. A session with `throttle = true` that keeps exceeding its own limit is logged out.",
     ),
     RejectReason.NOT_ENTITLED: RejectMapping(
         None, None, "the session lacks the entitlement", "Ask the operator for the entitlement."
@@ -307,7 +304,7 @@ REJECT_MAPPINGS: Final[dict[int, RejectMapping]] = {
         None,
         None,
         "the instrument's partition was stalled; send the order again after the GATE_OPEN News",
-        f"The ClOrdID was not used. Cancels are accepted during a stall. {_REFUSED_REPLACE}",
+        "The ClOrdID was not used. Cancels are accepted during a stall.",
         "the instrument's partition was stalled; send the order again shortly",
     ),
     RejectReason.UNKNOWN_PARTICIPANT: RejectMapping(
@@ -327,21 +324,20 @@ REJECT_MAPPINGS: Final[dict[int, RejectMapping]] = {
         8,
         OTHER,
         "the venue sequenced the request too late; send it again with a new ClOrdID(11)",
-        f"The venue was stalled. Check the price before sending the request again. {_REFUSED_REPLACE}",
+        "The venue was stalled. Check the price before sending the request again.",
     ),
     RejectReason.CLOCK_NOT_ACCEPTED: RejectMapping(
         8,
         OTHER,
         "the venue's operator must confirm the date before trading continues; cancels are accepted",
-        "The venue was stopped for more than a week, or its clock is wrong. Send the order later, with a new ClOrdID. "
-        f"{_REFUSED_REPLACE}",
+        "The venue was stopped for more than a week, or its clock is wrong. Send the order later, with a new ClOrdID.",
     ),
     RejectReason.STALE_ORDER: RejectMapping(
         8,
         OTHER,
         "first sent too long ago, or before a cancel on disconnect or a loss of the venue's data",
         "The order was delayed by more than `stale_after_s`, or the FIX engine resent it automatically. If it is still "
-        f"wanted, send it with a new ClOrdID. {_REFUSED_REPLACE}",
+        "wanted, send it with a new ClOrdID.",
     ),
     RejectReason.KILL_SWITCH: RejectMapping(
         OTHER,
@@ -567,8 +563,7 @@ REJECT_MAPPINGS: Final[dict[int, RejectMapping]] = {
         OTHER,
         OTHER,
         "the funds for the request could not be checked",
-        "Send the request again shortly with a new ClOrdID. If this persists, ask the operator to check the ledger. "
-        f"{_REFUSED_REPLACE}",
+        "Send the request again shortly with a new ClOrdID. If this persists, ask the operator to check the ledger.",
     ),
     RejectReason.INSUFFICIENT_CREDIT: RejectMapping(
         3,

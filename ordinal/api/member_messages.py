@@ -465,12 +465,16 @@ class CancelResult(CanceledOrders, frozen=True, tag="canceled"):
     request_id: str
 
 
-class RequestError(Response, frozen=True, tag="error"):
-    """A failed request, with the code that REST has. If `request_id` is null, the venue closes the connection."""
+class RequestError(Response, frozen=True, tag="error", omit_defaults=True):
+    """A failed request, with the code that REST has. If `request_id` is null, the venue closes the connection.
+
+    `order` is what a refused replace has left of its order.
+    """
 
     request_id: str | None
     code: str
     message: str
+    order: Order | None = None
 
 
 OrderRequest = EnterOrder | ReplaceOrder | CancelOrder | CancelOrders

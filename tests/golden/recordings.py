@@ -38,6 +38,7 @@ CASES: Mapping[str, tuple[str, Callable[[], Decoder]]] = {
     "matcher-aging": ("aging", partial(Matcher, "sym-1")),
     "matcher-limits": ("limits", partial(Matcher, "sym-1")),
     "matcher-prices": ("prices", partial(Matcher, "sym-1")),
+    "matcher-retreats": ("retreats", partial(Matcher, "sym-1")),
     "matcher-safe-mode": ("safe-mode", partial(Matcher, "sym-1")),
     "matcher-close-outs": ("close-outs", partial(Matcher, "sym-1")),
     "matcher-order-costs": ("order-costs", partial(Matcher, "sym-1")),

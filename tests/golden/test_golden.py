@@ -45,7 +45,7 @@ def test_golden_files_cover_a_lasting_snapshot_part() -> None:
 
 
 def test_golden_files_stay_small() -> None:
-    assert sum(path.stat().st_size for path in DIRECTORY.glob("*.xz")) < 300_000
+    assert sum(path.stat().st_size for path in DIRECTORY.glob("*.xz")) < 320_000
 
 
 @pytest.mark.parametrize(("version", "is_allowed"), [("1", False), ("2", False), ("2+0f", False), ("3", True)])

@@ -1,10 +1,10 @@
-"""Generates the refused replaces and mistyped prices that the rules of releases 1.4 and 1.5 treat differently."""
+"""Generates the refused replaces and mistyped prices that the rules of releases 1.4, 1.5 and 2.0 treat differently."""
 
 import random
 
 from exchange.records.codec import Payload, encode
 from exchange.records.positions import Record
-from exchange.records.trading.operator_commands import PhaseSet
+from exchange.records.trading.operator_commands import InstrumentHalted, PhaseSet
 from exchange.records.trading.order_entry import (
     CancelOrder,
     OrderOptions,
@@ -70,3 +70,45 @@ def _make_mistakes(partition: SequencedPartition, member: str, symbol: str, lots
     enter("mistyped-again", SELL, 2)
     for _ in range(2):
         put("operator", PhaseSet(symbol, TradingPhase.CONTINUOUS, 0, "jane", ""))
+
+
+def retreat_program(seed: int, length: int) -> list[Record]:
+    """Return a symbol partition in which quotes retreat in a fast market, half of them before an upgrade to 2.0."""
+    choice, partition = random.Random(seed), SequencedPartition(Rules.RELEASE_1_5)
+    members = max(2, length // 20)
+    for number in range(members):
+        if number == members // 2:
+            partition.put("refdata", encode(rules_set(Rules.RELEASE_2_0)))
+        _retreat(partition, f"M{number}", f"S{number}", lots=choice.randrange(20, 50))
+    return partition.records
+
+
+def _retreat(partition: SequencedPartition, member: str, symbol: str, lots: int) -> None:
+    orders, post_only = f"orders/{member}/{member}-1", OrderOptions(post_only=True)
+
+    def put(stream: str, record: Payload) -> None:
+        partition.put(stream, encode(record))
+
+    def quote(name: str, side: int, price: int, options: OrderOptions | None = post_only) -> None:
+        put(orders, new_order(1, 1, name, None, symbol, side, LIMIT, DAY, lots, price, options))
+
+    def move(order: str, quantity: int, price: int) -> None:
+        terms = SELL, LIMIT, None, quantity, price, UNITS
+        put(orders, ReplaceOrder(1, 1, b"", f"{order}+", order, None, symbol, None, *terms))
+
+    put("refdata", instrument_set(symbol, UNITS, price_band_bps=500))
+    put("refdata", participant_set(member))
+    quote("first-sell", SELL, 100)
+    quote("first-buy", BUY, 100, None)
+    for name in ("band", "auction", "resting"):
+        quote(name, SELL, 101)
+    move("band", 1, 94)
+    move("band+", 1, 106)
+
+    put("operator", PhaseSet(symbol, TradingPhase.REOPENING_AUCTION, 0, "jane", ""))
+    move("auction", lots, 104)
+    quote("crossing", BUY, 101)
+    put("operator", PhaseSet(symbol, TradingPhase.CONTINUOUS, 0, "jane", ""))
+
+    put("operator", InstrumentHalted(symbol, "jane", ""))
+    move("auction+", lots, 105)

@@ -24,7 +24,7 @@ from exchange.records.trading.reference_data import (
     ResultAnnounced,
     ResultWithdrawn,
 )
-from exchange.records.trading.reject_reasons import RejectReason
+from exchange.records.trading.reject_reasons import REJECT_CAUSES, RejectCause, RejectReason
 from tests.simulation.checkers.close_outs import is_close_out
 from tests.simulation.checkers.credit_lines import CheckedFill, list_checked_fills
 from tests.simulation.checkers.evidence import Evidence
@@ -49,6 +49,7 @@ def name_events(evidence: Evidence) -> Iterator[str]:
     """Yield a name for each event of interest."""
     for partition in evidence.symbol_partitions():
         yield from _name_tape_events(evidence, partition)
+        yield from _name_quote_events(evidence, partition)
     yield from _name_checked_fills(evidence)
     yield from _name_ledger_events(evidence)
     yield from _name_results(evidence)
@@ -120,6 +121,23 @@ def _name_tape_events(evidence: Evidence, partition: str) -> Iterator[str]:
                 yield "stale close-out"
             case tape.OrderRejected() if record.reject_reason in _NAMED_REJECTS:
                 yield f"reject for {record.reject_reason.name}"
+
+
+def _name_quote_events(evidence: Evidence, partition: str) -> Iterator[str]:
+    in_auction: dict[str, bool] = {}
+    cause = None
+    for _, record in evidence.tape(partition):
+        match record:
+            case tape.InstrumentStateChanged():
+                in_auction[record.symbol] = record.phase.is_auction
+            case tape.OrderAccepted() if record.attributes.options and record.attributes.options.post_only:
+                if in_auction.get(record.attributes.symbol):
+                    yield "post-only order in an auction"
+            case tape.ReplaceRejected():
+                cause = REJECT_CAUSES[record.reject_reason]
+            case tape.OrderRestricted() | tape.OrderCanceled(reason=tape.CancelReason.REPLACE_REFUSED):
+                if cause is RejectCause.STATE:
+                    yield "order restricted for a state or a limit"
 
 
 def _name_checked_fills(evidence: Evidence) -> Iterator[str]:

@@ -61,6 +61,8 @@ EVENTS = (
 )  # fmt: skip
 RARE_EVENTS = (
     "OrderRestricted",
+    "order restricted for a state or a limit",
+    "post-only order in an auction",
     "checked stop buy",
     "collateralized stop",
     "alert for ParticipantSet",

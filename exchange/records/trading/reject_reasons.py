@@ -3,7 +3,8 @@
 If several apply, the precedence in docs/reference/rules.md selects one. Text(58) starts with the reason's name.
 """
 
-from enum import IntEnum
+from enum import Enum, IntEnum, auto
+from typing import assert_never
 
 import msgspec
 
@@ -130,17 +131,92 @@ class RejectReason(IntEnum):
 ADMISSION_REJECTS = frozenset((RejectReason.THROTTLED, RejectReason.NOT_ENTITLED, RejectReason.GATE_CLOSED))
 """Rejects by the gateway's admission checks, whose result depends on timing. They do not consume the ClOrdID."""
 
-REFUSALS = frozenset(
-    (
-        RejectReason.THROTTLED,
-        RejectReason.GATE_CLOSED,
-        RejectReason.LATE_ORDER,
-        RejectReason.STALE_ORDER,
-        RejectReason.CLOCK_NOT_ACCEPTED,
-        RejectReason.CREDIT_UNAVAILABLE,
-    )
-)
-"""Rejects for time or load, which say nothing about a request's terms."""
+
+class RejectCause(Enum):
+    """What a reject is due to. That decides whether a rejected replace restricts its order (refused_replaces.py)."""
+
+    LOAD = auto()
+    """Time or load. The venue has not looked at the request's terms."""
+    STATE = auto()
+    """The state of the market, or a limit. The same request could be accepted at another time."""
+    REQUEST = auto()
+    """The request is wrong in itself, or a sandbox's script or a quarantine says that it must have no effect."""
+
+
+def _classify(reason: RejectReason) -> RejectCause:
+    """Return a reason's cause. There is no default, so that a new reason cannot leave a quote at its old price."""
+    match reason:
+        case (
+            RejectReason.THROTTLED
+            | RejectReason.GATE_CLOSED
+            | RejectReason.LATE_ORDER
+            | RejectReason.CLOCK_NOT_ACCEPTED
+            | RejectReason.STALE_ORDER
+            | RejectReason.CREDIT_UNAVAILABLE
+        ):
+            return RejectCause.LOAD
+        case (
+            RejectReason.KILL_SWITCH
+            | RejectReason.SAFE_MODE
+            | RejectReason.INSTRUMENT_DELISTED
+            | RejectReason.UNITS_CHANGED
+            | RejectReason.QUANTITY_TOO_LARGE
+            | RejectReason.CONTRACT_CLOSED
+            | RejectReason.INSTRUMENT_HALTED
+            | RejectReason.MARKET_CLOSED
+            | RejectReason.WRONG_PHASE
+            | RejectReason.PRICE_OUTSIDE_BAND
+            | RejectReason.STOP_PRICE_REACHED
+            | RejectReason.POST_ONLY_WOULD_TRADE
+            | RejectReason.NO_OPPOSITE_ORDERS
+            | RejectReason.NOTIONAL_TOO_SMALL
+            | RejectReason.NOTIONAL_TOO_LARGE
+            | RejectReason.TOO_MANY_OPEN_ORDERS
+            | RejectReason.POSITION_LIMIT
+            | RejectReason.CREDIT_CHECK_REQUIRED
+            | RejectReason.INSUFFICIENT_CREDIT
+        ):
+            return RejectCause.STATE
+        case (
+            RejectReason.QUARANTINED
+            | RejectReason.NOT_ENTITLED
+            | RejectReason.UNKNOWN_PARTICIPANT
+            | RejectReason.DUPLICATE_CL_ORD_ID
+            | RejectReason.SCRIPTED
+            | RejectReason.UNKNOWN_SYMBOL
+            | RejectReason.UNSUPPORTED_SCOPE
+            | RejectReason.UNSUPPORTED_SIDE
+            | RejectReason.UNSUPPORTED_ORDER_TYPE
+            | RejectReason.UNSUPPORTED_TIME_IN_FORCE
+            | RejectReason.UNSUPPORTED_TERM
+            | RejectReason.PRICE_MISSING
+            | RejectReason.PRICE_MALFORMED
+            | RejectReason.PRICE_OFF_TICK
+            | RejectReason.QUANTITY_MISSING
+            | RejectReason.QUANTITY_MALFORMED
+            | RejectReason.QUANTITY_OFF_LOT
+            | RejectReason.INVALID_EXPIRY
+            | RejectReason.INVALID_STOP_PRICE
+            | RejectReason.INVALID_MAX_FLOOR
+            | RejectReason.PRICE_ABOVE_MAXIMUM
+            | RejectReason.UNKNOWN_ACCOUNT
+            | RejectReason.UNUSED_CL_ORD_ID
+            | RejectReason.ORDER_MOVED
+            | RejectReason.UNKNOWN_ORDER
+            | RejectReason.ORDER_MISMATCH
+            | RejectReason.ORDER_ENDED
+            | RejectReason.SUPERSEDED_CL_ORD_ID
+            | RejectReason.TRADE_TOO_OLD
+            | RejectReason.UNKNOWN_TRADE
+            | RejectReason.TRADE_BUSTED
+            | RejectReason.NOTHING_TO_DO
+        ):
+            return RejectCause.REQUEST
+    assert_never(reason)
+
+
+REJECT_CAUSES = {reason: _classify(reason) for reason in RejectReason}
+"""Old logs depend on these, so a released reason can get another cause only under new rules."""
 
 UNIT_REJECTS = frozenset(
     (

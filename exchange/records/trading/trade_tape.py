@@ -69,7 +69,7 @@ class CancelReason(IntEnum):
     NOTIONAL_TOO_LARGE = 14
     """An order that has waited for a trigger or an auction would now exceed its participant's `max_notional`."""
     REPLACE_REFUSED = 15
-    """A replace was refused for time or load, and the order could have traded on terms that it does not allow."""
+    """A replace was refused, and the order could have traded on terms that it does not allow."""
     INSUFFICIENT_CREDIT = 33
     """A credit-checked participant's funds cover no more of a market order, or no longer cover an open order."""
     INSUFFICIENT_CREDIT_IN_PARTITION = 34

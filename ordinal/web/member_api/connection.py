@@ -267,7 +267,7 @@ class MemberConnection:
         except ApiError as error:
             if (envelope := _decode(text, _Envelope)) is None:
                 raise
-            reply = RequestError(envelope.request_id, error.code, error.message)
+            reply = RequestError(envelope.request_id, error.code, error.message, (error.outcome or {}).get("order"))
             if error.code == "overloaded":  # a flood then fills the slots, and waits in the socket
                 await asyncio.sleep(_OVERLOAD_PAUSE_S)
         await self._send(reply)

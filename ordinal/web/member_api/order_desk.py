@@ -9,7 +9,7 @@ from typing import NamedTuple, TypeVar
 from exchange.records.trading import trade_tape as tape
 from exchange.records.trading.ids import format_order_id, split_order_id
 from exchange.records.trading.order_entry import NO_ORDER, OrderAttributes
-from exchange.records.trading.reject_reasons import ADMISSION_REJECTS, REFUSALS, Reject, RejectReason
+from exchange.records.trading.reject_reasons import ADMISSION_REJECTS, REJECT_CAUSES, Reject, RejectCause, RejectReason
 from exchange.runtime.times import MonotonicSeconds
 from gateway.fix.codec.messages import Message
 from ordinal.api.errors import ApiError
@@ -34,6 +34,8 @@ MEMBER_REQUEST_TIMEOUT_S = 10
 _LIST_RETRY_S = 0.25
 _PARKED_S = 7
 """Longer than a request can wait for funds."""
+_REFUSAL_WAIT_S = 1
+"""Time to learn what a refused replace has left of its order. A busy venue must not delay the reject for longer."""
 
 _Result = TypeVar("_Result")
 
@@ -145,9 +147,32 @@ class OrderDesk:
             raise _build_conflict(cl_ord_id)
         if not is_own and not self._is_retry(outcome, cl_ord_id, terms, has_change(partition, record, order_id, new)):
             raise _build_conflict(cl_ord_id)
-        if isinstance(record, tape.ReplaceRejected):
+        if not isinstance(record, tape.ReplaceRejected):
+            return await self._present_result(partition, record, is_own)
+        if REJECT_CAUSES[record.reject_reason] is RejectCause.REQUEST:
             raise _build_reject(record, order_id)
-        return await self._present_result(partition, record, is_own)
+        raise await self._explain_refusal(partition, record, order_id, attributes.quantity)
+
+    async def _explain_refusal(
+        self, partition: str, reject: tape.ReplaceRejected, order_id: str, old_lots: int
+    ) -> ApiError:
+        """Return the error for a refused replace, with what is left of the order, whose total was `old_lots`."""
+        code, message = explain_reject(reject)
+        try:
+            async with asyncio.timeout(_REFUSAL_WAIT_S):
+                await self.catch_up(partition)  # the order's report may come in a later batch than the reject
+                found = await self.find(order_id)
+        except (TimeoutError, ApiError):
+            message += ". The order may have been reduced or canceled instead, so check it first"
+            return ApiError(code, message, {"order_id": order_id})
+        order = present_order(*found)
+        if order.reason == tape.CancelReason.REPLACE_REFUSED.name:
+            message += ". The order was canceled, so that it cannot trade on its old terms"
+        elif isinstance(found.record, tape.OrderRejected) or not found.record.leaves_qty:
+            message += ". The order is no longer open"
+        elif isinstance(found.record, tape.OrderRestricted) or found.record.attributes.quantity < old_lots:
+            message += f". The order was reduced, and its open quantity is now {order.open_quantity}"
+        return ApiError(code, message, {"order_id": order_id, "order": order})
 
     async def cancel(self, order_id: str) -> Order:
         """Cancel an order unless it has been canceled, and return it. Its `reason` says what canceled it."""
@@ -373,6 +398,4 @@ def _build_reject(
     record: tape.OrderRejected | tape.RequestRejected | tape.MassResponse, order_id: str | None
 ) -> ApiError:
     code, message = explain_reject(record)
-    if isinstance(record, tape.ReplaceRejected) and record.reject_reason in REFUSALS:
-        message += ". The order may have been reduced or canceled instead, so check it first"
     return ApiError(code, message, {"order_id": order_id})

@@ -146,6 +146,14 @@ REFUSALS = (
     RejectReason.CLOCK_NOT_ACCEPTED,
     RejectReason.CREDIT_UNAVAILABLE,
 )
+STATES_AND_LIMITS = (
+    RejectReason.KILL_SWITCH, RejectReason.SAFE_MODE, RejectReason.UNITS_CHANGED, RejectReason.QUANTITY_TOO_LARGE,
+    RejectReason.INSTRUMENT_HALTED, RejectReason.MARKET_CLOSED, RejectReason.WRONG_PHASE,
+    RejectReason.PRICE_OUTSIDE_BAND, RejectReason.STOP_PRICE_REACHED, RejectReason.POST_ONLY_WOULD_TRADE,
+    RejectReason.NOTIONAL_TOO_SMALL, RejectReason.NOTIONAL_TOO_LARGE, RejectReason.POSITION_LIMIT,
+    RejectReason.INSUFFICIENT_CREDIT,
+)  # fmt: skip
+"""Those for which the replace of a live order can be rejected."""
 UNIT_REJECTS = (
     RejectReason.PRICE_OFF_TICK,
     RejectReason.QUANTITY_OFF_LOT,
@@ -1104,8 +1112,10 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
             makers = self.opposite(order)
             if instrument.options.volatility_auction_s:
                 makers = [maker for maker in makers if not self.is_through_band(maker)]
-            if order.terms.post_only and any(order.accepts_price(maker.price) for maker in makers):
-                yield RejectReason.POST_ONLY_WOULD_TRADE
+            if order.terms.post_only and any(it.price and order.accepts_price(it.price) for it in makers):
+                if instrument.phase == TradingPhase.CONTINUOUS:
+                    yield RejectReason.POST_ONLY_WOULD_TRADE
+                self.reached["post-only order crosses in an auction"] += 1
         elif order.order_type == MARKET_TO_LIMIT:
             yield RejectReason.NO_OPPOSITE_ORDERS
 
@@ -1144,11 +1154,7 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
             yield RejectReason.SUPERSEDED_CL_ORD_ID
         if isinstance(request, ReplaceOrder):
             new = self.draft_replacement(order, request)
-            named = find_new_terms(request, order)
-            if named.min_qty and order.order_type not in (STOP, STOP_LIMIT):
-                yield RejectReason.UNSUPPORTED_TERM
-            yield from validate_combination(new, named, self.now, self.trade_date)
-            yield from self.validate_max_price(new)
+            yield from self.validate_replacement(order, request)
             if self.loses_priority(order, new):
                 yield from validate_phase(new, instrument.phase)
                 yield from self.validate_prices(new)
@@ -1158,6 +1164,13 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
                 yield from self.validate_credit(new, order)
             elif new.leaves > 0 and (new.quantity < order.quantity or largest_peak(new) < largest_peak(order)):
                 yield from self.validate_minimum(new, new.quantity - order.quantity)
+
+    def validate_replacement(self, order: SlowOrder, request: ReplaceOrder) -> Iterator[RejectReason]:
+        new, named = self.draft_replacement(order, request), find_new_terms(request, order)
+        if named.min_qty and order.order_type not in (STOP, STOP_LIMIT):
+            yield RejectReason.UNSUPPORTED_TERM
+        yield from validate_combination(new, named, self.now, self.trade_date)
+        yield from self.validate_max_price(new)
 
     def choose_reject_reason(
         self, participant: str, request: InvalidOrder | InvalidCancel | InvalidReplace
@@ -1245,7 +1258,10 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
         is_named = order is not None and book_of(order) == book_of(request)
         is_named = is_named and not self.is_duplicate(participant, request.cl_ord_id)
         terms = request.terms if isinstance(request, RefusedReplace) else request
-        is_refused = is_named and reject_reason in REFUSALS and self.identifies(terms, order)
+        is_refused = is_named and reject_reason in (*REFUSALS, *STATES_AND_LIMITS) and self.identifies(terms, order)
+        if is_refused and reject_reason not in REFUSALS and self.is_wrong_in_itself(terms, order):
+            self.reached["state that hides a fault"] += 1
+            is_refused = False
         self.use_for_rejected(participant, request.cl_ord_id, reject_reason)
         if isinstance(request, CancelOrder | InvalidCancel):
             return [CancelRejected(*self.head(), *response)]
@@ -1265,6 +1281,13 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
         current_ids = order.cl_ord_id, *self.parked_replaces(order.participant)
         is_current = self.resolve(order.participant, request) is not None or request.orig_cl_ord_id in current_ids
         return order.leaves > 0 and is_current and getattr(request, "account", None) in (None, order.account)
+
+    def is_wrong_in_itself(self, request: ChangeRequest, order: SlowOrder) -> bool:
+        if not isinstance(request, ReplaceOrder):
+            return True
+        if request.units != order.units:
+            return False
+        return any(validate_replace_terms(request, order, 2**64)) or any(self.validate_replacement(order, request))
 
     def restrict(self, order: SlowOrder, request: ReplaceOrder | InvalidReplace) -> list[Any]:
         """Cancel or lower the order of a refused replace."""

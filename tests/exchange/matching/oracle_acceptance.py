@@ -108,5 +108,5 @@ def validate_phase(order: SlowOrder, phase: TradingPhase) -> Iterator[RejectReas
     needs_matching = order.time_in_force in IMMEDIATE or (
         order.order_type == MARKET_TO_LIMIT and order.place == Place.INCOMING
     )
-    if phase != TradingPhase.CONTINUOUS and (needs_matching or order.terms.min_qty or order.terms.post_only):
+    if phase != TradingPhase.CONTINUOUS and (needs_matching or order.terms.min_qty):
         yield RejectReason.WRONG_PHASE

@@ -1,10 +1,12 @@
 """Phases, the schedule and auctions in the matcher. The matcher is restored from a snapshot after every record."""
 
+import pytest
 from msgspec import structs
 
 from exchange.records.trading.operator_commands import AmendTrade, InstrumentHalted, InstrumentResumed, PhaseSet
 from exchange.records.trading.order_entry import TimeInForce
 from exchange.records.trading.phases import TradingPhase
+from exchange.records.trading.rules import Rules
 from tests.exchange.matching.auction_venue import HOUR, SCHEDULE, Venue, describe, scheduled_venue
 from tests.kit.records import UNITS, calendar_set, instrument_set
 from tests.kit.symbol_partition import BUY, DAY, GTC, SELL, SymbolPartition
@@ -141,10 +143,34 @@ def test_indication_is_published_again_after_a_bust_and_in_the_next_auction() ->
     assert venue.tick_at(3) == ["indicated 1@101 none 0"]
 
 
-def test_auction_accepts_no_post_only_order() -> None:
+@pytest.mark.parametrize("phase", ["OPENING_AUCTION", "REOPENING_AUCTION", "CLOSING_AUCTION"])
+def test_post_only_order_may_cross_in_an_auction_and_trades_in_the_uncross(phase: str) -> None:
     venue = Venue()
+    venue.set_phase(phase)
+    venue.order("b", BUY, 4, 100)
+    assert venue.order("A", SELL, 10, 99, post_only=True) == ["Accepted A"]
+    assert venue.replace("A", SELL, 2, DAY, 10, 100) == ["Replaced A+"]
+    assert venue.set_phase("CONTINUOUS") == ["AuctionTrade b/A+ 4@100", "CONTINUOUS"]
+    venue.order("c", BUY, 1, 99)
+    assert venue.replace("A+", SELL, 2, DAY, 10, 99) == ["POST_ONLY_WOULD_TRADE"]
+    assert venue.order("d", BUY, 10, 100) == ["Accepted d", "Trade A+/d 6@100"]
+
+
+def test_post_only_quote_can_retreat_in_a_volatility_auction() -> None:
+    venue = Venue(price_band_bps=500, reference_ticks=100, volatility_auction_s=60)
+    venue.order("A", SELL, 10, 130, post_only=True)
+    assert venue.order("b", BUY, 10, 130)[:2] == ["Accepted b", "VOLATILITY_AUCTION"]
+    assert venue.replace("A", SELL, 2, DAY, 10, 131) == ["Replaced A+"]
+    assert venue.set_phase("CONTINUOUS") == ["CONTINUOUS"]
+
+
+def test_post_only_order_needs_an_open_market_and_in_an_auction_the_rules_of_release_2_0() -> None:
+    venue = Venue()
+    venue.set_phase("CLOSED")
+    assert venue.order("A", BUY, 1, 100, post_only=True) == ["MARKET_CLOSED"]
+    venue.set_rules(Rules.RELEASE_1_5)
     venue.set_phase("OPENING_AUCTION")
-    assert venue.order("A", BUY, 1, 100, post_only=True) == ["WRONG_PHASE"]
+    assert venue.order("B", BUY, 1, 100, post_only=True) == ["WRONG_PHASE"]
 
 
 def test_order_for_the_opening_ends_with_its_auction_without_a_restart() -> None:

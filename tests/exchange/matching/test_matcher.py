@@ -335,7 +335,8 @@ def test_price_band_follows_the_last_trade_and_rounds_down() -> None:
             partition.order("ACME-1", f"O{side}", side, 1, outside)[0].reject_reason == RejectReason.PRICE_OUTSIDE_BAND
         )
         assert outcomes(partition.order("ACME-1", f"I{side}", side, 2, inside)) == ["OrderAccepted"]
-        (rejected,) = partition.replace("ACME-1", f"P{side}", f"I{side}", side, 2, outside)
+        too_far = 1066 if side == BUY else 1034  # a retreat would cancel the order
+        (rejected,) = partition.replace("ACME-1", f"P{side}", f"I{side}", side, 2, too_far)
         assert rejected.reject_reason == RejectReason.PRICE_OUTSIDE_BAND
     partition.restart()
     assert partition.order("ACME-1", "O3", BUY, 1, 1034)[0].reject_reason == RejectReason.PRICE_OUTSIDE_BAND

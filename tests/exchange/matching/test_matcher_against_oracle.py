@@ -63,6 +63,8 @@ CANCELS = sorted(
     set(CancelReason) - {CancelReason.DATA_LOST, CancelReason.THROTTLED, CancelReason.SCRIPTED, CancelReason.TAKEN_OVER}
 )
 """test_poss_dup.py covers a loss, test_quotas.py the quota, and the sandbox's tests a scripted cancel."""
+REFUSALS = sorted({*oracle.REFUSALS, *oracle.STATES_AND_LIMITS} - {RejectReason.KILL_SWITCH})
+"""A kill switch leaves only the orders of other sessions to replace. test_refused_replaces.py covers that."""
 EXPECTED_OUTCOMES = (
     *map(repr, (*KINDS, *REJECTS, *CANCELS, *TradingPhase)),
     *(mode.name for mode in SelfTradeMode),
@@ -71,7 +73,8 @@ EXPECTED_OUTCOMES = (
     "too many parked", "uncovered", "funds used up", "unfunded in an auction", "carried fee", "carried rebate",
     "released stop", "collateralized fill", "collateralized auction", "collateralized self-trade",
     "order that needs no cash", "uncovered in a contract", "a seller's funds used up", "old ids forgotten",
-    *(f"refused with {reason.name}" for reason in oracle.REFUSALS),
+    *(f"refused with {reason.name}" for reason in REFUSALS),
+    "state that hides a fault", "post-only order crosses in an auction",
     *(f"refusal cancels: {cause}" for cause in ("filled total", "unknown terms", "price", "expiry", "minimum")),
     "refusal cancels: waiting order", "refusal that changes nothing", "lowered stop", "lowered order",
     "earlier replace refused", "cancel by a rejected replace", "replace by a rejected replace",

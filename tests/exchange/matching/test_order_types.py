@@ -439,7 +439,7 @@ def test_min_notional_applies_to_every_order_type() -> None:
         *send(market, "A3", BUY, 1, 5000),
         *send(market, "A4", BUY, 9, None, STOP, stop_price=110),
         *send(market, "A5", BUY, 9, None, MARKET_TO_LIMIT),
-        *amend(market, "B1", SELL, 9),
+        amend(market, "B1", SELL, 9)[0],
     ]
     assert [reject_of(each) for each in rejects] == [
         (RejectReason.NOTIONAL_TOO_SMALL, f"value {value} USD, limit 10.0 USD")

@@ -3,7 +3,7 @@
 The checks know only what was sent and what the venue has reported or published. They use neither the reference matcher
 nor the matcher's state.
 
-1. After a replace is refused, its order trades no more than the replace allows, and at no worse a price. A stop that
+1. After a replace is rejected, its order trades no more than the replace allows, and at no worse a price. A stop that
    has not executed keeps its prices. After a cancel, it does not trade at all.
 2. No fill is outside the wide band of the reference price before it. With volatility auctions, a record's continuous
    fills also stay within the band that its first order found. There are two exceptions:
@@ -40,7 +40,7 @@ from exchange.records.trading.order_entry import (
 )
 from exchange.records.trading.phases import TradingPhase
 from exchange.records.trading.reference_data import LimitSet
-from exchange.records.trading.reject_reasons import REFUSALS, RejectReason
+from exchange.records.trading.reject_reasons import RejectReason
 from exchange.records.trading.rules import LATEST_RULES, Rules
 from exchange.records.trading.trade_tape import (
     InstrumentStateChanged,
@@ -115,7 +115,7 @@ class PromiseChecker:
                     self.orders[record.order_position].is_waiting_stop = False
                 case OrderReplaced():
                     order.allowed_totals, order.allowed_prices = [], []
-                case ReplaceRejected() if record.reject_reason in REFUSALS:
+                case ReplaceRejected():  # for any reason, because every replace here is well-formed
                     self.reached[record.reject_reason.name] += 1
                     order.allowed_totals.append(order.total)
                     if order.price is not None and not order.is_waiting_stop:
@@ -336,6 +336,7 @@ def check_flows(seeds: range) -> Counter[str]:
 def test_orders_trade_only_on_their_latest_terms_and_at_no_mistyped_price() -> None:
     reached = check_flows(range(4))
     expected = {"fill after a refusal", "auction fill", "continuous fill", "extension", "LATE_ORDER"}
+    expected |= {"PRICE_OUTSIDE_BAND", "INSTRUMENT_HALTED"}
     assert expected | {reason.name for reason in GATEWAY_REFUSALS} <= set(reached)
 
 
@@ -343,6 +344,10 @@ def test_the_rules_of_release_1_4_break_both_promises() -> None:
     plain, with_auctions = (Flow(seed, Rules.RELEASE_1_4).run().broken for seed in (0, 5))
     assert set(+plain) == {"quantity", "limit", "cancel", "wide band"}
     assert set(+with_auctions) == {"quantity", "limit", "cancel", "wide band", "cascade"}
+
+
+def test_the_rules_of_release_1_5_break_the_first_promise() -> None:
+    assert set(+Flow(0, Rules.RELEASE_1_5).run().broken) == {"limit"}
 
 
 @pytest.mark.long

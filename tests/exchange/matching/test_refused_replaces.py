@@ -1,4 +1,4 @@
-"""A replace that is refused for time or load still restricts its order. The matcher is restored after every record."""
+"""A replace that is refused still restricts its order. The matcher is restored after every record."""
 
 from collections.abc import Callable
 from typing import Any
@@ -7,6 +7,7 @@ import pytest
 from msgspec import structs
 
 from exchange.matching import cl_ord_ids
+from exchange.records.trading.operator_commands import InstrumentHalted, KillScope, KillSwitchSet, PhaseSet
 from exchange.records.trading.order_entry import (
     CancelOrder,
     InvalidReplace,
@@ -18,13 +19,14 @@ from exchange.records.trading.order_entry import (
     ReplaceOrder,
     TimeInForce,
 )
+from exchange.records.trading.phases import TradingPhase
 from exchange.records.trading.reference_data import LimitSet, SafeModeSet
 from exchange.records.trading.reject_reasons import RejectReason
 from exchange.records.trading.rules import Rules
 from exchange.runtime.times import DAY_NS, SECOND_NS
 from tests.exchange.matching.auction_venue import Venue, at, scheduled_venue, stream_of
 from tests.exchange.matching.credit_market import ORDERS, CreditMarket, texts
-from tests.kit.records import UNITS
+from tests.kit.records import UNITS, instrument_set, participant_set
 from tests.kit.symbol_partition import BUY, DAY, GTC, IOC, LIMIT, MARKET, SELL
 
 GTD, STOP_LIMIT = TimeInForce.GOOD_TILL_DATE, OrderType.STOP_LIMIT
@@ -245,6 +247,91 @@ def test_latest_rejected_replace_of_a_live_order_outlasts_any_number_of_others(
     assert outcomes == [["UNKNOWN_ORDER"], ["REQUESTED B"], ["REQUESTED A"]]
 
 
+# The state of the market, and limits
+
+OTHER_SESSION = "orders/ACME/ACME-2"
+SAFE_MODE = "refdata", SafeModeSet(True, "ana", "")
+KILL_SWITCH = "operator", KillSwitchSet(KillScope.SESSION, "ACME-2", True, "ana", "")
+OBSTACLES = {
+    "SAFE_MODE": SAFE_MODE,
+    "KILL_SWITCH": KILL_SWITCH,
+    "INSTRUMENT_HALTED": ("operator", InstrumentHalted("ALFA", "ana", "")),
+    "MARKET_CLOSED": ("operator", PhaseSet("ALFA", TradingPhase.CLOSED, 0, "ana", "")),
+    "NOTIONAL_TOO_LARGE": ("refdata", participant_set("ACME", max_notional="1")),
+    "NOTIONAL_TOO_SMALL": ("refdata", instrument_set("ALFA", UNITS, 2**62, min_notional="9000")),
+    "QUANTITY_TOO_LARGE": ("refdata", instrument_set("ALFA", UNITS, 1_000)),
+    "POSITION_LIMIT": ("refdata", instrument_set("ALFA", UNITS, 2**62, max_position="1000")),
+}
+
+
+@pytest.mark.parametrize("reason", OBSTACLES)
+@pytest.mark.parametrize("is_resent", [False, True])
+def test_retreat_that_meets_a_state_or_a_limit_cancels_the_order(venue: Venue, reason: str, is_resent: bool) -> None:
+    venue.send(*OBSTACLES[reason])
+    assert venue.send(OTHER_SESSION, build_replace(1_001, 99, name="G1")) == [reason]
+    retreat = build_replace(1_001, 101, name="G2", of="G1")
+    request = PossDupRequest(1, 1, 0, False, retreat) if is_resent else retreat
+    assert venue.send(OTHER_SESSION, request) == [reason, "REPLACE_REFUSED A"]
+
+
+@pytest.mark.parametrize("reason", OBSTACLES)
+def test_rules_of_release_1_5_keep_the_order_in_every_state(venue: Venue, reason: str) -> None:
+    venue.set_rules(Rules.RELEASE_1_5)
+    venue.send(*OBSTACLES[reason])
+    assert venue.send(OTHER_SESSION, build_replace(1_001, 101)) == [reason]
+
+
+@pytest.mark.parametrize(
+    ("quantity", "price", "outcome"), [(1_000, 106, ["REPLACE_REFUSED A"]), (10, 94, ["Restricted A"]), (1_000, 94, [])]
+)
+def test_replace_beyond_the_band_restricts_the_order(quantity: int, price: int, outcome: list[str]) -> None:
+    venue = Venue(price_band_bps=500)
+    venue.order("A", SELL, 1_001, 100, max_floor=100)
+    venue.order("b", BUY, 1, 100)
+    assert venue.send(ACME, build_replace(quantity + 1, price)) == ["PRICE_OUTSIDE_BAND", *outcome]
+
+
+def test_post_only_replace_that_would_trade_only_reduces(venue: Venue) -> None:
+    venue.order("b", BUY, 1, 99)
+    assert venue.send(ACME, build_replace(10, 99, post_only=True)) == ["POST_ONLY_WOULD_TRADE", "Restricted A"]
+
+
+def test_stop_whose_new_price_is_reached_keeps_protecting(venue: Venue) -> None:
+    venue.order("b", BUY, 1, 100)
+    venue.order("S", SELL, 100, 90, stop_price=95)
+    tighter = build_replace(50, 99, of="S", order_type=STOP_LIMIT, stop_price=100)
+    assert venue.send(ACME, tighter) == ["STOP_PRICE_REACHED", "Restricted S"]
+
+
+def test_reduction_in_safe_mode_is_rejected_and_lowers_the_order(venue: Venue) -> None:
+    venue.send(*SAFE_MODE)
+    assert venue.send(ACME, build_replace(10, 100)) == ["SAFE_MODE", "Restricted A"]
+
+
+@pytest.mark.parametrize(
+    "wrong",
+    [
+        InvalidReplace(1, 1, b"", "G", "A", None, "ALFA", SELL, RejectReason.PRICE_OFF_TICK, ""),
+        build_replace(0, 113),
+        build_replace(2_000, 113, order_type=MARKET),
+        build_replace(2_000, 113, time_in_force=IOC),
+        build_replace(2_000, 113, time_in_force=GTD),
+        build_replace(2_000, 113, stop_price=5),
+        build_replace(2_000, 113, max_floor=2_001),
+        build_replace(2_000, 113, min_qty=1),
+        build_replace(2_000, 113, name="A"),
+        structs.replace(build_replace(2_000, 113), account="X"),
+    ],
+)
+@pytest.mark.parametrize("obstacle", ["", "SAFE_MODE", "KILL_SWITCH", "QUANTITY_TOO_LARGE"])
+def test_replace_that_is_wrong_in_itself_changes_nothing_even_if_a_state_hides_that(
+    venue: Venue, wrong: Any, obstacle: str
+) -> None:
+    if obstacle:
+        venue.send(*OBSTACLES[obstacle])
+    assert [text in RejectReason.__members__ for text in venue.send(OTHER_SESSION, wrong)] == [True]
+
+
 # DUNE has a budget of 100.00 USD.
 
 
@@ -288,3 +375,20 @@ def test_order_that_waits_for_funds_is_canceled_instead_of_reduced() -> None:
     tape = market.put(ORDERS, refuse(build_replace(4, 1_000, side=BUY)))
     assert texts(tape) == ["THROTTLED", "Accepted A", "REPLACE_REFUSED A"]
     assert market.grant(10_000) == []
+
+
+def test_retreat_for_which_the_ledger_has_no_funds_cancels_the_order() -> None:
+    market = CreditMarket()
+    market.enter("A", BUY, 10, 1_000)
+    assert market.put(ORDERS, build_replace(20, 900, side=BUY)) == []
+    assert texts(market.refuse()) == ["INSUFFICIENT_CREDIT", "REPLACE_REFUSED A"]
+    assert market.budget() == (10_000, 0)
+
+
+def test_halt_during_the_wait_for_funds_refuses_each_replace_in_turn() -> None:
+    market = CreditMarket()
+    market.enter("A", BUY, 10, 1_000)
+    market.put(ORDERS, build_replace(20, 1_000, name="G1", side=BUY))
+    market.put(ORDERS, build_replace(20, 900, name="G2", of="G1", side=BUY))
+    market.put(*OBSTACLES["INSTRUMENT_HALTED"])
+    assert texts(market.grant(10_000)) == ["INSTRUMENT_HALTED", "INSTRUMENT_HALTED", "REPLACE_REFUSED A"]

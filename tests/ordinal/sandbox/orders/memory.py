@@ -9,6 +9,7 @@ from exchange.matching.matcher import Matcher
 from exchange.partitioners.user_partitioner import split_tape_record
 from exchange.records.codec import encode
 from exchange.records.trading import scripts, trade_tape
+from exchange.records.trading.operator_commands import InstrumentHalted
 from exchange.records.trading.order_entry import HeldRequest
 from exchange.records.trading.reference_data import LimitSet
 from exchange.records.trading.reject_reasons import RejectReason
@@ -110,6 +111,9 @@ class MemorySandbox:
             _, request = self._converter.convert_slow_path("sym-1", message, 0, refusal)
             self._sequence("orders/OMS/OMS", encode(HeldRequest(request, values[b"213"])))
         await self.driver.wait_until_idle()
+
+    def halt(self) -> None:
+        self._sequence("operator", encode(InstrumentHalted("XYZ", "ana", "")))
 
     def rows(self, *tags: int) -> list[str]:
         """Return the values of some tags in each message, with `-` for an absent one."""

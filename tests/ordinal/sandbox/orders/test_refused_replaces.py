@@ -66,3 +66,19 @@ async def test_throttled_replace_leaves_its_cl_ord_id_unused(entry: str) -> None
         await sandbox.send(ORDER, replace(200), throttled=["R"])
         await sandbox.send(replace(200))
     assert sandbox.rows(35, 150, 151) == ["8 0 100", "j - -", "8 5 200"]
+
+
+@in_the_matcher
+@pytest.mark.parametrize(
+    ("answer", "rows", "is_open"),
+    [("accept", ["9 - -", "8 D 10", "9 - -", "8 4 0"], False), ("reject", ["9 - -", "9 - -"], True)],
+)
+async def test_halt_refuses_a_replace_and_a_scripted_reject_changes_nothing(
+    entry: str, answer: str, rows: list[str], is_open: bool
+) -> None:
+    async with run_in_memory(build_rules(order=[entry], replace=[answer])) as sandbox:
+        await sandbox.send(ORDER)
+        sandbox.halt()
+        await sandbox.send(replace(10, "6"), replace(10, "4", ids="11=S|41=R"))
+        assert [order.is_open for order in sandbox.driver.orders.orders.values()] == [is_open]
+    assert sandbox.rows(35, 150, 151)[1:] == rows

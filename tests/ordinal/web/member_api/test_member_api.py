@@ -213,6 +213,14 @@ async def test_a_replace_with_an_invalid_price_changes_nothing(
     assert await acme.expect("GET", path) == order
 
 
+async def test_error_of_a_refused_replace_has_the_order_on_a_websocket(acme: MemberClient) -> None:
+    order = await acme.expect("POST", "orders", build_order(price="2"))
+    async with acme.open_stream() as stream:
+        retreat = {"quantity": "999999999999", "price": "1"}
+        error = await stream.request("replace", order_id=order["order_id"], amendment=retreat)
+    assert (error["code"], error["order"]["status"]) == ("QUANTITY_TOO_LARGE", "canceled")
+
+
 async def test_requests_in_flight_for_one_order_get_their_own_replies(acme: MemberClient) -> None:
     order_id = (await acme.enter())["order_id"]
     async with acme.open_stream() as stream:

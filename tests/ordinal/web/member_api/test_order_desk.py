@@ -9,6 +9,7 @@ from functools import partial
 import pytest
 
 from exchange.records.codec import encode
+from exchange.records.trading.operator_commands import InstrumentHalted
 from gateway.fix.codec.messages import Message
 from ordinal.api.errors import ApiError
 from ordinal.api.member_messages import Amendment, NewOrder
@@ -114,12 +115,33 @@ async def test_throttled_replace_returns_its_error_and_restricts_the_order() -> 
     async with venue(**limits) as running, open_desk(running) as (desk, _):
         await add_token_session(running, throttle=True)
         order_id = (await desk.enter(NewOrder("B", "ALFA", "buy", "10", "10.00"))).order_id
-        with pytest.raises(ApiError, match=r"^THROTTLED: .* The order may have been reduced or canceled"):
+        with pytest.raises(ApiError, match=r"^THROTTLED: .* The order was reduced, and its open quantity is now 5$"):
             await desk.run(partial(desk.replace, order_id, Amendment("R1", "5")))
         assert await read_order(desk, order_id) == ("new", "5", None)
         with pytest.raises(ApiError, match=r"^THROTTLED"):
             await desk.replace(order_id, Amendment("R2", price="9.00"))
         assert await read_order(desk, order_id) == ("canceled", "0", "REPLACE_REFUSED")
+
+
+async def test_error_of_a_refused_replace_says_what_is_left_of_the_order(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def refuse(amendment: Amendment) -> tuple[str, str | None]:
+        with pytest.raises(ApiError, match=r"^INSTRUMENT_HALTED") as raised:
+            await desk.replace(order_id, amendment)
+        order = raised.value.outcome.get("order")
+        return raised.value.message.partition(". ")[2], order and f"{order.status} {order.open_quantity}"
+
+    monkeypatch.setattr("ordinal.web.member_api.order_desk._REFUSAL_WAIT_S", DEADLINE_S)
+    async with venue() as running, open_desk(running) as (desk, _):
+        await running.command("sym-1", "refdata", [encode(rules_set())])
+        order_id = (await desk.enter(NewOrder("B", "ALFA", "buy", "10", "10.00"))).order_id
+        await running.command("sym-1", "operator", [encode(InstrumentHalted("ALFA", "ana", ""))])
+        assert await refuse(Amendment("R1", price="10.50")) == ("", "new 10")
+        for _ in range(2):  # a retry gets the same
+            text, order = await refuse(Amendment("R2", price="9.00"))
+            assert (text, order) == ("The order was canceled, so that it cannot trade on its old terms", "canceled 0")
+        monkeypatch.setattr("ordinal.web.member_api.order_desk._REFUSAL_WAIT_S", 0)
+        text, order = await refuse(Amendment("R2", price="9.00"))
+        assert (text, order) == ("The order may have been reduced or canceled instead, so check it first", None)
 
 
 async def test_replace_that_has_waited_in_the_monitor_restricts_its_order_and_an_order_is_not_sent() -> None:
