@@ -99,7 +99,18 @@ _decode_message = msgspec.json.Decoder(messages.VenueMessage).decode
 
 
 class RejectError(ApiError):
-    """The venue has rejected a request. `code` is the reason, such as INSTRUMENT_HALTED."""
+    """The venue has rejected a request. `code` is the reason, such as INSTRUMENT_HALTED.
+
+    A refused replace can reduce or cancel its order. `outcome` is then that Order, or None if the venue has not said.
+    """
+
+
+class _RejectOutcome(msgspec.Struct, frozen=True):
+    order: Order | None = None
+
+
+class _RejectedError(Error, frozen=True):
+    outcome: _RejectOutcome = _RejectOutcome()
 
 
 class Instructions(TypedDict, total=False):
@@ -287,7 +298,10 @@ class AsyncClient:
         client_order_id: str | None = None,
         **instructions: Unpack[Instructions],
     ) -> Order:
-        """Change an order. `quantity` is the new total, which includes the filled quantity."""
+        """Change an order. `quantity` is the new total, which includes the filled quantity.
+
+        After a RejectError, the order may have been reduced or canceled. The error's `outcome` shows that.
+        """
         terms = _format_terms({"quantity": quantity, "price": price, "stop_price": stop_price, **instructions})
         amendment = messages.Amendment(client_order_id or uuid.uuid4().hex, **terms)
         return await self._call("PATCH", "orders/{order_id}", Order, amendment, order_id=order_id)
@@ -620,12 +634,14 @@ class AsyncClient:
         if response.status == 200:
             return response.content
         try:
-            error = msgspec.json.decode(response.content, type=Error)
+            error = msgspec.json.decode(response.content, type=_RejectedError if response.status == REJECTED else Error)
         except msgspec.DecodeError:
             if response.status >= 500:  # from a proxy, which may have passed the request on
                 raise ConnectionError(f"HTTP status {response.status}") from None
             raise ApiError("not_found", f"{self._url}: HTTP status {response.status}; is this the venue?") from None
-        raise (RejectError if response.status == REJECTED else ApiError)(error.code, error.message)
+        if isinstance(error, _RejectedError):
+            raise RejectError(error.code, error.message, error.outcome.order)
+        raise ApiError(error.code, error.message)
 
 
 async def _receive(socket: aiohttp.ClientWebSocketResponse) -> _CursorMessage | None:

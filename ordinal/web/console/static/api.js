@@ -20,10 +20,11 @@ export class ApiError extends Error {
   /** For a request that was repeated: whether none of its attempts can have taken effect. */
   verdict = null;
 
-  constructor(status, code, message) {
+  constructor(status, code, message, outcome = null) {
     super(message);
     this.status = status;
     this.code = code;
+    this.outcome = outcome;
   }
 
   /** Whether the venue has rejected the request. Otherwise it, or an earlier attempt, may have taken effect. */
@@ -101,7 +102,7 @@ async function request(path, options, read = (response) => response.json()) {
   } catch {
     throw new ApiError(0, "unreachable", "The venue does not respond.");
   }
-  if (!response.ok) throw new ApiError(response.status, body.code, body.message);
+  if (!response.ok) throw new ApiError(response.status, body.code, body.message, body.outcome);
   return body;
 }
 

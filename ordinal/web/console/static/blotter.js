@@ -239,7 +239,11 @@ function openAmendment(order, report) {
     inputs.map((input) => field(names[input.name], input)),
   );
   const [button, problem] = [el("button.primary", "Amend"), el("p", { role: "alert" })];
-  const hint = el("p.hint", "The total includes what is filled. A new price or a higher quantity loses time priority.");
+  const hint = el(
+    "p.hint",
+    "The total includes what is filled. A new price or a higher quantity loses time priority. " +
+      "If the venue refuses a lower bid or a higher offer, it cancels the order.",
+  );
   const dialog = openDialog(
     `Amend: ${describeOrder(order)}`,
     form(submit, fields, hint, problem, el("div.buttons", closeButton("Close"), button)),
@@ -266,7 +270,9 @@ function openAmendment(order, report) {
       if (isFinal) [request, fields.disabled] = [null, false];
       patch(problem, describeReject(error, "Amendment", isFinal));
       report(describeReject(error, "Amendment", isFinal));
-      button.ariaDisabled = "false";
+      order = error.outcome?.order ?? order; // a refused amendment can reduce or cancel it
+      if (Number(order.open_quantity)) button.ariaDisabled = "false";
+      else fields.disabled = true;
     }
   }
 }

@@ -21,6 +21,7 @@ const CANCEL_REASONS = {
   SELF_TRADE: "It would have traded with your own order",
   CONTRACT_CLOSED: "Trading in the contract has ended",
   DESCRIPTION_CHANGED: "The contract has a new description",
+  REPLACE_REFUSED: "Its amendment was refused, and it must not trade on its old terms",
 };
 const DEFAULT_LOTS = 10;
 const UNANSWERED_KEY = storageKey("ordinal-unanswered-order"); // in sessionStorage, so that it survives a reload

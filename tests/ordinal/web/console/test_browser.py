@@ -427,6 +427,23 @@ async def test_retry_after_a_lost_reply_and_a_reload_enters_one_order(
     failed_requests.clear()
 
 
+async def test_refused_amendment_says_that_the_order_is_gone(
+    page: Page, traded: TradedVenue, failed_requests: list[str]
+) -> None:
+    async with connect_admin(traded.url, "demo") as staff, AsyncClient(traded.url, "acme") as acme:
+        await acme.buy("BETA", 3, "9.71")
+        await staff.halt("BETA", "news")
+        await sign_in(page, traded, "ACME", "market?symbol=BETA")
+        await page.locator(".blotter tr:has-text('BETA'):has-text('9.71')").get_by_role("button", name="Amend").click()
+        dialog = page.locator("dialog")
+        await dialog.get_by_label("Price").fill("9.61")
+        await page.keyboard.press("Enter")
+        await expect(dialog.get_by_role("alert")).to_contain_text("the instrument is halted. The order was canceled")
+        await expect(dialog.get_by_role("button", name="Amend")).to_be_disabled()
+        await staff.resume("BETA", "done")
+    failed_requests.clear()
+
+
 async def test_order_and_cancel_without_an_outcome_are_repeated_and_reads_leave_connections_free(
     page: Page, traded: TradedVenue, failed_requests: list[str]
 ) -> None:

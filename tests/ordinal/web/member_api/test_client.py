@@ -83,6 +83,17 @@ def test_a_trade_appears_in_events_fills_book_and_positions(url: str, bolt_clien
 
 
 @pytest.mark.long
+async def test_reject_of_a_retreat_has_the_canceled_order(url: str) -> None:
+    await list_instrument(url, "GONE")
+    async with connect_admin(url, "demo") as staff, AsyncClient(url, "acme") as acme:
+        order = await acme.buy("GONE", 3, 10)
+        await staff.halt("GONE", "news")
+        with pytest.raises(RejectError, match=r"^INSTRUMENT_HALTED") as raised:
+            await acme.replace(order.order_id, price=9)
+    assert (raised.value.outcome.status, raised.value.outcome.reason) == ("canceled", "REPLACE_REFUSED")
+
+
+@pytest.mark.long
 async def test_lists_can_leave_out_a_settled_contract(url: str, venue: RunningVenue) -> None:
     async with connect_admin(url, "demo") as staff, AsyncClient(url, "acme") as acme, AsyncClient(url, "bolt") as bolt:
         await staff.set_instrument(Instrument(symbol="PAID", tick="1", lot="1", largest_order="9", cash_settled=True))
