@@ -233,11 +233,7 @@ class MarketState(msgspec.Struct):
             instrument.redefine(record.definition)
             instrument.phase = record.phase
         elif isinstance(record, TradingDayStarted):
-            for instrument in self.instruments.values():
-                if instrument.summary.statistics is not None:
-                    instrument.sequence += 1
-                    instrument.time = record.time
-                instrument.summary.start_day()
+            self._start_day(record.time)
         elif isinstance(record, HaltExplained):
             self.instruments[record.symbol].halt_reason = record.reason
         elif isinstance(record, MarkChanged):
@@ -251,6 +247,13 @@ class MarketState(msgspec.Struct):
         if record.time > self.time:
             self.time = record.time
         self.is_mid_event = not record.ends_event
+
+    def _start_day(self, time: UtcNs) -> None:
+        for instrument in self.instruments.values():
+            if instrument.summary.statistics is not None:
+                instrument.sequence += 1
+                instrument.time = time
+            instrument.summary.start_day()
 
     def _note_change(self, record: TermsChanged | BandChanged | OpenInterestChanged) -> InstrumentState:
         """Note a record that says nothing of how far the books are complete."""

@@ -39,6 +39,7 @@ CASES: Mapping[str, tuple[str, Callable[[], Decoder]]] = {
     "matcher-limits": ("limits", partial(Matcher, "sym-1")),
     "matcher-prices": ("prices", partial(Matcher, "sym-1")),
     "matcher-retreats": ("retreats", partial(Matcher, "sym-1")),
+    "marketdata-retreats": ("retreats", partial(MarketDataDecoder, "sym-1")),
     "matcher-safe-mode": ("safe-mode", partial(Matcher, "sym-1")),
     "matcher-close-outs": ("close-outs", partial(Matcher, "sym-1")),
     "matcher-order-costs": ("order-costs", partial(Matcher, "sym-1")),

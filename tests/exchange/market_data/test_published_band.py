@@ -243,10 +243,8 @@ def test_published_band_is_that_of_the_reference_matcher(seed: int) -> None:
                 assert band is None
                 continue
             assert band is not None
-            assert (band.lowest, band.highest) == (
-                expected.band[0],
-                min(expected.band[-1], expected.max_price or 2**63),
-            )
+            assert band.lowest == expected.band[0]
+            assert band.highest == min(expected.band[-1], expected.max_price or 2**63)
             if choice.random() < 0.03:
                 assert probe(market, symbol, Side.BUY, band.highest) not in _PRICE_REJECTS
                 assert probe(market, symbol, Side.SELL, band.lowest) not in _PRICE_REJECTS

@@ -53,24 +53,24 @@ async def test_reference_price_moves_the_band_and_an_old_file_does_not_move_it_b
         assert await enter(client, "F", "sell 1 DLTA 50") == "PRICE_OUTSIDE_BAND"
 
 
-async def test_members_see_the_band_and_the_end_of_an_auction(venue: RunningVenue) -> None:
-    units = "--partition", "sym-1", "--tick", "1", "--lot", "1", "--largest-order", "9"
-    administer(venue, "instrument", "add", "SEEN", *units, "--price-band", "5", "--reference-price", "1000")
-    client, feed = await venue.logged_on("BOLT-1"), await venue.logged_on("BOLT-MD", port=venue.market_data_port)
-    await feed.send(feed.frame("e", "324=S|55=SEEN|263=1|"))
-    await feed.until("|58=SEEN low 800 high 1200 rejects through|")
-    for price in (1000, 1010, 1011, 1012):
-        assert [await enter(client, f"{it}-{price}", f"{it} 1 SEEN {price}") for it in ("buy", "sell")] == ["", ""]
-    await feed.until("|58=SEEN low 962 high 1062 rejects outside follows_bps 500|")
-    assert [await enter(client, f"P{it}", f"buy 1 SEEN {it}") for it in (1063, 1062)] == ["PRICE_OUTSIDE_BAND", ""]
+async def test_members_see_the_band_and_the_end_of_an_auction(tmp_path: Path) -> None:
+    with running_venue(tmp_path / "data", write_demo(tmp_path, market_data=True)) as venue:
+        units = "--partition", "sym-1", "--tick", "1", "--lot", "1", "--largest-order", "9"
+        administer(venue, "instrument", "add", "SEEN", *units, "--price-band", "5", "--reference-price", "1000")
+        client, feed = await venue.logged_on("BOLT-1"), await venue.logged_on("BOLT-MD", port=venue.market_data_port)
+        await feed.send(feed.frame("e", "324=S|55=SEEN|263=1|"))
+        await feed.until("|58=SEEN low 800 high 1200 rejects through|")
+        for price in (1000, 1010, 1011, 1012):
+            assert [await enter(client, f"{it}-{price}", f"{it} 1 SEEN {price}") for it in ("buy", "sell")] == ["", ""]
+        await feed.until("|58=SEEN low 962 high 1062 rejects outside follows_bps 500|")
+        assert [await enter(client, f"P{it}", f"buy 1 SEEN {it}") for it in (1063, 1062)] == ["PRICE_OUTSIDE_BAND", ""]
 
-    administer(venue, "phase", "reopening-auction", "SEEN", "--for", "600")
-    end = values((await feed.until("|148=AUCTION_END|")), 58)
-    end = next(text for text in end if text.startswith("SEEN time ")).split()[2]
-    async with AsyncClient(f"http://127.0.0.1:{venue.http_port}", "bolt") as member, asyncio.timeout(DEADLINE_S):
-        book = await anext(it async for it in member.follow_book("SEEN") if it.auction_ends_at)
-    assert (book.band, f"{book.auction_ends_at:%Y%m%d-%H:%M:%S.%f}") == ((812, 1212, "through"), end)
-    administer(venue, "instrument", "delist", "SEEN", "--confirm")
+        administer(venue, "phase", "reopening-auction", "SEEN", "--for", "600")
+        end = values((await feed.until("|148=AUCTION_END|")), 58)
+        end = next(text for text in end if text.startswith("SEEN time ")).split()[2]
+        async with AsyncClient(f"http://127.0.0.1:{venue.http_port}", "bolt") as member, asyncio.timeout(DEADLINE_S):
+            book = await anext(it async for it in member.follow_book("SEEN") if it.auction_ends_at)
+        assert (book.band, f"{book.auction_ends_at:%Y%m%d-%H:%M:%S.%f}") == ((812, 1212, "through"), end)
 
 
 async def test_operator_is_told_of_an_extension_and_can_force_the_uncross(venue: RunningVenue) -> None:
