@@ -14,6 +14,7 @@ import msgspec
 
 from exchange.records.codec import Payload
 from exchange.records.kinds import Kind
+from exchange.records.trading.bands import AuctionEnd, Band
 from exchange.records.trading.credit import BudgetReport
 from exchange.records.trading.entities import NO_IDENTIFIERS, Identifiers, Units
 from exchange.records.trading.fees import Fee as Fee
@@ -69,7 +70,7 @@ class CancelReason(IntEnum):
     NOTIONAL_TOO_LARGE = 14
     """An order that has waited for a trigger or an auction would now exceed its participant's `max_notional`."""
     REPLACE_REFUSED = 15
-    """A replace was refused for time or load, and the order could have traded on terms that it does not allow."""
+    """A replace was refused, and the order could have traded on terms that it does not allow."""
     INSUFFICIENT_CREDIT = 33
     """A credit-checked participant's funds cover no more of a market order, or no longer cover an open order."""
     INSUFFICIENT_CREDIT_IN_PARTITION = 34
@@ -478,6 +479,17 @@ class TermsSet(TapeRecord, frozen=True, tag=Kind.TERMS_SET.value):
     terms: Terms
 
 
+class BandSet(TapeRecord, frozen=True, tag=Kind.BAND_SET.value):
+    """An instrument's price band and the end of its auction, after all other output of the cause. It takes no ordinal.
+
+    `band` is None if there is none, or if the phase accepts no orders. `auction_end` is None without a time limit.
+    """
+
+    symbol: str
+    band: Band | None
+    auction_end: AuctionEnd | None
+
+
 class OpenInterestCounted(TapeRecord, frozen=True, tag=Kind.OPEN_INTEREST_COUNTED.value):
     """The sum of a contract's long positions has changed. It takes no ordinal.
 
@@ -567,6 +579,7 @@ TapePayload = (
     | InstrumentStateChanged
     | ListingChanged
     | TermsSet
+    | BandSet
     | OpenInterestCounted
     | ContractSettled
     | PositionSettled

@@ -427,6 +427,23 @@ async def test_retry_after_a_lost_reply_and_a_reload_enters_one_order(
     failed_requests.clear()
 
 
+async def test_refused_amendment_says_that_the_order_is_gone(
+    page: Page, traded: TradedVenue, failed_requests: list[str]
+) -> None:
+    async with connect_admin(traded.url, "demo") as staff, AsyncClient(traded.url, "acme") as acme:
+        await acme.buy("BETA", 3, "9.71")
+        await staff.halt("BETA", "news")
+        await sign_in(page, traded, "ACME", "market?symbol=BETA")
+        await page.locator(".blotter tr:has-text('BETA'):has-text('9.71')").get_by_role("button", name="Amend").click()
+        dialog = page.locator("dialog")
+        await dialog.get_by_label("Price").fill("9.61")
+        await page.keyboard.press("Enter")
+        await expect(dialog.get_by_role("alert")).to_contain_text("the instrument is halted. The order was canceled")
+        await expect(dialog.get_by_role("button", name="Amend")).to_be_disabled()
+        await staff.resume("BETA", "done")
+    failed_requests.clear()
+
+
 async def test_order_and_cancel_without_an_outcome_are_repeated_and_reads_leave_connections_free(
     page: Page, traded: TradedVenue, failed_requests: list[str]
 ) -> None:
@@ -594,6 +611,25 @@ async def test_market_order_joins_an_auction_at_its_bound(page: Page, traded: Tr
     await expect(page.locator(".report")).to_have_text(f"Accepted: Buy 10 {offers.symbol} at 740.")
     await set_phase("continuous")
     await expect_rows(page, ".trades tbody tr", "* 740 10 Auction")
+
+
+async def test_market_shows_the_band_and_the_end_of_an_auction(page: Page, traded: TradedVenue) -> None:
+    body = {"tick": "1", "lot": "1", "largest_order": 99, "price_band": "5", "reference_price": "700"}
+    body["volatility_auction_s"] = 600
+    url, headers = f"{traded.url}/api/v1/admin/instruments/BAND", {"Authorization": "Bearer demo"}
+    assert (await page.request.put(url, data=body, headers=headers)).ok
+    terms = page.locator(".chart .contract")
+    async with AsyncClient(traded.url, "bolt") as bolt, AsyncClient(traded.url, "acme") as acme:
+        await bolt.sell("BAND", 1, 740)
+        await sign_in(page, traded, "ACME", "market?symbol=BAND")
+        await expect(terms).to_have_text("Price band560 to 840 · Prices outside it trade only in an auction")
+        await acme.buy("BAND", 1, 740)
+        await expect(terms).to_contain_text("Price band703 to 777")
+        await bolt.sell("BAND", 1, 800)
+        await acme.buy("BAND", 1, 800)
+        await expect(terms).to_contain_text(re.compile(r"Auction ends\d+ .*Price band592 to 888"))
+        await bolt.cancel_all("BAND")
+        await acme.cancel_all("BAND")
 
 
 async def test_price_follows_the_side_unless_it_was_typed(page: Page, offers: Offers) -> None:
