@@ -9,12 +9,11 @@ from exchange.decoding.driver import DecoderDriver
 from exchange.streams.api import ReadRun
 from ordinal.config.process_plan import OBSERVER
 from tests.simulation import venue as simulated
-from tests.simulation.fix_client import FixClient
 from tests.simulation.hosting import hosted
 from tests.simulation.network import Network
 from tests.simulation.simulation import captured_log, deferred_gc
 from tests.simulation.venue import SimulatedVenue
-from tests.simulation.world import MILLISECOND, SECOND, SimulatedProcess, World
+from tests.simulation.world import MILLISECOND, SECOND, World
 
 pytestmark = pytest.mark.long
 
@@ -45,21 +44,8 @@ def _quiet_venue(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
         yield
 
 
-def find_gateway(venue: SimulatedVenue, session: str) -> SimulatedProcess:
-    gateways = [process for process in venue.processes.values() if process.gateway]
-    return next(each for each in gateways if each.gateway.ports["order_entry"].registry.sessions[session].owned)
-
-
-def send_test_request(client: FixClient) -> None:
-    client._send(b"1", b"112=TEST\x01")
-    client._write()
-
-
-def send_orders(layout: str, count: int, spacing_ms: int, gateway_pause_ms: int = 0) -> Times:
-    """Send orders that rest, from 5 ms after a delivery timer.
-
-    Their gateway pauses after it has forwarded the first. Meanwhile, each other participant sends a TestRequest.
-    """
+def send_orders(layout: str, count: int, spacing_ms: int) -> Times:
+    """Send orders that rest."""
     world, times = World(1), Times()
     with hosted(world, ()), captured_log(world, []), pytest.MonkeyPatch.context() as patch:
         venue = SimulatedVenue(world, layout)
@@ -86,12 +72,6 @@ def send_orders(layout: str, count: int, spacing_ms: int, gateway_pause_ms: int 
         patch.setattr(member, "_store_report", lambda *_: times.reports.append(world.now))
         assert venue.subscriber.feed is not None
         venue.subscriber.feed.listeners.append(lambda _: times.updates.append(world.now))
-        if gateway_pause_ms:
-            gateway = find_gateway(venue, member.name)
-            for other in venue.members:
-                if not other.name.startswith("ACME"):
-                    world.call_at(world.now + 2 * MILLISECOND, other.process, send_test_request, other)
-            world.call_at(world.now + MILLISECOND // 10, gateway, gateway.block_for, gateway_pause_ms * MILLISECOND)
         for _ in range(count):
             world.call_at(world.now, member.process, send_order)
             world.run(world.now + spacing_ms * MILLISECOND)
@@ -100,21 +80,14 @@ def send_orders(layout: str, count: int, spacing_ms: int, gateway_pause_ms: int 
 
 
 @pytest.mark.parametrize("layout", ["separate", "standard", "low-latency", "single", "parallel"])
-def test_update_on_a_quiet_market_follows_the_report_at_once(layout: str) -> None:
-    times = send_orders(layout, 10, spacing_ms=110)  # at each phase of the timer and the clock, and across a heartbeat
-    for order, report, update in zip(times.orders, times.reports, times.updates, strict=True):
-        assert report < update < order + 3 * MILLISECOND  # the next delivery timer is at least 5 ms away
-
-
-@pytest.mark.parametrize("layout", ["standard", "separate"])  # the second has another gateway, which keeps journaling
-def test_update_waits_for_the_report_of_a_slow_gateway(layout: str) -> None:
-    times = send_orders(layout, 1, spacing_ms=40, gateway_pause_ms=10)
-    (order,), (report,), (update,) = times.orders, times.reports, times.updates
-    assert order + 10 * MILLISECOND < report < update
+@pytest.mark.parametrize("spacing_ms", [110, 11])  # at each phase of the timers and the clock
+def test_update_is_as_prompt_as_the_report(layout: str, spacing_ms: int) -> None:
+    times = send_orders(layout, 10, spacing_ms)
+    leads = sorted(update - report for report, update in zip(times.reports, times.updates, strict=True))
+    assert leads[5] < MILLISECOND
+    assert leads[-1] < 6 * MILLISECOND  # a clock tick may have had the batch of the decoder's interval
 
 
 def test_busy_market_wakes_the_decoder_once_in_an_interval() -> None:
-    times = send_orders("standard", 25, spacing_ms=10)
-    deliveries_ms = {(time - times.orders[0]) // (5 * MILLISECOND) * 5 for time in times.deliveries}
-    assert sorted(deliveries_ms) == [0, 45, 95, 145, 195, 245]
-    assert len(times.updates) == 3
+    times = send_orders("single", 50, spacing_ms=1)
+    assert len(set(times.deliveries)) == len(times.updates) == 10

@@ -500,7 +500,7 @@ def _limits(rng: Any) -> dict[str, int]:
         "throttle_orders": 200,
         "throttle_burst": 3,
         "delivery_interval_ms": rng.choice((1, 20, 50)),
-        "conflation_ms": rng.choice((1, 100)),
+        "conflation_ms": rng.choice((0, 100)),
         "ledger_in_flight_operations": rng.choice((4, 20_000)),
         "ledger_waiting_requests": rng.choice((2, 64)),
         "ledger_timeout_ms": rng.choice((200, 10_000)),

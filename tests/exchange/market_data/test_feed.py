@@ -1,6 +1,5 @@
 """The feed's handling of staleness and of instruments that change or move, with records delivered by hand."""
 
-import asyncio
 from unittest.mock import AsyncMock, Mock
 
 import pytest
@@ -19,7 +18,7 @@ from exchange.records.trading.market_data import (
 from exchange.records.trading.order_entry import Side
 from exchange.records.trading.phases import TradingPhase
 from exchange.runtime.times import MonotonicNs
-from exchange.streams.api import SETTLED, ReadRun
+from exchange.streams.api import ReadGapError, ReadRun
 
 SECOND = 10**9
 CENTS = InstrumentDefined("ALFA", (1, 2, 1, 0), 100, None, "ALFA", "USD")
@@ -93,19 +92,30 @@ async def test_staleness_survives_a_wrong_clock(
     assert feed.stale_partitions(wall_s * SECOND, silent_s * SECOND) == (["sym-1"] if is_stale else [])
 
 
-async def test_feed_reads_only_settled_records(monkeypatch: pytest.MonkeyPatch) -> None:
-    def subscribe(partition: str, reader: _PartitionReader, level: int, *_: object, **__: object) -> None:
-        levels.append(level)
-        reader.on_subscribed({})
-        reader.on_level(0)
+def read_before_a_crash() -> _PartitionReader:
+    """Return a reader that has had three records, of which the partition has then lost the last two."""
+    reader = _PartitionReader(MarketState("sym-1"), 0)
+    reader.on_records(ReadRun("market-data", 0, 0, 0, 0, [*map(encode, (CENTS, bid(1), bid(2)))]))
+    reader.on_level(3)
+    assert reader.on_truncated(1) == 1
+    return reader
 
-    levels: list[int] = []
-    no_checkpoint = AsyncMock(return_value=(None, Mock(emitted={}, end=0)))
-    monkeypatch.setattr("exchange.market_data.feed.restore_latest_parts", no_checkpoint)
-    feed = MarketDataFeed({"sym-1": Mock(subscribe=subscribe)}, MarketDataLimits())
-    await feed.follow(["sym-1"])
-    feed.close()
-    assert levels == [SETTLED]
+
+def bid(second: int) -> BookChanged:
+    return BookChanged("ALFA", second, second * SECOND, ((Side.BUY, 990, second, 1),), None, True)
+
+
+def test_records_that_the_decoder_writes_again_after_a_crash_are_applied_once() -> None:
+    reader = read_before_a_crash()
+    reader.on_records(ReadRun("market-data", 1, 1, 0, 0, [*map(encode, (bid(1), bid(2), bid(3)))]))
+    reader.on_level(4)
+    instrument = reader.state.instruments["ALFA"]
+    assert (instrument.sequence, instrument.bids.levels[990].quantity) == (3, 3)
+
+
+def test_new_events_in_place_of_published_records_end_the_feed() -> None:
+    with pytest.raises(ReadGapError, match="sym-1 market-data: records that were published have been lost"):
+        read_before_a_crash().on_records(ReadRun("market-data", 1, 1, 0, 0, [encode(MarketHeartbeat(9 * SECOND))]))
 
 
 @pytest.mark.parametrize("state_s", [0, 1_000], ids=["new", "stopped for a year"])
@@ -128,26 +138,3 @@ def test_partition_without_a_heartbeat_is_as_old_as_its_first_record(monkeypatch
         reader.apply_events()
         ages.append(reader.measure_age_ns(written, MonotonicNs(0)))
     assert ages == [0, 6 * SECOND]
-
-
-@pytest.mark.parametrize(("listeners_s", "interval_s"), [(0.01, 0.1), (0.08, 0.4), (0.5, 1.0)])
-async def test_slow_listeners_lengthen_the_conflation_interval(
-    listeners_s: float, interval_s: float, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    clock, client = Mock(monotonic=Mock(return_value=0.0), monotonic_ns=lambda: 0), Mock()
-    client.subscribe.side_effect = lambda _, reader, *__, **___: (reader.on_subscribed({}), reader.on_level(0))
-    monkeypatch.setattr("exchange.market_data.feed.time", clock)
-    no_checkpoint = AsyncMock(return_value=(None, Mock(emitted={}, end=0)))
-    monkeypatch.setattr("exchange.market_data.feed.restore_latest_parts", no_checkpoint)
-    feed = MarketDataFeed({"sym-1": client}, MarketDataLimits())
-    with monkeypatch.context() as patch:
-        patch.setattr(asyncio.get_running_loop(), "call_later", call_later := Mock())
-        await feed.follow(["sym-1"])
-        reader = client.subscribe.call_args.args[1]
-        feed.listeners.append(lambda _: clock.monotonic.configure_mock(return_value=listeners_s))
-        listed = InstrumentDefined("ALFA", (1, 0, 1, 0), 1000, None, "ALFA", "USD")
-        reader.on_records(ReadRun("market-data", 0, 0, 0, 0, [encode(listed)]))
-        call_later.call_args.args[1]()
-        reader.on_records(ReadRun("market-data", 1, 1, 0, 0, [encode(MarketHeartbeat(SECOND))]))
-        reader.on_level(2)
-    assert listeners_s + call_later.call_args.args[0] == pytest.approx(interval_s)

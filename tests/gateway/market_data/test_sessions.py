@@ -28,7 +28,7 @@ SUBSCRIBE = "262=M1|263=1|264=0|265=1|267=3|269=0|269=1|269=2|146=1|55=ALFA|"
 @asynccontextmanager
 async def subscribed(**limits: int) -> AsyncIterator[tuple[Venue, FixClient, FixClient]]:
     """Yield a venue, an order-entry client, and a client that has subscribed to the empty book of ALFA."""
-    async with venue(True, market_data_stale_ms=NEVER_STALE_MS, conflation_ms=1, **limits) as running:
+    async with venue(True, market_data_stale_ms=NEVER_STALE_MS, **limits) as running:
         trader, subscriber = await running.logged_on(), await running.logged_on("ACME-MD", receive_buffer=4096)
         await subscriber.send(subscriber.frame("V", SUBSCRIBE))
         assert await read_bodies(subscriber, 1) == ["35=W|262=M1|55=ALFA|268=0|"]
@@ -286,3 +286,64 @@ async def test_backlog_waits_for_the_journal_without_polling() -> None:
             assert go_live.call_count == 1
         await subscriber.send(subscriber.frame("0", ""))
         await subscriber.until("|262=S14|")
+
+
+async def send_updates(trader: FixClient, subscriber: FixClient, count: int, first: int = 1) -> list[str]:
+    """Cause updates one at a time, and return them."""
+    frames = []
+    for price in range(first, first + count):
+        await trader.order(f"A{price}", f"buy 1 ALFA {price}")
+        frames += await subscriber.frames(1)
+    return frames
+
+
+@pytest.mark.parametrize(("unsettled_seq_nums", "records"), [(10_000, 0), (80, 3)])
+async def test_updates_share_few_journal_records(unsettled_seq_nums: int, records: int) -> None:
+    async with subscribed(unsettled_seq_nums=unsettled_seq_nums) as (running, trader, subscriber):
+        journal = running.session("ACME-MD").owned.journal
+        before = journal.position
+        assert numbers(await send_updates(trader, subscriber, 30)) == list(range(3, 33))
+        assert journal.position - before == records
+
+
+@pytest.mark.parametrize(("end", "next_out"), [("restart_gateway", 9), ("fail_over", 10_004)])
+async def test_next_gateway_uses_no_sequence_number_of_an_update_again(end: str, next_out: int) -> None:
+    async with subscribed() as (running, trader, subscriber):
+        assert numbers(await send_updates(trader, subscriber, 5)) == [3, 4, 5, 6, 7]
+        if end == "restart_gateway":
+            await subscriber.log_off()
+            await running.released("ACME-MD")
+        await getattr(running, end)()
+        again = await running.reconnect(subscriber, next_out)
+        await again.send(again.frame("2", "7=3|16=0|"))
+        assert await read_bodies(again, 1) == [f"35=4|43=Y|122=T|123=Y|36={next_out + 1}|"]
+
+
+async def test_update_needs_no_sync_and_is_not_repeated_after_a_crash() -> None:
+    async with subscribed() as (running, trader, subscriber):
+        await running.stop_client("marketdata")
+        await trader.order("A1", "buy 10 ALFA 9.90")
+        await trader.frames(1)
+        await running.session().owned.store.writer.drain()
+        running.hold_disk("sym-1")
+        running.start_market_data()
+        assert values(await subscriber.frames(1), 270) == ["9.90"]
+        await running.crash()
+        await running.start_sequencer()
+        assert values(await send_updates(trader, subscriber, 1, first=2), 270) == ["2.00"]
+
+
+async def test_no_subscriber_is_always_served_first() -> None:
+    async with subscribed() as (running, trader, subscriber):
+        other = await running.logged_on("BOLT-MD")
+        await other.send(other.frame("V", SUBSCRIBE))
+        await other.frames(1)
+        handlers, on_updates = [], application.MarketDataHandler.on_updates
+
+        def note_handler(handler: application.MarketDataHandler, *arguments: object) -> None:
+            handlers.append(handler)
+            on_updates(handler, *arguments)
+
+        with patch.object(application.MarketDataHandler, "on_updates", note_handler):
+            await send_updates(trader, subscriber, 40)
+        assert set(handlers[::2]) == set(running.gateway.market_data.handlers.values())

@@ -197,7 +197,7 @@ def take_tour(version: Version, dialect: Dialect) -> dict[str, list[Frame]]:
     """Return the messages that the venue sends to each session."""
 
     async def run() -> dict[str, list[Frame]]:
-        async with venue(True, market_data_stale_ms=NEVER_STALE_MS, conflation_ms=1) as running:
+        async with venue(True, market_data_stale_ms=NEVER_STALE_MS) as running:
             return await Tour(running, version, dialect).run()
 
     return uvloop.run(run())

@@ -85,6 +85,17 @@ async def test_delivery_interval_batches_the_backlog_and_delays_new_records(engi
         assert hourly.batch_ends == {len(hourly.records)}
 
 
+async def test_first_record_of_a_delivery_interval_does_not_wait(engine: Engine) -> None:
+    async with engine.running(), engine.client("writer") as writer:
+        tape = writer.publication("sym-1", "tape", "a")
+        tape.stage([b"0"])
+        await tape.wait_settled()
+        hourly = Recorder(SETTLED, None, ("tape",)).subscribe(writer, interval_ms=3_600_000)
+        await until(lambda: hourly.ends)
+        tape.stage([b"1"])
+        assert await hourly.wait_for("tape", 1) == [(1, b"1")]
+
+
 @pytest.mark.parametrize("interval_ms", [0, 5])
 async def test_settled_reader_receives_a_record_only_once_it_is_settled(engine: Engine, interval_ms: int) -> None:
     async with engine.running(), engine.client("writer") as writer:

@@ -32,7 +32,6 @@ INSTRUMENTS = "".join(
 )
 LIMITS = """
 [limits]
-conflation_ms = 5
 max_open_orders = 100_000
 records_per_s = 1_000_000
 market_data_stale_ms = 600_000

@@ -3,6 +3,7 @@
 import asyncio
 import json
 from collections.abc import Callable, Iterator
+from functools import partial
 from typing import Any, get_args
 
 import pytest
@@ -15,6 +16,7 @@ from exchange.records.trading.market_data import (
     BookChanged,
     IndicationChanged,
     InstrumentDefined,
+    InstrumentRedefined,
     OpenInterestChanged,
     PhaseChanged,
     PublicTrade,
@@ -266,3 +268,64 @@ def test_book_stays_stale_until_the_updates_of_its_recovery_are_sent() -> None:
     assert [read_heartbeat(market), read_heartbeat(market)] == [["ALFA"], ["ALFA"]]
     list(iter(subscriber.pop, None))
     assert read_heartbeat(market) == []
+
+
+def change_bid(cause: int, price: int, quantity: int) -> BookChanged:
+    return BookChanged("ALFA", cause, cause, ((Side.BUY, price, quantity, min(quantity, 1)),), None, True)
+
+
+class SlowSession:
+    """Drives a slow subscription as the server does."""
+
+    def __init__(self, *records: BookChanged) -> None:
+        self.market, self.sent, self._pending = build_market(*records), [], []
+        self.session = Session(self.sent)
+        self.session.handle(Subscribe("ALFA", slow=True), self.market)
+
+    def publish(self, *records: Any) -> None:
+        for record in records:
+            updates = apply_records(self.market.partitions["sym-1"], [record])
+            send_updates([self.session], updates, self.market, SharedOutput())
+            self._pending.append(updates["ALFA"])
+
+    def end_interval(self) -> list[dict[str, Any]]:
+        """Send the slow update, and return all messages since the previous one."""
+        merged = {"ALFA": self._pending[0].merge(self._pending[1:])} if self._pending else {}
+        send_updates([self.session], merged, self.market, SharedOutput(), is_slow=True)
+        self.session.join_slow_updates()
+        messages, self.sent[:], self._pending = list(map(json.loads, self.sent)), [], []
+        return messages
+
+
+def test_slow_subscription_gets_the_net_changes_and_every_trade() -> None:
+    slow = SlowSession(change_bid(1, 10, 5))
+    slow.publish(change_bid(2, 9, 1))
+    assert [update["book_sequence"] for update in slow.end_interval()] == [2]
+    slow.publish(change_bid(3, 10, 7), trade(4, 11), change_bid(5, 8, 1), change_bid(6, 10, 5), change_bid(7, 8, 0))
+    slow.publish(change_bid(8, 9, 0), trade(9, 12), PhaseChanged("ALFA", 10, 0, TradingPhase.HALTED))
+    (update,) = slow.end_interval()
+    assert [(change["action"], change["price"]) for change in update["changes"]] == [("delete", "9")]
+    assert [each["price"] for each in update["trades"]] == ["11", "12"]
+    assert (update["previous_book_sequence"], update["book_sequence"], update["status"]) == (2, 10, "halted")
+
+
+def test_slow_subscription_gets_a_snapshot_after_a_change_of_the_tick_size() -> None:
+    slow = SlowSession(change_bid(1, 10, 5))
+    slow.end_interval()
+    coarser = InstrumentDefined("ALFA", (5, 0, 1, 0), 1000, None, "ALFA", "USD")
+    slow.publish(change_bid(2, 10, 0), InstrumentRedefined(coarser, 2, 2, TradingPhase.CONTINUOUS), change_bid(3, 3, 1))
+    assert [(it["type"], it["bids"]) for it in slow.end_interval()] == [
+        ("snapshot", [{"price": "15", "quantity": "1", "orders": 1}])
+    ]
+
+
+def test_no_subscriber_is_always_served_first() -> None:
+    market, served = build_market(), list[int]()
+    subscribers = [WebSocketSubscriber(SharedOutput(), partial(served.append, depth), 1) for depth in (1, 10)]
+    for subscriber, depth in zip(subscribers, (1, 10), strict=True):
+        subscriber.handle(Subscribe("ALFA", depth), market)
+    for second in range(40):
+        send_updates(
+            subscribers, apply_records(market.partitions["sym-1"], [trade(second, 10)]), market, SharedOutput()
+        )
+    assert set(served[::2]) == {1, 10}
