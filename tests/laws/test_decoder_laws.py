@@ -69,7 +69,8 @@ def test_programs_cover_every_tape_record_kind() -> None:
     """The laws would pass vacuously on inputs that produce no output."""
     records = [record for seed in range(3) for record in program(seed, 600)]
     kinds = Counter(decode_tape(record.payload).kind for record in records if record.stream == "tape")
-    assert set(kinds) == {*range(Kind.ORDER_ACCEPTED, Kind.ORDER_RESTATED + 1), Kind.KILL_SWITCH_CHANGED}
+    later_kinds = Kind.KILL_SWITCH_CHANGED, Kind.BAND_SET
+    assert set(kinds) == {*range(Kind.ORDER_ACCEPTED, Kind.ORDER_RESTATED + 1), *later_kinds}
     assert min(kinds.values()) > 10
     kinds = Counter(decode_record(record.payload).kind for record in rulebook_program(0, 600) if record.payload)
     special = Kind.ORDER_TRIGGERED, Kind.ORDER_REDUCED, Kind.ORDER_DISPLAYED, Kind.TRADE_AMENDED
