@@ -64,6 +64,7 @@ ONLY_IN_BUILT_IN_PARTITIONS = [
 ]
 WITHOUT_SECRETS = """
 account_opened account_set adjust_budgets amend_fill amend_trade asset_defined asset_set auction_indicated
+band_changed band_set
 block_account block_orders book_changed budget_changed budget_reported budget_requested budget_returned budgets_closed
 calendar_set call_function cancel_on_behalf cancel_order cancel_rejected chain cl_ord_ids_moved clock_accepted
 close_out command_rejected connection_state_reported contract contract_settled convert_positions damage_accepted
