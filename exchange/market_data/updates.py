@@ -136,6 +136,7 @@ class InstrumentUpdate:
         merged.is_new_definition = any(each.is_new_definition for each in updates)
         merged.is_new_day = any(each.is_new_day for each in updates)
         merged.is_new_phase = any(each.is_new_phase for each in updates)
+        merged.is_new_band = any(each.is_new_band for each in updates)
         merged._previous_levels = {Side.BUY: {}, Side.SELL: {}}
         for each in reversed(updates):  # the earliest previous level of a price must remain
             for side, levels in each._previous_levels.items():

@@ -172,6 +172,15 @@ def test_band_follows_a_redefinition() -> None:
     assert read_band(market) == (800, 1_200, "THROUGH")
 
 
+def test_merged_update_has_a_later_change_of_the_band() -> None:
+    market = open_market()
+    market.publish()
+    market.order(Side.BUY, 1, 10_000)
+    first = market.publish()["ALFA"]
+    change(market, reference_price="125")
+    assert (first.is_new_band, first.merge([market.publish()["ALFA"]]).is_new_band) == (False, True)
+
+
 def test_fill_of_a_sandbox_does_not_move_the_band() -> None:
     market = open_market()
     trade(market, 10_000)
