@@ -145,9 +145,9 @@ REQUESTS = [
      order_rejected(
          99, "PRICE_OUTSIDE_BAND: Price(44) is too far from the reference price (10.90; allowed: 8.91 to 10.89)",
          "40=2|59=0|38=10|44=10.90|")),
-    ("G", f"11=X1|41=A1|{A}38=10|44=8.90|",
+    ("G", f"11=X1|41=A1|{A}38=10|44=10.90|",
      f"35=9|37=sym-1-7|11=X1|41=A1|39=1|434=2|102=99|{AT}"
-     "58=PRICE_OUTSIDE_BAND: Price(44) is too far from the reference price (8.90; allowed: 8.91 to 10.89)|"),
+     "58=PRICE_OUTSIDE_BAND: Price(44) is too far from the reference price (10.90; allowed: 8.91 to 10.89)|"),
 ]  # fmt: skip
 
 

@@ -29,6 +29,18 @@ def offer(version: Version = Version.FIX_4_4) -> SansIoVenue:
 
 
 @pytest.mark.parametrize("version", Version)
+def test_retreat_beyond_the_band_is_followed_by_the_cancel(version: Version) -> None:
+    market, terms = SansIoVenue(begin_string=version.begin_string), f"21=1|55=ABC|60={stamp(0)}|40=2|"
+    market.send("CL1", "D", f"11=A|{terms}54=2|38=1000|44=100|")
+    market.send("CL3", "D", f"11=B|{terms}54=1|38=1|44=100|")
+    market.receive("CL1")
+    replies = market.send("CL1", "G", f"11=HIGHER|41=A|{terms}54=2|38=1000|44=111|")
+    assert outline(replies) == ["9 HIGHER - PRICE_OUTSIDE_BAND", "8 A 0 REPLACE_REFUSED"]
+    for reply in replies:
+        validate_report(reply, version)
+
+
+@pytest.mark.parametrize("version", Version)
 @pytest.mark.parametrize(("reason", "msg_type"), [("STALE_ORDER", "9"), ("THROTTLED", "j"), ("GATE_CLOSED", "j")])
 def test_reject_is_followed_by_the_reduction_or_the_cancel(version: Version, reason: str, msg_type: str) -> None:
     market = offer(version)
