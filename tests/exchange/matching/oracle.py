@@ -1322,7 +1322,9 @@ class SlowMatcher(SlowAuctions, SlowAmendments):
         if order.terms.expire_time:
             return order.terms.expire_time
         if order.terms.expire_date:
-            return self.end_of((datetime.strptime(str(order.terms.expire_date), "%Y%m%d") - datetime(1970, 1, 1)).days)
+            date = (datetime.strptime(str(order.terms.expire_date), "%Y%m%d") - datetime(1970, 1, 1)).days
+            today, end = self.today()  # a changed `day_end` may not apply to it
+            return end if date == today else self.end_of(date)
         lasts = self.day_end is None or order.time_in_force in (GOOD_TILL_CANCEL, GOOD_TILL_DATE)
         return float("inf") if lasts else self.today()[1]
 
