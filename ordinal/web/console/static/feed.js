@@ -26,7 +26,7 @@ export function subscribe(symbol, depth, onChange, signal) {
     socket = new WebSocket(url.href.replace(/^http/, "ws"), listSubprotocols());
     sequence = 0;
     measureDelay = createDelayMeter();
-    socket.onopen = () => socket.send(JSON.stringify({ type: "subscribe", symbol, depth }));
+    socket.onopen = () => socket.send(JSON.stringify({ type: "subscribe", symbol, depth, slow: true }));
     socket.onmessage = ({ data }) => receive(JSON.parse(data));
     socket.onclose = reconnect;
     timer = setTimeout(reconnect, SILENCE_MS);
@@ -110,6 +110,5 @@ function applyUpdate(book, update) {
   }
   const { position, time, status, statistics, close, previous_close, indication } = update;
   Object.assign(book, { book_sequence, position, time, status, statistics, close, previous_close, indication });
-  book.status_reason = update.status_reason;
-  for (const key of CONTRACT_KEYS) book[key] = update[key];
+  for (const key of ["status_reason", "band", "auction_end", ...CONTRACT_KEYS]) book[key] = update[key];
 }
