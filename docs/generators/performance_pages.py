@@ -50,7 +50,7 @@ def describe_run(run: Run) -> str:
 
 def _format_block(name: str, parts: Mapping[str, Part]) -> str:
     if name == "summary":
-        return _format_summary(parts["booking"], parts["latency"])
+        return _format_summary(parts["booking"], parts["latency"], parts["market_data"])
     if name == "conditions":
         return _format_conditions(parts)
     if name not in parts:
@@ -62,16 +62,19 @@ def _format_block(name: str, parts: Mapping[str, Part]) -> str:
     )
 
 
-def _format_summary(booking: Part, latency: Part) -> str:
+def _format_summary(booking: Part, latency: Part, market_data: Part) -> str:
     """Lead with the real venue. Only the bare one, in the layout `standard`, was measured beside QuickFIX."""
     booked = _find_row(booking, "Booked orders/s")
     rows = [["Booked orders/s, without drop copies", booked["Real venue"], booked["Bare venue"], None, None]]
     for label, measure in _COMPARED_MEASURES.items():
         row = _find_row(latency, measure)
         rows.append([label, None, row["standard"], row["QuickFIX"], row["QuickFIX, synced"]])
+    lead = _find_row(market_data, "500 requests/s, 10 subscribers, FIX")
+    rows.append(["Median lead of a fill at 500 orders/s, with 10 subscribers, ms", None, lead["standard"], None, None])
+    runs = {"First row": booking.run, "Middle rows": latency.run, "Last row": market_data.run}
     conditions = describe_run(booking.run)
-    if latency.run != booking.run:
-        conditions = f"First row: {conditions}\nOther rows: {describe_run(latency.run)}"
+    if len(set(runs.values())) > 1:
+        conditions = "\n".join(f"{label}: {describe_run(run)}" for label, run in runs.items())
     return f"{_format_table(Table('Summary', _SUMMARY_COLUMNS, rows))}\n\n{conditions}"
 
 

@@ -96,8 +96,8 @@ class Stream:
             pass
         return reply
 
-    async def subscribe(self, symbol: str, depth: int) -> RebuiltBook:
-        return RebuiltBook(await self.request("subscribe", symbol, depth=depth), depth)
+    async def subscribe(self, symbol: str, depth: int, **options: bool) -> RebuiltBook:
+        return RebuiltBook(await self.request("subscribe", symbol, depth=depth, **options), depth)
 
     async def wait_closed(self) -> tuple[int, str]:
         """Skip all messages, and return the close code and reason."""

@@ -230,8 +230,8 @@ async def test_rebuilt_books_equal_the_matchers(venue: RunningVenue, api: ApiCli
     """Subscribers join while orders arrive. At equal book sequence numbers, all must hold the same levels."""
     seen: dict[int, list[tuple[int, int, Json]]] = {}
 
-    async def follow(stream: Stream, depth: int, resubscribe_every: int) -> RebuiltBook:
-        book, count = await stream.subscribe("BETA", depth), 0
+    async def follow(stream: Stream, depth: int, resubscribe_every: int, slow: bool) -> RebuiltBook:
+        book, count = await stream.subscribe("BETA", depth, slow=slow), 0
         while True:
             entry = (depth, book.latest["position"], book.list_levels())
             seen.setdefault(book.latest["book_sequence"], []).append(entry)
@@ -240,16 +240,17 @@ async def test_rebuilt_books_equal_the_matchers(venue: RunningVenue, api: ApiCli
             book.apply(await stream.receive())
             if (count := count + 1) % resubscribe_every == 0:
                 assert (await stream.request("unsubscribe", "BETA"))["type"] == "unsubscribed"
-                book = await stream.subscribe("BETA", depth)
+                book = await stream.subscribe("BETA", depth, slow=slow)
 
-    styles = ((0, 10**9), (0, 3), (1, 4), (3, 5), (3, 10**9))
+    styles = ((0, 10**9, False), (0, 10**9, True), (0, 3, False), (1, 4, True), (3, 5, False), (3, 10**9, True))
     followers = [asyncio.create_task(follow(await api.connect(), *style)) for style in styles]
     await api.wait_for("instruments", lambda _: len(seen.get(0, ())) == len(styles))
     reports = await trade_randomly(member, 40)
     # The first order takes every bid, so that the second is the best bid, which all depths see.
     reports += await enter(member, "sell 100000 BETA 9.00", "buy 99999 BETA 1.00")
-    complete, *_ = await asyncio.gather(*followers)
+    complete, slow, *_ = await asyncio.gather(*followers)
 
+    assert slow.trades == complete.trades
     assert len(complete.trades) == complete.latest["statistics"]["trades"] > 100
     assert (
         len({trade["id"] for trade in complete.trades})
