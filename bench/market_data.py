@@ -84,7 +84,7 @@ def measure(options: Options, scratch: Path) -> list[Table]:
     trees = {"": ROOT}
     if options.baseline:
         trees[f" at {options.baseline}"] = check_out(options.baseline, scratch / "baseline")
-    kinds = [kind for kind in options.targets if kind in (*LAYOUTS, CLUSTER)] or [STANDARD, CLUSTER]
+    kinds = [kind for kind in options.targets if kind in LAYOUTS] or [STANDARD, CLUSTER]
     return [table for kind in kinds for table in uvloop.run(_measure(options, kind, trees, scratch))]
 
 

@@ -30,7 +30,7 @@ from exchange.records.trading.market_data import (
     decode_market_data,
 )
 from exchange.records.trading.phases import TradingPhase
-from exchange.runtime.times import MILLISECOND_NS, Instant, MonotonicNs, UtcNs
+from exchange.runtime.times import MILLISECOND_NS, Instant, MonotonicNs, MonotonicSeconds, UtcNs
 from exchange.streams.api import SEQUENCED, Detail, ReadGapError, ReadRun, StreamClient, retry_until_connected
 from exchange.telemetry.log import logger
 
@@ -106,15 +106,15 @@ class MarketDataFeed:
         else:
             self._timer.request()
 
-    def _publish(self) -> bool:
-        """Apply the pending records and call the listeners. Return whether any instrument had an update."""
-        has_updates = False
+    def _publish(self) -> MonotonicSeconds | None:
+        """Apply the pending records and call the listeners. Return when the first was called, if any was."""
+        began_s = None
         readers = [self._readers[partition] for partition in self.markets]
         while readers := [reader for reader in readers if reader.has_events]:
             if updates := [update for reader in readers for update in reader.apply_events().values()]:
+                began_s = began_s or time.monotonic()
                 self._notify(updates)
-                has_updates = True
-        return has_updates
+        return began_s
 
     def _notify(self, changes: Iterable[InstrumentUpdate]) -> None:
         updates = select_updates(self.instruments, self.markets.values(), changes)

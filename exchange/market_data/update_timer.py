@@ -23,9 +23,13 @@ _LONGEST_PAUSE_S = 1.0
 
 
 class UpdateTimer:
-    """Calls `publish` after each request, at most once per `interval_ms`. It returns whether it has sent anything."""
+    """Calls `publish` after each request, at most once per `interval_ms`.
 
-    def __init__(self, publish: Callable[[], bool], interval_ms: int) -> None:
+    `publish` returns the time at which it began to send, or None if there was nothing to send. What it does before that
+    does not count as the update's cost, because a pause would not make it any cheaper.
+    """
+
+    def __init__(self, publish: Callable[[], MonotonicSeconds | None], interval_ms: int) -> None:
         self._publish = publish
         self._interval_s = interval_ms / 1000
         self._timer: asyncio.TimerHandle | None = None
@@ -42,8 +46,7 @@ class UpdateTimer:
     def publish_now(self) -> None:
         """Publish without waiting."""
         self.cancel()
-        began_s = time.monotonic()
-        if self._publish():
+        if (began_s := self._publish()) is not None:
             self._published_s = began_s
             # The tasks that write the update to their sockets run before this callback, so their time counts too.
             asyncio.get_running_loop().call_soon(self._charge, began_s)

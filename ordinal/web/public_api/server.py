@@ -23,7 +23,7 @@ from exchange.market_data.updates import InstrumentUpdate
 from exchange.record_text import UNIX_EPOCH, to_nanoseconds
 from exchange.records.trading.entities import Token
 from exchange.runtime.pacer import Pacer
-from exchange.runtime.times import MonotonicNs
+from exchange.runtime.times import MonotonicNs, MonotonicSeconds
 from gateway.transport.eviction import site_of
 from ordinal.api import public_messages as messages
 from ordinal.api.errors import ApiError
@@ -241,14 +241,15 @@ class PublicApi:
             self._slow_updates.setdefault(symbol, []).append(update)
         self._slow_timer.request()
 
-    def _send_slow_updates(self) -> bool:
+    def _send_slow_updates(self) -> MonotonicSeconds:
+        began_s = time.monotonic()
         pending, self._slow_updates = self._slow_updates, {}
         wanted = {symbol for subscriber in self._connections for symbol in subscriber.symbols[True]}
         merged = {symbol: first.merge(later) for symbol, (first, *later) in pending.items() if symbol in wanted}
         self._send_updates(merged, is_slow=True)
         for subscriber in self._connections:
             subscriber.join_slow_updates()
-        return True
+        return began_s
 
     def _send_updates(self, updates: Mapping[str, InstrumentUpdate], is_slow: bool) -> None:
         for subscriber in send_updates(self._connections, updates, self._source.get_market(), self._output, is_slow):

@@ -52,11 +52,12 @@ def list_publications(patch: pytest.MonkeyPatch, requests_ms: range, cost_ms: fl
     def work() -> None:
         clock.now_ms += cost_ms / 2
 
-    def publish() -> bool:
+    def publish() -> float:
+        began_s = clock.monotonic()
         times.append(round(clock.now_ms - start_ms))
         work()
         clock.call_soon(work)
-        return True
+        return began_s
 
     timer = UpdateTimer(publish, interval_ms)
     for request_ms in requests_ms:
