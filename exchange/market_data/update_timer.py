@@ -4,6 +4,9 @@ An update costs time for each subscriber. If every change were sent at once, man
 take the CPU from the orders. The timer therefore measures how long each update takes, and keeps all of them within
 UPDATE_PERCENT of the time. The changes that arrive during a pause are conflated into the next update.
 
+It measures elapsed time, and not CPU time. On a machine without a free core, the feed thus backs off further, and the
+orders win.
+
 Time that was not used is saved up to a limit. The few updates that follow a trade thus all leave at once, and one
 update that happens to be slow causes no pause.
 """
