@@ -88,13 +88,6 @@ class Probe:
             for share in (0.5, 0.9)
         }
 
-    def count_early_updates(self) -> dict[str, Cell]:
-        """Return how often an update has passed the report, by its label."""
-        reports = self.delays_ns[REPORT]
-        first_updates = map(min, *(self.delays_ns[name] for name in FEEDS))
-        early = sum(update < report for update, report in zip(first_updates, reports, strict=True))
-        return {"Orders whose update came before the report": f"{early} of {len(reports)}"}
-
 
 def measure(options: Options, scratch: Path) -> list[Table]:
     """Return the delays in each layout. Raise VenueError if an order is rejected."""
@@ -117,10 +110,7 @@ async def _measure(options: Options, scratch: Path) -> list[Table]:
             for _ in range(WARM_UP_ORDERS + options.rounds * options.resize(ROUND_ORDERS)):
                 for probe in probes.values():
                     await probe.time_order()
-    columns = {
-        name: probe.list_percentiles(options.rounds, median) | probe.count_early_updates()
-        for name, probe in probes.items()
-    }
+    columns = {name: probe.list_percentiles(options.rounds, median) for name, probe in probes.items()}
     worst = {name: probe.list_percentiles(options.rounds, max) for name, probe in probes.items()}
     return [
         tabulate(options, f"From an order on a quiet market, {options.rounds} rounds", columns),

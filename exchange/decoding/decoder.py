@@ -134,7 +134,10 @@ class DecoderSpec:
     outputs: tuple[OutputStreams, ...]
     read_level: ReadLevel = ReadLevel.SETTLED
     max_interval_ms: int | None = 0
-    """Caps the venue's `delivery_interval_ms` for the input: 0 if an order waits for the output, None for no cap."""
+    """The longest delivery interval for the input.
+
+    Keep 0 if an order waits for the output. With None, the interval is the venue's `delivery_interval_ms`.
+    """
     snapshot_mode: SnapshotMode = SnapshotMode.IN_PROCESS
     required: bool = True
     """Whether a venue with its input and output partitions must run it.

@@ -163,8 +163,9 @@ class _PartitionReader:
         """When the last record was received, and its sequencing time."""
         self._first_time: UtcNs = 0
         """The sequencing time of the first records applied. A new partition's state has no time until a heartbeat."""
-        self._time_before_crash: UtcNs | None = None
-        """The latest time in any record that was received before the partition was last truncated."""
+        self._latest_time = state.time
+        """The latest time in any record so far. A heartbeat can be earlier than the records before it."""
+        self._has_rewound = False
 
     def measure_age_ns(self, wall_ns: UtcNs, monotonic_ns: MonotonicNs) -> int:
         """Return the nanoseconds by which the state is behind venue time, which may differ from the wall clock."""
@@ -180,7 +181,7 @@ class _PartitionReader:
 
     def on_truncated(self, cut: Position) -> Position:
         """Keep the state, and read on from the cut. The records that come a second time are skipped."""
-        self._time_before_crash = max([self.state.time, *map(_get_time, self._pending)])
+        self._has_rewound = True
         return cut
 
     def on_records(self, run: ReadRun) -> None:
@@ -188,12 +189,13 @@ class _PartitionReader:
             raise ReadGapError(
                 f"{self.state.partition} {STREAM}: expected position {self._next_position}, got {run.first}"
             )
-        if self._time_before_crash is not None:
-            self._check_repeated(run.payloads[: self._next_position - run.first], self._time_before_crash)
+        if self._has_rewound:
+            self._check_repeated(run.payloads[: self._next_position - run.first])
         self._received = Instant(MonotonicNs(time.monotonic_ns()), run.sequencing_time)
         # Output follows its input in the partition, so the first runs can hold records that the checkpoint includes.
         for record in map(decode_market_data, run.payloads[self._next_position - run.first :]):
             self._pending.append(record)
+            self._latest_time = max(self._latest_time, _get_time(record))
             if type(record) is BookChanged:
                 self._is_mid_event = not record.ends_event
             elif isinstance(record, MarketHeartbeat):
@@ -204,12 +206,12 @@ class _PartitionReader:
                 self._complete_count = len(self._pending)
         self._next_position = max(self._next_position, run.first + len(run.payloads))
 
-    def _check_repeated(self, payloads: Iterable[bytes], latest_time: UtcNs) -> None:
+    def _check_repeated(self, payloads: Iterable[bytes]) -> None:
         """Raise ReadGapError, so that the feed restarts, if records at known positions describe new events.
 
         The decoder has then lost its input too, which happens only if the operator has accepted a loss.
         """
-        if any(_get_time(decode_market_data(payload)) > latest_time for payload in payloads):
+        if any(_get_time(decode_market_data(payload)) > self._latest_time for payload in payloads):
             raise ReadGapError(f"{self.state.partition} {STREAM}: records that were published have been lost")
 
     def on_level(self, end: End) -> None:

@@ -37,6 +37,7 @@ class UpdateTimer:
         self._interval_s = interval_ms / 1000
         self._timer: asyncio.TimerHandle | None = None
         self._published_s: MonotonicSeconds = -self._interval_s
+        self._tasks_began_s: MonotonicSeconds = 0.0
         self._paid_until_s: MonotonicSeconds = 0.0
         """The time at which the updates so far have taken exactly their share."""
 
@@ -49,10 +50,12 @@ class UpdateTimer:
     def publish_now(self) -> None:
         """Publish without waiting."""
         self.cancel()
+        # The tasks that `publish` wakes to write to their sockets run between the two callbacks. Their time counts too.
+        loop = asyncio.get_running_loop()
+        loop.call_soon(self._note_tasks_began)
         if (began_s := self._publish()) is not None:
             self._published_s = began_s
-            # The tasks that write the update to their sockets run before this callback, so their time counts too.
-            asyncio.get_running_loop().call_soon(self._charge, began_s)
+            loop.call_soon(self._charge, began_s, time.monotonic() - began_s)
 
     def cancel(self) -> None:
         """Withdraw the request, if there is one."""
@@ -60,9 +63,13 @@ class UpdateTimer:
             self._timer.cancel()
             self._timer = None
 
-    def _charge(self, began_s: MonotonicSeconds) -> None:
-        cost_s = (time.monotonic() - began_s) * 100 / UPDATE_PERCENT
-        self._paid_until_s = min(max(self._paid_until_s, began_s - _SAVED_S) + cost_s, began_s + _LONGEST_PAUSE_S)
+    def _note_tasks_began(self) -> None:
+        self._tasks_began_s = time.monotonic()
+
+    def _charge(self, began_s: MonotonicSeconds, publish_s: float) -> None:
+        cost_s = publish_s + time.monotonic() - self._tasks_began_s
+        paid_until_s = max(self._paid_until_s, began_s - _SAVED_S) + cost_s * 100 / UPDATE_PERCENT
+        self._paid_until_s = min(paid_until_s, began_s + _LONGEST_PAUSE_S)
         if self._timer is not None:  # it was set without this cost
             self.cancel()
             self.request()

@@ -27,6 +27,8 @@ class _Series:
     first: UtcNs
     last: UtcNs
     rejects: int = 0
+    aggressive_rejects: int = 0
+    """The bids above the band and the offers below it. The others may be only the far end of a ladder of quotes."""
     participants: set[str] = field(default_factory=set)
 
 
@@ -40,15 +42,15 @@ class BandRejectCounter:
 
     def add(self, instrument: TradedInstrument, participant: str, attributes: OrderAttributes, now: UtcNs) -> None:
         """Count an order or a replace that the band has rejected."""
-        is_above = (attributes.price or 0) > instrument.highest_price
-        if is_above != (attributes.side is Side.BUY):  # the far end of a ladder of quotes, which would not have traded
-            return
         series = self._series.get(instrument.symbol)
         if series is None or not self._continues(series, instrument, now):
             orders = self._orders.get(instrument.symbol, 0)
             series = self._series[instrument.symbol] = _Series(self._observe(instrument), orders, now, now)
         series.last = now
         series.rejects += 1
+        price = attributes.price or 0
+        if price > instrument.highest_price if attributes.side is Side.BUY else price < instrument.lowest_price:
+            series.aggressive_rejects += 1
         series.participants.add(participant)
 
     def list_blocked(self, instruments: Mapping[str, TradedInstrument], now: UtcNs) -> dict[str, int]:
@@ -63,11 +65,11 @@ class BandRejectCounter:
         return blocked
 
     def _continues(self, series: _Series, instrument: TradedInstrument, now: UtcNs) -> bool:
-        """Return whether nothing has traded, the band is the same, and it has rejected most of the orders."""
+        """Return whether nothing has traded, the band is the same, and aggressive rejects outweigh accepted orders."""
         return (
             instrument.phase in ACCEPTED
             and series.market == self._observe(instrument)
-            and self._orders.get(instrument.symbol, 0) - series.orders <= series.rejects
+            and self._orders.get(instrument.symbol, 0) - series.orders <= series.aggressive_rejects
             and 0 <= now - series.last < _FORGET_AFTER_NS
         )
 

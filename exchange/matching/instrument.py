@@ -254,7 +254,8 @@ class TradedInstrument:
     def republish_band(self) -> None:
         """Have the band published even if it is unchanged, because readers would derive it from the wrong trade."""
         if self.price_band is not None:
-            self.published_band = self.changed_bands[self.symbol] = None
+            self.published_band = None
+            self.changed_bands[self.symbol] = None
 
     def is_confirmed_by(self, maker: Order) -> bool:
         """Return whether a trade with a resting order confirms the operator's price."""

@@ -2,14 +2,16 @@
 
 import asyncio
 import random
+import time
 from collections.abc import Iterable, Mapping, Sequence
 
 from exchange.market_data.backlog import SharedOutput
 from exchange.market_data.feed import MarketDataFeed
+from exchange.market_data.update_timer import UpdateTimer
 from exchange.market_data.updates import InstrumentUpdate
 from exchange.records.platform.session_journal import ReportRun
 from exchange.runtime.tasks import spawn
-from exchange.runtime.times import MILLISECOND_NS, SECOND_NS, Instant
+from exchange.runtime.times import MILLISECOND_NS, SECOND_NS, Instant, MonotonicSeconds
 from exchange.telemetry.log import logger
 from gateway.clock import instant
 from gateway.fix.codec.messages import ROUTING_TAGS, ApplicationMessage, Message
@@ -67,6 +69,8 @@ class MarketDataApplication:
         self._logged_stale: list[str] = []
         self._start_ends_ns = 0
         """The monotonic time until which stale partitions are a normal part of the start."""
+        self._refresh_timer = UpdateTimer(self._send_refreshes, interval_ms=0)
+        """Full refreshes cost more than increments. With a share of their own, they do not slow those down."""
         feed.listeners.append(self._publish)
 
     @property
@@ -143,10 +147,23 @@ class MarketDataApplication:
     def _publish(self, updates: Mapping[str, InstrumentUpdate]) -> None:
         self._clear_caches()
         now = instant()
-        handlers = list(self.handlers.values())
-        random.shuffle(handlers)  # or the session that logged on first would always learn of a trade first
-        for handler in handlers:
+        for handler in self._shuffle_handlers():
             handler.on_updates(updates, now)
+            if handler.subscriber.changed_views:
+                self._refresh_timer.request()
+
+    def _send_refreshes(self) -> MonotonicSeconds:
+        began_s = time.monotonic()
+        for handler in self._shuffle_handlers():
+            handler.subscriber.schedule_refreshes()
+            handler.schedule_pending()
+        return began_s
+
+    def _shuffle_handlers(self) -> list["MarketDataHandler"]:
+        """Return the handlers in a random order, so that no session always learns of a trade first."""
+        handlers = list(self.handlers.values())
+        random.shuffle(handlers)
+        return handlers
 
     def _clear_caches(self) -> None:
         for encoder in self._encoders.values():
@@ -155,6 +172,7 @@ class MarketDataApplication:
     def close(self) -> None:
         """Stop following the feed."""
         self._feed.close()
+        self._refresh_timer.cancel()
         for task in self._loading.values():
             task.cancel()
 
@@ -191,6 +209,7 @@ class MarketDataHandler(SessionHandler):
         room_bytes = min(_BATCH_BYTES, self._owned.room_bytes)
         for message in messages:
             _send(self._owned, self._answer(message, now), now)
+            self._backlog.is_answering = True
             room_bytes = self._backlog.send(room_bytes, now)
         self.schedule_pending()
 
@@ -208,6 +227,7 @@ class MarketDataHandler(SessionHandler):
 
     def on_resend_request(self) -> None:
         self.subscriber.on_gap_fill()
+        self._backlog.is_answering = True
 
     def on_updates(self, updates: Mapping[str, InstrumentUpdate], now: Instant) -> None:
         """Send the feed's updates in one write, or add them to the backlog if they are many or there is no room."""
@@ -260,6 +280,8 @@ class _SnapshotBacklog:
     """The ReportSource of a market data session. Its backlog is the pending updates, snapshots and notices."""
 
     def __init__(self, subscriber: FixSubscriber, owned: OwnedSession) -> None:
+        self.is_answering = False
+        """Whether pending snapshots may have been requested. Only those count against the client's allowance."""
         self._subscriber = subscriber
         self._owned = owned
 
@@ -281,9 +303,10 @@ class _SnapshotBacklog:
             messages = self._subscriber.pop_pending(now.wall)
             _send(self._owned, messages, now)
             size = sum(len(body) for _, body in messages)
-            if not is_update:  # a short request can ask for a deep book
+            if self.is_answering and not is_update:  # a short request can ask for a deep book
                 self._owned.connection.charge(size // BYTES_PER_MESSAGE)
             room_bytes -= size
+        self.is_answering = self.is_answering and self._subscriber.has_pending
         return room_bytes
 
     def has_backlog(self) -> bool:

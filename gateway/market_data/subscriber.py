@@ -68,7 +68,7 @@ _BUSINESS_REJECT_REASONS: Final[Mapping[object, int]] = {
 MARKET_DATA_DEPTH = 100
 """Maximum MarketDepth(264), other than 0 for the full book. A larger one is rejected with 281=5."""
 _BAND_STEPS = 10
-"""A band that trades have moved by this fraction of its width is sent at once, however many were sent just before."""
+"""A band that trades have moved by a tenth of its width is sent at once, however many were sent just before."""
 
 
 @dataclass(slots=True)
@@ -137,6 +137,8 @@ class FixSubscriber:
         """By MsgType and request ID."""
         self._pending: dict[tuple[_Subscription, str], int] = {}
         """The snapshots to send, in order, each with the end of the backlog that precedes it."""
+        self.changed_views: dict[tuple[_Subscription, str], None] = {}
+        """The views of full refresh subscriptions that have changed since the last `schedule_refreshes`."""
         self._staleness_after: int | None = None
         """The end of the backlog that precedes the next notices about partitions."""
         self._late: set[str] = set()
@@ -161,6 +163,7 @@ class FixSubscriber:
         """End all subscriptions, and forget which partitions were reported as stale."""
         self._active.clear()
         self._pending.clear()
+        self.changed_views.clear()
         self._announced_stale.clear()
         self._waiting.clear()
         self.backlog = Backlog(self._encoder.output, _measure)  # the next socket counts its bytes from 0
@@ -223,6 +226,7 @@ class FixSubscriber:
             del subscription.sequences[symbol]
             self._pending.pop((subscription, symbol), None)
             self._waiting.pop((subscription, symbol), None)
+            self.changed_views.pop((subscription, symbol), None)
         if not subscription.sequences:
             del self._active[subscription.msg_type, subscription.request_id]
 
@@ -231,7 +235,7 @@ class FixSubscriber:
     def on_updates(self, updates: Mapping[str, InstrumentUpdate], room_bytes: int, now_ns: UtcNs) -> list[Message]:
         """Return the messages for the feed's updates that fit in `room_bytes`. The others wait in the backlog.
 
-        Full refreshes become pending instead, because a deep book takes long enough to render to delay other sessions.
+        Full refreshes wait for `schedule_refreshes`, because a deep book takes long enough to delay other sessions.
         """
         messages: list[Message] = []
         for subscription in self._active.values():
@@ -242,10 +246,10 @@ class FixSubscriber:
                     self._schedule_snapshot(subscription, symbol)
                 elif not self._is_affected(subscription, symbol, updates):
                     continue
-                elif subscription.book is not None and (
-                    not subscription.book.is_incremental or updates[symbol].is_new_instrument
-                ):
+                elif subscription.book is not None and updates[symbol].is_new_instrument:
                     self._schedule_snapshot(subscription, symbol)
+                elif subscription.book is not None and not subscription.book.is_incremental:
+                    self.changed_views[subscription, symbol] = None
                 else:
                     rendered = self._render_update(subscription, symbol, updates, now_ns)
                     completed = self._prepare_update(subscription, symbol, rendered)
@@ -256,6 +260,12 @@ class FixSubscriber:
                     else:
                         messages += completed
         return messages
+
+    def schedule_refreshes(self) -> None:
+        """Schedule a snapshot of each view in `changed_views`."""
+        for subscription, symbol in self.changed_views:
+            self._schedule_snapshot(subscription, symbol)
+        self.changed_views.clear()
 
     def conflate(self) -> None:
         """Discard the backlog, and schedule snapshots in its place."""

@@ -77,7 +77,7 @@ class MessageStore:
 
     def _is_record_due(self) -> bool:
         """Return whether a session that sends ahead should journal its messages now."""
-        # After a failure, the client would be asked for a request that the journal lacks, and subscribe twice.
+        # Journal new input at once, or the next owner would ask for it again, and the client would subscribe twice.
         state = self.journal.state
         has_new_input = self._progress.next_in != state.settled_inbound_seq_num + 1
         if has_new_input or self._is_state_due or self._fix.sequence_index != state.sequence_index:

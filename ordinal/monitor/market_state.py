@@ -33,7 +33,7 @@ def list_blocked_by_band(hosts: Iterable[DecoderHostStatus]) -> dict[str, int]:
     """Return the number of rejected participants for each instrument that its price band keeps from trading."""
     # Any replica counts, because one that has just restarted has not seen the earlier rejects.
     reports = (role.trading.blocked_by_band for host in hosts for role in host.decoders if role.trading is not None)
-    return dict(sorted(item for report in reports for item in report.items()))
+    return dict(sorted(item for report in reports for item in report.items()))  # keeps the highest count
 
 
 def list_active_switches(hosts: Iterable[DecoderHostStatus]) -> list[KillSwitchStatus]:

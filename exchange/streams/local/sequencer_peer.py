@@ -299,10 +299,15 @@ class Peer(asyncio.Protocol):
         """Send a subscription nothing more until the end of its delivery interval."""
         subscription.is_resting = True
         loop = asyncio.get_running_loop()
-        loop.call_at(find_interval_end(loop.time(), subscription.interval_ms), self._resume_delivery, subscription)
+        loop.call_at(find_interval_end(loop.time(), subscription.interval_ms), self._end_rest, subscription)
+
+    def _end_rest(self, subscription: ServedSubscription) -> None:
+        subscription.is_resting = False
+        if not self._sequencer.subscriptions.is_standby(subscription):  # a standby waits for the next progress update
+            self._resume_delivery(subscription)
 
     def _resume_delivery(self, subscription: ServedSubscription) -> None:
-        subscription.deferred = subscription.is_resting = False
+        subscription.deferred = False
         if self._subscriptions.get(subscription.number) is subscription:
             self._deliver(subscription)
 

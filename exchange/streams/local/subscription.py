@@ -269,6 +269,11 @@ class SubscriptionTable:
             self._stop_serving(lead)
             self._start_serving(group.lead)
 
+    def is_standby(self, subscription: ServedSubscription) -> bool:
+        """Return whether another subscription leads this one's replica group."""
+        group = self._groups.get((subscription.appender, subscription.level, subscription.replica_group))
+        return group is not None and group.lead is not subscription
+
     def start_turn(self, turn: int) -> None:
         """Give the lead of each replica group to the member whose turn it is."""
         for group in self._groups.values():

@@ -117,8 +117,8 @@ class OrderDesk:
 
     def stop_timeout(self) -> None:
         """End the time limit of `run`. Only work that has a limit of its own may call this."""
-        assert self._timeout is not None
-        self._timeout.reschedule(None)
+        if self._timeout is not None:
+            self._timeout.reschedule(None)
 
     async def enter(self, order: NewOrder) -> Order:
         """Enter an order, and return its state after any immediate fills. A retry returns its current state."""
@@ -158,6 +158,7 @@ class OrderDesk:
     ) -> ApiError:
         """Return the error for a refused replace, with what is left of the order, whose total was `old_lots`."""
         code, message = explain_reject(reject)
+        self.stop_timeout()  # the outcome is known
         try:
             async with asyncio.timeout(_REFUSAL_WAIT_S):
                 await self.catch_up(partition)  # the order's report may come in a later batch than the reject
@@ -171,7 +172,7 @@ class OrderDesk:
         elif isinstance(found.record, tape.OrderRejected) or not found.record.leaves_qty:
             message += ". The order is no longer open"
         elif isinstance(found.record, tape.OrderRestricted) or found.record.attributes.quantity < old_lots:
-            message += f". The order was reduced, and its open quantity is now {order.open_quantity}"
+            message += f". A refused replace has reduced the order, and its open quantity is now {order.open_quantity}"
         return ApiError(code, message, {"order_id": order_id, "order": order})
 
     async def cancel(self, order_id: str) -> Order:

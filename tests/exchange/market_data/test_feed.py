@@ -113,6 +113,15 @@ def test_records_that_the_decoder_writes_again_after_a_crash_are_applied_once() 
     assert (instrument.sequence, instrument.bids.levels[990].quantity) == (3, 3)
 
 
+def test_repeated_record_that_is_later_than_the_last_heartbeat_is_no_new_event() -> None:
+    reader, lost = _PartitionReader(MarketState("sym-1"), 0), [*map(encode, (bid(2), MarketHeartbeat(SECOND)))]
+    reader.on_records(ReadRun("market-data", 0, 0, 0, 0, [encode(CENTS), *lost]))
+    reader.on_level(3)
+    reader.on_truncated(1)
+    reader.on_records(ReadRun("market-data", 1, 1, 0, 0, lost))
+    assert reader.state.instruments["ALFA"].sequence == 1
+
+
 def test_new_events_in_place_of_published_records_end_the_feed() -> None:
     with pytest.raises(ReadGapError, match="sym-1 market-data: records that were published have been lost"):
         read_before_a_crash().on_records(ReadRun("market-data", 1, 1, 0, 0, [encode(MarketHeartbeat(9 * SECOND))]))

@@ -33,7 +33,7 @@ def wait(venue: Venue, seconds: int) -> dict[str, int]:
     return venue.matcher.blocked_by_band
 
 
-@pytest.mark.parametrize(("side", "price"), [(BUY, 125), (SELL, 75)])
+@pytest.mark.parametrize(("side", "price"), [(BUY, 125), (SELL, 75), (BUY, 75), (SELL, 125)])
 def test_ten_rejects_over_half_a_minute_block_an_instrument(venue: Venue, side: int, price: int) -> None:
     assert send(venue, 9, side, price) == {}
     assert send(venue, 1, side, price) == {"ALFA": 1}
@@ -62,9 +62,11 @@ def test_occasional_mistakes_do_not_add_up(venue: Venue) -> None:
     assert send(venue, 20, BUY, 1_000, "Ab", interval_s=1_000) == {}
 
 
-@pytest.mark.parametrize(("side", "price"), [(BUY, 75), (SELL, 125)])
-def test_quotes_too_far_from_the_market_do_not_count(venue: Venue, side: int, price: int) -> None:
-    assert send(venue, 20, side, price, "Ab") == {}
+@pytest.mark.parametrize(("side", "near", "far"), [(BUY, 99, 75), (SELL, 101, 125)])
+def test_far_end_of_a_ladder_of_quotes_does_not_count(venue: Venue, side: int, near: int, far: int) -> None:
+    for _ in range(10):
+        send(venue, 1, side, near)
+        assert send(venue, 4, side, far, "Ab") == {}
 
 
 def test_instrument_that_accepts_most_orders_is_not_blocked(venue: Venue) -> None:

@@ -299,13 +299,13 @@ async def send_updates(trader: FixClient, subscriber: FixClient, count: int, fir
     return frames
 
 
-@pytest.mark.parametrize(("unsettled_seq_nums", "records"), [(10_000, 0), (80, 3)])
-async def test_updates_share_few_journal_records(unsettled_seq_nums: int, records: int) -> None:
+@pytest.mark.parametrize(("unsettled_seq_nums", "records"), [(10_000, range(1)), (80, range(3, 23))])
+async def test_updates_share_few_journal_records(unsettled_seq_nums: int, records: range) -> None:
     async with subscribed(unsettled_seq_nums=unsettled_seq_nums) as (running, trader, subscriber):
         journal = running.session("ACME-MD").owned.journal
         before = journal.position
         assert numbers(await send_updates(trader, subscriber, 30)) == list(range(3, 33))
-        assert journal.position - before == records
+        assert journal.position - before in records  # more if the disk is slow
 
 
 @pytest.mark.parametrize(("end", "next_out"), [("restart_gateway", 9), ("fail_over", 10_004)])

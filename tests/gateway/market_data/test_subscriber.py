@@ -108,6 +108,7 @@ class Client:
         self.market.listed |= dict.fromkeys(self.state.instruments, "sym-1")
         self.encoder.clear()
         sent = self._validate(self.subscriber.on_updates(updates, room_bytes, NOW))
+        self.subscriber.schedule_refreshes()
         if not room_bytes:
             self.subscriber.conflate()
         return sent + self.read_due() if room_bytes else sent
@@ -283,6 +284,7 @@ def test_full_refreshes_and_conflated_updates_are_not_rendered_with_the_update()
     with patch("gateway.market_data.encoder._format_level", side_effect=AssertionError):
         updates = apply_records(client.state, [level(Side.BUY, 990, 1)])
         assert client.subscriber.on_updates(updates, 2**30, NOW) == []
+        assert not client.subscriber.has_pending
         assert client.publish(level(Side.BUY, 980, 2, "BETA"), room_bytes=0) == []
     assert client.read_due()[1:] == [
         f"35=W|262=M2|55=BETA|268=1|269=0|270=9.80|271=2|{AT}346=1|",

@@ -242,7 +242,7 @@ function openAmendment(order, report) {
   const hint = el(
     "p.hint",
     "The total includes what is filled. A new price or a higher quantity loses time priority. " +
-      "If the venue refuses a lower bid or a higher offer, it cancels the order.",
+      "If the venue refuses a lower bid or a higher offer, it can cancel the order.",
   );
   const dialog = openDialog(
     `Amend: ${describeOrder(order)}`,

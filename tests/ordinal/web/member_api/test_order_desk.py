@@ -115,7 +115,7 @@ async def test_throttled_replace_returns_its_error_and_restricts_the_order() -> 
     async with venue(**limits) as running, open_desk(running) as (desk, _):
         await add_token_session(running, throttle=True)
         order_id = (await desk.enter(NewOrder("B", "ALFA", "buy", "10", "10.00"))).order_id
-        with pytest.raises(ApiError, match=r"^THROTTLED: .* The order was reduced, and its open quantity is now 5$"):
+        with pytest.raises(ApiError, match=r"^THROTTLED: .* has reduced the order, and its open quantity is now 5$"):
             await desk.run(partial(desk.replace, order_id, Amendment("R1", "5")))
         assert await read_order(desk, order_id) == ("new", "5", None)
         with pytest.raises(ApiError, match=r"^THROTTLED"):
