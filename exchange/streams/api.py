@@ -16,7 +16,7 @@ from typing import NamedTuple, Protocol, TypeVar
 import msgspec
 
 from exchange.records.positions import End, Epoch, Position, Record, StreamEnd, StreamPosition, skip_lost
-from exchange.runtime.times import LogTimeNs
+from exchange.runtime.times import LogTimeNs, MonotonicSeconds
 
 NEXT_TOKEN = 0
 """Passed to `StreamClient.claim` instead of a fencing token, to have the engine issue the next one."""
@@ -476,7 +476,7 @@ async def retry_until_connected(call: Callable[[], Awaitable[_Result]]) -> _Resu
             await asyncio.sleep(_RETRY_S)
 
 
-def find_interval_end(now_s: float, interval_ms: int) -> float:
+def find_interval_end(now_s: MonotonicSeconds, interval_ms: int) -> MonotonicSeconds:
     """Return the time at which the current delivery interval ends, in the seconds of an event loop's clock.
 
     Intervals end at multiples of their length, so that a process with several subscriptions is woken once for all.

@@ -2,7 +2,6 @@
 
 import asyncio
 import random
-import time
 from collections.abc import Iterable, Mapping, Sequence
 
 from exchange.market_data.backlog import SharedOutput
@@ -153,7 +152,7 @@ class MarketDataApplication:
                 self._refresh_timer.request()
 
     def _send_refreshes(self) -> MonotonicSeconds:
-        began_s = time.monotonic()
+        began_s = instant().monotonic / SECOND_NS
         for handler in self._shuffle_handlers():
             handler.subscriber.schedule_refreshes()
             handler.schedule_pending()

@@ -36,7 +36,7 @@ def prepared(*quarantined: int) -> SansIoVenue:
 
 def order_rejected(reason: int, reject_text: str, terms: str = "", symbol: str = "ABC", cl_ord_id: str = "X1") -> str:
     """Build the expected reject. `terms` holds the order's attributes, or its amounts if it could not be converted."""
-    ids = f"37=sym-1-20|17=sym-1-20-0|150=8|39=8|103={reason}|11={cl_ord_id}|"
+    ids = f"37=sym-1-21|17=sym-1-21-0|150=8|39=8|103={reason}|11={cl_ord_id}|"
     return f"35=8|{ids}55={symbol}|54=1|{terms}151=0|14=0|6=0|{AT}58={reject_text}|"
 
 
@@ -135,9 +135,9 @@ REQUESTS = [
     ("G", f"11=X1|41=A1|1=other|{A}38=10|44=9.90|",
      f"35=9|37=sym-1-7|11=X1|41=A1|39=1|434=2|102=99|{AT}58={MISMATCH}|"),
     ("F", f"11=X1|41=A2|55=ABC|54=1|{TIME}",
-     f"35=9|37=sym-1-12|11=X1|41=A2|39=4|434=1|102=0|{AT}58=ORDER_ENDED: the order is no longer open|"),
+     f"35=9|37=sym-1-13|11=X1|41=A2|39=4|434=1|102=0|{AT}58=ORDER_ENDED: the order is no longer open|"),
     ("G", f"11=X1|41=A3|{A}38=10|44=9.90|",
-     f"35=9|37=sym-1-16|11=X1|41=A3|39=0|434=2|102=99|{AT}"
+     f"35=9|37=sym-1-17|11=X1|41=A3|39=0|434=2|102=99|{AT}"
      "58=SUPERSEDED_CL_ORD_ID: the order was replaced and has another ClOrdID now (use A4)|"),
     ("D", f"11=X1|55=OLD|54=1|{TIME}38=10|40=1|",
      order_rejected(2, "INSTRUMENT_HALTED: the instrument is halted", "40=1|59=0|38=10|", "OLD")),
@@ -160,11 +160,11 @@ def test_request_reject_carries_its_code(msg_type: str, body: str, answer: str) 
 
 NO_ORDER = "37=NONE|17=0|150=I|39=8|103=99|584=X1|911=0|912=Y|"
 MASS_REQUESTS = [
-    ("q", f"11=X1|530=5|{TIME}", "35=r|37=sym-1-20|11=X1|530=5|531=0|532=0|533=0|",
+    ("q", f"11=X1|530=5|{TIME}", "35=r|37=sym-1-21|11=X1|530=5|531=0|532=0|533=0|",
      "UNSUPPORTED_SCOPE: MassCancelRequestType(530) or MassStatusReqType(585) is neither 1 nor 7 (5)"),
-    ("q", f"11=X1|530=1|55=NONE|54=2|{TIME}", "35=r|37=sym-1-20|11=X1|530=1|531=0|532=1|533=0|55=NONE|54=2|",
+    ("q", f"11=X1|530=1|55=NONE|54=2|{TIME}", "35=r|37=sym-1-21|11=X1|530=1|531=0|532=1|533=0|55=NONE|54=2|",
      "UNKNOWN_SYMBOL: Symbol(55) is not listed on this venue (NONE)"),
-    ("q", f"11=A2|530=1|55=ABC|{TIME}", "35=r|37=sym-1-20|11=A2|530=1|531=0|532=99|533=0|55=ABC|",
+    ("q", f"11=A2|530=1|55=ABC|{TIME}", "35=r|37=sym-1-21|11=A2|530=1|531=0|532=99|533=0|55=ABC|",
      "DUPLICATE_CL_ORD_ID: ClOrdID(11) was used before"),
     ("AF", "584=X1|585=8|", f"35=8|{NO_ORDER}55=[N/A]|54=7|151=0|14=0|6=0|",
      "UNSUPPORTED_SCOPE: MassCancelRequestType(530) or MassStatusReqType(585) is neither 1 nor 7 (8)"),
@@ -223,14 +223,14 @@ QUARANTINED = [
     ("G", f"11=X1|41=A1|{A}38=12|44=9.90|", f"35=9|37=sym-1-7|11=X1|41=A1|39=1|434=2|102=99|{AT}58={SKIPPED}|"),
     ("G", f"11=X1|41=A1|{A}38=12|44=9.901|", f"35=9|37=sym-1-7|11=X1|41=A1|39=1|434=2|102=99|{AT}58={SKIPPED}|"),
     ("H", "11=A1|55=ABC|54=1|", unknown_status(SKIPPED, cl_ord_id="A1")),
-    ("q", f"11=X1|530=1|55=ABC|{TIME}", f"35=r|37=sym-1-20|11=X1|530=1|531=0|532=99|533=0|55=ABC|{AT}58={SKIPPED}|"),
+    ("q", f"11=X1|530=1|55=ABC|{TIME}", f"35=r|37=sym-1-21|11=X1|530=1|531=0|532=99|533=0|55=ABC|{AT}58={SKIPPED}|"),
     ("AF", "584=X1|585=1|55=ABC|54=1|", f"35=8|{NO_ORDER}55=ABC|54=1|151=0|14=0|6=0|{AT}58={SKIPPED}|"),
 ]  # fmt: skip
 
 
 @pytest.mark.parametrize(("msg_type", "body", "answer"), QUARANTINED)
 def test_quarantined_request_is_rejected_without_effect(msg_type: str, body: str, answer: str) -> None:
-    venue = prepared(20)
+    venue = prepared(21)
     assert venue.send("CL1", msg_type, body) == [answer]
     assert venue.unanswered == {"CL1": 0, "CL2": 0, "CL3": 0}
     (status,) = venue.send("CL1", "H", "11=A1|55=ABC|54=1|")
@@ -323,7 +323,7 @@ def test_order_for_another_participants_account_is_rejected() -> None:
     venue = prepared()
     venue.sequence("sym-1", reference_data.STREAM, encode(account_set("HOUSE", "BOLT")))
     assert venue.send("CL1", "D", f"11=X1|1=HOUSE|{A}38=10|44=9.90|") == [
-        f"35=8|37=sym-1-21|17=sym-1-21-0|150=8|39=8|103=15|11=X1|1=HOUSE|55=ABC|54=1|40=2|59=0|38=10|44=9.90|"
+        f"35=8|37=sym-1-22|17=sym-1-22-0|150=8|39=8|103=15|11=X1|1=HOUSE|55=ABC|54=1|40=2|59=0|38=10|44=9.90|"
         f"151=0|14=0|6=0|{AT}58=UNKNOWN_ACCOUNT: the participant has no such Account(1) (HOUSE)|"
     ]
 

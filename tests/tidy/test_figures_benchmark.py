@@ -54,9 +54,11 @@ def test_the_summary_leads_with_the_real_venue_and_names_the_run_of_each_row() -
             ["Saturated, orders/s", 700, 0, 800, 900],
         ],
     )
+    lead = Table("Lead", ["Measure", "standard"], [["500 requests/s, 10 subscribers, FIX", 7.77]])
 
     def summarize(latency_run: Run) -> list[str]:
         parts = {"booking": Part(RUN, 60, 0.0, [booking]), "latency": Part(latency_run, 60, 0.0, [latency])}
+        parts["market_data"] = Part(RUN, 60, 0.0, [lead])
         return insert_figures("<!-- figures: summary -->\n<!-- end -->", parts).splitlines()[1:-1]
 
     assert summarize(RUN) == [
@@ -66,12 +68,13 @@ def test_the_summary_leads_with_the_real_venue_and_names_the_run_of_each_row() -
         "| Answered orders/s, with drop copies |  | 700 | 800 | 900 |",
         "| Median latency of a lone order, ms |  | 1.11 | 2.22 | 3.33 |",
         "| Median latency at 2,000 orders/s, ms |  | 4.44 | 5.55 | 6.66 |",
+        "| Median lead of a fill at 500 orders/s, with 10 subscribers, ms |  | 7.77 |  |  |",
         "",
         "Commit 0123abcd, measured on 2026-01-02: 2 cores of Z80, 8 GiB, Python 3.11.2,"
         " disk sync p50 250 µs and p99 1,900 µs.",
     ]
-    runs = [line.partition(",")[0] for line in summarize(replace(RUN, commit="4567cdef"))[-2:]]
-    assert runs == ["First row: Commit 0123abcd", "Other rows: Commit 4567cdef"]
+    runs = [line.partition(",")[0] for line in summarize(replace(RUN, commit="4567cdef"))[-3:]]
+    assert runs == ["First row: Commit 0123abcd", "Middle rows: Commit 4567cdef", "Last row: Commit 0123abcd"]
 
 
 def test_parts_that_are_not_replaced_keep_their_conditions(tmp_path: Path) -> None:

@@ -111,6 +111,8 @@ class OrderDesk:
             if self._change_in_doubt is None or error.code not in ("not_ready", "overloaded", "forbidden"):
                 raise
             problem = error.message
+        finally:
+            self._timeout = None
         if self._change_in_doubt is not None:
             raise ApiError("outcome_unknown", f"{problem}. The outcome is unknown: {self._change_in_doubt.remedy}")
         raise ApiError("not_ready", f"{problem}. This request has changed nothing; retry, or see /health/ready")

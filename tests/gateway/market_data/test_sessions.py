@@ -17,6 +17,7 @@ from exchange.runtime.times import SECOND_NS, Instant
 from gateway.market_data import application
 from gateway.run_gateway import Gateway
 from gateway.sessions.message_store import MessageStore
+from gateway.transport.fix_connection import FixConnection
 from tests.gateway.market_data.books import BID, RebuiltBook, parse_refresh
 from tests.kit.fix_client import FixClient, numbers, values
 from tests.kit.in_process_venue import NEVER_STALE_MS, PASSWORD_HASH, Venue, venue
@@ -297,6 +298,22 @@ async def send_updates(trader: FixClient, subscriber: FixClient, count: int, fir
         await trader.order(f"A{price}", f"buy 1 ALFA {price}")
         frames += await subscriber.frames(1)
     return frames
+
+
+async def test_only_requested_snapshots_use_up_the_allowance() -> None:
+    async with subscribed() as (_, trader, subscriber):
+        await trader.send(b"".join(trader.order_frame(f"A{it}", f"buy 1 ALFA {it}") for it in range(1, 21)))
+        await subscriber.until("|270=20")
+        with patch.object(FixConnection, "charge") as charge:
+            await subscriber.send(
+                subscriber.frame("V", SUBSCRIBE.replace("M1|263=1|264=0|265=1", "M2|263=1|264=0|265=0"))
+            )
+            await subscriber.until("|262=M2|")
+            assert [call.args for call in charge.call_args_list if any(call.args)] == [(4,)]
+            charge.reset_mock()
+            await trader.order("B", "buy 1 ALFA 21")
+            assert "|270=21.00|" in (await subscriber.until("|262=M2|"))[-1]
+            assert not any(any(call.args) for call in charge.call_args_list)
 
 
 @pytest.mark.parametrize(("unsettled_seq_nums", "records"), [(10_000, range(1)), (80, range(3, 23))])

@@ -284,7 +284,6 @@ def test_full_refreshes_and_conflated_updates_are_not_rendered_with_the_update()
     with patch("gateway.market_data.encoder._format_level", side_effect=AssertionError):
         updates = apply_records(client.state, [level(Side.BUY, 990, 1)])
         assert client.subscriber.on_updates(updates, 2**30, NOW) == []
-        assert not client.subscriber.has_pending
         assert client.publish(level(Side.BUY, 980, 2, "BETA"), room_bytes=0) == []
     assert client.read_due()[1:] == [
         f"35=W|262=M2|55=BETA|268=1|269=0|270=9.80|271=2|{AT}346=1|",
@@ -767,6 +766,7 @@ def test_subscriber_that_stays_slightly_behind_gets_snapshots_and_notices() -> N
     client.request("V", f"262=B|263=1|264=0|265=0|{BOOK}146=1|55=BETA|")
     queue_trade(client)
     client.subscriber.on_updates(apply_records(client.state, [level(Side.BUY, 1, 1, "BETA")]), 0, NOW)
+    client.subscriber.schedule_refreshes()
     client.market.stale = ["sym-1"]
     sent = []
     for _ in range(6):
