@@ -407,7 +407,9 @@ tests:
             exp_annotations:
               summary: >-
                 Nothing trades in ALFA, because its price band rejects most orders. If the price has really
-                moved, run: ordinal admin instrument change ALFA --set reference_price=PRICE
+                moved, run: ordinal admin instrument halt ALFA
+                && ordinal admin instrument change ALFA --set reference_price=PRICE
+                && ordinal admin phase reopening-auction ALFA --for 60
               runbook: docs/venue/monitoring.md#ordinalbandblockstrading
       - {alertname: OrdinalBandBlocksTrading, eval_time: 3m, exp_alerts: []}
 

@@ -178,7 +178,9 @@ groups:
         annotations:
           summary: >-
             Nothing trades in {{ $labels.symbol }}, because its price band rejects most orders. If the price has really
-            moved, run: ordinal admin instrument change {{ $labels.symbol }} --set reference_price=PRICE
+            moved, run: ordinal admin instrument halt {{ $labels.symbol }}
+            && ordinal admin instrument change {{ $labels.symbol }} --set reference_price=PRICE
+            && ordinal admin phase reopening-auction {{ $labels.symbol }} --for 60
           runbook: docs/venue/monitoring.md#ordinalbandblockstrading
 
       - alert: OrdinalKillSwitchActive

@@ -41,7 +41,7 @@ class BandRejectCounter:
         self._series: dict[str, _Series] = {}
 
     def add(self, instrument: TradedInstrument, participant: str, attributes: OrderAttributes, now: UtcNs) -> None:
-        """Count an order or a replace that the band has rejected."""
+        """Count an order or a replace that the band has rejected or, with volatility auctions, kept from trading."""
         series = self._series.get(instrument.symbol)
         if series is None or not self._continues(series, instrument, now):
             orders = self._orders.get(instrument.symbol, 0)
@@ -66,10 +66,12 @@ class BandRejectCounter:
 
     def _continues(self, series: _Series, instrument: TradedInstrument, now: UtcNs) -> bool:
         """Return whether nothing has traded, the band is the same, and aggressive rejects outweigh accepted orders."""
+        # With volatility auctions, the orders that the band keeps from trading are accepted too.
+        accepted = 0 if instrument.volatility_auction_s else self._orders.get(instrument.symbol, 0) - series.orders
         return (
             instrument.phase in ACCEPTED
             and series.market == self._observe(instrument)
-            and self._orders.get(instrument.symbol, 0) - series.orders <= series.aggressive_rejects
+            and accepted <= series.aggressive_rejects
             and 0 <= now - series.last < _FORGET_AFTER_NS
         )
 

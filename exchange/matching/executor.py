@@ -196,6 +196,7 @@ class Executor:
         _, opposite = instrument.sides[attributes.side]
         band_limit = limit
         if instrument.volatility_auction_s:
+            self._count_blocked_trade(instrument, taker, opposite, limit)
             self._cancel_through_band(instrument, taker, opposite, limit)
             band_limit = restrict_to_band(instrument, opposite, limit)
         is_limited = attributes.order_type == MARKET and self._is_limited_by_funds(instrument, taker)
@@ -226,6 +227,16 @@ class Executor:
         """Return whether a market order spends checked funds, which are then its only bound."""
         spends_cash = taker.attributes.side is _BUY or instrument.max_price is not None
         return spends_cash and taker.participant in self._market.credit
+
+    def _count_blocked_trade(
+        self, instrument: TradedInstrument, taker: Order, opposite: BookSide, limit: int | None
+    ) -> None:
+        """Tell monitoring if `taker` reaches a best price outside the band. Not every order can start an auction."""
+        best = opposite.best()
+        if best is None or instrument.lowest_price <= best <= instrument.highest_price:
+            return
+        if opposite.is_within(best, limit):
+            self._tape.activity.band_rejects.add(instrument, taker.participant, taker.attributes, self._tape.now)
 
     def _cancel_through_band(
         self, instrument: TradedInstrument, taker: Order, opposite: BookSide, limit: int | None

@@ -6,7 +6,7 @@ from exchange.records.trading.operator_commands import InstrumentHalted
 from tests.exchange.matching.auction_venue import Venue
 from tests.exchange.matching.oracle import SECOND
 from tests.kit.records import UNITS, instrument_set
-from tests.kit.symbol_partition import BUY, DAY, LIMIT, SELL
+from tests.kit.symbol_partition import BUY, DAY, IOC, LIMIT, SELL
 
 
 @pytest.fixture
@@ -39,6 +39,19 @@ def test_ten_rejects_over_half_a_minute_block_an_instrument(venue: Venue, side: 
     assert send(venue, 1, side, price) == {"ALFA": 1}
     assert send(venue, 1, side, price, "b") == {"ALFA": 2}
     assert (wait(venue, 899), wait(venue, 1)) == ({"ALFA": 2}, {})
+
+
+def test_immediate_orders_count_if_they_cannot_start_a_volatility_auction() -> None:
+    venue = Venue(price_band="5", volatility_auction_s=60)
+    venue.restarts = False
+    venue.order("S", SELL, 1, 100)
+    venue.order("b", BUY, 1, 100)
+    venue.order("T", SELL, 1, 125)
+    for number in range(10):
+        assert wait(venue, 4) == {}
+        venue.order(f"A{number}", BUY, 1, 99)
+        venue.order(f"b{number}", BUY, 1, 125, IOC)
+    assert venue.matcher.blocked_by_band == {"ALFA": 1}
 
 
 def test_rejected_replaces_count(venue: Venue) -> None:

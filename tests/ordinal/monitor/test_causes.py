@@ -111,7 +111,7 @@ async def test_band_that_rejects_one_participant_has_a_series_but_leaves_health_
     scrape = await watch.scrape_after(faults.change_first_replica("matcher-a", trading=trading))
     assert scrape['ordinal_band_blocked_participants{symbol="ALFA"}'] == f"{participants}.0"
     health = watch.monitor.health
-    has_command = any(it.reason.endswith("instrument change ALFA --set reference_price=PRICE") for it in health.checks)
+    has_command = any("instrument change ALFA --set reference_price=PRICE && " in it.reason for it in health.checks)
     assert (health.status, has_command) == (status, status == "degraded")
 
 

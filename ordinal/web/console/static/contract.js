@@ -1,7 +1,7 @@
 // A contract's terms and result, and the cash that an order in it needs (docs/reference/rules.md).
 
 import { el } from "./dom.js";
-import { dateAndTime, decimalsOf, grouped, localTime, toLabel } from "./format.js";
+import { dateAndTime, decimalsOf, grouped, localTime, timeOfDay, toLabel } from "./format.js";
 import { facts, phaseStatus, status } from "./widgets.js";
 
 const PHASES_WITHOUT_ORDERS = ["halted", "closed", "delisted"];
@@ -60,7 +60,7 @@ export function describeTerms(instrument) {
     ["Will be paid", instrument.announced_price != null && paymentTime(instrument.settles_at)],
   ].filter(([, value]) => value);
   const terms = [
-    [auction_end?.extended ? "Extended auction ends" : "Auction ends", moment(auction_end?.time)],
+    [auction_end?.extended ? "Extended auction ends" : "Auction ends", auction_end && `${timeOfDay(auction_end.time)} UTC`],
     ["Price band", band && describeBand(band)],
     ["Pays at most", inQuote(instrument.max_price)],
     [isPastClosingTime(instrument) ? "Trading ended" : "Trading ends", !result.length && moment(closes_at)],

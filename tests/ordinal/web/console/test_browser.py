@@ -627,7 +627,7 @@ async def test_market_shows_the_band_and_the_end_of_an_auction(page: Page, trade
         await expect(terms).to_contain_text("Price band703 to 777")
         await bolt.sell("BAND", 1, 800)
         await acme.buy("BAND", 1, 800)
-        await expect(terms).to_contain_text(re.compile(r"Auction ends\d+ .*Price band592 to 888"))
+        await expect(terms).to_contain_text(re.compile(r"Auction ends\d\d:\d\d:\d\d UTCPrice band592 to 888"))
         await bolt.cancel_all("BAND")
         await acme.cancel_all("BAND")
 
