@@ -28,7 +28,7 @@ class _Series:
     last: UtcNs
     rejects: int = 0
     aggressive_rejects: int = 0
-    """The bids above the band and the offers below it. The others may be only the far end of a ladder of quotes."""
+    """The bids above the band and the offers below it."""
     participants: set[str] = field(default_factory=set)
 
 
@@ -42,15 +42,18 @@ class BandRejectCounter:
 
     def add(self, instrument: TradedInstrument, participant: str, attributes: OrderAttributes, now: UtcNs) -> None:
         """Count an order or a replace that the band has rejected or, with volatility auctions, kept from trading."""
+        price, (own_side, _) = attributes.price or 0, instrument.sides[attributes.side]
+        is_buy = attributes.side is Side.BUY
+        is_aggressive = price > instrument.highest_price if is_buy else price < instrument.lowest_price
+        if not is_aggressive and own_side.best() is not None:
+            return  # it would only have rested behind better prices
         series = self._series.get(instrument.symbol)
         if series is None or not self._continues(series, instrument, now):
             orders = self._orders.get(instrument.symbol, 0)
             series = self._series[instrument.symbol] = _Series(self._observe(instrument), orders, now, now)
         series.last = now
         series.rejects += 1
-        price = attributes.price or 0
-        if price > instrument.highest_price if attributes.side is Side.BUY else price < instrument.lowest_price:
-            series.aggressive_rejects += 1
+        series.aggressive_rejects += is_aggressive
         series.participants.add(participant)
 
     def list_blocked(self, instruments: Mapping[str, TradedInstrument], now: UtcNs) -> dict[str, int]:

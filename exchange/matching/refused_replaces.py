@@ -36,6 +36,11 @@ def count_allowed_lots(order: Order, wanted: OrderAttributes | None, day: Tradin
     return min(order.leaves, wanted.quantity - order.cum_qty)
 
 
+def is_retreat(order: Order, wanted: OrderAttributes) -> bool:
+    """Return whether a replace lowers a bid or raises an offer, and adds no quantity."""
+    return _has_stricter_limit(wanted, order.attributes) and wanted.quantity <= order.attributes.quantity
+
+
 def _has_stricter_limit(wanted: OrderAttributes, current: OrderAttributes) -> bool:
     if wanted.price is None or current.price is None:
         return False

@@ -44,7 +44,7 @@ from exchange.hosting.service import EXIT_NO_RESTART, Body, Service
 from exchange.ledger.functions import sandbox
 from exchange.ledger.service.service import LedgerService
 from exchange.ledger.transactor import deduplication, transactor
-from exchange.market_data import feed, update_timer
+from exchange.market_data import feed, lanes, update_timer
 from exchange.matching import connection_tracker
 from exchange.records.trading.entities import Account
 from exchange.streams.address import SequencerAddress
@@ -319,7 +319,7 @@ def _host_replacements(world: World) -> list[tuple[ModuleType, str, Any]]:
     timed = (
         driver, clock_driver, gateway.clock, gateway.sessions.delivery.dispatcher, run_ledger, feed, update_timer,
         gateway.transport.fix_connection, gateway.order_entry.cancel_on_disconnect, operator_peer,
-        service, clock, turns,
+        service, clock, turns, lanes,
     )  # fmt: skip
     return [
         *((module, "GATEWAY_TIMEOUT_TICKS", GATEWAY_TIMEOUT_TICKS) for module in (connection_tracker, oracle)),

@@ -16,6 +16,7 @@ from exchange.matching.market import Market
 from exchange.matching.open_lots import Pair
 from exchange.matching.order_book import Order
 from exchange.matching.order_types import AT_THE_CLOSE, FILL_OR_KILL, MARKET, STOP, find_minimum
+from exchange.matching.refused_replaces import is_retreat
 from exchange.matching.self_trade import find_prevention
 from exchange.matching.tape_writer import TapeWriter
 from exchange.records.amounts import pack_amount, round_up, to_exact
@@ -114,9 +115,14 @@ class CreditHandler:
         if (wanted is None or wanted > available) and position > budget.refused_through:
             self._request(participant, asset, None if wanted is None else wanted - available)
             return MUST_WAIT
-        if credit.parked_stops or (credit.parked and position > next(iter(credit.parked))):
+        is_behind_others = credit.parked_stops or (credit.parked and position > next(iter(credit.parked)))
+        if is_behind_others and not self._may_overtake(replaced, attributes):
             return MUST_WAIT  # so that a participant's orders execute in the order in which it sent them
         return None if least <= available else _build_reject(budget, asset, least, available)
+
+    def _may_overtake(self, replaced: Order | None, attributes: OrderAttributes) -> bool:
+        """Return whether a request need not wait behind others. A retreat's order would trade at its old price."""
+        return replaced is not None and self._market.rules >= Rules.RELEASE_2_0 and is_retreat(replaced, attributes)
 
     def must_park_stop(self, order: Order, position: int) -> bool:
         """Return whether a live stop that was triggered at `position` must wait for funds, and request them if so."""

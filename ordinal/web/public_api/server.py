@@ -17,13 +17,13 @@ from msgspec import Meta
 from msgspec.structs import replace
 
 from exchange.market_data.backlog import SharedOutput
+from exchange.market_data.lanes import Lane
 from exchange.market_data.summary import find_period
-from exchange.market_data.update_timer import UpdateTimer
 from exchange.market_data.updates import InstrumentUpdate
 from exchange.record_text import UNIX_EPOCH, to_nanoseconds
 from exchange.records.trading.entities import Token
 from exchange.runtime.pacer import Pacer
-from exchange.runtime.times import MonotonicNs, MonotonicSeconds
+from exchange.runtime.times import MonotonicNs
 from gateway.transport.eviction import site_of
 from ordinal.api import public_messages as messages
 from ordinal.api.errors import ApiError
@@ -50,7 +50,13 @@ from ordinal.web.public_api.ranges import (
     present_trade_page,
 )
 from ordinal.web.public_api.source import MarketDataSource
-from ordinal.web.public_api.subscriptions import WebSocketSubscriber, send_heartbeats, send_updates
+from ordinal.web.public_api.subscriptions import (
+    Pace,
+    WebSocketSubscriber,
+    assign_to_lane,
+    send_heartbeats,
+    send_updates,
+)
 from ordinal.web.public_api.unsent import UnsentResponses
 from ordinal.web.public_api.whole_books import WholeBooks
 
@@ -173,9 +179,10 @@ class PublicApi:
         self._connections: dict[WebSocketSubscriber, WebSocketConnection] = {}
         self._places: WebSocketPlaces[WebSocketConnection] = WebSocketPlaces(limits.websocket_connections)
         self._heartbeat: asyncio.TimerHandle | None = None
-        self._slow_updates: dict[str, list[InstrumentUpdate]] = {}
-        """By symbol: the feed's updates that the slow subscriptions have yet to get."""
-        self._slow_timer = UpdateTimer(self._send_slow_updates, SLOW_UPDATE_MS)
+        self._lanes = {
+            Pace.HEAVY: Lane(partial(self._send_updates, Pace.HEAVY)),
+            Pace.SLOW: Lane(partial(self._send_updates, Pace.SLOW), SLOW_UPDATE_MS),
+        }
         source.listeners.append(self._on_updates)
         source.on_interrupted.append(self._close_connections)
 
@@ -234,25 +241,15 @@ class PublicApi:
         return None
 
     def _on_updates(self, updates: Mapping[str, InstrumentUpdate]) -> None:
-        if not self._connections and not self._slow_updates:
+        for pace, lane in self._lanes.items():
+            if not lane.is_empty or assign_to_lane(self._connections, pace):
+                lane.add(updates)
+        self._send_updates(Pace.PROMPT, updates)
+
+    def _send_updates(self, pace: Pace, updates: Mapping[str, InstrumentUpdate]) -> None:
+        if not self._connections:
             return
-        self._send_updates(updates, is_slow=False)
-        for symbol, update in updates.items():
-            self._slow_updates.setdefault(symbol, []).append(update)
-        self._slow_timer.request()
-
-    def _send_slow_updates(self) -> MonotonicSeconds:
-        began_s = time.monotonic()
-        pending, self._slow_updates = self._slow_updates, {}
-        wanted = {symbol for subscriber in self._connections for symbol in subscriber.symbols[True]}
-        merged = {symbol: first.merge(later) for symbol, (first, *later) in pending.items() if symbol in wanted}
-        self._send_updates(merged, is_slow=True)
-        for subscriber in self._connections:
-            subscriber.join_slow_updates()
-        return began_s
-
-    def _send_updates(self, updates: Mapping[str, InstrumentUpdate], is_slow: bool) -> None:
-        for subscriber in send_updates(self._connections, updates, self._source.get_market(), self._output, is_slow):
+        for subscriber in send_updates(self._connections, updates, self._source.get_market(), self._output, pace):
             self._connections[subscriber].close_as_costly()
 
     def _schedule_heartbeat(self) -> None:
@@ -267,8 +264,8 @@ class PublicApi:
         send_heartbeats(self._connections, self._source.get_market(), time.time_ns())
 
     def _close_connections(self) -> None:
-        self._slow_timer.cancel()
-        self._slow_updates.clear()
+        for lane in self._lanes.values():
+            lane.clear()
         if self._heartbeat is not None:
             self._heartbeat.cancel()
             self._heartbeat = None

@@ -3,8 +3,9 @@
 import heapq
 import random
 from collections import defaultdict
-from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from enum import Enum, auto
 from functools import cache, partial
 from itertools import count
 from operator import attrgetter
@@ -13,6 +14,7 @@ from typing import NamedTuple
 import msgspec
 
 from exchange.market_data.backlog import TRADE_BYTES, TRADES_PER_MESSAGE, Backlog, SharedOutput
+from exchange.market_data.lanes import find_heavy_clients
 from exchange.market_data.state import FULL_DEPTH
 from exchange.market_data.updates import InstrumentUpdate
 from exchange.record_text import time_text
@@ -53,6 +55,14 @@ class Frame(NamedTuple):
     is_last: bool = True
 
 
+class Pace(Enum):
+    """Where a subscription's updates come from: the feed itself, or one of its lanes (lanes.py)."""
+
+    PROMPT = auto()
+    HEAVY = auto()
+    SLOW = auto()
+
+
 @dataclass(slots=True)
 class _BookSubscription:
     depth: int
@@ -60,9 +70,7 @@ class _BookSubscription:
     """The book sequence number of the latest message sent."""
     current_from: int | None
     """The position in the backlog from which the book is current. None while it is stale in the venue."""
-    asks_for_slow: bool
-    is_slow: bool = False
-    """Whether it gets the slow updates. Its snapshot is ahead of those, so it gets the prompt ones until their next."""
+    is_slow: bool
 
 
 class WebSocketSubscriber:
@@ -83,8 +91,11 @@ class WebSocketSubscriber:
         self._heartbeat: bytes | None = None
         self._is_between_messages = True
         self.subscriptions: dict[str, _BookSubscription] = {}
-        self.symbols: dict[bool, set[str]] = {False: set(), True: set()}
-        """The symbols of `subscriptions`, by `is_slow`."""
+        self.slow_symbols: set[str] = set()
+        self.prompt_symbols: set[str] = set()
+        """The symbols that were requested without `slow`."""
+        self.served: dict[Pace, set[str]] = {pace: set() for pace in Pace}
+        """The symbols, by the pace at which they are served now."""
 
     def handle(self, request: messages.ClientMessage | messages.Reject, market: MarketPresenter) -> Callable[[], bytes]:
         """Execute the result of `parse_message`, and queue the reply. Return what encodes it, once it is complete."""
@@ -95,15 +106,16 @@ class WebSocketSubscriber:
 
     def _index_subscriptions(self) -> None:
         self.demand = sum(_DEPTH_WORK + each.depth for each in self.subscriptions.values())
-        self.symbols = {False: set(), True: set()}
-        for symbol, subscription in self.subscriptions.items():
-            self.symbols[subscription.is_slow].add(symbol)
+        self.slow_symbols = {symbol for symbol, each in self.subscriptions.items() if each.is_slow}
+        self.prompt_symbols = self.subscriptions.keys() - self.slow_symbols
+        for symbols in self.served.values():
+            symbols.intersection_update(self.subscriptions)
+        self.served[Pace.PROMPT] = self.subscriptions.keys() - self.served[Pace.HEAVY] - self.served[Pace.SLOW]
 
-    def join_slow_updates(self) -> None:
-        """Move the subscriptions that have asked for it to the slow updates. Call this when those have caught up."""
-        if joining := [each for each in self.subscriptions.values() if each.asks_for_slow and not each.is_slow]:
-            for subscription in joining:
-                subscription.is_slow = True
+    def serve_in_lane(self, pace: Pace, symbols: set[str]) -> None:
+        """Serve exactly these symbols at the pace of a lane, which must be empty."""
+        if symbols != self.served[pace]:
+            self.served[pace] = set(symbols)
             self._index_subscriptions()
 
     def send(self, fields: bytes, own_fields: bytes = b"") -> None:
@@ -184,23 +196,38 @@ class WebSocketSubscriber:
         return snapshot
 
 
+def assign_to_lane(subscribers: Collection[WebSocketSubscriber], pace: Pace) -> bool:
+    """Decide which subscriptions an empty lane serves from now on. Return whether there are any."""
+    if pace is Pace.SLOW:
+        for subscriber in subscribers:
+            subscriber.serve_in_lane(pace, subscriber.slow_symbols)
+    else:
+        counts: dict[str | int, int] = defaultdict(int)
+        for subscriber in subscribers:
+            counts[subscriber.site] += len(subscriber.prompt_symbols)
+        heavy = find_heavy_clients(counts)
+        for subscriber in subscribers:
+            subscriber.serve_in_lane(pace, subscriber.prompt_symbols if subscriber.site in heavy else set())
+    return any(subscriber.served[pace] for subscriber in subscribers)
+
+
 def send_updates(
     subscribers: Iterable[WebSocketSubscriber],
     updates: Mapping[str, InstrumentUpdate],
     market: MarketPresenter,
     output: SharedOutput,
-    is_slow: bool = False,
+    pace: Pace = Pace.PROMPT,
 ) -> list[WebSocketSubscriber]:
     """Send the feed's updates, and return the subscribers that have missed theirs because of WEBSOCKET_UPDATE_WORK.
 
-    With `is_slow` they go to the slow subscriptions, and otherwise to all others. The client that has caused the least
-    work is queued next, with the subscriber that asks for the least. The connections then write in a random order.
+    They go to the subscriptions that are served at `pace`. The client that has caused the least work is queued next,
+    with the subscriber that asks for the least. The connections then write in a random order.
     """
     waiting: dict[str | int, list[WebSocketSubscriber]] = defaultdict(list)
-    affected = [each for each in subscribers if not each.symbols[is_slow].isdisjoint(updates)]
+    affected = [each for each in subscribers if not each.served[pace].isdisjoint(updates)]
     for subscriber in sorted(affected, key=attrgetter("demand"), reverse=True):
         waiting[subscriber.site].append(subscriber)
-    queues, distribution = list(waiting.values()), _Distribution(updates, market, output, is_slow)
+    queues, distribution = list(waiting.values()), _Distribution(updates, market, output, pace)
     heap = [(0, queue[-1].demand, number) for number, queue in enumerate(queues)]
     heapq.heapify(heap)
     while heap and (before := distribution.work) < WEBSOCKET_UPDATE_WORK:
@@ -219,9 +246,9 @@ class _Distribution:
     """Sends one set of updates, and counts the work in messages. Each update is encoded once per depth."""
 
     def __init__(
-        self, updates: Mapping[str, InstrumentUpdate], market: MarketPresenter, output: SharedOutput, is_slow: bool
+        self, updates: Mapping[str, InstrumentUpdate], market: MarketPresenter, output: SharedOutput, pace: Pace
     ) -> None:
-        self._is_slow = is_slow
+        self._pace = pace
         self.work = 0
         self._output = output
         self._updates = updates
@@ -233,7 +260,7 @@ class _Distribution:
 
     def send_to(self, subscriber: WebSocketSubscriber) -> None:
         for symbol, subscription in subscriber.subscriptions.items():
-            if (update := self._updates.get(symbol)) is None or subscription.is_slow != self._is_slow:
+            if (update := self._updates.get(symbol)) is None or symbol not in subscriber.served[self._pace]:
                 continue
             self.work += 1
             if (key := (symbol, subscription.depth)) not in self._encoded:

@@ -394,10 +394,12 @@ class SlowCredit(SlowLimits):
         position = self.position if self.released is None else self.released.position
         if wanted > available and position > self.budget_of(order).refused_through:
             yield MUST_WAIT
-        if any(parked.position < position for parked in self.parked_of(order.participant)):
-            yield MUST_WAIT
-        if self.parked_stops_of(order.participant):
-            yield MUST_WAIT
+        is_behind = any(parked.position < position for parked in self.parked_of(order.participant))
+        if is_behind or self.parked_stops_of(order.participant):
+            prices = (order.price, replaced.price) if replaced and order.quantity <= replaced.quantity else (None,)
+            if None in prices or order.accepts_price(replaced.price):
+                yield MUST_WAIT
+            self.reached["retreat overtakes parked requests"] += 1
         if required > available:
             self.shortfall = describe_shortfall(self.budget_of(order).last_grant, required, available)
             yield RejectReason.INSUFFICIENT_CREDIT

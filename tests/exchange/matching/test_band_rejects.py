@@ -77,9 +77,8 @@ def test_occasional_mistakes_do_not_add_up(venue: Venue) -> None:
 
 @pytest.mark.parametrize(("side", "near", "far"), [(BUY, 99, 75), (SELL, 101, 125)])
 def test_far_end_of_a_ladder_of_quotes_does_not_count(venue: Venue, side: int, near: int, far: int) -> None:
-    for _ in range(10):
-        send(venue, 1, side, near)
-        assert send(venue, 4, side, far, "Ab") == {}
+    send(venue, 1, side, near)
+    assert send(venue, 20, side, far, "Ab") == {}
 
 
 def test_instrument_that_accepts_most_orders_is_not_blocked(venue: Venue) -> None:

@@ -350,6 +350,14 @@ def test_replace_that_waits_too_long_for_funds_is_refused() -> None:
     assert texts(market.tick()) == ["CREDIT_UNAVAILABLE", "REPLACE_REFUSED A"]
 
 
+@pytest.mark.parametrize(("lots", "price", "reports"), [(10, 900, ["Replaced G"]), (11, 900, []), (9, 1_001, [])])
+def test_only_a_retreat_overtakes_orders_that_wait_for_funds(lots: int, price: int, reports: list[str]) -> None:
+    market = CreditMarket()
+    market.enter("A", BUY, 10, 1_000)
+    assert market.enter("B", BUY, 10, 800) == []
+    assert texts(market.put(ORDERS, build_replace(lots, price, side=BUY))) == reports
+
+
 def test_replace_that_waits_for_funds_cannot_undo_a_later_refusal() -> None:
     market = CreditMarket()
     market.enter("A", BUY, 10, 1_000)

@@ -300,6 +300,24 @@ async def send_updates(trader: FixClient, subscriber: FixClient, count: int, fir
     return frames
 
 
+async def test_participant_with_most_subscriptions_is_conflated_without_delaying_the_others() -> None:
+    async with subscribed() as (running, trader, heavy):
+        for name in ("M2", "M3", "M4"):
+            await heavy.send(heavy.frame("V", SUBSCRIBE.replace("M1", name).replace("269=0|", "269=4|")))
+        other = await running.logged_on("BOLT-MD")
+        await other.send(other.frame("V", SUBSCRIBE))
+        await asyncio.gather(heavy.frames(3), other.frames(1))
+        lane = running.gateway.market_data._heavy_lane
+        with patch.object(lane._timer, "request"):
+            assert values(await send_updates(trader, other, 2), 270) == ["1.00", "2.00"]
+            # The snapshot of a new subscription is ahead of the lane, so its update must not come from there.
+            await heavy.send(heavy.frame("V", SUBSCRIBE.replace("M1", "M5")))
+            assert values(await heavy.frames(1), 268) == ["2"]
+        await send_updates(trader, other, 1, first=3)
+        updates = await heavy.frames(2)
+        assert sorted(zip(values(updates, 262), values(updates, 268), strict=True)) == [("M1", "3"), ("M5", "1")]
+
+
 async def test_only_requested_snapshots_use_up_the_allowance() -> None:
     async with subscribed() as (_, trader, subscriber):
         await trader.send(b"".join(trader.order_frame(f"A{it}", f"buy 1 ALFA {it}") for it in range(1, 21)))

@@ -36,7 +36,14 @@ from gateway.transport.turns import Share, get_turns
 from ordinal.api.public_messages import Candle, Interval, Status, Subscribe
 from ordinal.web.public_api.presenter import MarketPresenter, present_phase
 from ordinal.web.public_api.ranges import PageQuery, Place, present_latest_candles
-from ordinal.web.public_api.subscriptions import FRAGMENT_BYTES, WebSocketSubscriber, send_heartbeats, send_updates
+from ordinal.web.public_api.subscriptions import (
+    FRAGMENT_BYTES,
+    Pace,
+    WebSocketSubscriber,
+    assign_to_lane,
+    send_heartbeats,
+    send_updates,
+)
 from ordinal.web.public_api.whole_books import WholeBooks
 from tests.kit.records import instrument_set
 
@@ -319,8 +326,8 @@ class SlowSession:
     def end_interval(self) -> list[dict[str, Any]]:
         """Send the slow update, and return all messages since the previous one."""
         merged = {"ALFA": self._pending[0].merge(self._pending[1:])} if self._pending else {}
-        send_updates([self.session], merged, self.market, SharedOutput(), is_slow=True)
-        self.session.join_slow_updates()
+        send_updates([self.session], merged, self.market, SharedOutput(), Pace.SLOW)
+        assign_to_lane([self.session], Pace.SLOW)
         messages, self.sent[:], self._pending = list(map(json.loads, self.sent)), [], []
         return messages
 
@@ -345,6 +352,27 @@ def test_slow_subscription_gets_a_snapshot_after_a_change_of_the_tick_size() -> 
     assert [(it["type"], it["bids"]) for it in slow.end_interval()] == [
         ("snapshot", [{"price": "15", "quantity": "1", "orders": 1}])
     ]
+
+
+def test_address_with_most_subscriptions_is_served_in_a_lane_until_it_has_fewer() -> None:
+    market = build_market()
+    addresses = ["192.0.2.1"] * 5 + ["192.0.2.2", "192.0.2.3", "192.0.2.4"]
+    subscribers = [WebSocketSubscriber(SharedOutput(), lambda: None, 1, address) for address in addresses]
+    for subscriber in subscribers:
+        subscriber.handle(Subscribe("ALFA"), market)
+        list(iter(subscriber.pop, None))
+
+    def list_served(pace: Pace) -> list[int]:
+        send_updates(
+            subscribers, apply_records(market.partitions["sym-1"], [trade(1, 10)]), market, SharedOutput(), pace
+        )
+        return [len(list(iter(subscriber.pop, None))) for subscriber in subscribers]
+
+    assert assign_to_lane(subscribers, Pace.HEAVY)
+    assert (list_served(Pace.PROMPT), list_served(Pace.HEAVY)) == ([0] * 5 + [1] * 3, [1] * 5 + [0] * 3)
+    del subscribers[:4]
+    assert not assign_to_lane(subscribers, Pace.HEAVY)
+    assert list_served(Pace.PROMPT) == [1] * 4
 
 
 def test_no_subscriber_is_always_served_first() -> None:

@@ -1,0 +1,65 @@
+"""Lets some subscribers get the feed's updates at a pace of their own (decision 57).
+
+All subscribers of a feed share its pauses. One client with hundreds of subscriptions could thus delay the feed for
+everybody, and trade on its own fills meanwhile. Such a *heavy* client is served in a *lane*, which collects the feed's
+updates, and sends them merged whenever its own share of the time allows.
+
+A merged update continues the state from before the first of its parts. A subscription may therefore enter or leave a
+lane only while that is empty. After a snapshot, it gets the feed's own updates until then.
+"""
+
+import asyncio
+import time
+from collections.abc import Callable, Mapping
+from typing import TypeVar
+
+from exchange.market_data.update_timer import UpdateTimer
+from exchange.market_data.updates import InstrumentUpdate
+from exchange.runtime.times import MonotonicSeconds
+
+HEAVY_CLIENT_PERCENT = 25
+"""A client is heavy if it has more than this share of a port's subscriptions."""
+
+_Client = TypeVar("_Client")
+
+
+def find_heavy_clients(subscriptions: Mapping[_Client, int]) -> set[_Client]:
+    """Return the heavy clients, given the number of subscriptions of each. If all of them are heavy, none is."""
+    total = sum(subscriptions.values())
+    heavy = {client for client, count in subscriptions.items() if count * 100 > total * HEAVY_CLIENT_PERCENT}
+    return heavy if sum(subscriptions[client] for client in heavy) < total else set()
+
+
+class Lane:
+    """Collects updates, and calls `send` with one for each symbol, at most once per `interval_ms`."""
+
+    def __init__(self, send: Callable[[Mapping[str, InstrumentUpdate]], None], interval_ms: int = 0) -> None:
+        self._send = send
+        self._timer = UpdateTimer(self._publish, interval_ms)
+        self._pending: dict[str, list[InstrumentUpdate]] = {}
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether its subscriptions have had all earlier updates."""
+        return not self._pending
+
+    def add(self, updates: Mapping[str, InstrumentUpdate]) -> None:
+        """Collect the feed's updates. Unless the lane is empty, it must get all of them."""
+        for symbol, update in updates.items():
+            self._pending.setdefault(symbol, []).append(update)
+        # One turn later, so that the feed's own subscribers go first, and its timer does not count this lane's work.
+        asyncio.get_running_loop().call_soon(self._timer.request)
+
+    def clear(self) -> None:
+        """Discard the updates."""
+        self._timer.cancel()
+        self._pending.clear()
+
+    def _publish(self) -> MonotonicSeconds | None:
+        if self.is_empty:
+            return None
+        pending, self._pending = self._pending, {}
+        merged = {symbol: first.merge(later) for symbol, (first, *later) in pending.items()}
+        began_s = time.monotonic()
+        self._send(merged)
+        return began_s
