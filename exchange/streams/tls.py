@@ -64,6 +64,12 @@ def server_context(entry: TlsEntry) -> ssl.SSLContext:
     return context
 
 
+def find_revocation_lists(entry: TlsEntry) -> list[str]:
+    """Return the files of CAs that have a certificate revocation list, which no context checks. Raises OSError."""
+    paths = dict.fromkeys(filter(None, (entry.client_authorities, entry.operator_authorities)))
+    return [path for path in paths if b"-----BEGIN X509 CRL-----" in Path(path).read_bytes()]
+
+
 def _load_pair(context: ssl.SSLContext, entry: TlsEntry) -> None:
     # Without a password, OpenSSL would wait for the terminal if the key is encrypted.
     context.load_cert_chain(entry.certificate, entry.key, password="")
