@@ -1,6 +1,7 @@
 """The author of a record, which its field `who` stores.
 
-The venue derives `who` from the caller's credentials, so no caller can choose its origin or its name.
+The venue derives `who` from the caller's credentials, so no caller can choose its origin or its name. A comment after
+the name, such as `(sudo ana)`, is only the caller's claim.
 
 `Author.decode` is the one place that reads it. The field `why` is free text, on which no code may depend.
 """
@@ -34,8 +35,13 @@ class Author:
     @classmethod
     def decode(cls, who: str) -> "Author":
         """Read a record's `who`: `ORIGIN` or `ORIGIN:NAME`, which a space and a comment may follow."""
-        origin, _, name = who.partition(" ")[0].partition(":")
+        origin, _, name = remove_comment(who).partition(":")
         try:
             return cls(Origin(origin), name)
         except ValueError:
             return cls(None)
+
+
+def remove_comment(who: str) -> str:
+    """Return the part of `who` that the venue has verified."""
+    return who.partition(" ")[0]

@@ -99,8 +99,8 @@ class VenueState:
         """Those that have not always shared their references."""
         self.token_owners: dict[str, str | None] = {}
         """The participant that last had each token name, even if it was revoked. None for an operator's token."""
-        self.token_hashes: set[str] = set()
-        """Every hash that a token has had."""
+        self.token_hashes: dict[str, str] = {}
+        """Every hash that a token has had, with the name of that token."""
         self.joining: JoiningOpened | None = None
         """The terms on which anyone with the code can join. None while joining is closed."""
         self.joined: set[str] = set()
@@ -202,7 +202,7 @@ class VenueState:
     def _set_token(self, record: TokenSet) -> None:
         token = record.token
         self.tokens[token.name], self.token_owners[token.name] = record, token.participant
-        self.token_hashes.add(record.token_hash)
+        self.token_hashes[record.token_hash] = token.name
         if token.role in SUBMITTER_ROLES:
             self.submitters.add(token.name)
             if not token.shared_references:

@@ -1,10 +1,9 @@
 """The author and the reason that are recorded with each operator command."""
 
-import os
 from dataclasses import dataclass
 
 from exchange.records.codec import MAX_PAYLOAD_BYTES, Payload, encode
-from exchange.runtime.operating_system import name_unix_user
+from ordinal.api.unix_users import name_own_user
 from ordinal.errors import UsageError
 
 
@@ -31,4 +30,4 @@ def build_attribution(by: str | None, why: str) -> Attribution:
     """Attribute a command to this process's Unix user. Anyone can pass any `by`, so that only extends the reason."""
     if by:
         why = f"{why} (by {by})" if why else f"by {by}"
-    return Attribution(name_unix_user(os.geteuid()), why)
+    return Attribution(name_own_user(), why)

@@ -10,6 +10,7 @@ from dataclasses import replace
 
 import msgspec
 
+from exchange.records.authors import remove_comment
 from exchange.records.codec import encode
 from exchange.records.partitions import COMMAND
 from exchange.records.trading.plans import REQUESTS, RequestEnded, RequestStarted, decode_request
@@ -48,6 +49,7 @@ class RequestJournal:
         An urgent command only stops trading, so running it twice is safer than not running it. It runs unless the
         journal promptly shows a definite outcome, or has shown one before.
         """
+        context = replace(context, who=remove_comment(context.who))  # a colleague who uses sudo may repeat a command
         who, key = context.who, call.idempotency_key
         starting = start_awaited(self._start(context, call, is_urgent))
         try:

@@ -12,6 +12,7 @@ from contextlib import suppress
 from functools import partial
 from typing import NamedTuple
 
+from exchange.records.authors import remove_comment
 from exchange.records.codec import encode
 from exchange.records.partitions import ALL_PARTICIPANTS
 from exchange.records.positions import End, Position, StreamEnd
@@ -140,7 +141,8 @@ class NewsPublisher:
             participants = None if body.participants is None else tuple(sorted(set(body.participants)))
             item_id = secrets.token_hex(8)
             record = NewsPublished(item_id, body.headline, body.text, participants, public_partition, who, key)
-            if (earlier := self._keys.get((who, key)) or new_keys.get((who, key))) is not None:
+            authors_key = remove_comment(who), key
+            if (earlier := self._keys.get(authors_key) or new_keys.get(authors_key)) is not None:
                 digest, item_id = earlier
                 if digest != _digest(record):
                     problem = "already used for a different request; choose a new key"
@@ -151,7 +153,7 @@ class NewsPublisher:
             else:
                 records.append(record)
                 if key:
-                    new_keys[who, key] = _digest(record), item_id
+                    new_keys[authors_key] = _digest(record), item_id
             ids.append(item_id)
         await _deliver(peer, partition, state, records)
         for request, item_id in zip(batch, ids, strict=True):
@@ -164,7 +166,7 @@ class NewsPublisher:
         async with limit_time(TIMEOUT_S, lambda: self._end):
             async for position, payload in read_retained(peer.client(partition), partition, news.STREAM, first, end):
                 if payload is not None and (record := news.decode_published(payload)).key:
-                    self._keys[record.who, record.key] = _digest(record), record.id
+                    self._keys[remove_comment(record.who), record.key] = _digest(record), record.id
                     if len(self._keys) > REMEMBERED_NEWS:
                         self._keys.popitem(last=False)
                 self._end = position + 1

@@ -10,7 +10,7 @@ such as a decoder that is suspended but not activated, could stop the venue (dec
 
 import asyncio
 import time
-from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import asynccontextmanager, contextmanager, suppress
 from functools import partial
 from pathlib import Path
@@ -24,7 +24,7 @@ from exchange.records.trading.trade_tape import CancelReason
 from exchange.runtime.reasons import reason_of
 from exchange.runtime.remedies import format_command
 from exchange.runtime.tasks import limit_time
-from exchange.runtime.times import MILLISECOND_NS
+from exchange.runtime.times import MILLISECOND_NS, LogTimeNs
 from exchange.streams.api import (
     NEXT_TOKEN,
     SETTLED,
@@ -157,11 +157,11 @@ class Confirmation:
         """Ignore level updates."""
 
 
-class _CommandReader:
-    """Collects the payloads of a subscription, in partition order."""
+class _RunReader:
+    """Passes the runs of a subscription to a function, in partition order."""
 
-    def __init__(self) -> None:
-        self.payloads: dict[int, bytes] = {}
+    def __init__(self, take_run: Callable[[ReadRun], None]) -> None:
+        self._take_run = take_run
 
     def on_subscribed(self, ends: dict[str, StreamEnd]) -> None:
         pass
@@ -170,8 +170,7 @@ class _CommandReader:
         return cut
 
     def on_records(self, run: ReadRun) -> None:
-        if is_command_stream(run.stream):
-            self.payloads.update(enumerate(run.payloads, run.position))
+        self._take_run(run)
 
     def on_level(self, end: End) -> None:
         pass
@@ -305,17 +304,39 @@ class OperatorPeer:
 
     async def read_commands(self, partition: str, first: Position = Position(0)) -> dict[int, bytes]:
         """Return the payloads of the `operator` and emergency streams by position, in order, from `first` on."""
-        client, reader = self._clients[partition], _CommandReader()
+        payloads: dict[int, bytes] = {}
+
+        def take_run(run: ReadRun) -> None:
+            if is_command_stream(run.stream):
+                payloads.update(enumerate(run.payloads, run.position))
+
         state = await self.fetch_state(partition, None)
         if ends := {stream: end for stream, end in state.stream_ends.items() if is_command_stream(stream) and end}:
-            reading = client.subscribe(partition, reader, SETTLED, first, tuple(ends))
+            client = self._clients[partition]
+            reading = client.subscribe(partition, _RunReader(take_run), SETTLED, first, tuple(ends))
             async with self._limit_time(partition, lambda: reading.end):
                 await _wait_until(
-                    lambda: len(reader.payloads) >= sum(ends.values()) or reading.end >= state.end,
-                    client,
-                    lambda: reading.end,
+                    lambda: len(payloads) >= sum(ends.values()) or reading.end >= state.end, client, lambda: reading.end
                 )
-        return reader.payloads
+        return payloads
+
+    async def read_times(self, partition: str, stream: str, positions: Collection[int]) -> dict[int, LogTimeNs]:
+        """Return the sequencing times of records, by their stream positions. Raises as `read` does.
+
+        Only a subscription has the times, so this reads the stream from its start.
+        """
+        times: dict[int, LogTimeNs] = {}
+
+        def take_run(run: ReadRun) -> None:
+            if run.stream == stream:
+                in_run = range(run.first, run.first + len(run.payloads))
+                times.update((position, run.sequencing_time) for position in in_run if position in positions)
+
+        client = self._clients[partition]
+        reading = client.subscribe(partition, _RunReader(take_run), SETTLED, Position(0), (stream,))
+        async with self._limit_time(partition, lambda: reading.end):
+            await _wait_until(lambda: len(times) == len(positions), client, lambda: reading.end)
+        return times
 
     async def stream_ends(self, partition: str) -> Mapping[str, int]:
         """Return the end of each stream of a partition. Raise UnreachableError if the sequencer does not respond."""

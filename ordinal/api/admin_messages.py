@@ -302,6 +302,15 @@ class SessionEntry(Session, frozen=True, kw_only=True, omit_defaults=False):
     next_out: int
 
 
+class TokenEntry(Token, frozen=True, kw_only=True):
+    """A token, with the author and the time of its creation and, if it has been changed since, of the latest change."""
+
+    created_by: str = ""
+    created_at: str = ""
+    changed_by: str = ""
+    changed_at: str = ""
+
+
 class OpenOrder(Struct, frozen=True):
     """An order that can still trade. `price` is null without a limit."""
 
@@ -439,7 +448,7 @@ class Sessions(Struct, frozen=True):
 class Tokens(Struct, frozen=True):
     """The tokens that are not revoked. `shared_references` has the names of those that have this key."""
 
-    tokens: list[Token]
+    tokens: list[TokenEntry]
     shared_references: list[str] = field(default_factory=list)
 
 

@@ -672,13 +672,13 @@ async def add_member_tokens(admin: AdminClient, participants: _Members = None, w
 async def revoke_token(
     admin: AdminClient, name: Annotated[str, typer.Argument(metavar="NAME", help="Such as desk.")], why: Why = ""
 ) -> Result:
-    """Revoke a token."""
+    """Revoke a token, and name the tokens that it has created or changed, which stay valid."""
     return await admin.revoke_token(name, why)
 
 
 @api_command(_token, "list", "--json")
 async def list_tokens(admin: AdminClient) -> Tokens:
-    """List the tokens that are not revoked."""
+    """List the tokens that are not revoked, with who created each, and when."""
     return await admin.list_tokens()
 
 

@@ -15,7 +15,6 @@ import typer
 import uvloop
 
 from exchange.record_text import TIME_FIELDS, printable, value_text
-from exchange.runtime.operating_system import name_unix_user
 from exchange.runtime.reasons import system_reason_of
 from exchange.runtime.remedies import format_command
 from exchange.streams.tls import client_context
@@ -37,6 +36,7 @@ from ordinal.api.admin_messages import (
     Valuation,
 )
 from ordinal.api.errors import ApiError
+from ordinal.api.unix_users import name_own_user
 from ordinal.cli.deployment_target import find_deployment
 from ordinal.cli.ledger_output import hide_unused_collateral, print_rows
 from ordinal.cli.parameters import Data, Json, PortBase, print_notice
@@ -167,7 +167,7 @@ class AdminTarget:
             removes_halt = call.path.endswith("/resume") and is_pending_halt(data_dir, call.parameters["symbol"])
             if not removes_halt and (reason := await explain_stop(venue, data_dir)):
                 raise UnreachableError(f"{name_venue(venue, data_dir)}: {reason}; nothing was published")
-        return await OperatorService(deployment).call(name_unix_user(os.geteuid()), call)
+        return await OperatorService(deployment).call(name_own_user(), call)
 
 
 async def _is_responsive(socket: Path, timeout_s: float) -> bool:

@@ -216,11 +216,15 @@ async def _read(response: "aiohttp.ClientResponse", request: HttpRequest, silenc
 
 @asynccontextmanager
 async def open_client(
-    token: str, tls: ssl.SSLContext | None, socket_path: str | None = None
+    token: str, tls: ssl.SSLContext | None, socket_path: str | None = None, headers: Mapping[str, str] | None = None
 ) -> AsyncIterator[HttpClient]:
-    """Yield a client that sends the token, if any, over TCP or over the Unix socket at `socket_path`."""
+    """Yield a client that sends the token, if any, over TCP or over the Unix socket at `socket_path`.
+
+    Each request on a Unix socket also has `headers`.
+    """
     async with create_session(token, tls, socket_path) as pooled:
         if socket_path is not None:
+            pooled.headers.update(headers or {})
             yield HttpClient(pooled, pooled)
             return
         async with create_session(token, tls, is_pooled=False) as unpooled:

@@ -1,7 +1,6 @@
 """The operator's access to the ledger services: on their Unix sockets or, in a cluster, over NATS."""
 
 import asyncio
-import os
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import AsyncExitStack
 from pathlib import Path
@@ -11,11 +10,11 @@ import msgspec
 
 from exchange.hosting.engine import MessageTooLargeError, Relay, select_engine
 from exchange.hosting.process_config import ProcessConfig
-from exchange.runtime.operating_system import name_unix_user
 from exchange.runtime.reasons import reason_of
 from ordinal.api.errors import ApiError
 from ordinal.api.ledger.calls import LedgerCall, RelayedReply
 from ordinal.api.ledger.responses import Balances
+from ordinal.api.unix_users import name_own_user
 from ordinal.client.http import HttpClient
 from ordinal.client.ledger import HttpTransport, LedgerClient, RetryingTransport
 from ordinal.client.operator_http import open_http
@@ -114,7 +113,7 @@ class _RelayTransport(RetryingTransport):
 
     async def _request(self, call: LedgerCall, timeout_s: float) -> RelayedReply:
         subject = self._relay.subjects.ledger(self._service, call.method)
-        request = msgspec.msgpack.encode(msgspec.structs.replace(call, who=name_unix_user(os.geteuid())))
+        request = msgspec.msgpack.encode(msgspec.structs.replace(call, who=name_own_user()))
         try:
             return msgspec.msgpack.decode(await self._relay.request(subject, request, timeout_s), type=RelayedReply)
         except MessageTooLargeError as error:

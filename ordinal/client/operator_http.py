@@ -8,6 +8,7 @@ from pathlib import Path
 from exchange.runtime.operating_system import unix_address
 from exchange.runtime.reasons import reason_of
 from ordinal.api.errors import ApiError
+from ordinal.api.unix_users import SUDO_HEADER, read_sudo_user
 from ordinal.client.http import HttpClient, open_client
 
 
@@ -24,5 +25,6 @@ async def open_http(
                 raise ApiError("unreachable", reason_of(error)) from error
         else:
             url, socket_path = address.rstrip("/"), None
-        async with open_client(token, tls, socket_path) as http:
+        headers = {SUDO_HEADER: read_sudo_user()} if read_sudo_user() else {}
+        async with open_client(token, tls, socket_path, headers) as http:
             yield http, url

@@ -7,6 +7,7 @@ An API is built from these parts. `ordinal/web/ledger_api/run_ledger.py` shows h
     TokenGuard            Serves the routes that have a role: permissions, and the limits of each token
     add_open_routes       Serves the routes that have the role ANYONE
     Defences              The checks of Host and Origin, the security headers, and the limit on wrong tokens
+    Trail                 Logs the addresses, changes and refusals of each token
     HttpListener          The connection limit, TLS and header limits
     build_openapi         The OpenAPI document of a list of routes
     QueryRunner           Reads the log in a child process

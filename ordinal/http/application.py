@@ -1,8 +1,8 @@
 """Builds an aiohttp application from typed routes. It serves its OpenAPI document, and sends every error as JSON."""
 
 from collections import Counter
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
-from contextlib import AbstractAsyncContextManager, contextmanager, nullcontext
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Sequence
+from contextlib import asynccontextmanager, contextmanager
 from functools import cache, partial
 from typing import Any, NamedTuple
 
@@ -16,6 +16,7 @@ from exchange.runtime.operating_system import find_peer_uid, name_unix_user
 from exchange.runtime.tasks import limit_time
 from exchange.telemetry.log import logger
 from ordinal.api.errors import ApiError
+from ordinal.api.unix_users import SUDO_HEADER, add_sudo_user
 from ordinal.http.connections import error_response, get_connection, renew_connection
 from ordinal.http.limits import HTTP_PROGRESS_BYTES, RequestLimits
 from ordinal.http.listener import PROXIES
@@ -23,7 +24,8 @@ from ordinal.http.proxies import NO_PROXIES, Proxies
 from ordinal.http.routes import ANYONE, CsvFile, Route
 from ordinal.http.sites import Site, check_fetch_site, protect_site
 from ordinal.http.tokens import check_account, check_role, read_secret
-from ordinal.http.wrong_tokens import WrongTokens
+from ordinal.http.trail import note_body, note_failure, note_secret, note_success, note_unix_user
+from ordinal.http.wrong_tokens import WrongTokens, is_guessable
 
 log = logger()
 
@@ -67,17 +69,24 @@ def create_application(
 
     @web.middleware
     async def send_errors(request: web.Request, handler: Handler) -> web.StreamResponse:
+        def fail(error: ApiError) -> web.Response:
+            note_failure(request, error)
+            return error_response(error)
+
+        # The time that a line takes would reveal a right guess, so a short secret must pass `attempt_secret` first.
+        if not is_guessable(secret := read_secret(request.headers.get("Authorization", ""))):
+            note_secret(request, secret)
         try:
             return await handler(request)
         except web.HTTPNotFound:
-            response = error_response(ApiError("not_found", not_found))
+            response = fail(ApiError("not_found", not_found))
         except web.HTTPMethodNotAllowed as error:
-            response = error_response(ApiError("method_not_allowed", f"allowed methods: {error.headers['Allow']}"))
+            response = fail(ApiError("method_not_allowed", f"allowed methods: {error.headers['Allow']}"))
             response.headers["Allow"] = error.headers["Allow"]
         except web.HTTPException:
             raise
         except Exception as error:
-            response = error_response(to_api_error(error, request.path))
+            response = fail(to_api_error(error, request.path))
         return await send_response(request, response, timeout_ms)
 
     @cache
@@ -178,7 +187,10 @@ def _check_size(size: int, max_bytes: int) -> None:
 
 def identify_unix_user(request: web.Request) -> Token:
     """Return the identity of a Unix socket's client, whom the socket's file permissions make an administrator."""
-    return Token(name=name_unix_user(find_peer_uid(request.get_extra_info("socket"))), role="administrator")
+    user = name_unix_user(find_peer_uid(request.get_extra_info("socket")))
+    who = add_sudo_user(user, request.headers.get(SUDO_HEADER, ""))
+    note_unix_user(request, who)
+    return Token(name=who, role="administrator")
 
 
 def to_api_error(error: Exception, path: str) -> ApiError:
@@ -219,14 +231,19 @@ async def send_response(
     return response
 
 
-def attempt_secret(request: web.Request, secret: str) -> AbstractAsyncContextManager[None]:
-    """Return the context in which a client's secret must be checked, so that a wrong one is counted and limited."""
+@asynccontextmanager
+async def attempt_secret(request: web.Request, secret: str) -> AsyncIterator[None]:
+    """Admit the check of a client's secret. A wrong one is counted and limited, and a token's use is in the trail."""
     wrong_tokens, resource = request.app.get(_WRONG_TOKENS), request.match_info.route.resource
     if wrong_tokens is None or not secret:  # a Unix socket, or a request that guesses nothing
-        return nullcontext()
+        yield
+        return
     assert resource is not None
     # The log gets the route's pattern, which has nothing that the client has chosen.
-    return wrong_tokens.attempt(secret, request.remote or "", resource.canonical, lambda: request.transport is not None)
+    address, path = request.remote or "", resource.canonical
+    async with wrong_tokens.attempt(secret, address, path, lambda: request.transport is not None):
+        note_secret(request, secret)
+        yield
 
 
 def authorize(route: Route, request: web.Request, identify: Identify) -> Token:
@@ -289,9 +306,11 @@ class TokenGuard:
         self.check_size(size)
         with _count_bytes(counter, token, size):
             body = await read_body(request, self._limits.body_bytes, self._limits.timeout_ms)
+            note_body(request, body)
             # A client can hold back the body until its token has been revoked.
             context = self._create_context(authorize(route, request, identify), request)
             result = await self._call(route, context, list_parameters(request), body)
+            note_success(request, result if isinstance(result, bytes) else b"")  # before the client can delay it
             del body  # it is no longer counted
         with _count_bytes(counter, token, len(result) if isinstance(result, bytes) else result.size):
             return await send_result(request, result, self._limits.timeout_ms)

@@ -17,6 +17,7 @@ from exchange.streams.tls import TlsEntry, list_certificate_names
 from ordinal.api.errors import ApiError
 from ordinal.http.connections import error_response
 from ordinal.http.disconnects import LimitedLog
+from ordinal.http.trail import note_failure
 
 ANY_HOST = "*"
 """Among the hosts of a port whose clients' names for it are unknown. A config cannot have this value."""
@@ -70,6 +71,7 @@ def protect_site(application: web.Application, site: Site) -> None:
                 return web.Response(status=204, headers=_PREFLIGHT_HEADERS)
         except ApiError as error:
             refusals.warn(peer=request.remote, reason=error.message)
+            note_failure(request, error)
             return error_response(error)
         return await handler(request)
 

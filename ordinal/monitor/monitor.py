@@ -48,6 +48,7 @@ from gateway.plan_log_reader import PlanLogReader
 from ordinal.config.stream_capacity import count_streams
 from ordinal.http.disconnects import Disconnects
 from ordinal.http.tokens import Tokens
+from ordinal.http.trail import Trail
 from ordinal.http.wrong_tokens import WrongTokens
 from ordinal.monitor import safe_mode
 from ordinal.monitor.health import HealthEvaluator
@@ -139,6 +140,7 @@ class Monitor:
         self._health_log = HealthLog(time.monotonic())
         self._metrics: dict[bool, bytes] = {}
         self.disconnects = Disconnects()
+        self.trail = Trail(lambda: self.tokens, lambda: self.entities.token_hashes)
         self.wrong_tokens = WrongTokens(config.limits.select(GatewayLimits).failed_logons)
         self.wrong_codes = WrongTokens(config.limits.select(GatewayLimits).failed_logons, "join code")
         """Apart from the tokens, so that mistyped join codes cannot delay an operator."""

@@ -21,6 +21,7 @@ from ordinal.http.proxies import Proxies
 from ordinal.http.routes import Route
 from ordinal.http.sites import Site, list_hosts, parse_host
 from ordinal.http.tokens import authenticate, check_account, check_role, read_secret
+from ordinal.http.trail import TRAIL
 from ordinal.monitor.monitor import Monitor
 from ordinal.web.access import is_local_demo
 from ordinal.web.client_wheel import add_client_routes
@@ -69,6 +70,7 @@ def _create_application(monitor: Monitor, build_openapi: Callable[[], Json], is_
     timeout_ms = monitor.config.limits.select(HttpLimits).http_client_timeout_ms
     defences = Defences(Site(hosts, origins), monitor.wrong_tokens, monitor.is_in_safe_mode, proxies)
     application = create_application(OPENAPI_PATH, lambda: build_openapi() | servers, timeout_ms, defences)
+    application[TRAIL] = monitor.trail
     add_client_routes(application, entry.public_url, timeout_ms)
     if entry.public_url and entry.public_port is not None and not is_public:
         application.middlewares.append(_create_proxy_guard(entry))

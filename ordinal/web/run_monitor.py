@@ -26,6 +26,7 @@ from ordinal.http.application import add_open_routes, create_application, serve_
 from ordinal.http.limits import HttpLimits, ListenerLimits
 from ordinal.http.listener import HttpListener, bind_tcp, bind_unix
 from ordinal.http.routes import Route
+from ordinal.http.trail import TRAIL
 from ordinal.monitor.monitor import Monitor
 from ordinal.web.application import build_application, build_public_application
 from ordinal.web.join_api import JoinApi
@@ -90,6 +91,7 @@ def build_applications(
         documented += extension.routes
     main, public = build_application(monitor, api, documented), build_public_application(monitor, api)
     local = create_application(OPENAPI_PATH, partial(build_document, ADMIN_ROUTES), timeout_ms, None)
+    local[TRAIL] = monitor.trail
     operator_api = OperatorApi(operator, monitor, valuer, timeout_ms)
     operator_api.add_to_port(main)
     operator_api.add_to_socket(local)
@@ -125,6 +127,7 @@ async def _serve_http(
         ports.append((entry.public_host or entry.host, entry.public_port, public, server_context))
 
     async with AsyncExitStack() as stack:
+        stack.callback(monitor.trail.log_counts)
         stack.push_async_callback(valuer.ledger.close)
         stack.push_async_callback(operator.close)
         stack.push_async_callback(source.tapes.close)

@@ -32,6 +32,7 @@ def isolate_environment() -> None:
         # A variable such as ORDINAL_CONFIG would direct a test's command at the user's own venue.
         if name in _TERMINAL_VARIABLES or (name.startswith("ORDINAL_") and name != "ORDINAL_PORTABLE"):
             del os.environ[name]
+    os.environ.pop("SUDO_USER", None)  # it would be part of the author of each command
     os.environ["TERM"] = "xterm"
     # As in an activated venv. Otherwise, the commands that errors recommend would begin with the program's path.
     os.environ["PATH"] += f"{os.pathsep}{Path(ORDINAL).parent}"

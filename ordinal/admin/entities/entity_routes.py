@@ -633,19 +633,36 @@ async def revoke_token(context: Context, parameters: ByName, body: Command) -> R
     """Revoke a token. Every API rejects its next request, and a member token's WebSockets close.
 
     Its orders stay, unless cancel on disconnect applies. The role onboarding may revoke only member tokens.
+    The message names the tokens that this one has created or changed, which stay valid.
     """
     async with context.connect(COMMAND) as peer:  # without `changing`, so that it overtakes the token's own requests
         state = await claim_log(context, peer)
         if context.is_onboarding:
             onboarding.check_revocation(state, parameters.name)
         if parameters.name not in state.tokens:
-            raise UnknownNameError(f"no token {parameters.name}; allowed: {list_names(state.tokens)}")
+            problem = f"no token {parameters.name}; allowed: {list_names(state.tokens)}"
+            # A thief may have revoked the stolen token, to keep those that it has made from being named.
+            raise UnknownNameError([problem, *_warn_of_descendants(context, parameters.name)])
         plan = await context.writer.plan(Wanted(revoked_tokens=(parameters.name,)), context.who, body.why)
         await context.writer.commit(peer, plan.records)
         warning = await wait_for_tokens(peer, context.writer.log.end, is_revocation=True)
     warning += await _publish_token_sessions(context, plan)
     lines = [f"token {parameters.name} revoked{warning}", *_warn_of_results(state, parameters.name)]
+    lines += _warn_of_descendants(context, parameters.name)
     return Result("\n".join(lines), [*map(str, plan.changes)])
+
+
+def _warn_of_descendants(context: Context, token: str) -> list[str]:
+    """Return the lines that name the valid tokens that a token has made. If it was stolen, they are the thief's."""
+    log = context.writer.log
+    if context.is_onboarding or not (names := log.token_authors.list_descendants(token)):
+        return []
+    lines = [f"WARNING: these tokens stay valid, and {token} has created or changed them, directly or through others:"]
+    for name in sorted(names, key=lambda each: log.state.tokens[each].token.participant is not None):  # staff first
+        history = log.token_authors.valid[name]
+        line = f"{name}: {log.state.tokens[name].token.role}, created by {history.creation.who}"
+        lines.append(line if history.change is None else f"{line}, last changed by {history.change.who}")
+    return lines
 
 
 def _warn_of_results(state: VenueState, token: str) -> list[str]:

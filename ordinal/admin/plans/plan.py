@@ -440,7 +440,7 @@ class _Planner:
     @cached_property
     def _withdrawn_hashes(self) -> set[str]:
         """The hashes of the tokens' secrets that were revoked or replaced."""
-        return self._state.token_hashes.difference(self._state.index_tokens())
+        return self._state.token_hashes.keys() - self._state.index_tokens().keys()
 
     def _set_token(self, new: Token) -> None:
         key, record = f"token[{new.name}]", self._state.tokens.get(new.name)

@@ -37,6 +37,7 @@ from ordinal.admin.plans.plan import (
     name_entity,
     plan_changes,
 )
+from ordinal.admin.plans.token_authors import TokenAuthors
 from ordinal.admin.queries.ledger_accounts import read_scales
 from ordinal.admin.queries.log_queries import LogQueries
 from ordinal.admin.stream_summary import StreamSummary
@@ -87,11 +88,13 @@ class PlanLogFold(StreamFold):
         super().__init__(COMMAND, plans.STREAM, decode_plan_record)
         self.unsent: list[Notice] = []
         """The news about the plans after the latest NoticesSent."""
+        self.token_authors = TokenAuthors()
         self._buffer = PlanBuffer()
 
     def _reset(self) -> None:
         super()._reset()
         self.unsent, self._buffer = [], PlanBuffer()
+        self.token_authors = TokenAuthors()
 
     def _add(self, record: PlanRecord | DefineAsset) -> None:
         assert not isinstance(record, DefineAsset)
@@ -99,6 +102,7 @@ class PlanLogFold(StreamFold):
             self.unsent = []
         for committed in self._buffer.add(record):
             self.unsent += write_notices(self.state, committed)
+            self.token_authors.apply(committed, self.end)
             self._change(committed)
 
 

@@ -1,12 +1,15 @@
 """The routes of the operator API that only read. Docstrings appear in the OpenAPI document."""
 
+from copy import copy
 from typing import Annotated
 
 from msgspec import Meta
 from msgspec.structs import asdict
 
-from exchange.records.partitions import SESSION
-from exchange.records.trading.entities import NO_INSTRUMENT_DEFAULTS
+from exchange.record_text import time_text
+from exchange.records.partitions import COMMAND, SESSION
+from exchange.records.trading import plans
+from exchange.records.trading.entities import NO_INSTRUMENT_DEFAULTS, Token
 from exchange.runtime.tasks import limit_time
 from gateway.sessions.journal_reader import read_numbers
 from ordinal.admin.context import (
@@ -20,6 +23,7 @@ from ordinal.admin.context import (
     find_session,
 )
 from ordinal.admin.operator_peer import TIMEOUT_S
+from ordinal.admin.plans.token_authors import TokenHistory
 from ordinal.admin.queries.replays import ListCommands, ListOrders
 from ordinal.admin.routes.cleared_trades import list_cleared_trades
 from ordinal.api.admin_messages import (
@@ -33,6 +37,7 @@ from ordinal.api.admin_messages import (
     SessionEntry,
     Sessions,
     SessionSettings,
+    TokenEntry,
     Tokens,
     VenueEntities,
 )
@@ -103,9 +108,26 @@ async def get_session(context: Context, parameters: ByCompId) -> SessionSettings
 
 
 async def list_tokens(context: Context, parameters: Request) -> Tokens:
-    """List the tokens that are not revoked, without their secrets."""
-    tokens = [record.token for record in (await context.read_state()).tokens.values()]
+    """List the tokens that are not revoked, with their authors and without their secrets."""
+    await context.read_state()
+    log = context.writer.log
+    # Copies, because other requests may change tokens while the times are read.
+    listed = [(record.token, copy(log.token_authors.valid[name])) for name, record in log.state.tokens.items()]
+    if undated := log.token_authors.list_undated():
+        async with context.connect(COMMAND) as peer:
+            times = await peer.read_times(COMMAND, plans.STREAM, {edit.position for edit in undated})
+        for edit in undated:
+            edit.time = times[edit.position]
+    tokens = [_present_token(token, history) for token, history in listed]
     return Tokens(tokens, [token.name for token in tokens if token.shared_references])
+
+
+def _present_token(token: Token, history: TokenHistory) -> TokenEntry:
+    values = asdict(token)
+    for verb, edit in (("created", history.creation), ("changed", history.change)):
+        if edit is not None and edit.time is not None:
+            values |= {f"{verb}_by": edit.who, f"{verb}_at": time_text(edit.time)}
+    return TokenEntry(**values)
 
 
 async def list_stored_sessions(context: Context, parameters: Search) -> Sessions:

@@ -5,7 +5,7 @@ It serves the ledger API over TCP, on the operator's Unix socket and, in a clust
 
 import asyncio
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import AsyncExitStack, suppress
 from datetime import UTC, datetime
 from functools import partial
@@ -48,6 +48,7 @@ from ordinal.http.proxies import Proxies
 from ordinal.http.routes import CsvFile, Route
 from ordinal.http.sites import Site, list_hosts
 from ordinal.http.tokens import Tokens, authenticate
+from ordinal.http.trail import TRAIL, Action, Caller, Event, Trail
 from ordinal.http.wrong_tokens import WrongTokens
 from ordinal.web.ledger_api.routes import ROUTES, Context, answer_call, build_document, convert_ledger_errors
 from ordinal.web.ledger_api.statement_job import StatementBuilder
@@ -71,15 +72,20 @@ class ApiServer:
         request_limits = RequestLimits(limits.ledger_request_bytes, limits.ledger_token_bytes, timeout_ms)
         self._guard = TokenGuard(lambda token, request: (token, request), request_limits, self._call)
         self._tokens: Tokens | None = None
+        self._token_names: Mapping[str, str] = {}
+        self._trail = Trail(lambda: self._tokens, lambda: self._token_names)
         self._listeners: list[HttpListener] = []
         self.disconnects = Disconnects()
         self.wrong_tokens = wrong_tokens
         self.certificate = Certificate(None)
         """That of the TCP port, once it is open."""
 
-    def set_tokens(self, tokens: Tokens) -> None:
-        """Replace the valid tokens. The change applies to the next request, also on open connections."""
-        self._tokens = tokens
+    def set_tokens(self, tokens: Tokens, names: Mapping[str, str] | None = None) -> None:
+        """Replace the valid tokens. The change applies to the next request, also on open connections.
+
+        `names` has the name of every token that there has been, by its hash, for the log.
+        """
+        self._tokens, self._token_names = tokens, names or {}
 
     def listen_tcp(self, entry: LedgerServiceEntry, is_in_safe_mode: Callable[[], bool]) -> int:
         """Serve clients that have a token, and return the port. Raise OSError if it cannot be bound."""
@@ -108,6 +114,7 @@ class ApiServer:
         """Close all sockets, and end the child processes."""
         await asyncio.gather(*(listener.close() for listener in self._listeners))
         await self._statements.close()
+        self._trail.log_counts()
 
     def _authenticate(self, request: web.Request) -> Token:
         token = request[_TOKEN] = authenticate(self._tokens, request.headers.get("Authorization", ""))
@@ -115,6 +122,7 @@ class ApiServer:
 
     def _create_application(self, identify: Identify, defences: Defences | None) -> web.Application:
         application = create_application("/openapi.json", build_document, self._limits.timeout_ms, defences)
+        application[TRAIL] = self._trail
         self._guard.add_routes(application, ROUTES, identify, allow_head=False)
         return application
 
@@ -134,15 +142,27 @@ class ApiServer:
     async def _answer(self, method: str, message: bytes) -> bytes:
         try:
             call = msgspec.msgpack.decode(message, type=LedgerCall)
-            self._guard.check_size(len(call.body))
-            token = Token(name=call.who, role="administrator")
-            with convert_ledger_errors():  # the service answers nothing until it has caught up
-                self._service.check_ready()
-            reply = RelayedReply(await answer_call(Context(token, self._service), method, call))
+            reply = RelayedReply(await self._run_relayed(method, call))
         except Exception as error:
             failure = to_api_error(error, "")
             reply = RelayedReply(error=Error(failure.code, failure.message, failure.outcome))
         return msgspec.msgpack.encode(reply)
+
+    async def _run_relayed(self, method: str, call: LedgerCall) -> bytes:
+        caller, action = Caller(call.who), Action(method, method, call.path, call.body)
+        try:
+            self._guard.check_size(len(call.body))
+            token = Token(name=call.who, role="administrator")
+            with convert_ledger_errors():  # the service answers nothing until it has caught up
+                self._service.check_ready()
+            response = await answer_call(Context(token, self._service), method, call)
+        except ApiError as error:
+            if method != "GET":
+                self._trail.add(Event.FAILED_CHANGE, caller, action, error.code)
+            raise
+        if method != "GET":
+            self._trail.add(Event.CHANGE, caller, action, response=response)
+        return response
 
 
 async def _close_if_anonymous(request: web.Request, response: web.StreamResponse) -> None:
@@ -161,7 +181,7 @@ async def run_ledger(config: ProcessConfig, service: Service) -> int:
     ledger = LedgerService(clients, config.name, config.limits.select(LedgerServiceLimits), time.monotonic)
     wrong_tokens = WrongTokens(config.limits.select(GatewayLimits).failed_logons)
     api = ApiServer(ledger, config.path, config.limits.select(LedgerApiLimits), wrong_tokens)
-    plan_log = PlanLogReader(clients[COMMAND], lambda state: api.set_tokens(state.index_tokens()))
+    plan_log = PlanLogReader(clients[COMMAND], lambda state: api.set_tokens(state.index_tokens(), state.token_hashes))
     home = next(partition.sequencer for partition in config.partitions if partition.name == CLEARING)
 
     def status() -> LedgerStatus:

@@ -28,6 +28,7 @@ from ordinal.http.application import attempt_secret, to_api_error
 from ordinal.http.connections import MeteredWebSocket, gather_output, get_connection, get_share, renew_connection
 from ordinal.http.schemas import decode_body
 from ordinal.http.tokens import check_role, name_holder
+from ordinal.http.trail import note_failure
 from ordinal.web.member_api.members import TokenAccess, present_member
 from ordinal.web.member_api.order_desk import OrderDesk
 from ordinal.web.member_api.presenter import present_event, present_loss, present_news
@@ -124,7 +125,8 @@ class MemberConnection:
             with suppress(OSError):  # includes TimeoutError
                 transport.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, _BUFFER_BYTES)
                 await self._socket.prepare(self._request)
-                error = await self._run()
+                if (error := await self._run()) is not None:
+                    note_failure(self._request, error)
                 async with asyncio.timeout(_CLOSE_S):
                     await self._close(error, can_write=not transport.get_write_buffer_size())
         finally:
@@ -267,6 +269,7 @@ class MemberConnection:
         except ApiError as error:
             if (envelope := _decode(text, _Envelope)) is None:
                 raise
+            note_failure(self._request, error)
             reply = RequestError(envelope.request_id, error.code, error.message, (error.outcome or {}).get("order"))
             if error.code == "overloaded":  # a flood then fills the slots, and waits in the socket
                 await asyncio.sleep(_OVERLOAD_PAUSE_S)

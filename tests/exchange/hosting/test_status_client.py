@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 from msgspec import msgpack
+from structlog.testing import capture_logs
 
 from exchange.hosting import polling, status_client
 from exchange.hosting.engine import open_relay
@@ -153,7 +154,11 @@ async def test_server_rejects_ledger_requests_of_other_users(
         )
 
 
-async def test_operator_calls_the_ledger_over_nats(venue: Venue, tmp_path: Path) -> None:
+async def test_operator_calls_the_ledger_over_nats(
+    venue: Venue, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("SUDO_USER", "ana")
+
     async def check(ledger: LedgerClient) -> None:
         assert await ledger.submit(Deposit("bob", "1.5", "USD")) == Outcome(5, "ok")
         assert (await ledger.get_balances("bob")).balances["USD"].total == "1.50"
@@ -168,7 +173,12 @@ async def test_operator_calls_the_ledger_over_nats(venue: Venue, tmp_path: Path)
     config = plan_processes(venue, tmp_path)["ledger-1"]
     async with funded_venue(tmp_path) as funded, open_relay(config.jetstream, "ledger-1") as relay:
         ApiServer(funded.service, config.path, LedgerApiLimits(), WrongTokens(30)).listen_relay(relay, "ledger-1")
-        await call_ledger(peer_config(venue, tmp_path, OPERATOR), ["ledger-1"], check, 30)
+        with capture_logs() as lines:
+            await call_ledger(peer_config(venue, tmp_path, OPERATOR), ["ledger-1"], check, 30)
+    assert [(it["event"], it["who"].partition(" ")[2], it["request"]) for it in lines if "who" in it] == [
+        ("change made", "(sudo ana)", "type=deposit account=bob amount=1.5 asset=USD"),
+        ("change failed", "(sudo ana)", "type=withdrawal account=bob amount=2 asset=USD"),
+    ]
 
 
 async def test_monitor_reads_balances_on_one_connection(

@@ -577,3 +577,57 @@ async def test_result_is_due_although_venue_time_is_still_that_of_an_old_backup(
             await writer.commit(peer, [ResultAnnounced(symbol="ALFA", price="1", settles_at=2)])
         with pytest.raises(UsageError, match="ALFA: the announced result 1 has been due since"):
             await OperatorService(resolve_deployment(VENUE, tmp_path)).leave_safe_mode("user:ana", "", False)
+
+
+async def test_revocation_names_every_valid_token_that_descends_from_the_revoked_one(
+    engine: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def connect(who: str) -> AdminClient:
+        return AdminClient(partial(service.call, who))
+
+    async def set_token(who: str, name: str, role: Any = "administrator") -> None:
+        await connect(who).set_token(Token(name=name, role=role))
+
+    async with running(engine, tmp_path, monkeypatch):
+        await publish_reference_data(VENUE, tmp_path)
+        service = OperatorService(resolve_deployment(VENUE, tmp_path))
+        ana = connect("user:ana")
+        await set_token("user:ana", "ops")
+        await set_token("user:ana", "desk")
+        await set_token("token:desk", "innocent", "viewer")  # before the thief has touched its author
+        await set_token("token:ops", "desk", "treasury")
+        await set_token("token:ops", "link")
+        await set_token("token:link", "hidden")
+        await connect("token:hidden").revoke_token("link")
+        await set_token("user:ana", "link")  # another token with that name
+        await set_token("token:link", "unrelated", "viewer")
+
+        warning = [
+            "WARNING: these tokens stay valid, and ops has created or changed them, directly or through others:",
+            "desk: treasury, created by user:ana, last changed by token:ops",
+            "hidden: administrator, created by token:link",
+        ]
+        assert (await ana.revoke_token("ops")).message.split("\n") == ["token ops revoked", *warning]
+        with pytest.raises(ApiError, match="no token ops") as again:
+            await ana.revoke_token("ops")
+        assert again.value.message.split("\n")[1:] == warning
+
+        tokens = {it.name: it for it in (await ana.list_tokens()).tokens}
+        desk, hidden = tokens["desk"], tokens["hidden"]
+        assert (desk.created_by, desk.changed_by, hidden.changed_by) == ("user:ana", "token:ops", "")
+        assert "2020" < desk.created_at < desk.changed_at < hidden.created_at
+        restarted = AdminClient(partial(OperatorService(resolve_deployment(VENUE, tmp_path)).call, "user:ana"))
+        assert (await restarted.list_tokens()).tokens == list(tokens.values())
+
+
+async def test_colleagues_with_sudo_share_their_idempotency_keys(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with running("local", tmp_path, monkeypatch):
+        await publish_reference_data(VENUE, tmp_path)
+        service = OperatorService(resolve_deployment(VENUE, tmp_path))
+        ana, bo = (AdminClient(partial(service.call, f"user:root (sudo {it})"), "key") for it in ("ana", "bo"))
+        for colleague in (ana, bo):
+            result = await colleague.set_token(Token(name="desk", role="viewer"), only_new=True)
+            assert result.message == "token desk added"
+        assert (await ana.list_tokens()).tokens[-1].created_by == "user:root (sudo ana)"

@@ -1,0 +1,91 @@
+"""Who has created and changed each token, according to the plan log. Sans-I/O."""
+
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from exchange.records.authors import Author, Origin
+from exchange.records.trading.reference_data import JoiningOpened, RefdataRecord, TokenRevoked, TokenSet
+from exchange.runtime.times import LogTimeNs
+
+
+@dataclass(slots=True)
+class Edit:
+    """The author of a token's record, and the stream position of the commit of its plan."""
+
+    who: str
+    position: int
+    time: LogTimeNs | None = None
+    """None until it has been looked up. The records themselves have no time."""
+
+
+@dataclass(slots=True)
+class TokenHistory:
+    """The creation of a token's secret, and the latest change of the token's settings since."""
+
+    token_hash: str
+    creation: Edit
+    change: Edit | None = None
+
+
+class _Grant(NamedTuple):
+    """One token has created or changed another. Both are given by their hashes, because a name can be used again."""
+
+    author_hash: str
+    token_hash: str
+
+
+class TokenAuthors:
+    """`valid` has the history of each token that is not revoked, by name."""
+
+    def __init__(self) -> None:
+        self.valid: dict[str, TokenHistory] = {}
+        self._hashes: dict[str, list[str]] = {}
+        """Every hash that a name has had, oldest first."""
+        self._grants: list[_Grant] = []
+        """In the order of the log."""
+        self._joining_opener: str | None = None
+        """The hash of the token that has last opened joining, and so could give the code to anyone."""
+
+    def apply(self, record: RefdataRecord, position: int) -> None:
+        """Take the next committed record."""
+        if isinstance(record, TokenSet):
+            self._set(record, Edit(record.who, position))
+        elif isinstance(record, TokenRevoked):
+            self.valid.pop(record.name, None)
+        elif isinstance(record, JoiningOpened):
+            self._joining_opener = self._find_hash(record.who)
+
+    def list_undated(self) -> list[Edit]:
+        """Return the edits of the valid tokens that have no time yet."""
+        edits = (edit for history in self.valid.values() for edit in (history.creation, history.change))
+        return [edit for edit in edits if edit is not None and edit.time is None]
+
+    def list_descendants(self, name: str) -> list[str]:
+        """Return the valid tokens that a token has created or changed, directly or through any chain of others.
+
+        Earlier tokens with that name count too. A thief could otherwise cover a chain by replacing the stolen token.
+        """
+        reached = set(self._hashes.get(name, ()))
+        for grant in self._grants:
+            if grant.author_hash in reached:
+                reached.add(grant.token_hash)
+        return [other for other, history in self.valid.items() if history.token_hash in reached and other != name]
+
+    def _set(self, record: TokenSet, edit: Edit) -> None:
+        if (author_hash := self._find_hash(record.who)) is not None:
+            self._grants.append(_Grant(author_hash, record.token_hash))
+        name = record.token.name
+        if name in self.valid and self.valid[name].token_hash == record.token_hash:
+            self.valid[name].change = edit
+        else:
+            self.valid[name] = TokenHistory(record.token_hash, edit)
+            self._hashes.setdefault(name, []).append(record.token_hash)
+
+    def _find_hash(self, who: str) -> str | None:
+        """Return the hash of the token that is behind an author, if any."""
+        author = Author.decode(who)
+        if author.origin is Origin.JOINING:
+            return self._joining_opener
+        if author.origin is Origin.TOKEN and author.name in self._hashes:
+            return self._hashes[author.name][-1]
+        return None

@@ -1,0 +1,251 @@
+"""Logs where each token is used, what it changes and what it is refused (decision 280).
+
+Every request passes `note_secret` and, if it fails, `note_failure`, so a new route needs no code for the trail.
+"""
+
+import asyncio
+import time
+from collections import Counter
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+from enum import Enum
+from typing import NamedTuple
+
+from aiohttp import web
+
+from exchange.records.trading.entities import Token
+from exchange.runtime.times import MonotonicSeconds
+from exchange.telemetry.log import logger
+from ordinal.api.errors import ApiError
+from ordinal.http.connections import get_connection
+from ordinal.http.summaries import summarize_json, summarize_path
+from ordinal.http.tokens import Tokens, hash_token
+
+TRAIL_CHANGE_LINES = 200
+"""Changes of one token that are logged in a minute."""
+TRAIL_OTHER_LINES = 20
+"""Lines of one token in a minute, for each of the other events."""
+TRAIL_SOURCES = 20
+"""Combinations of an address, a route and an error that are told apart in a minute, for one token and event."""
+TRAIL_ADDRESSES = 256
+"""Addresses of one token that are remembered. One that has been forgotten is logged as new again."""
+_MINUTE_S = 60
+_DAY_S = 24 * 60 * 60
+_COUNT_DELAY_S = 10
+
+_READS = ("GET", "HEAD", "OPTIONS")
+_REFUSALS = ("unauthorized", "forbidden", "forbidden_host", "forbidden_origin", "safe_mode", "overloaded")
+"""The errors that concern the caller. Others, such as a member's rejected order, are part of an ordinary day."""
+
+log = logger()
+
+
+class Event(Enum):
+    """What a line of the trail reports. The value is the log event."""
+
+    NEW_ADDRESS = "token used from new address"
+    CHANGE = "change made"
+    FAILED_CHANGE = "change failed"
+    REFUSAL = "token refused"
+    REVOKED = "revoked token used"
+
+
+class Caller(NamedTuple):
+    """Who has made a request, and from where. A Unix user has only `who`."""
+
+    who: str
+    """As in the records of commands: `token:NAME` or `user:NAME`."""
+    token_hash: str = ""
+    """Tells a token from an earlier one with its name. It is never logged."""
+    peer: str | None = None
+    proxy: str | None = None
+    """The trusted proxy that has named `peer`."""
+    port: int | None = None
+    is_member: bool = False
+    is_revoked: bool = False
+
+
+class Action(NamedTuple):
+    """What a request has asked for."""
+
+    route: str
+    """The method and the pattern of the path. It has nothing that a client can vary, and is empty for no route."""
+    method: str
+    path: str
+    body: bytes = b""
+
+
+class _Source(NamedTuple):
+    peer: str | None
+    route: str
+    code: str | None
+
+
+@dataclass(slots=True)
+class _Minute:
+    """The lines of one token and event in the current minute."""
+
+    lines: int = 0
+    sources: set[_Source] = field(default_factory=set)
+
+
+class Trail:
+    """The trail of one process. `get_names` returns the name of every token that there has been, by its hash."""
+
+    def __init__(
+        self,
+        get_tokens: Callable[[], Tokens | None],
+        get_names: Callable[[], Mapping[str, str]],
+        clock: Callable[[], MonotonicSeconds] = time.monotonic,
+    ) -> None:
+        self._get_tokens = get_tokens
+        self._get_names = get_names
+        self._clock = clock
+        self._minute_began_s = self._day_began_s = clock()
+        self._minutes: dict[tuple[str, Event], _Minute] = {}
+        self._addresses: dict[str, dict[Caller, None]] = {}
+        """By the hash of a token: the places from which its use has been logged today, oldest first."""
+        self._omitted: Counter[tuple[str, Event, _Source]] = Counter()
+        self._count_timer: asyncio.TimerHandle | None = None
+
+    def find_token(self, token_hash: str) -> Token | None:
+        """Return the valid token that has a hash."""
+        return (self._get_tokens() or {}).get(token_hash)
+
+    def find_name(self, token_hash: str) -> str | None:
+        """Return the name of the token that has a hash, even if it is revoked."""
+        return self._get_names().get(token_hash)
+
+    def add_use(self, caller: Caller, action: Action) -> None:
+        """Log a valid token's use, unless that has been done today for this address and port."""
+        if (now := self._clock()) - self._day_began_s >= _DAY_S:  # the earlier lines may have been rotated away
+            self._day_began_s, self._addresses = now, {}
+        known = self._addresses.setdefault(caller.token_hash, {})
+        # An address whose line was omitted stays new, so that it is logged when the flood is over.
+        if caller not in known and self.add(Event.NEW_ADDRESS, caller, action):
+            known[caller] = None
+            if len(known) > TRAIL_ADDRESSES:
+                del known[next(iter(known))]
+
+    def add(self, event: Event, caller: Caller, action: Action, code: str | None = None, response: bytes = b"") -> bool:
+        """Log an event, or else count it. Return whether it was logged. `code` is that of the request's error."""
+        if not self._admit(event, caller, _Source(caller.peer, action.route, code)):
+            return False
+        values = {
+            "who": caller.who,
+            "peer": caller.peer,
+            "proxy": caller.proxy,
+            "port": caller.port,
+            "method": action.method,
+            "path": summarize_path(action.path, self._is_secret),
+            "code": code,
+            "request": summarize_json(action.body, self._is_secret),
+            "result": summarize_json(response, self._is_secret),
+        }
+        write = log.info if event in (Event.NEW_ADDRESS, Event.CHANGE) else log.warning
+        write(event.value, **{name: value for name, value in values.items() if value})
+        return True
+
+    def log_counts(self) -> None:
+        """Log how many lines have been omitted. A timer calls this, and so must a process before it stops."""
+        if self._count_timer is not None:
+            self._count_timer.cancel()
+        omitted, self._omitted, self._count_timer = self._omitted, Counter(), None
+        for (who, event, source), count in omitted.items():
+            values = {name: value for name, value in source._asdict().items() if value}
+            log.warning("lines omitted", who=who, of=event.value, count=count, **values)
+
+    def _admit(self, event: Event, caller: Caller, source: _Source) -> bool:
+        """Return whether an event gets a line, and count it if not.
+
+        The first one from each source always does, so that a flood cannot hide a request of another kind.
+        """
+        if (now := self._clock()) - self._minute_began_s >= _MINUTE_S:
+            self._minute_began_s, self._minutes = now, {}
+        minute = self._minutes.setdefault((caller.token_hash or caller.who, event), _Minute())
+        if source not in minute.sources and len(minute.sources) >= TRAIL_SOURCES:
+            source = source._replace(peer=None)  # a client can have any number of addresses, but not of routes
+        limit = TRAIL_CHANGE_LINES if event is Event.CHANGE else TRAIL_OTHER_LINES
+        if minute.lines < limit or source not in minute.sources:
+            minute.lines += 1
+            minute.sources.add(source)
+            return True
+        self._omitted[caller.who, event, source] += 1
+        if self._count_timer is None:
+            self._count_timer = asyncio.get_running_loop().call_later(_COUNT_DELAY_S, self.log_counts)
+        return False
+
+    def _is_secret(self, text: str) -> bool:
+        """Return whether a text is a token's secret. A demo's secret may be its name, which every line has anyway."""
+        return self.find_name(hash_token(text)) not in (None, text)
+
+
+TRAIL = web.AppKey("trail", Trail)
+"""Every application that accepts tokens or Unix users needs one."""
+_CALLER = web.RequestKey("caller", Caller)
+_BODY = web.RequestKey("body", bytes)
+
+
+def note_secret(request: web.Request, secret: str) -> None:
+    """Attribute a request to the token that has this secret, and log a new address or a token that is revoked."""
+    if not secret or (trail := request.app.get(TRAIL)) is None:
+        return
+    token_hash = hash_token(secret)
+    if (earlier := request.get(_CALLER)) is not None and earlier.token_hash == token_hash:
+        return
+    token = trail.find_token(token_hash)
+    if (name := trail.find_name(token_hash) if token is None else token.name) is None:
+        return
+    connection = get_connection(request)
+    proxy = None if connection.peer_address == request.remote else connection.peer_address
+    caller = request[_CALLER] = Caller(
+        who=f"token:{name}",
+        token_hash=token_hash,
+        peer=request.remote,
+        proxy=proxy,
+        port=connection.table.port,
+        is_member=token is not None and token.participant is not None,
+        is_revoked=token is None,
+    )
+    if caller.is_revoked:
+        trail.add(Event.REVOKED, caller, _describe(request))
+    else:
+        trail.add_use(caller, _describe(request))
+
+
+def note_unix_user(request: web.Request, who: str) -> None:
+    """Attribute a request on a Unix socket."""
+    request[_CALLER] = Caller(who)
+
+
+def note_body(request: web.Request, body: bytes) -> None:
+    """Keep a request's body for the line of its outcome."""
+    request[_BODY] = body
+
+
+def note_success(request: web.Request, response: bytes) -> None:
+    """Log a change. A member's orders are not logged here, because the sequenced log has them."""
+    body = request.pop(_BODY, b"")  # an idle connection keeps its last request
+    if (caller := request.get(_CALLER)) is not None and _is_change(request, caller) and TRAIL in request.app:
+        request.app[TRAIL].add(Event.CHANGE, caller, _describe(request, body), response=response)
+
+
+def note_failure(request: web.Request, error: ApiError) -> None:
+    """Log a valid token's refusal, or a change that has failed."""
+    body = request.pop(_BODY, b"")
+    if (caller := request.get(_CALLER)) is None or caller.is_revoked or TRAIL not in request.app:
+        return
+    if error.code in _REFUSALS and caller.token_hash:
+        request.app[TRAIL].add(Event.REFUSAL, caller, _describe(request, body), error.code)
+    elif _is_change(request, caller):
+        request.app[TRAIL].add(Event.FAILED_CHANGE, caller, _describe(request, body), error.code)
+
+
+def _is_change(request: web.Request, caller: Caller) -> bool:
+    return request.method not in _READS and not caller.is_member
+
+
+def _describe(request: web.Request, body: bytes = b"") -> Action:
+    resource = request.match_info.route.resource
+    route = "" if resource is None else f"{request.method} {resource.canonical}"
+    return Action(route, request.method, request.path, body)
