@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from ordinal.admin.attribution import name_unix_user
+from exchange.runtime.operating_system import name_unix_user
 from tests.kit.configs import write_cluster, write_demo
 from tests.kit.fix_client import summarize_reports
 from tests.kit.operations import USER, admin

@@ -139,7 +139,9 @@ async def test_common_mistakes_get_a_remedy(api: Api) -> None:
 
 async def test_fees_are_marked(api: Api, capsys: pytest.CaptureFixture[str]) -> None:
     ledger = await api.connect()
-    print_balances(await ledger.get_balances("@fees"))
+    balances = await ledger.get_balances("@fees")
+    capsys.readouterr()  # discard the log of the token's address
+    print_balances(balances)
     assert capsys.readouterr().out == "all balances are zero\n"
     await ledger.submit(op.RegisterFunction("trade_fee", (CONFIGS / "functions" / "tiered_fee.wat").read_bytes()))
     await trade(api)
