@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 
 from exchange.records.codec import MAX_PAYLOAD_BYTES, Payload, encode
-from ordinal.api.unix_users import name_own_user
+from ordinal.api.operator_users import name_own_user
 from ordinal.errors import UsageError
 
 

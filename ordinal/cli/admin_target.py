@@ -36,7 +36,7 @@ from ordinal.api.admin_messages import (
     Valuation,
 )
 from ordinal.api.errors import ApiError
-from ordinal.api.unix_users import name_own_user
+from ordinal.api.operator_users import name_own_user
 from ordinal.cli.deployment_target import find_deployment
 from ordinal.cli.ledger_output import hide_unused_collateral, print_rows
 from ordinal.cli.parameters import Data, Json, PortBase, print_notice

@@ -14,7 +14,7 @@ from exchange.runtime.reasons import reason_of
 from ordinal.api.errors import ApiError
 from ordinal.api.ledger.calls import LedgerCall, RelayedReply
 from ordinal.api.ledger.responses import Balances
-from ordinal.api.unix_users import name_own_user
+from ordinal.api.operator_users import name_own_user
 from ordinal.client.http import HttpClient
 from ordinal.client.ledger import HttpTransport, LedgerClient, RetryingTransport
 from ordinal.client.operator_http import open_http

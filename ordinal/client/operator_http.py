@@ -8,7 +8,7 @@ from pathlib import Path
 from exchange.runtime.operating_system import unix_address
 from exchange.runtime.reasons import reason_of
 from ordinal.api.errors import ApiError
-from ordinal.api.unix_users import SUDO_HEADER, read_sudo_user
+from ordinal.api.operator_users import SUDO_HEADER, read_sudo_user
 from ordinal.client.http import HttpClient, open_client
 
 

@@ -16,15 +16,15 @@ from exchange.runtime.operating_system import find_peer_uid, name_unix_user
 from exchange.runtime.tasks import limit_time
 from exchange.telemetry.log import logger
 from ordinal.api.errors import ApiError
-from ordinal.api.unix_users import SUDO_HEADER, add_sudo_user
+from ordinal.api.operator_users import SUDO_HEADER, add_sudo_user
 from ordinal.http.connections import error_response, get_connection, renew_connection
 from ordinal.http.limits import HTTP_PROGRESS_BYTES, RequestLimits
 from ordinal.http.listener import PROXIES
 from ordinal.http.proxies import NO_PROXIES, Proxies
+from ordinal.http.request_notes import note_body, note_failure, note_secret, note_success, note_unix_user
 from ordinal.http.routes import ANYONE, CsvFile, Route
 from ordinal.http.sites import Site, check_fetch_site, protect_site
 from ordinal.http.tokens import check_account, check_role, read_secret
-from ordinal.http.trail import note_body, note_failure, note_secret, note_success, note_unix_user
 from ordinal.http.wrong_tokens import WrongTokens, is_guessable
 
 log = logger()

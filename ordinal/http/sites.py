@@ -17,7 +17,7 @@ from exchange.streams.tls import TlsEntry, list_certificate_names
 from ordinal.api.errors import ApiError
 from ordinal.http.connections import error_response
 from ordinal.http.disconnects import LimitedLog
-from ordinal.http.trail import note_failure
+from ordinal.http.request_notes import note_failure
 
 ANY_HOST = "*"
 """Among the hosts of a port whose clients' names for it are unknown. A config cannot have this value."""

@@ -1,6 +1,6 @@
 """Logs where each token is used, what it changes and what it is refused (decision 280).
 
-Every request passes `note_secret` and, if it fails, `note_failure`, so a new route needs no code for the trail.
+`request_notes.py` connects it to HTTP. This module must not import aiohttp, because every command loads it.
 """
 
 import asyncio
@@ -11,13 +11,9 @@ from dataclasses import dataclass, field
 from enum import Enum
 from typing import NamedTuple
 
-from aiohttp import web
-
 from exchange.records.trading.entities import Token
 from exchange.runtime.times import MonotonicSeconds
 from exchange.telemetry.log import logger
-from ordinal.api.errors import ApiError
-from ordinal.http.connections import get_connection
 from ordinal.http.summaries import summarize_json, summarize_path
 from ordinal.http.tokens import Tokens, hash_token
 
@@ -32,10 +28,6 @@ TRAIL_ADDRESSES = 256
 _MINUTE_S = 60
 _DAY_S = 24 * 60 * 60
 _COUNT_DELAY_S = 10
-
-_READS = ("GET", "HEAD", "OPTIONS")
-_REFUSALS = ("unauthorized", "forbidden", "forbidden_host", "forbidden_origin", "safe_mode", "overloaded")
-"""The errors that concern the caller. Others, such as a member's rejected order, are part of an ordinary day."""
 
 log = logger()
 
@@ -178,74 +170,3 @@ class Trail:
     def _is_secret(self, text: str) -> bool:
         """Return whether a text is a token's secret. A demo's secret may be its name, which every line has anyway."""
         return self.find_name(hash_token(text)) not in (None, text)
-
-
-TRAIL = web.AppKey("trail", Trail)
-"""Every application that accepts tokens or Unix users needs one."""
-_CALLER = web.RequestKey("caller", Caller)
-_BODY = web.RequestKey("body", bytes)
-
-
-def note_secret(request: web.Request, secret: str) -> None:
-    """Attribute a request to the token that has this secret, and log a new address or a token that is revoked."""
-    if not secret or (trail := request.app.get(TRAIL)) is None:
-        return
-    token_hash = hash_token(secret)
-    if (earlier := request.get(_CALLER)) is not None and earlier.token_hash == token_hash:
-        return
-    token = trail.find_token(token_hash)
-    if (name := trail.find_name(token_hash) if token is None else token.name) is None:
-        return
-    connection = get_connection(request)
-    proxy = None if connection.peer_address == request.remote else connection.peer_address
-    caller = request[_CALLER] = Caller(
-        who=f"token:{name}",
-        token_hash=token_hash,
-        peer=request.remote,
-        proxy=proxy,
-        port=connection.table.port,
-        is_member=token is not None and token.participant is not None,
-        is_revoked=token is None,
-    )
-    if caller.is_revoked:
-        trail.add(Event.REVOKED, caller, _describe(request))
-    else:
-        trail.add_use(caller, _describe(request))
-
-
-def note_unix_user(request: web.Request, who: str) -> None:
-    """Attribute a request on a Unix socket."""
-    request[_CALLER] = Caller(who)
-
-
-def note_body(request: web.Request, body: bytes) -> None:
-    """Keep a request's body for the line of its outcome."""
-    request[_BODY] = body
-
-
-def note_success(request: web.Request, response: bytes) -> None:
-    """Log a change. A member's orders are not logged here, because the sequenced log has them."""
-    body = request.pop(_BODY, b"")  # an idle connection keeps its last request
-    if (caller := request.get(_CALLER)) is not None and _is_change(request, caller) and TRAIL in request.app:
-        request.app[TRAIL].add(Event.CHANGE, caller, _describe(request, body), response=response)
-
-
-def note_failure(request: web.Request, error: ApiError) -> None:
-    """Log a valid token's refusal, or a change that has failed."""
-    body = request.pop(_BODY, b"")
-    if (caller := request.get(_CALLER)) is None or caller.is_revoked or TRAIL not in request.app:
-        return
-    if error.code in _REFUSALS and caller.token_hash:
-        request.app[TRAIL].add(Event.REFUSAL, caller, _describe(request, body), error.code)
-    elif _is_change(request, caller):
-        request.app[TRAIL].add(Event.FAILED_CHANGE, caller, _describe(request, body), error.code)
-
-
-def _is_change(request: web.Request, caller: Caller) -> bool:
-    return request.method not in _READS and not caller.is_member
-
-
-def _describe(request: web.Request, body: bytes = b"") -> Action:
-    resource = request.match_info.route.resource
-    route = "" if resource is None else f"{request.method} {resource.canonical}"
-    return Action(route, request.method, request.path, body)

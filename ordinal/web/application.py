@@ -18,10 +18,10 @@ from ordinal.http.limits import HttpLimits
 from ordinal.http.listener import IS_FORWARDED
 from ordinal.http.openapi import Json
 from ordinal.http.proxies import Proxies
+from ordinal.http.request_notes import TRAIL
 from ordinal.http.routes import Route
 from ordinal.http.sites import Site, list_hosts, parse_host
 from ordinal.http.tokens import authenticate, check_account, check_role, read_secret
-from ordinal.http.trail import TRAIL
 from ordinal.monitor.monitor import Monitor
 from ordinal.web.access import is_local_demo
 from ordinal.web.client_wheel import add_client_routes

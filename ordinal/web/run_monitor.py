@@ -25,8 +25,8 @@ from ordinal.config.venue import Venue
 from ordinal.http.application import add_open_routes, create_application, serve_with_context
 from ordinal.http.limits import HttpLimits, ListenerLimits
 from ordinal.http.listener import HttpListener, bind_tcp, bind_unix
+from ordinal.http.request_notes import TRAIL
 from ordinal.http.routes import Route
-from ordinal.http.trail import TRAIL
 from ordinal.monitor.monitor import Monitor
 from ordinal.web.application import build_application, build_public_application
 from ordinal.web.join_api import JoinApi

@@ -45,10 +45,11 @@ from ordinal.http.disconnects import Disconnects
 from ordinal.http.limits import ListenerLimits, RequestLimits
 from ordinal.http.listener import HttpListener, bind_tcp, bind_unix
 from ordinal.http.proxies import Proxies
+from ordinal.http.request_notes import TRAIL
 from ordinal.http.routes import CsvFile, Route
 from ordinal.http.sites import Site, list_hosts
 from ordinal.http.tokens import Tokens, authenticate
-from ordinal.http.trail import TRAIL, Action, Caller, Event, Trail
+from ordinal.http.trail import Action, Caller, Event, Trail
 from ordinal.http.wrong_tokens import WrongTokens
 from ordinal.web.ledger_api.routes import ROUTES, Context, answer_call, build_document, convert_ledger_errors
 from ordinal.web.ledger_api.statement_job import StatementBuilder

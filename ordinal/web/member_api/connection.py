@@ -26,9 +26,9 @@ from ordinal.api.errors import TEMPORARY_CODES, ApiError
 from ordinal.api.member_messages import REMEDIES, Authenticate, Identifier, OrderRequest, RequestError
 from ordinal.http.application import attempt_secret, to_api_error
 from ordinal.http.connections import MeteredWebSocket, gather_output, get_connection, get_share, renew_connection
+from ordinal.http.request_notes import note_failure
 from ordinal.http.schemas import decode_body
 from ordinal.http.tokens import check_role, name_holder
-from ordinal.http.trail import note_failure
 from ordinal.web.member_api.members import TokenAccess, present_member
 from ordinal.web.member_api.order_desk import OrderDesk
 from ordinal.web.member_api.presenter import present_event, present_loss, present_news

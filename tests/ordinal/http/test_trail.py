@@ -12,7 +12,7 @@ from structlog.testing import capture_logs
 
 from exchange.records.trading.entities import Token
 from exchange.records.trading.reference_data import SafeModeSet, TokenRevoked, TokenSet
-from ordinal.api.unix_users import add_sudo_user
+from ordinal.api.operator_users import add_sudo_user
 from ordinal.http.summaries import summarize_json
 from ordinal.http.tokens import generate_token, hash_token
 from ordinal.http.trail import Action, Caller, Event, Trail

@@ -1,0 +1,85 @@
+"""Tells an application's trail of each request.
+
+Every request passes `note_secret` and, if it fails, `note_failure`, so a new route needs no code for the trail.
+"""
+
+from aiohttp import web
+
+from ordinal.api.errors import ApiError
+from ordinal.http.connections import get_connection
+from ordinal.http.tokens import hash_token
+from ordinal.http.trail import Action, Caller, Event, Trail
+
+_READS = ("GET", "HEAD", "OPTIONS")
+_REFUSALS = ("unauthorized", "forbidden", "forbidden_host", "forbidden_origin", "safe_mode", "overloaded")
+"""The errors that concern the caller. Others, such as a member's rejected order, are part of an ordinary day."""
+
+TRAIL = web.AppKey("trail", Trail)
+"""Every application that accepts tokens or Unix users needs one."""
+_CALLER = web.RequestKey("caller", Caller)
+_BODY = web.RequestKey("body", bytes)
+
+
+def note_secret(request: web.Request, secret: str) -> None:
+    """Attribute a request to the token that has this secret, and log a new address or a token that is revoked."""
+    if not secret or (trail := request.app.get(TRAIL)) is None:
+        return
+    token_hash = hash_token(secret)
+    if (earlier := request.get(_CALLER)) is not None and earlier.token_hash == token_hash:
+        return
+    token = trail.find_token(token_hash)
+    if (name := trail.find_name(token_hash) if token is None else token.name) is None:
+        return
+    connection = get_connection(request)
+    proxy = None if connection.peer_address == request.remote else connection.peer_address
+    caller = request[_CALLER] = Caller(
+        who=f"token:{name}",
+        token_hash=token_hash,
+        peer=request.remote,
+        proxy=proxy,
+        port=connection.table.port,
+        is_member=token is not None and token.participant is not None,
+        is_revoked=token is None,
+    )
+    if caller.is_revoked:
+        trail.add(Event.REVOKED, caller, _describe(request))
+    else:
+        trail.add_use(caller, _describe(request))
+
+
+def note_unix_user(request: web.Request, who: str) -> None:
+    """Attribute a request on a Unix socket."""
+    request[_CALLER] = Caller(who)
+
+
+def note_body(request: web.Request, body: bytes) -> None:
+    """Keep a request's body for the line of its outcome."""
+    request[_BODY] = body
+
+
+def note_success(request: web.Request, response: bytes) -> None:
+    """Log a change. A member's orders are not logged here, because the sequenced log has them."""
+    body = request.pop(_BODY, b"")  # an idle connection keeps its last request
+    if (caller := request.get(_CALLER)) is not None and _is_change(request, caller) and TRAIL in request.app:
+        request.app[TRAIL].add(Event.CHANGE, caller, _describe(request, body), response=response)
+
+
+def note_failure(request: web.Request, error: ApiError) -> None:
+    """Log a valid token's refusal, or a change that has failed."""
+    body = request.pop(_BODY, b"")
+    if (caller := request.get(_CALLER)) is None or caller.is_revoked or TRAIL not in request.app:
+        return
+    if error.code in _REFUSALS and caller.token_hash:
+        request.app[TRAIL].add(Event.REFUSAL, caller, _describe(request, body), error.code)
+    elif _is_change(request, caller):
+        request.app[TRAIL].add(Event.FAILED_CHANGE, caller, _describe(request, body), error.code)
+
+
+def _is_change(request: web.Request, caller: Caller) -> bool:
+    return request.method not in _READS and not caller.is_member
+
+
+def _describe(request: web.Request, body: bytes = b"") -> Action:
+    resource = request.match_info.route.resource
+    route = "" if resource is None else f"{request.method} {resource.canonical}"
+    return Action(route, request.method, request.path, body)
