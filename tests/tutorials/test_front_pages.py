@@ -73,6 +73,7 @@ async def buy_from_the_bots(page: Page, terminal: Terminal) -> None:
     await page.locator(".ticket").get_by_role("button", name=re.compile(r"^Buy 10 [A-Z]+ at \d")).click()
     await expect(page.locator(".report")).to_contain_text("Buy 10 ")
     await expect(page.locator(".ticket")).to_contain_text("ACME")
+    await expect(page.locator(".top nav [data-operator]:visible")).to_have_count(5)
 
 
 def hide_ids(text: str) -> str:

@@ -7,7 +7,7 @@ import { setStopReasons } from "./contract.js";
 import { el, patch } from "./dom.js";
 import { timeOfDay, toLabel } from "./format.js";
 import { guardRowButtons } from "./reading.js";
-import { openSignIn, tokenForm } from "./sign-in.js";
+import { getDemoTokens, isDemoVisitor, openSignIn, tokenForm } from "./sign-in.js";
 import { healthStatus, panel, status } from "./widgets.js";
 import { showHistory } from "./views/history.js";
 import { showLeaderboard } from "./views/leaderboard.js";
@@ -107,7 +107,7 @@ async function showLeaderboardLink() {
 
 function showUser() {
   patch(document.getElementById("user"), memberToken.get() || operatorToken.get() ? "Signed in" : "Sign in");
-  const isMember = Boolean(memberToken.get()) && !operatorToken.get();
+  const isMember = Boolean(memberToken.get()) && !operatorToken.get() && !isDemoVisitor();
   for (const link of document.querySelectorAll("nav [data-operator]")) link.hidden = isMember;
 }
 
@@ -132,6 +132,7 @@ document.getElementById("user").addEventListener("click", openSignIn);
 document.getElementById("skip").addEventListener("click", () => main.focus());
 poll(showLeaderboardLink, () => {}, 5000, neverAborted);
 watchNews(document.querySelector('nav a[href="#/news"]'), neverAborted);
+if (memberToken.get()) getDemoTokens().then(showUser); // after a reload
 setInterval(showClock, 250);
 poll(refreshHeader, () => showConnection(status("error", "Disconnected"), true), 1000, neverAborted);
 route();

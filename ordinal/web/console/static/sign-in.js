@@ -7,10 +7,17 @@ import { INSTALL_COMMAND, WHEEL_URL } from "./install.js";
 import { actionButton, field, form, onAction } from "./widgets.js";
 
 const neverAborted = new AbortController().signal;
+let demoTokens = { tokens: [], operator: null };
 
 /** Return the published tokens of a demo venue: {tokens: [{participant, token}], operator}. Others have none. */
 export async function getDemoTokens() {
-  return get("demo-tokens", {}, neverAborted).catch(() => ({ tokens: [], operator: null }));
+  demoTokens = await get("demo-tokens", {}, neverAborted).catch(() => demoTokens);
+  return demoTokens;
+}
+
+/** Return whether the member is a visitor of a demo, who can be its operator too. This needs `getDemoTokens` first. */
+export function isDemoVisitor() {
+  return Boolean(demoTokens.operator) && demoTokens.tokens.some(({ token }) => token === memberToken.get());
 }
 
 /** Keep a token or, for null, forget it. The page then opens its view again. */

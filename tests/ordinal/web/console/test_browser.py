@@ -754,13 +754,31 @@ async def test_member_on_a_phone_trades_from_the_first_screen_and_reads_its_stat
         await bolt.sell("DLTA", 2, "9.5")
     await button.click()
     await expect(page.locator("#notices")).to_contain_text("Bought 2 DLTA at 9.50")
-    tabs = page.locator(".top nav a:visible").filter(has_not_text="Leaderboard")
-    await expect(tabs).to_have_text(["Market", "Pipeline"])
     await page.get_by_role("button", name="Statement").click()
     await expect(page.locator(".statement tr", has_text="Trade").filter(has_text="19.00 USD")).to_have_count(1)
     await page.get_by_label("To", exact=True).fill("2001-01-01")
     await page.get_by_role("button", name="Show", exact=True).click()
     await expect(page.locator(".statement")).to_contain_text("No entries")
+
+
+async def test_only_the_members_of_a_demo_keep_the_operators_tabs(page: Page, traded: TradedVenue) -> None:
+    tabs = page.locator(".top nav a:visible").filter(has_not_text=re.compile("Leaderboard|News"))
+    every_tab = ["Market", "Operator", "Pipeline", "Sessions", "Trace", "Ledger", "History"]
+    await sign_in(page, traded, "ACME", "market?symbol=BETA")
+    await expect(page.locator(".ticket header")).to_have_text("Order ticketACME")
+    await expect(tabs).to_have_text(every_tab)
+    await page.reload()
+    await expect(page.locator(".ticket header")).to_have_text("Order ticketACME")
+    await expect(tabs).to_have_text(every_tab)
+
+    added = json.loads(traded.venue.output("admin", "token", "add", "own", "--participant", "BOLT", "--json"))
+    await page.locator("#user").click()
+    await page.get_by_label("Member token, to trade").fill(added["secret"])
+    await page.keyboard.press("Enter")
+    await expect(page.locator(".ticket header")).to_contain_text("BOLT")
+    await expect(tabs).to_have_text(["Market", "Pipeline"])
+    traded.venue.output("admin", "token", "revoke", "own")
+    await page.goto("about:blank")
 
 
 async def test_statement_that_failed_can_be_tried_again(
