@@ -114,6 +114,53 @@ def test_top_of_the_dashboard_shows_causes_alerts_and_unread_drop_copies(tmp_pat
         (unread, {'ordinal_health{instance="m", status="ok"}': 1}, {'{session="none"}': 0}),  # no drop copy exists
         (unread, {'ordinal_health{instance="m", status="ok"}': 0}, {}),
     ]
+    check_queries(tmp_path, cases)
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("installed")
+def test_dashboard_of_a_large_venue_has_counts_and_names_the_exceptions(tmp_path: Path) -> None:
+    def name(metric: str, **labels: str) -> str:
+        return metric + format_labels(instance="m", **labels)
+
+    def format_labels(**labels: str) -> str:
+        return "{" + ", ".join(f'{key}="{value}"' for key, value in labels.items()) + "}"
+
+    healthy = {name("ordinal_health", status="ok"): 1}
+    venue = {name("ordinal_health", status="failed"): 1, name("ordinal_problem", check="log", code="DISK_FULL"): 1}
+    for number in range(100):
+        status = {7: "halted", 8: "volatility_auction"}.get(number, "continuous")
+        venue[name("ordinal_instrument_status", symbol=f"S{number}", status=status)] = 1
+        venue[name("ordinal_process_up", process=f"p{number}")] = int(number != 9)
+        venue[name("ordinal_process_resident_bytes", process=f"p{number}")] = number
+        venue[name("ordinal_problem", check=f"p{number}", code="LAGGING")] = 1
+        venue[name("ordinal_session_drop_copy_unread_seconds", session=f"DC{number}")] = number
+    by_status = {'{status="continuous"}': 98, '{status="halted"}': 1, '{status="volatility_auction"}': 1}
+    stopped = {'{symbol="S7", status="halted"}': 1, '{symbol="S8", status="volatility_auction"}': 1}
+    causes = {'{check="100 checks:", code="LAGGING"}': 2, name("", check="log", code="DISK_FULL"): 2}
+    unread = {format_labels(session=f"DC{number}"): number for number in range(61, 100)}
+    largest = {name("ordinal_process_resident_bytes", process=f"p{number}"): number for number in range(90, 100)}
+    cases = [
+        (find_query("What is wrong"), venue, causes),
+        (find_query("Unread drop copies"), venue, {'{session="39 sessions"}': 99}),
+        (find_query("Instruments by status"), venue, by_status),
+        (find_query("Instruments that are halted"), venue, stopped),
+        (find_query("Instruments that are halted"), healthy, {'{symbol="none"}': 0}),
+        (find_query("Instruments that are halted"), {}, {}),  # the monitor is down
+        (find_query("Processes that are down"), venue, {'{process="p9"}': 0}),
+        (find_query("Drop copies that are unread"), venue, unread),
+        (find_query("Memory"), venue, largest),
+    ]
+    check_queries(tmp_path, cases)
+
+
+def find_query(title: str) -> str:
+    (panel,) = (it for it in DASHBOARDS["ordinal"]["panels"] if it["title"].startswith(title))
+    return panel["targets"][0]["expr"].replace("$instance", "m").replace("$__range", "15m")
+
+
+def check_queries(tmp_path: Path, cases: list[tuple[str, dict[str, int], dict[str, int]]]) -> None:
+    """Check the samples that each query returns for the given series."""
     tests = [
         {
             "interval": "1m",
@@ -339,7 +386,8 @@ def check_dashboard(prometheus: Prometheus, name: str, metric: str, selector: st
     (instance,) = prometheus.query(f"count by (instance) ({metric})", "instance")
     assert DASHBOARDS[name]["templating"]["list"][1]["query"] == f"label_values({selector}, instance)"
     for target in (target for panel in DASHBOARDS[name]["panels"] for target in panel["targets"]):
-        expression = target["expr"].replace("$instance", instance).replace("$__rate_interval", "1h")
+        expression = target["expr"].replace("$instance", instance).replace("$__interval", "1s")
+        expression = expression.replace("$__rate_interval", "1h").replace("$__range", "1h")
         if "ordinal_dropcopy_problem" in expression:  # it had series only during the faults
             expression = f"last_over_time({expression}[1h])"
         prometheus.wait_for_data(expression)
