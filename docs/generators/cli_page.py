@@ -35,6 +35,10 @@ ordinal admin instrument halt ALFA
 If `[CONFIG]` is omitted, it is the path in the environment variable `ORDINAL_CONFIG`, or else `venue.toml` in the
 working directory. `ordinal dropcopy` has a [config of its own](../drop-copy/config.md), which must always be given.
 
+The lists of `ordinal admin`, such as `session list` and `orders`, are tables on a terminal. A table omits a field
+that has its default in every row, and puts the fields that do not fit below their rows. In a pipe,
+each item is one line of `key=value` pairs.
+
 A command that prints only part of the data says so on stderr, also with `--json`, and names the option that gives
 everything, such as `--all`.
 

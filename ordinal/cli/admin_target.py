@@ -2,6 +2,7 @@
 
 import inspect
 import os
+import shutil
 import ssl
 import sys
 from collections.abc import Callable, Coroutine
@@ -30,6 +31,7 @@ from ordinal.api.admin_messages import (
     JoiningResult,
     MemberTokens,
     OpenOrders,
+    PastCommand,
     PastCommands,
     Ranking,
     Result,
@@ -40,6 +42,7 @@ from ordinal.api.errors import ApiError
 from ordinal.cli.deployment_target import find_deployment
 from ordinal.cli.ledger_output import hide_unused_collateral, print_rows
 from ordinal.cli.parameters import Data, Json, PortBase, print_notice
+from ordinal.cli.terminal_table import format_table
 from ordinal.cli.venue_user import become_venue_user
 from ordinal.client.admin import AdminClient, connect_admin
 from ordinal.config.deployment import admin_socket
@@ -191,7 +194,7 @@ def _load_tls() -> ssl.SSLContext:
 
 
 def print_response(response: msgspec.Struct, as_json: bool) -> None:
-    """Print a response as JSON, or else its message or a line for each item of its list."""
+    """Print a response as JSON, or else its message or its list."""
     if as_json:
         print(msgspec.json.encode(response).decode())
     elif isinstance(response, MemberTokens):
@@ -215,14 +218,27 @@ def print_response(response: msgspec.Struct, as_json: bool) -> None:
         print_rows(({key: row[key] for key in row if key not in omitted} for row in rows), empty="no positions")
         print(f"equity {response.equity}, net deposits {response.net_deposits}, PnL {response.pnl} {response.currency}")
     else:
-        for item in msgspec.to_builtins(msgspec.structs.astuple(response)[0]):
-            if isinstance(response, PastCommands):
-                details = item["details"]
-                details |= {name: value_text(name, details[name]) for name in TIME_FIELDS if name in details}
-            shown = {key: value for key, value in item.items() if value not in (None, "", (), [], {}, False)}
-            print(printable(" ".join(f"{key}={msgspec.json.encode(value).decode()}" for key, value in shown.items())))
+        _print_list(response)
     if omission := _describe_omission(response):
         print_notice(omission)
+
+
+def _print_list(response: msgspec.Struct) -> None:
+    """Print the list in a response's first field: a table on a terminal, and for a script one line for each item."""
+    items = msgspec.structs.astuple(response)[0]
+    if isinstance(response, PastCommands):
+        items = list(map(_format_times, response.commands))
+    if sys.stdout.isatty():
+        print(*format_table(items, shutil.get_terminal_size().columns), sep="\n")
+        return
+    for item in msgspec.to_builtins(items):
+        shown = {key: value for key, value in item.items() if value not in (None, "", (), [], {}, False)}
+        print(printable(" ".join(f"{key}={msgspec.json.encode(value).decode()}" for key, value in shown.items())))
+
+
+def _format_times(command: PastCommand) -> PastCommand:
+    times = {name: value_text(name, command.details[name]) for name in TIME_FIELDS if name in command.details}
+    return msgspec.structs.replace(command, details=command.details | times)
 
 
 def _describe_joining(joining: Joining) -> str:

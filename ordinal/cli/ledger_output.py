@@ -28,6 +28,7 @@ _NUMBERS = {
 }
 _NUMBERS |= {"net_deposits", "quantity", "price", "rank", "equity", "pnl", "unpriced"}
 _NUMBERS |= {"average_price", "realized_pnl", "fee", "fees", "age_s", "watermark", "lag"}
+_NUMBERS |= {"open_quantity", "next_in", "next_out", "tick", "lot", "largest_order"}
 
 
 def print_json(result: object) -> None:
@@ -38,16 +39,17 @@ def print_json(result: object) -> None:
 def print_rows(items: Iterable[Mapping[str, object] | msgspec.Struct], empty: str = "none") -> None:
     """Print a table whose columns are the fields of the items. Nothing is truncated to fit the terminal."""
     rows = [asdict(item) if isinstance(item, msgspec.Struct) else item for item in items]
-    if not rows:
-        print(empty)
-        return
+    print("\n".join(format_rows(rows)) if rows else empty)
+
+
+def format_rows(rows: Sequence[Mapping[str, object]]) -> list[str]:
+    """Return the heading of a table, and then a line for each of its rows. There must be at least one."""
     columns = []
     for name in rows[0]:
         cells = [name, *(_format_value(row[name]) for row in rows)]
         width = max(map(len, cells))
         columns.append([cell.rjust(width) if name in _NUMBERS else cell.ljust(width) for cell in cells])
-    for line in zip(*columns, strict=True):
-        print("  ".join(line).rstrip())
+    return ["  ".join(line).rstrip() for line in zip(*columns, strict=True)]
 
 
 def print_outcomes(outcomes: Sequence[Outcome]) -> None:
