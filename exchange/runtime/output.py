@@ -21,13 +21,14 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
 
+from exchange.runtime.journald import STDERR, JournaldStream
+
 OUTPUT_QUEUE_BYTES = 1024 * 1024
 """The lines that wait for a stream's reader. Further ones are dropped."""
 _HANDOVER_S = 0.002
 """How long a line is waited for if no other is queued. With a healthy reader, a crash then loses no line."""
 _EXIT_S = 1.0
 """How long an exit waits for the queue. The time for which the stream has already been stuck counts."""
-_STDERR = 2
 
 
 class OutputQueue(io.RawIOBase):
@@ -128,20 +129,24 @@ def queue_output(on_dropped: Callable[[int], object]) -> None:
     """
     for name in ("stdout", "stderr"):
         stream = getattr(sys, name)
-        if stream is not None and stream is getattr(sys, f"__{name}__"):
+        is_for_journald = isinstance(stream, JournaldStream) and stream.fileno() not in _queues
+        if is_for_journald or (stream is not None and stream is getattr(sys, f"__{name}__")):
             with suppress(OSError):
                 stream.flush()
             queue = _queues[stream.fileno()] = OutputQueue(stream.fileno(), on_dropped)
             atexit.register(queue.finish)
-            setattr(sys, name, io.TextIOWrapper(queue, stream.encoding, "backslashreplace", line_buffering=True))
+            if is_for_journald:
+                setattr(sys, name, JournaldStream(queue, stream.encoding))
+            else:
+                setattr(sys, name, io.TextIOWrapper(queue, stream.encoding, "backslashreplace", line_buffering=True))
 
 
 def write_stderr(lines: bytes) -> None:
     """Write whole lines to stderr, through its queue if it has one. Never raises."""
-    if _STDERR in _queues:
-        _queues[_STDERR].write(lines)
+    if STDERR in _queues:
+        _queues[STDERR].write(lines)
     else:
-        _write_all(_STDERR, lines)
+        _write_all(STDERR, lines)
 
 
 def count_dropped_lines() -> int:

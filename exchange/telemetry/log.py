@@ -1,6 +1,6 @@
 """Logging: one line per event on stderr, with the process name and bound context (partition, position, session).
 
-Lines are text on a terminal, and JSON otherwise.
+Lines are text on a terminal, and JSON otherwise. Under systemd, journald also gets the priority of each line.
 
 Only a process's I/O layer logs; decoders do not (architecture, rule 1).
 """
@@ -10,11 +10,12 @@ import logging
 import os
 import sys
 from collections.abc import MutableMapping
+from functools import partialmethod
 from typing import Any, Protocol, cast
 
+from exchange.runtime.journald import STDERR, Priority, add_priority, prioritize_standard_streams
 from exchange.runtime.output import queue_output, write_stderr
 
-_STDERR = 2
 _ROUTINE_EVENTS = frozenset(
     (
         "NATS connected",
@@ -74,10 +75,12 @@ class Logger(Protocol):
 class _StderrLines:
     """Writes each line in one system call, so that lines from several processes do not interleave. Never raises."""
 
-    def msg(self, message: str) -> None:
-        write_stderr(message.encode() + b"\n")
+    def _write(self, priority: Priority, message: str) -> None:
+        write_stderr(add_priority(message, priority).encode() + b"\n")
 
-    info = warning = error = exception = msg
+    info = partialmethod(_write, Priority.INFO)
+    warning = partialmethod(_write, Priority.WARNING)
+    error = exception = partialmethod(_write, Priority.ERROR)
 
 
 _last_error = ""
@@ -152,13 +155,14 @@ def set_up_logging(process: str, level: str = "info") -> None:
         name, level_name = event.pop("event"), "error" if method == "exception" else method
         return {"time": event.pop("time"), "level": level_name, "process": process, "event": name} | dict(event)
 
+    prioritize_standard_streams()
     structlog.configure(
         processors=[
             structlog.processors.TimeStamper(fmt="iso", utc=True, key="time"),
             lead,
             structlog.processors.format_exc_info,
             _remember_error,
-            _render_text if os.isatty(_STDERR) else structlog.processors.JSONRenderer(default=str),
+            _render_text if os.isatty(STDERR) else structlog.processors.JSONRenderer(default=str),
         ],
         wrapper_class=structlog.make_filtering_bound_logger(level),
         logger_factory=lambda *_: _StderrLines(),

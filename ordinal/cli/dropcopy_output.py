@@ -7,6 +7,7 @@ from datetime import timedelta
 from typing import TYPE_CHECKING, Any
 
 from exchange.record_text import printable, time_text
+from exchange.runtime.journald import Priority, add_priority
 from exchange.runtime.times import SECOND_NS, UtcNs
 from ordinal.cli.ledger_output import print_rows
 
@@ -18,6 +19,16 @@ if TYPE_CHECKING:
 
 class LogFormatter(logging.Formatter):
     """One line per event, with the time in UTC."""
+
+    def format(self, record: logging.LogRecord) -> str:
+        """Format an event with its traceback. Under systemd, each line gets the event's priority."""
+        if record.levelno >= logging.ERROR:
+            priority = Priority.ERROR
+        elif record.levelno >= logging.WARNING:
+            priority = Priority.WARNING
+        else:
+            priority = Priority.INFO
+        return add_priority(super().format(record), priority)
 
     def formatMessage(self, record: logging.LogRecord) -> str:  # noqa: N802 - overrides the standard library
         """Format everything but the traceback."""

@@ -13,6 +13,7 @@ import typer
 from typer.core import TyperGroup, TyperOption
 
 from exchange.record_text import printable
+from exchange.runtime.journald import Priority, add_priority
 from exchange.runtime.reasons import system_reason_of
 from exchange.runtime.remedies import CommandTarget, find_program, set_command_target
 from exchange.streams.api import HistoryRemovedError, LogError
@@ -21,6 +22,10 @@ from ordinal.errors import CommandError, PortsInUseError, UnreachableError
 
 _VALIDATOR_PREFIX = "Value error, "
 """What typer's validator puts before the reason for an invalid value."""
+_FILE_REMEDIES = {
+    errno.EACCES: "run the command as the venue's user, and give that user all of the venue's files",
+    errno.EROFS: "mount the disk for writing",
+}
 
 
 class RootGroup(TyperGroup):
@@ -100,33 +105,40 @@ def invoke(app: typer.Typer, arguments: list[str]) -> int:
         return 1 if build_parser(app)(arguments, standalone_mode=False) else 0
     except CommandError as error:
         for line in error.lines:
-            print(printable(line), file=sys.stderr)
+            _print_error(printable(line))
         if isinstance(error, PortsInUseError) and error.free_base is not None:
             command = _format_with_port_base(arguments, error.free_base)
-            print(printable(f"To use free ports, run: {command}"), file=sys.stderr)
+            _print_error(printable(f"To use free ports, run: {command}"))
         return error.exit_code
     except HistoryRemovedError as error:
         remedy = "choose a later range, or pass a backup to --data"
-        print(f"part of this range is no longer in the log: {error}; {remedy}", file=sys.stderr)
+        _print_error(f"part of this range is no longer in the log: {error}; {remedy}")
         return 1
     except LogError as error:  # damaged history, or a cluster that has lost its quorum
-        print(error, file=sys.stderr)
+        _print_error(str(error))
         return UnreachableError.exit_code if error.retryable else 1
     except typer.TyperException as error:
         # The message is empty if no command was given; typer has then printed the help.
         if message := error.format_message():
-            print(f"ordinal: {message.replace(_VALIDATOR_PREFIX, '')}", file=sys.stderr)
+            _print_error(f"ordinal: {message.replace(_VALIDATOR_PREFIX, '')}")
         return 2
     except (KeyboardInterrupt, typer.Abort):
         return 1
     except OSError as error:
-        if error.errno != errno.ENOSPC:
+        if error.errno == errno.ENOSPC:
+            _print_error(f"ordinal: write failed: {system_reason_of(error)}")
+            discard_stdout()
+        elif error.errno in _FILE_REMEDIES and error.filename:
+            _print_error(printable(f"{error.filename}: {system_reason_of(error)}; {_FILE_REMEDIES[error.errno]}"))
+        else:
             raise
-        print(f"ordinal: write failed: {system_reason_of(error)}", file=sys.stderr)
-        discard_stdout()
         return 1
     finally:
         set_command_target(CommandTarget())
+
+
+def _print_error(text: str) -> None:
+    print(add_priority(text, Priority.ERROR), file=sys.stderr)
 
 
 def _format_with_port_base(arguments: list[str], port_base: int) -> str:

@@ -11,6 +11,7 @@ import uvloop
 
 from exchange.hosting.status_client import NODE
 from exchange.record_text import printable
+from exchange.runtime.journald import STDOUT, Priority, add_priority
 from exchange.runtime.remedies import set_command_target
 from exchange.streams.venue_time import VenueClock
 from exchange.telemetry.log import hide_routine_events, set_up_server_logging
@@ -98,7 +99,7 @@ def serve_venue(
         lines = [*list_endpoints(venue, node, bots), *offer_sign_in(venue, node, data_dir)]
         lines += [*describe_data(venue, data_dir, is_new), *describe_pending(pending, data_dir)]
         if venue.id:
-            lines += [f"  {warning}" for warning in list_shared_disks(venue, data_dir)]
+            lines += [_mark_warning(f"  {warning}") for warning in list_shared_disks(venue, data_dir)]
         print_banner(name, lines, in_force, clock)
 
     set_command_target(build_command_target(venue, data_dir))
@@ -193,7 +194,15 @@ def print_banner(
         lines = [*lines, f"  CLOCK            {clock.explain()}"]
         if clock.is_behind:
             state = "has started, but REJECTS NEW ORDERS until you confirm the date"
-    print("\n".join([f"{name} {state}", *lines, "Ctrl-C stops it\n"]), end="", flush=True)
+    heading = f"{name} {state}"
+    if safe_mode is not None or clock is not None:
+        heading = _mark_warning(heading)
+    print("\n".join([heading, *lines, "Ctrl-C stops it\n"]), end="", flush=True)
+
+
+def _mark_warning(line: str) -> str:
+    """Let `journalctl -p warning` find a line of the banner."""
+    return add_priority(line, Priority.WARNING, STDOUT)
 
 
 def run_command(arguments: list[str]) -> int:
