@@ -16,6 +16,7 @@ from typing import BinaryIO
 
 from exchange.hosting.free_space import LimitedFile
 from exchange.records.platform.venue_time import MAX_CLOCK_STEP_NS
+from exchange.runtime.files import list_directory
 from exchange.runtime.remedies import format_command
 from exchange.runtime.times import LogTimeNs, UtcNs
 from exchange.streams.api import HistoryRemovedError, LogError, LogNotFoundError, Progress, ignore_progress
@@ -75,8 +76,8 @@ def locate_sequencer(data_dir: Path, sequencer: str, command_home: str) -> Path:
 
 
 def find_log_directories(data_dir: Path) -> list[Path]:
-    """Return the sequencers' log directories. Raises LogNotFoundError if there is none."""
-    candidates = map(log_directory, [data_dir, *sorted((data_dir / SEQUENCERS).glob("*"))])
+    """Return the sequencers' log directories. Raises LogNotFoundError if there is none, and OSError."""
+    candidates = map(log_directory, [data_dir, *list_directory(data_dir / SEQUENCERS)])
     found = [directory for directory in candidates if directory.is_dir()]
     if not found:
         raise LogNotFoundError(f"{log_directory(data_dir).resolve()}: no venue log found")
@@ -119,7 +120,7 @@ def explain_move(directory: Path) -> str:
 
 def has_pending_loss(data_dir: Path) -> bool:
     """Return whether the next start will record a restore or an accepted loss. Raises OSError."""
-    return any(map(has_accepted_loss, [data_dir, *(data_dir / SEQUENCERS).glob("*")]))
+    return any(map(has_accepted_loss, [data_dir, *list_directory(data_dir / SEQUENCERS)]))
 
 
 def has_data(data_dir: Path, directory: Path) -> bool:
@@ -130,7 +131,7 @@ def has_data(data_dir: Path, directory: Path) -> bool:
 def list_further_sequencers(data_dir: Path) -> set[str]:
     """Return the sequencers, other than that of the command partition, that have run here. Raises OSError."""
     marked = {mark.name.removeprefix(f"{MARK_FILE}-") for mark in data_dir.glob(f"{MARK_FILE}-*") if not mark.suffix}
-    return marked | {directory.name for directory in (data_dir / SEQUENCERS).glob("*") if has_log(directory)}
+    return marked | {directory.name for directory in list_directory(data_dir / SEQUENCERS) if has_log(directory)}
 
 
 def read_stored_id(data_dir: Path) -> str:
@@ -183,13 +184,13 @@ def has_log(directory: Path) -> bool:
     The empty log that a failed start leaves behind does not count: it is only the header of the first segment.
     """
     first = segment_path(directory, 1).name
-    files = log_directory(directory).glob("segment-*")
+    files = list_directory(log_directory(directory), "segment-*")
     return any(file.name != first or file.stat().st_size > SEGMENT_HEADER_SIZE for file in files)
 
 
 def delete_log(directory: Path) -> None:
     """Delete the log in a sequencer's directory, if there is one. Raises OSError."""
-    for file in log_directory(directory).glob("*"):
+    for file in list_directory(log_directory(directory)):
         file.unlink()
 
 

@@ -10,8 +10,10 @@ import time
 from pathlib import Path
 
 from exchange.hosting.local_storage import has_log
+from exchange.runtime.files import check_writable
 from exchange.streams.local.storage.committer import write_file
 from exchange.streams.local.storage.disk import DISK
+from exchange.streams.local.storage.log_reader import log_directory
 
 _NUMBER_FILE = "disk-number"
 
@@ -24,6 +26,13 @@ def explain_unknown_disk(data_dir: Path, committer: str, directory: Path) -> str
     if not has_log(directory):
         return "has no copy of the log"
     return "is not the disk that the venue has last used" if recorded else ""  # release 1.4 wrote no numbers
+
+
+def check_usable_disk(directory: Path) -> None:
+    """Raise OSError unless this user could accept a directory, and keep a log in it. Nothing is changed."""
+    check_writable(directory)
+    check_writable(log_directory(directory))
+    _load_number(directory / _NUMBER_FILE)
 
 
 def accept_disk(data_dir: Path, committer: str, directory: Path) -> None:

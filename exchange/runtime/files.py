@@ -6,6 +6,7 @@ directory, which must be synced too, and so must the name of each directory abov
 
 import errno
 import fcntl
+import fnmatch
 import os
 import stat
 import sys
@@ -66,6 +67,27 @@ def make_directory(path: Path, mode: int = 0o700) -> None:
             # A directory that we may only pass through cannot be opened, and the root of macOS is read-only.
             if error.errno not in (errno.EACCES, errno.EPERM, errno.EROFS):
                 raise
+
+
+def list_directory(directory: Path, pattern: str = "*") -> list[Path]:
+    """Return the entries whose names match a pattern, sorted by name. A missing directory has none. Raises OSError.
+
+    `Path.glob` also finds nothing in a directory that it cannot read, so another user's log would look like no log.
+    """
+    try:
+        names = os.listdir(directory)  # noqa: PTH208 - sorting and matching paths is many times slower
+    except (FileNotFoundError, NotADirectoryError):
+        return []
+    return [directory / name for name in sorted(fnmatch.filter(names, pattern))]
+
+
+def check_writable(directory: Path) -> None:
+    """Raise OSError unless this user can store a file in a directory, or can create that directory. Nothing remains."""
+    if not directory.is_symlink():  # the missing target of a link cannot be created through it
+        directory = directory.resolve()
+    existing = next(filter(os.path.lexists, (directory, *directory.parents)))
+    with tempfile.TemporaryFile(dir=existing, buffering=0) as probe:
+        probe.write(b"\n")  # a full disk may still have room for an empty file
 
 
 def write_private_file(path: Path, text: str, owner: int | None = None) -> None:

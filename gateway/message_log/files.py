@@ -17,6 +17,7 @@ from operator import attrgetter
 from pathlib import Path
 from typing import NamedTuple
 
+from exchange.runtime.files import list_directory
 from exchange.runtime.times import UtcNs
 from gateway.fix.codec.framing import TRAILERS, checksum
 
@@ -63,12 +64,12 @@ def log_directory(gateway_dir: Path, session: str, is_authenticated: bool) -> Pa
 
 def list_sessions(gateway_dir: Path) -> set[str]:
     """Return the sessions that have a log."""
-    return {log.name.partition("~")[0] for log in gateway_dir.glob("*/*")}
+    return {log.name.partition("~")[0] for kind in list_directory(gateway_dir) for log in list_directory(kind)}
 
 
 def list_files(directory: Path) -> list[Path]:
     """Return a log's files, oldest first."""
-    return sorted(directory.glob("[0-9]" * 10 + ".fixlog"))
+    return list_directory(directory, "[0-9]" * 10 + ".fixlog")
 
 
 def read_chunks(path: Path) -> Iterator[Chunk]:

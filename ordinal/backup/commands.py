@@ -10,7 +10,6 @@ import asyncio
 import os
 import time
 from collections.abc import Callable, Collection, Container, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import replace
 from functools import cache, partial
 from pathlib import Path
@@ -43,7 +42,7 @@ from exchange.hosting.second_disk import accept_disk, is_same_disk, retire_disks
 from exchange.hosting.status_client import open_status_client
 from exchange.record_text import time_text
 from exchange.records.platform.epochs import LossAccepted
-from exchange.runtime.files import make_directory
+from exchange.runtime.files import list_directory, make_directory
 from exchange.runtime.operating_system import count_usable_cpus
 from exchange.runtime.reasons import reason_of, system_reason_of
 from exchange.runtime.remedies import format_command
@@ -55,6 +54,7 @@ from exchange.streams.limits import StreamLimits
 from exchange.streams.moving import MOVE_GUIDE
 from exchange.streams.venue_id import explain_other_venue
 from ordinal.admin.attribution import Attribution
+from ordinal.admin.maintenance.disks import find_second_logs, list_unusable_disks
 from ordinal.backup.chain import (
     BackupReport,
     PreviousBackup,
@@ -91,7 +91,6 @@ from ordinal.config.process_plan import (
     RESTORER,
     access_table,
     committer_dir,
-    list_committer_dirs,
     list_sequencer_dirs,
     nats_password,
     run_dir,
@@ -121,11 +120,15 @@ _POLL_S = 0.02
 
 
 class RestoreReport(NamedTuple):
-    """The manifest of a restored backup, what was repaired, and the segments that still have damaged records."""
+    """The manifest of a restored backup, what was repaired, and the segments that still have damaged records.
+
+    `unfilled` has the second disks that the venue will not use until `fill-disk`.
+    """
 
     manifest: Manifest
     notices: list[str]
     damaged: list[Path]
+    unfilled: list[Path]
 
 
 def load_backup(backup: Path, progress: Progress) -> Manifest:
@@ -454,34 +457,58 @@ def restore_backup(
     """
     manifest = load_manifest(backup)
     _check_config(venue, backup, manifest)
+    unusable = _check_second_disks(venue, data_dir)
+    unfilled = []
     with open_restore_source(venue, backup, manifest, progress) as source:
         _check_log(backup, source, manifest, progress)
         if time.time_ns() <= manifest.last_time:  # new ids are derived from the clock
             problem = f"ends at {time_text(manifest.last_time)}, which is ahead of the clock"
             raise UsageError(f"{backup}: {problem}; correct it")
         if venue.jetstream is None:
-            _restore_data_dir(venue, source, data_dir, attribution, progress)
+            unfilled = _restore_data_dir(venue, source, data_dir, unusable, attribution, progress)
         else:
             _restore_cluster(venue, backup, manifest, source, data_dir, attribution, progress)
-    return RestoreReport(manifest, source.notices, [data_dir / name for name in source.damaged])
+    notices = [*source.notices, *(f"warning: {problem}" for problem in unusable.values())]
+    return RestoreReport(manifest, notices, [data_dir / name for name in source.damaged], unfilled)
+
+
+def _check_second_disks(venue: Venue, data_dir: Path) -> dict[str, str]:
+    """Raise UsageError if the venue needs a disk that it cannot write. Return those that it can open without."""
+    unusable = list_unusable_disks(venue, data_dir)
+    for sequencer in venue.processes_running("sequencer"):
+        own = [
+            it.name for it in venue.processes_running("committer") if venue.replicated_sequencer(it) == sequencer.name
+        ]
+        usable_disks = 1 + sum(name not in unusable for name in own)
+        if usable_disks < venue.settle_level:
+            remedy = f"To restore and trade without that disk, set durability.settle_level = {usable_disks}"
+            raise UsageError([*unusable.values(), f"Nothing was changed. {remedy}"])
+    return unusable
 
 
 def _restore_data_dir(
-    venue: Venue, source: RestoreSource, data_dir: Path, attribution: Attribution, progress: Progress
-) -> None:
+    venue: Venue,
+    source: RestoreSource,
+    data_dir: Path,
+    unusable: Container[str],
+    attribution: Attribution,
+    progress: Progress,
+) -> list[Path]:
+    """Restore the logs of one host, and return the second disks that it has not accepted."""
     check_own_log(venue, source.directory)
     check_named_data_dir(venue, data_dir)
     check_outside_backups(data_dir)
     marker = data_dir / RESTORE_MARKER
     sequencers = list_sequencer_dirs(venue, data_dir)
+    second_logs = [directory for directory, is_found in find_second_logs(venue, data_dir).items() if is_found]
     with lock_data_dir(data_dir):
         if not marker.is_file():
             prepare_data_dir(venue, data_dir)
-            _check_no_logs([data_dir, *(data_dir / SEQUENCERS).glob("*")], "move it away, or choose another --data")
+            _check_no_logs([data_dir, *list_directory(data_dir / SEQUENCERS)], "move it away, or choose another --data")
         else:
             _check_only_leftovers(source.directory, data_dir)
         _check_no_logs(
-            list_committer_dirs(venue, data_dir),
+            second_logs,
             "it may be newer than the backup (see ordinal admin accept-loss); to restore anyway, move it away",
         )
         try:
@@ -489,7 +516,7 @@ def _restore_data_dir(
             sync_directories(data_dir)
             _copy_logs(source, data_dir, progress)
             mark_damaged_segments([data_dir / name for name in source.damaged])
-            _accept_second_disks(venue, data_dir)
+            unfilled = _accept_second_disks(venue, data_dir, unusable)
             save_request(data_dir, SafeModeRequest(attribution.who, attribution.why))
             save_accepted_losses(sequencers, LogTimeNs(time.time_ns()), attribution.who, attribution.why)
             sync_directories(data_dir)
@@ -498,15 +525,20 @@ def _restore_data_dir(
         except OSError as error:
             reason = f"{error.filename or data_dir}: {system_reason_of(error)}"
             raise CheckFailedError(f"{reason}; correct that and repeat ordinal restore") from error
+    return unfilled
 
 
-def _accept_second_disks(venue: Venue, data_dir: Path) -> None:
-    """Let the next start copy the restored log to the venue's other disks, if they are mounted."""
+def _accept_second_disks(venue: Venue, data_dir: Path, unusable: Container[str]) -> list[Path]:
+    """Let the next start copy the restored log to the other disks that are mounted. Return the rest. Raises OSError."""
+    unfilled = []
     for committer in venue.processes_running("committer"):
         retire_disks(data_dir, committer.name)  # one that is mounted later would undo the restore
-        with suppress(OSError):  # a new host may lack that disk, and the start then says how to go on without it
-            if not is_same_disk(directory := committer_dir(data_dir, committer), data_dir):
-                accept_disk(data_dir, committer.name, directory)
+        directory = committer_dir(data_dir, committer)
+        if committer.name in unusable or is_same_disk(directory, data_dir):
+            unfilled.append(directory)
+        else:
+            accept_disk(data_dir, committer.name, directory)
+    return unfilled
 
 
 def _restore_cluster(
@@ -581,7 +613,7 @@ def _check_only_leftovers(backup: Path, data_dir: Path) -> None:
 
 
 def _copy_logs(source: RestoreSource, data_dir: Path, progress: Progress) -> None:
-    for directory in (data_dir, *(data_dir / SEQUENCERS).glob("*")):
+    for directory in (data_dir, *list_directory(data_dir / SEQUENCERS)):
         delete_log(directory)  # empty, or left by an interrupted restore
     for count, (name, digest) in enumerate(source.checksums.items(), 1):
         progress("restoring", count, len(source.checksums))

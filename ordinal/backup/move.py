@@ -10,7 +10,7 @@ import os
 import secrets
 import time
 from collections.abc import Iterable, Iterator, Mapping
-from contextlib import closing, contextmanager, nullcontext, suppress
+from contextlib import closing, contextmanager, nullcontext
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -207,9 +207,18 @@ class _Move:
             mover.copy_round(history, _limit_ends(history, None), is_retired=True)
             added = list_start_records(self._old, self._new.venue, history)
             mover.complete(history, added.payloads, time.time_ns())
-        with suppress(OSError):  # or they would return if the venue ever moved back to this directory
-            asyncio.run(PendingCommands(self._old.data_dir).remove(lambda _: True))
-        return added.notices
+        return [*added.notices, *self._remove_pending_commands()]
+
+    def _remove_pending_commands(self) -> list[str]:
+        """Remove the old place's pending commands, which the new log has now. Return a warning if that fails."""
+        pending = PendingCommands(self._old.data_dir)
+        try:
+            asyncio.run(pending.remove(lambda _: True))
+        except OSError as error:
+            problem = f"the old pending commands could not be removed: {system_reason_of(error)}"
+            remedy = f"delete this file, or they apply again if a venue returns to {self._old.data_dir}"
+            return [f"warning: {error.filename or pending.path}: {problem}; {remedy}"]
+        return []
 
     @contextmanager
     def _hold_stopped(self) -> Iterator[None]:

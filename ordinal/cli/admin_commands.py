@@ -585,6 +585,7 @@ def accept_loss_of_log(
     """
     config: Path = context.obj
     attribution = build_attribution(by, why)
+    check_new_disk(config, data)
     become_venue_user(config, data)
     print(accept_loss(load_venue(config), data or default_data_dir(config), attribution))
 

@@ -100,7 +100,7 @@ def restore(
     become_venue_user(config, data, needed=[directory])
     venue, data_dir = load_venue(config, port_base), data or default_data_dir(config)
     with progress_bars() as progress:
-        manifest, notices, damaged = restore_backup(venue, directory, data_dir, attribution, progress)
+        manifest, notices, damaged, unfilled = restore_backup(venue, directory, data_dir, attribution, progress)
     for notice in (*notices, *list_shared_disks(venue, data_dir)):
         print_notice(notice)
     try:
@@ -114,6 +114,8 @@ def restore(
     changed = list_changed_files(venue, manifest)
     for file in changed:
         print(f"{file} has changed since the backup; the earlier one is in {directory / CONFIG_DIR}")
+    for disk in unfilled:
+        print_notice(_explain_unfilled(disk, is_needed=venue.settle_level > 1))
     if damaged:
         raise NotProvedError(map(_explain_damage, damaged))
 
@@ -157,6 +159,11 @@ def move(
     for notice in list_shared_disks(new.venue, new.data_dir):
         print_notice(notice)
     print(*lines, sep="\n")
+
+
+def _explain_unfilled(disk: Path, *, is_needed: bool) -> str:
+    effect = "ONE STEP REMAINS: the venue needs" if is_needed else "warning: the log has no copy on"
+    return f"{effect} its second disk, {disk}. Once that is mounted, run: {format_command('admin', 'fill-disk')}"
 
 
 def _explain_damage(segment: Path) -> str:

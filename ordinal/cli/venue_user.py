@@ -60,7 +60,8 @@ def check_new_disk(config: Path, data: Path | None) -> None:
     if os.geteuid() != _ROOT or not config.exists() or (uid := config.stat().st_uid) == _ROOT:
         return
     data_dir = data or default_data_dir(config)
-    if _find_owner(data_dir).st_uid == _ROOT:
+    has_started_here = os.path.exists(deployment_path(data_dir))  # noqa: PTH110 - Path.exists raises on a broken disk
+    if _find_owner(data_dir).st_uid == _ROOT and not has_started_here:
         name = name_unix_user(uid).replace(":", " ")
         command = f"install -d -o {name.removeprefix('user ')} -m 700 {shlex.quote(str(data_dir))}"
         remedy = f"run `{command}` or, if the venue runs as root, give root the config"

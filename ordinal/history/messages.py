@@ -8,6 +8,7 @@ from functools import cache
 from pathlib import Path
 
 from exchange.record_text import time_text
+from exchange.runtime.files import list_directory
 from exchange.telemetry.status import GatewayStatus, find_part
 from exchange.telemetry.status_socket import fetch_status
 from gateway.fix.dictionary.tags import (
@@ -60,7 +61,7 @@ async def find_gateway_logs(venue: Venue, data_dir: Path, session: str) -> tuple
         notices += [f"{gateway.name} {notice}" for path in sockets if (notice := await _wait_written(path))]
         if gateway.node is not None and not any(path.with_suffix(".json").exists() for path in sockets):
             elsewhere.append(f"{gateway.name} keeps its message log on node {gateway.node}; run this command there")
-    directories = [directory for root in roots for directory in sorted(logs_directory(root).glob("*"))]
+    directories = [directory for root in roots for directory in list_directory(logs_directory(root))]
     if session != UNIDENTIFIED and not any(session in list_sessions(each) for each in directories):
         entities = await asyncio.to_thread(find_entities, venue, data_dir)
         if session not in (names := [entry.comp_id for entry in entities.sessions]):

@@ -16,7 +16,6 @@ from exchange.hosting.local_storage import (
     explain_move,
     find_log_directories,
     has_data,
-    has_log,
     list_further_sequencers,
 )
 from exchange.hosting.pending_commands import PendingCommands
@@ -28,6 +27,7 @@ from exchange.runtime.remedies import format_command
 from exchange.streams.address import JETSTREAM
 from exchange.streams.api import LogError, LogNotFoundError
 from exchange.streams.moving import MOVE_GUIDE
+from ordinal.admin.maintenance.disks import find_second_logs
 from ordinal.config.deployment import deployment_path, encode_deployment, resolve_deployment, sign_in_path
 from ordinal.config.location import read_venue_key
 from ordinal.config.process_plan import (
@@ -147,11 +147,16 @@ def prepare_start(venue: Venue, data: Path | None, node: str | None = None) -> P
 
 def _check_not_moved(venue: Venue, data_dir: Path) -> None:
     """Raise UsageError if a move has retired a log of one host, or is still filling it. Raises OSError."""
-    for directory in (*list_sequencer_dirs(venue, data_dir), *list_committer_dirs(venue, data_dir)):
+    second_disks = list_committer_dirs(venue, data_dir)
+    for directory in (*list_sequencer_dirs(venue, data_dir), *second_disks):
         try:
             reason = explain_move(directory.resolve())
         except LogError as error:
             reason = str(error)
+        except OSError:
+            if directory not in second_disks:
+                raise
+            continue  # its committer reports that, and the venue may open without it, so the other checks must run
         if reason:
             raise UsageError(reason)
 
@@ -224,10 +229,8 @@ def create_venue(venue: Venue, data: Path | None) -> Path:
 
 
 def _check_no_copy_survives(venue: Venue, data_dir: Path) -> None:
-    """Raise UsageError if a second disk has a log. A start would recover it, but without safe mode. Raises OSError."""
-    # A path such as `data/../second` cannot be opened while `data` is missing.
-    directories = (directory.resolve() for directory in list_committer_dirs(venue, data_dir))
-    if copies := [directory for directory in directories if has_log(directory)]:
+    """Raise UsageError if a second disk has a log. A start would recover it, but without safe mode."""
+    if copies := [directory.resolve() for directory, is_found in find_second_logs(venue, data_dir).items() if is_found]:
         raise UsageError(
             f"{copies[0]}: has a copy of a log, so nothing was changed; mount the first disk, or if that is lost, run "
             f"`{format_command('admin', 'fill-disk')}`. For a new venue, move the copy away first"

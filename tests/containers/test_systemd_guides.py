@@ -195,6 +195,66 @@ def test_root_adds_a_disk_upgrades_and_repairs_without_leaving_files_of_its_own(
     ]
 
 
+def test_restore_needs_a_second_disk_that_the_venue_can_write(tmp_path: Path) -> None:
+    (key,) = Guide("docs/venue/storage.md").take("Add a second disk", "toml")
+    restore, _ = (
+        it.replace(EXAMPLE_NAME, "first") for it in Guide("docs/venue/backup.md").take("Restore a backup", "bash")
+    )
+    output = run_as_root(
+        tmp_path,
+        f"""
+        {create_venue()}
+        echo '{key}' >> /etc/ordinal/venue.toml
+        second=/var/lib/ordinal-second backup=/var/backups/ordinal/first
+        install -d -o ordinal /var/backups/ordinal
+        mkdir $second; mount -t tmpfs -o uid=ordinal tmpfs $second
+        systemctl start ordinal > /dev/null
+        ordinal backup $backup > /dev/null
+        {{ {restore} }} > restored
+        grep history restored
+        systemctl stop ordinal
+
+        attempt() {{ ordinal "$@" > /dev/null 2> error || echo "exit code $?"; head -n 1 error | cut -d ';' -f 1; }}
+        attempt_restore() {{ attempt restore $backup; ls -A /var/lib/ordinal; }}
+        mv /var/lib/ordinal /var/lib/lost; install -d -o ordinal /var/lib/ordinal
+        echo 'a log that only root can read:'
+        chown root $second/log
+        attempt create
+        attempt admin accept-loss --why test
+        echo 'read-only:'
+        chown ordinal $second/log; mount -o remount,ro $second
+        attempt admin fill-disk
+        attempt_restore
+        echo 'not mounted, and so like a new disk of root:'
+        umount $second
+        attempt_restore
+        echo 'missing:'
+        rmdir $second
+        attempt_restore
+        echo 'not needed:'
+        echo 'settle_level = 1' >> /etc/ordinal/venue.toml
+        attempt restore $backup
+        systemctl start ordinal
+        """,
+    )
+    unreadable = "/var/lib/ordinal-second: may have the latest records, but cannot be read: Permission denied"
+    unwritable = "/var/lib/ordinal-second: user ordinal cannot write to this second disk: "
+    assert output == [
+        "  history          continued from the log in this directory",
+        "a log that only root can read:",
+        *("exit code 2", unreadable) * 2,
+        "read-only:",
+        *("exit code 2", f"{unwritable}Read-only file system") * 2,
+        "not mounted, and so like a new disk of root:",
+        *("exit code 2", f"{unwritable}Permission denied"),
+        "missing:",
+        *("exit code 2", f"{unwritable}Permission denied"),
+        "not needed:",
+        f"warning: {unwritable}Permission denied",
+        "  history          continued from the log in this directory",
+    ]
+
+
 def list_commands(file: str, key: str) -> str:
     """Return the commands that a unit's file has under a key, as one line for a shell."""
     return " && ".join(re.findall(rf"^{key}=(.+)$", (ROOT / "config/systemd" / file).read_text(), re.MULTILINE))
@@ -205,6 +265,7 @@ def test_config_of_init_runs_as_a_node_under_the_units(tmp_path: Path) -> None:
     prepare, start, reload = (
         list_commands("ordinal-nats.service", f"Exec{it}") for it in ("StartPre", "Start", "Reload")
     )
+    start = start.removesuffix(" --syslog")  # there is no journald here
     output = run_as_root(
         tmp_path,
         f"""

@@ -122,7 +122,8 @@ async def test_empty_second_disk_is_filled_only_when_asked(scratch: Path) -> Non
     assert run_on(folder, "backup", str(scratch / "backup"))[0] == 0
     (folder / "data").rename(scratch / "lost")
     second.rename(scratch / "not mounted")
-    assert run_on(folder, "restore", str(scratch / "backup"))[0] == 0
+    code, output = run_on(folder, "restore", str(scratch / "backup"))
+    assert (code, f"ONE STEP REMAINS: the venue needs its second disk, {second}. " in output) == (0, True)
     assert f"{second}: has no copy of the log" in read_refusal(folder)[1]
     (scratch / "not mounted").rename(second)
     assert f"{second}: is not the disk that the venue has last used" in read_refusal(folder)[1]

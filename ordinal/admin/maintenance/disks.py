@@ -1,10 +1,16 @@
-"""`ordinal admin fill-disk`, which lets a venue copy its log to a new disk, but never begin an empty log."""
+"""`ordinal admin fill-disk`, and what the other commands that repair a venue check of its second disks.
 
+`fill-disk` lets a venue copy its log to a new disk, but never begin an empty log.
+"""
+
+import os
+import shlex
 from pathlib import Path
 
 from exchange.hosting.local_storage import has_data, has_log, note_log_has_existed, read_stored_id
 from exchange.hosting.safe_mode_request import SafeModeRequest, save_request
-from exchange.hosting.second_disk import accept_disk, explain_unknown_disk, is_same_disk
+from exchange.hosting.second_disk import accept_disk, check_usable_disk, explain_unknown_disk, is_same_disk
+from exchange.runtime.operating_system import name_unix_user
 from exchange.runtime.reasons import system_reason_of
 from exchange.streams.venue_id import explain_other_venue
 from ordinal.admin.attribution import Attribution
@@ -20,6 +26,8 @@ def fill_disks(venue: Venue, data_dir: Path, attribution: Attribution) -> list[s
     """
     if not venue.processes_running("committer"):
         raise UsageError(f"{venue.file}: durability.second_disk: missing; allowed: a directory on another disk")
+    if problems := list_unusable_disks(venue, data_dir):
+        raise UsageError([*problems.values(), "Nothing was changed"])
     try:
         return _fill_disks(venue, data_dir, attribution)
     except OSError as error:
@@ -51,6 +59,43 @@ def _fill_disks(venue: Venue, data_dir: Path, attribution: Attribution) -> list[
             lines.append(f"{directory}: is in use already")
         accept_disk(data_dir, committer.name, directory)
     return lines
+
+
+def list_unusable_disks(venue: Venue, data_dir: Path) -> dict[str, str]:
+    """Return the committers whose directories this user cannot write, each with the reason and its remedy."""
+    problems = {}
+    for committer in venue.processes_running("committer"):
+        directory = committer_dir(data_dir, committer)
+        try:
+            check_usable_disk(directory)
+        except OSError as error:
+            problems[committer.name] = _explain_unusable(directory, error)
+    return problems
+
+
+def _explain_unusable(directory: Path, error: OSError) -> str:
+    user, path = name_unix_user(os.geteuid()).removeprefix("user:"), shlex.quote(os.path.realpath(directory))
+    if not isinstance(error, PermissionError | FileNotFoundError):
+        remedy = "mount the disk for writing, and free or repair it"
+    elif os.path.exists(directory):  # noqa: PTH110 - Path.exists raises for an unreadable directory
+        remedy = f"check that the disk is mounted, and as root, run `chown -R {user} {path}`"
+    else:
+        remedy = f"mount the disk, and as root, run `install -d -o {user} -m 700 {path}`"
+    return f"{directory}: user {user} cannot write to this second disk: {system_reason_of(error)}; {remedy}"
+
+
+def find_second_logs(venue: Venue, data_dir: Path) -> dict[Path, bool]:
+    """Return whether each second disk has a log. Raises UsageError if one cannot be read, because it may have one."""
+    found = {}
+    for directory in list_committer_dirs(venue, data_dir):
+        try:
+            # A path such as `data/../second` cannot be opened while `data` is missing.
+            found[directory] = has_log(directory.resolve())
+        except OSError as error:
+            problem = f"may have the latest records, but cannot be read: {system_reason_of(error)}"
+            remedy = "give its files to the venue's user or, if the disk is broken, unmount it"
+            raise UsageError(f"{directory}: {problem}; {remedy}") from error
+    return found
 
 
 def list_shared_disks(venue: Venue, data_dir: Path) -> list[str]:

@@ -12,8 +12,10 @@ from exchange.hosting.local_storage import (
     save_accepted_losses,
 )
 from exchange.hosting.safe_mode_request import SafeModeRequest, save_request
+from exchange.runtime.remedies import format_command
 from exchange.runtime.times import LogTimeNs
 from ordinal.admin.attribution import Attribution
+from ordinal.admin.maintenance.disks import find_second_logs
 from ordinal.config.process_plan import list_sequencer_dirs, run_dir
 from ordinal.config.venue import Venue
 from ordinal.errors import UnreachableError, UsageError
@@ -52,9 +54,14 @@ def accept_loss(venue: Venue, data_dir: Path, attribution: Attribution) -> str:
         # The derived records would keep their stream positions, so new reports could not be published there.
         problem = f"{_name_logs(lost)}: lost, but {_name_logs(intact)} has records derived from it"
         raise UsageError(f"{problem}; restore a backup, or move every log away")
+    without_log = [directory for directory, is_found in find_second_logs(venue, data_dir).items() if not is_found]
     save_request(data_dir, SafeModeRequest(attribution.who, attribution.why))  # first, so that no loss is without it
     save_accepted_losses(directories, LogTimeNs(time.time_ns()), attribution.who, attribution.why)
-    return f"loss accepted: the next start on {data_dir.resolve()} will use the longest remaining log, in safe mode"
+    outcome = f"loss accepted: the next start on {data_dir.resolve()} will use the longest remaining log, in safe mode"
+    remedy = (
+        f"if it has survived, mount it before the start; if it is new, run `{format_command('admin', 'fill-disk')}`"
+    )
+    return "\n".join([outcome, *(f"warning: {disk}: this second disk has no log; {remedy}" for disk in without_log)])
 
 
 def _may_have_run(data_dir: Path) -> bool:

@@ -64,6 +64,15 @@ def test_backup_is_private_and_has_no_preallocated_space(ordinal: Command) -> No
     )  # fmt: skip
 
 
+def test_restore_changes_nothing_if_it_cannot_write_to_the_second_disk(ordinal: Command, tmp_path: Path) -> None:
+    Path("second").symlink_to("unmounted/venue")
+    write_demo(tmp_path, ("settle_level = 1", f'second_disk = "{tmp_path}/second"'))
+    code, output = ordinal(*RESTORE)
+    assert (code, Path("restored").exists()) == (2, False)
+    assert "cannot write to this second disk: No such file or directory; mount the disk" in output
+    assert output.endswith("To restore and trade without that disk, set durability.settle_level = 1\n")
+
+
 def test_audit_needs_only_the_backup_and_does_not_change_it(ordinal: Command, tmp_path: Path) -> None:
     Path("secrets").mkdir()
     write_demo(tmp_path, ('"demo.credentials.toml"', f'"{tmp_path}/secrets/demo.credentials.toml"'))

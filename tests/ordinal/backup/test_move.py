@@ -1,14 +1,18 @@
 """Moves between two data directories, which need no server. The golden logs stand for a venue at several ages."""
 
+import errno
 import shutil
 from pathlib import Path
 
 import pytest
 
 from exchange.hosting.engine import open_local_history
+from exchange.hosting.pending_commands import PendingCommands
 from exchange.hosting.safe_mode_request import SafeModeRequest, save_request
 from exchange.records.positions import Position
-from exchange.streams.api import HistoryRemovedError
+from exchange.streams.api import HistoryRemovedError, ignore_progress
+from ordinal.backup.move import move_venue
+from ordinal.config.deployment import Deployment
 from ordinal.config.loader import load_venue
 from ordinal.supervisor.data_directory import write_deployment
 from tests.golden.releases.recorder import RELEASES, copy_as_data, unpack
@@ -45,6 +49,17 @@ def test_a_prepared_copy_cannot_open_and_the_old_venue_is_untouched(old: Place) 
     assert {path: path.read_bytes() for path in old.data.glob("log/*")} == before
     for command in (["run"], ["backup", str(old.data.with_name("backup"))], ["audit"]):
         assert "is being filled by a move, which is not complete; repeat ordinal move" in new.run(*command).stderr
+
+
+def test_old_pending_commands_that_cannot_be_removed_are_reported(old: Place, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def fail(*_: object) -> None:
+        raise OSError(errno.EROFS, "Read-only file system")
+
+    monkeypatch.setattr(PendingCommands, "remove", fail)
+    deployments = (Deployment(load_venue(it.config, it.port_base), it.data) for it in (old, old.as_host("new")))
+    warning, outcome, *_ = move_venue(*deployments, ignore_progress)
+    assert "the old pending commands could not be removed: Read-only file system; delete this file" in warning
+    assert outcome.startswith("the venue has moved")
 
 
 def test_a_venue_moves_once(old: Place) -> None:

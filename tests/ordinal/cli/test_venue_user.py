@@ -62,7 +62,14 @@ def test_link_to_a_file_of_roots_does_not_keep_root(folder: Path) -> None:
     assert run(folder, "create venue/venue.toml")[1].startswith(f"continuing as user {USER}")
 
 
-@pytest.mark.parametrize("command", ["restore venue/venue.toml backup", "admin venue/venue.toml fill-disk"])
+@pytest.mark.parametrize(
+    "command",
+    [
+        "restore venue/venue.toml backup",
+        "admin venue/venue.toml fill-disk",
+        "admin venue/venue.toml accept-loss --why x",
+    ],
+)
 def test_new_disk_of_roots_is_not_filled_for_another_users_venue(folder: Path, command: str) -> None:
     assert run(folder, "init venue")[0] == 0
     (folder / "disk").mkdir()

@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from exchange.runtime.files import make_directory, sync_directory
+from exchange.runtime.files import list_directory, make_directory, sync_directory
 from exchange.runtime.operating_system import sync_data
 
 
@@ -123,7 +123,7 @@ class Disk:
 
     def files(self, directory: Path, pattern: str) -> list[Path]:
         """List the files that match `pattern`, sorted by name."""
-        return sorted(directory.glob(pattern), key=str)  # comparing paths is many times slower
+        return list_directory(directory, pattern)
 
     def size(self, path: Path) -> int:
         """Return a file's size in bytes."""
