@@ -777,8 +777,10 @@ async def test_only_the_members_of_a_demo_keep_the_operators_tabs(page: Page, tr
     await page.keyboard.press("Enter")
     await expect(page.locator(".ticket header")).to_contain_text("BOLT")
     await expect(tabs).to_have_text(["Market", "Pipeline"])
+    await page.locator("#user").click()
+    await page.get_by_role("button", name="Sign out").click()
+    await expect(tabs).to_have_text(every_tab)
     traded.venue.output("admin", "token", "revoke", "own")
-    await page.goto("about:blank")
 
 
 async def test_statement_that_failed_can_be_tried_again(
