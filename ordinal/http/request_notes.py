@@ -31,11 +31,12 @@ def note_secret(request: web.Request, secret: str) -> None:
     if (name := trail.find_name(token_hash) if token is None else token.name) is None:
         return
     connection = get_connection(request)
-    proxy = None if connection.peer_address == request.remote else connection.peer_address
+    peer = request.remote or connection.peer_address  # aiohttp has none if the client has already reset the connection
+    proxy = None if peer == connection.peer_address else connection.peer_address
     caller = request[_CALLER] = Caller(
         who=f"token:{name}",
         token_hash=token_hash,
-        peer=request.remote,
+        peer=peer,
         proxy=proxy,
         port=connection.table.port,
         is_member=token is not None and token.participant is not None,

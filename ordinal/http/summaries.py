@@ -40,9 +40,10 @@ def summarize_path(path: str, is_secret: IsSecret) -> str:
 
 def summarize_json(body: bytes, is_secret: IsSecret) -> str:
     """Return the values that show what a body means, such as `type=deposit account=ACME amount=10 asset=USD`."""
-    if len(body) > TRAIL_BODY_BYTES:
-        return f"bytes={len(body)}"
     try:
+        # Measured without its white space, with which a client could otherwise hide any request.
+        if len(body) > TRAIL_BODY_BYTES and len(msgspec.json.format(body, indent=-1)) > TRAIL_BODY_BYTES:
+            return f"bytes={len(body)}"
         document = msgspec.json.decode(body)
     except (ValueError, msgspec.DecodeError, RecursionError):
         return ""

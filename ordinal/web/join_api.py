@@ -91,11 +91,13 @@ class JoinApi:
             raise ApiError("invalid_request", reason_of(error)) from error
         token = generate_token() if body.retry_key is None else derive_token(f"{body.retry_key} {name}")
         applicant = Applicant(normalize_code(body.code), name, hash_token(token))
-        if not self._is_repeated(applicant):
+        if not (is_repeated := self._is_repeated(applicant)):
             await self._check_code(request, applicant.code)
         renew_connection(request, is_protected=True)  # a flood from the same address must not evict it
         participant = await self._find_participant(applicant)
         self._monitor.on_member_seen(participant, request.remote or "")
+        if not is_repeated:
+            log.info("member joined", participant=participant, peer=request.remote)
         return Joined(participant, token)
 
     def _is_repeated(self, applicant: Applicant) -> bool:

@@ -653,15 +653,20 @@ async def revoke_token(context: Context, parameters: ByName, body: Command) -> R
 
 
 def _warn_of_descendants(context: Context, token: str) -> list[str]:
-    """Return the lines that name the valid tokens that a token has made. If it was stolen, they are the thief's."""
-    log = context.writer.log
-    if context.is_onboarding or not (names := log.token_authors.list_descendants(token)):
+    """Return the lines that name the tokens that a token has made. If it was stolen, they are the thief's."""
+    if context.is_onboarding:
         return []
-    lines = [f"WARNING: these tokens stay valid, and {token} has created or changed them, directly or through others:"]
+    log, lines = context.writer.log, []
+    if names := log.token_authors.list_descendants(token):
+        lines.append(
+            f"WARNING: these tokens stay valid, and {token} has created or changed them, directly or through others:"
+        )
     for name in sorted(names, key=lambda each: log.state.tokens[each].token.participant is not None):  # staff first
         history = log.token_authors.valid[name]
         line = f"{name}: {log.state.tokens[name].token.role}, created by {history.creation.who}"
         lines.append(line if history.change is None else f"{line}, last changed by {history.change.who}")
+    if revoked := log.token_authors.list_revoked_descendants(token):
+        lines.append(f"WARNING: {token} is also behind these tokens, which are revoked already: {', '.join(revoked)}")
     return lines
 
 

@@ -61,7 +61,17 @@ class TokenAuthors:
         return [edit for edit in edits if edit is not None and edit.time is None]
 
     def list_descendants(self, name: str) -> list[str]:
-        """Return the valid tokens that a token has created or changed, directly or through any chain of others.
+        """Return the valid tokens that a token has created or changed, directly or through any chain of others."""
+        reached = self._trace(name)
+        return [other for other, history in self.valid.items() if history.token_hash in reached and other != name]
+
+    def list_revoked_descendants(self, name: str) -> list[str]:
+        """Return the names of such tokens that have been revoked or replaced since. What they did still stands."""
+        revoked = self._trace(name) - {history.token_hash for history in self.valid.values()}
+        return [other for other, hashes in self._hashes.items() if not revoked.isdisjoint(hashes) and other != name]
+
+    def _trace(self, name: str) -> set[str]:
+        """Return the hashes of a token and of its descendants.
 
         Earlier tokens with that name count too. A thief could otherwise cover a chain by replacing the stolen token.
         """
@@ -69,7 +79,7 @@ class TokenAuthors:
         for grant in self._grants:
             if grant.author_hash in reached:
                 reached.add(grant.token_hash)
-        return [other for other, history in self.valid.items() if history.token_hash in reached and other != name]
+        return reached
 
     def _set(self, record: TokenSet, edit: Edit) -> None:
         if (author_hash := self._find_hash(record.who)) is not None:

@@ -144,6 +144,10 @@ def test_a_summary_has_only_listed_keys_and_quotes_hostile_text(body: object, su
     assert summarize_json(json.dumps(body).encode(), lambda _: False) == summary
 
 
+def test_padding_hides_no_value() -> None:
+    assert summarize_json(b'{"amount": "5"' + b" " * 70_000 + b"}", lambda _: False) == "amount=5"
+
+
 @pytest.mark.parametrize("body", [b"[" * 60_000, b'{"name": "\xff"}', b'{"name": "\\ud800"}', b'{"amount": 1e999}'])
 def test_a_malformed_body_has_no_summary(body: bytes) -> None:
     assert summarize_json(body, lambda _: False) == ""

@@ -606,6 +606,7 @@ async def test_revocation_names_every_valid_token_that_descends_from_the_revoked
             "WARNING: these tokens stay valid, and ops has created or changed them, directly or through others:",
             "desk: treasury, created by user:ana, last changed by token:ops",
             "hidden: administrator, created by token:link",
+            "WARNING: ops is also behind these tokens, which are revoked already: link",
         ]
         assert (await ana.revoke_token("ops")).message.split("\n") == ["token ops revoked", *warning]
         with pytest.raises(ApiError, match="no token ops") as again:
