@@ -157,13 +157,13 @@ tests:
   - name: a monitor that is cut off does not blame the other nodes, unless all are cut off
     interval: 1m
     input_series:
-      - series: 'ordinal_health{job="ordinal",instance="m1",status="ok"}'
-        values: '0x6'
+      - series: 'ordinal_check{job="ordinal",instance="m1",check="command",condition="connected"}'
+        values: '1 1 1 0x3'
       - series: 'ordinal_problem{job="ordinal",instance="m1",check="node n3",code="NODE_DOWN"}'
         values: '1 1 1 stale'
       - series: 'ordinal_problem{job="ordinal",instance="m1",check="jetstream",code="NO_LEADER"}'
         values: '_ _ _ 1x3'
-      - series: 'ordinal_health{job="ordinal",instance="m3",status="ok"}'
+      - series: 'ordinal_check{job="ordinal",instance="m3",check="command",condition="connected"}'
         values: '0x6'
       - series: 'ordinal_problem{job="ordinal",instance="m3",check="node n1",code="NODE_DOWN"}'
         values: '1 1 1 stale'
@@ -533,6 +533,34 @@ tests:
               summary: "A drop copy has left a report unread for more than a minute."
               runbook: docs/venue/monitoring.md#ordinaldropcopyunread
       - {alertname: OrdinalDropCopyUnread, eval_time: 8m30s, exp_alerts: []}
+
+  - name: while trading has stopped, no alert for an unread drop copy begins, but an earlier one continues
+    interval: 1m
+    input_series:
+      - series: 'ordinal_health{job="ordinal",instance="m",status="failed"}'
+        values: '0 0 1x3 0x5'
+      - series: 'ordinal_problem_rank{job="ordinal",instance="m",check="sequencer",code="DISK_FULL"}'
+        values: '_ _ 1x3 stale'
+      - series: 'ordinal_drop_copy_unread_seconds{job="ordinal",instance="m"}'
+        values: '0 0 20+60x3 0x5'
+      - series: 'ordinal_health{job="ordinal-earlier",instance="m",status="failed"}'
+        values: '0 0 1x9'
+      - series: 'ordinal_problem_rank{job="ordinal-earlier",instance="m",check="sequencer",code="DISK_FULL"}'
+        values: '_ _ 1x9'
+      - series: 'ordinal_drop_copy_unread_seconds{job="ordinal-earlier",instance="m"}'
+        values: '70+60x11'
+      - series: 'ordinal_health{job="ordinal-trading",instance="m",status="failed"}'
+        values: '1x11'
+      - series: 'ordinal_problem_rank{job="ordinal-trading",instance="m",check="sequencer log",code="LOG_DAMAGED"}'
+        values: '2x11'
+      - series: 'ordinal_drop_copy_unread_seconds{job="ordinal-trading",instance="m"}'
+        values: '0 0 20+60x9'
+    promql_expr_test:
+      - expr: count by (job) (last_over_time(ALERTS{alertname="OrdinalDropCopyUnread", alertstate="firing"}[6m]))
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{job="ordinal-earlier"}', value: 1}
+          - {labels: '{job="ordinal-trading"}', value: 1}
 
   - name: the first rejected report gives one alert, also in a new series, and an old one gives none after a gap
     interval: 1m

@@ -25,18 +25,26 @@ groups:
           runbook: docs/venue/monitoring.md#ordinalmonitormissing
 
       # The causes are in the summary, not in labels, so that a cause that keeps changing does not restart the wait.
+      # They have the order of `ordinal status`. A monitor of release 1.5 exports no ranks.
       - alert: OrdinalFailed
         expr: min by (job) (ordinal_health{status="failed"}) == 1
         for: 30s
         labels: {severity: critical}
         annotations:
           summary: >-
-            {{ $causes := printf "max by (check, code) (ordinal_problem{job=%q})" $labels.job | query -}}
+            {{ $ranks := printf "ordinal_problem_rank{job=%q} or 9 * ordinal_problem{job=%q}" $labels.job $labels.job -}}
+            {{ $causes := printf "count_values by (check, code) ('rank', min by (check, code) (%s))" $ranks | query -}}
             The health of {{ $labels.job }} is failed
-            {{- range $index, $cause := $causes | sortByLabel "code" | sortByLabel "check" }}
+            {{- range $index, $cause := $causes | sortByLabel "code" | sortByLabel "check" | sortByLabel "rank" }}
             {{- if $index }},{{ else }}:{{ end }} {{ $cause.Labels.check }} reports {{ $cause.Labels.code }}
             {{- end }}.
           runbook: docs/venue/monitoring.md#ordinalfailed
+
+      # Exists while no member can trade, and for a minute afterwards. The alerts that this would cause do not begin then.
+      - record: job:ordinal_trading_stopped
+        expr: |
+          min by (job) (max_over_time(ordinal_health{status="failed"}[1m])) == 1
+          and min by (job) (min_over_time(ordinal_problem_rank[1m])) == 1
 
       # One alert for each cause, except the three that have alerts of their own.
       # With last_over_time, neither a fault that comes and goes nor a restart of the monitor restarts the wait.
@@ -49,8 +57,8 @@ groups:
               or last_over_time(ordinal_problem{code!~"SAFE_MODE|STORE_FAULT|BAND_BLOCKS_TRADING"}[30s])
             )
             unless on (job, instance) (
-              ordinal_problem{code="NO_LEADER"}
-              and on (job) (ordinal_health unless on (job, instance) ordinal_problem{code="NO_LEADER"})
+              ordinal_check{check="command", condition="connected"} == 0
+              and on (job) ordinal_check{check="command", condition="connected"} == 1
             )
           )
         for: 2m
@@ -132,7 +140,9 @@ groups:
           runbook: docs/venue/monitoring.md#ordinalslowsync
 
       - alert: OrdinalHighOrderLatency
-        expr: max by (job, gateway) (histogram_quantile(0.99, rate(ordinal_order_latency_seconds_bucket[5m]))) > 0.1
+        expr: |
+          max by (job, gateway) (histogram_quantile(0.99, rate(ordinal_order_latency_seconds_bucket[5m]))) > 0.1
+          unless on (job) job:ordinal_trading_stopped
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -149,6 +159,7 @@ groups:
             sum by (job, instance, code) (rate(ordinal_rejects_total[5m]))
             / on (job, instance) group_left sum by (job, instance) (rate(ordinal_orders_total[5m]))
           ) > 0.2
+          unless on (job) job:ordinal_trading_stopped
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -206,16 +217,22 @@ groups:
       # A scrape without a token has no series by session. The second part then gives one alert without a name.
       # The wait lets a client that has just logged on acknowledge an old backlog.
       # While the age is not measured, the last one counts. Otherwise a restart of the venue would resolve the alert.
+      # No client can read while trading has stopped, so the alert does not begin then, but one that has begun continues.
       - alert: OrdinalDropCopyUnread
         expr: |
           (
-            max by (job, session) (ordinal_session_drop_copy_unread_seconds)
-            or max by (job, session) (last_over_time(ordinal_session_drop_copy_unread_seconds[5m]))
-          ) > 60
-          or on (job) (
-            max by (job) (ordinal_drop_copy_unread_seconds)
-            or max by (job) (last_over_time(ordinal_drop_copy_unread_seconds[5m]))
-          ) > 60
+            (
+              max by (job, session) (ordinal_session_drop_copy_unread_seconds)
+              or max by (job, session) (last_over_time(ordinal_session_drop_copy_unread_seconds[5m]))
+            ) > 60
+            or on (job) (
+              max by (job) (ordinal_drop_copy_unread_seconds)
+              or max by (job) (last_over_time(ordinal_drop_copy_unread_seconds[5m]))
+            ) > 60
+          )
+          unless on (job) (
+            job:ordinal_trading_stopped unless on (job) ALERTS{alertname="OrdinalDropCopyUnread", alertstate="firing"}
+          )
         for: 30s
         labels: {severity: critical}
         annotations:

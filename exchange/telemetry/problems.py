@@ -73,6 +73,7 @@ class Condition(Flag):
     CONNECTED = auto()
     CAUGHT_UP = auto()
     CURRENT = auto()
+    ALIVE = CONNECTED | CURRENT
     PROGRESS = CAUGHT_UP | CURRENT
     ALL = CONNECTED | CAUGHT_UP | CURRENT
 
@@ -113,7 +114,7 @@ class Finding(Struct, frozen=True):
     @property
     def alive(self) -> bool:
         """Whether the component is working, even if it lags."""
-        return self.meets(Condition.CONNECTED) and self.meets(Condition.CURRENT)
+        return self.meets(Condition.ALIVE)
 
     def to_check(self) -> Check:
         """Return the check as health shows it."""

@@ -604,6 +604,8 @@ class ChildStatus(Struct):
     last_death: str | None
     """The exit code or signal of the last one, as text."""
     roles: tuple[str, ...] = ()
+    last_error: str = ""
+    """The error that the process logged before that exit, if any."""
 
 
 class NodeStatus(ProcessStatus, tag="node"):
@@ -654,10 +656,13 @@ class StateDifference(Struct, frozen=True):
 
 
 class Cause(Struct, frozen=True):
-    """A problem that is no mere symptom of another. `check` names a check, or what several checks have in common."""
+    """A problem that is no consequence of another. `check` names a check, or what several checks have in common."""
 
     check: str
     code: str
+    rank: int = 0
+    """From 1, which stops trading, to 5, which only warns. Release 1.5 reports neither this nor `reason`."""
+    reason: str = ""
 
 
 class Health(Struct, frozen=True):
@@ -667,6 +672,7 @@ class Health(Struct, frozen=True):
     checks: tuple[Check, ...]
     state_differences: tuple[StateDifference, ...] = ()
     causes: tuple[Cause, ...] = ()
+    """The most urgent first."""
 
 
 class ValidToken(Struct, frozen=True):
@@ -708,6 +714,8 @@ class MonitorStatus(HttpServerStatus, tag="monitor"):
     health: Health
     safe_mode: SafeModeStatus | None = None
     announced_results: list[AnnouncedResult] = []
+    last_backup: UtcNs = 0
+    """When the last backup was completed, or 0 if the monitor knows of none."""
 
 
 ServiceStatus = (

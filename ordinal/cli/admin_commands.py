@@ -529,7 +529,7 @@ async def activate_version(
     admin: AdminClient,
     kind: Annotated[str, typer.Argument(metavar="KIND", help="A decoder kind, such as matcher.")],
     partition: Annotated[str, typer.Argument(metavar="PARTITION", help="The symbol partition that it reads.")],
-    version: Annotated[str, typer.Option(help="The installed version, as shown by `ordinal status`.")],
+    version: Annotated[str, typer.Option(help="The installed version, as shown by `ordinal status --all`.")],
     why: Why,
     lost_node: Annotated[
         str | None, typer.Option(metavar="NODE", help="Go on without this node. Make sure first that its host is off.")
@@ -561,7 +561,7 @@ def leave_safe_mode(
 ) -> None:
     """End safe mode. Orders trade, results are paid and tokens work again. Halts and kill switches stay.
 
-    First review what `ordinal status` lists. This works only on a host of the venue.
+    First review what `ordinal status --all` lists. This works only on a host of the venue.
 
     Example: ordinal admin config/demo.toml leave-safe-mode --why "tokens checked"
     """

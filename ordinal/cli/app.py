@@ -5,6 +5,7 @@ Exit codes: 0 success, 1 check failed, 2 usage or config error, 3 venue unreacha
 
 import json
 import os
+import time
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
@@ -64,15 +65,17 @@ from ordinal.config.loader import check_tls_files, load_venue
 from ordinal.config.process_plan import OPERATOR, default_data_dir, plan_processes
 from ordinal.config.proxy import warn_of_untrusted_proxy
 from ordinal.config.venue import BOTS
-from ordinal.errors import UsageError
+from ordinal.errors import CommandError, UsageError
 from ordinal.fix_tools.bots.plan import BOTS_MODULE, plan_bots, write_plan
 from ordinal.history.book import ask_matchers, print_book, view_book
 from ordinal.history.order_search import SEARCH_S, Reach, find_orders, parse_until, start_timer
 from ordinal.history.tail import TailQuery, tail_partition
 from ordinal.history.trace import print_trace, trace_order
 from ordinal.history.venue_log import read_settled_log
+from ordinal.monitor.failed_start import forget_failed_start, list_failed_starts
 from ordinal.monitor.safe_mode import describe_safe_mode
-from ordinal.monitor.status import print_status, venue_status
+from ordinal.monitor.status import venue_status
+from ordinal.monitor.status_summary import describe_failed_starts, print_status
 from ordinal.supervisor.child_process import HOST_MODULE, command_line
 from ordinal.supervisor.data_directory import make_run_dir, prepare_start, write_deployment
 from ordinal.supervisor.node import write_process_config
@@ -153,22 +156,38 @@ def process(
     else:
         process_config = plan_processes(venue, data_dir)[name]
         write_deployment(venue, data_dir)
+        forget_failed_start(data_dir)
         command = command_line(HOST_MODULE, write_process_config(process_config))
     os.execv(command[0], command)
 
 
-def status(config: Config, data: Data = None, port_base: PortBase = None, as_json: Json = False) -> None:
-    """Show processes, partitions with their levels, decoders with their lag, sessions, rejected logons and health.
+def status(
+    config: Config,
+    data: Data = None,
+    port_base: PortBase = None,
+    shows_all: Annotated[
+        bool,
+        typer.Option("--all", help="Also show every failing check, partition, decoder, session and rejected logon."),
+    ] = False,
+    as_json: Json = False,
+) -> None:
+    """Show health, its causes with their remedies, the processes and the last backup, or why the last start failed.
 
     Exits with 1 if health is failed, which includes a stopped venue. Needs no valid config, only the data directory.
 
     Example: ordinal status config/demo.toml --json
     """
-    found = uvloop.run(venue_status(find_deployment(config, data, port_base)))
+    failed_starts = list_failed_starts(config, data)
+    try:
+        found = uvloop.run(venue_status(find_deployment(config, data, port_base)))
+    except CommandError as error:  # what has failed the start may also leave no config, log or cluster to read
+        explanation = list(describe_failed_starts(failed_starts, time.time_ns()))
+        raise type(error)([*explanation, *(it for it in error.lines if f"  {it}" not in explanation)]) from error
+    found.failed_starts = failed_starts
     if as_json:
         print(json.dumps(msgspec.to_builtins(found)))
     else:
-        print_status(found, console())
+        print_status(found, console(), time.time_ns(), shows_all)
     if found.health.status == "failed":
         raise typer.Exit(1)
 

@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping
 from dataclasses import replace
+from pathlib import Path
 
 import uvloop
 
@@ -15,8 +16,10 @@ from ordinal.cli.venue_user import become_venue_user
 from ordinal.config.demo_credentials import check_demo_credentials
 from ordinal.config.loader import check_tls_files, load_venue
 from ordinal.config.process_plan import build_command_target, join_address, nats_store_dir
+from ordinal.config.venue import Venue
 from ordinal.errors import UsageError
 from ordinal.fix_tools.bots.plan import plan_bots
+from ordinal.monitor.failed_start import record_failed_start
 from ordinal.supervisor.data_directory import prepare_data_dir
 from ordinal.supervisor.local_cluster import (
     RESTART_DELAY_S,
@@ -36,8 +39,12 @@ def run_cluster(
 
     Example: ordinal run-cluster config/cluster.toml --bots
     """
-    become_venue_user(config, data)
-    venue = load_venue(config, port_base)
+    with record_failed_start(config, data):
+        become_venue_user(config, data)
+        _serve_cluster(load_venue(config, port_base), data, bots, safe_mode)
+
+
+def _serve_cluster(venue: Venue, data: Path | None, bots: bool, safe_mode: bool) -> None:
     check_tls_files(venue)
     check_local_cluster(venue)
     program = find_server()

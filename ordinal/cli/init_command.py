@@ -26,6 +26,7 @@ from ordinal.config.tables import DEFAULT_PORT_BASE
 from ordinal.config_paths import place_data_dir
 from ordinal.errors import CommandError, PortsInUseError, UsageError
 from ordinal.http.tokens import generate_token, hash_token
+from ordinal.monitor.failed_start import record_failed_start
 from ordinal.supervisor.data_directory import create_default_venue, create_venue
 
 _SPOT_CONFIG = """\
@@ -336,7 +337,7 @@ def demo(
         raise UsageError(f'{DEFAULT_CONFIG}: is the venue "{name}", not the demo; {remedy}')
     path = shlex.quote(str(DEFAULT_CONFIG.absolute()))
     print(f"For other commands: export {CONFIG_VARIABLE}={path}", flush=True)
-    with show_errors_on_terminal():
+    with show_errors_on_terminal(), record_failed_start(DEFAULT_CONFIG, data):
         venue = load_venue(DEFAULT_CONFIG, port_base, host, plain_tcp)
         if venue.accept_clock is None:  # release 1.2 and earlier wrote the file without this key
             venue = replace(venue, accept_clock=True)

@@ -40,6 +40,7 @@ from ordinal.config.proxy import read_proxy_options, warn_of_untrusted_proxy
 from ordinal.config.venue import Venue
 from ordinal.errors import CommandError
 from ordinal.fix_tools.bots.plan import plan_bots
+from ordinal.monitor.failed_start import record_failed_start
 from ordinal.monitor.pending_rows import PendingRow, list_pending_commands
 from ordinal.monitor.safe_mode import describe_safe_mode
 from ordinal.supervisor.data_directory import check_node, prepare_start, replace_sign_in_code
@@ -66,7 +67,7 @@ def run(
 
     Example: ordinal run config/demo.toml --data /tmp/demo --port-base 9100
     """
-    with show_errors_on_terminal():
+    with show_errors_on_terminal(), record_failed_start(config, data, node):
         become_venue_user(config, data)
         venue = load_venue(config, port_base, host, plain_tcp, proxy=read_proxy_options(public_url, trusted_proxies))
         serve_venue(venue, data, allow_demo_credentials, bots, node, safe_mode)

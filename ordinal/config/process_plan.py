@@ -62,6 +62,11 @@ _ASSIGNED_NODES = 3
 """The nodes whose gateways always read a user partition: as many as have a replica of its log."""
 
 
+def node_lock_path(data_dir: Path) -> Path:
+    """Return the file that is locked while a data directory is in use."""
+    return run_dir(data_dir) / "node.lock"
+
+
 def default_data_dir(config: Path) -> Path:
     """Return the data directory to use without `--data`: `venue.data_dir`, or else one beside the config.
 

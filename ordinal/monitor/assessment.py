@@ -1,79 +1,190 @@
-"""Turns the findings of the checks into health, and tells causes from their symptoms. Sans-I/O.
+"""Turns the findings of the checks into health, and tells causes from their consequences (decision 282). Sans-I/O.
 
-Records flow from the log through the decoders to the gateways. When one stage stops, the checks of all
-later stages fail too. Health shows them all, but only the causes get a series, and so an alert.
+When one stage of the venue is held up, the checks of the stages that wait for it fail too. Health shows all checks, but
+only the causes get a series, and so an alert. There is one rule: a problem that another problem explains is a
+consequence, and passes its rank on to that problem. What nothing explains is a cause.
 """
 
+from collections.abc import Iterable, Mapping
+from collections.abc import Set as AbstractSet
 from enum import IntEnum, auto
 
 from msgspec import Struct
 from msgspec.structs import replace
 
-from exchange.telemetry.problems import Code, Finding
+from exchange.runtime.times import MonotonicSeconds
+from exchange.telemetry.problems import Code, Condition, Finding
 from exchange.telemetry.status import DEGRADED, FAILED, OK, Cause, Health, StateDifference
+
+ProblemKey = tuple[str, Code]
+"""The subject and the code of a problem. The checks that share a fault report it under one key."""
 
 
 class Stage(IntEnum):
-    """The stages that an order needs, each of which needs the earlier ones."""
+    """The parts of a venue that others wait for. None waits for a later one, and orders do not need the last two."""
 
+    STORAGE = auto()
+    """The sequencers with their own disks, or a quorum of a cluster's nodes."""
+    COMMITTERS = auto()
     LOG = auto()
     DECODERS = auto()
+    VENUE_TIME = auto()
     CLOCK_TICKS = auto()
     GATEWAYS = auto()
-    MEMBER_API = auto()
+    MARKET_DATA = auto()
+    CLEARING = auto()
 
 
-_SYMPTOMS = {
-    Code.STARTING: Stage.DECODERS,
-    Code.DISCONNECTED: Stage.DECODERS,
-    Code.STUCK: Stage.DECODERS,
-    Code.LAGGING: Stage.DECODERS,
-    Code.TOKENS_UNREAD: Stage.DECODERS,
-    Code.NO_CLOCK_TICKS: Stage.CLOCK_TICKS,
-    Code.ORDERS_STALLED: Stage.GATEWAYS,
-    Code.OVERLOADED: Stage.GATEWAYS,
-    Code.MARKET_DATA_STALE: Stage.GATEWAYS,
-    Code.DROP_COPY_UNMEASURED: Stage.GATEWAYS,
-    Code.LEDGER_STALLED: Stage.GATEWAYS,
-    Code.MEMBER_API_DOWN: Stage.MEMBER_API,
+class Rank(IntEnum):
+    """How urgent a cause is. The values are those of `ordinal_problem_rank`."""
+
+    STOPS_TRADING = 1
+    FAILS_HEALTH = 2
+    REJECTS_ORDERS = 3
+    FAULT = 4
+    WARNING = 5
+
+
+_LOG = (Stage.STORAGE, Stage.COMMITTERS, Stage.LOG)
+_MATCHING = (*_LOG, Stage.DECODERS, Stage.VENUE_TIME, Stage.CLOCK_TICKS)
+_WAITS_FOR: Mapping[Code, tuple[Stage, ...]] = {
+    Code.COMMITTER_FAILING: (Stage.STORAGE,),
+    Code.RETENTION_FAILING: (Stage.STORAGE,),
+    Code.INDEX_FAILING: (Stage.STORAGE,),
+    Code.NO_LEADER: (Stage.STORAGE,),
+    Code.NOT_SETTLING: (Stage.COMMITTERS,),
+    Code.DISCONNECTED: _LOG,
+    Code.STUCK: _LOG,
+    Code.LAGGING: _LOG,
+    Code.CHECKPOINTS_FAILING: _LOG,
+    Code.TOKENS_UNREAD: _LOG,
+    Code.STARTING: _MATCHING,
+    Code.ORDERS_STALLED: _MATCHING,
+    Code.DROP_COPY_UNMEASURED: _MATCHING,
+    Code.PAYMENT_OVERDUE: _MATCHING,
+    Code.MEMBER_API_DOWN: (*_MATCHING, Stage.GATEWAYS),
+    Code.MARKET_DATA_STALE: (*_MATCHING, Stage.MARKET_DATA),
+    Code.NO_CLOCK_TICKS: (*_MATCHING, Stage.CLEARING),
+    Code.OVERLOADED: (*_MATCHING, Stage.CLEARING),
+    Code.LEDGER_STALLED: (*_MATCHING, Stage.CLEARING),
 }
-"""The problems that are only symptoms while a stage before their own has stopped. Any other is always a cause."""
-_IMPLIED = {
-    Code.STUCK: (Code.LAGGING,),
-    Code.AUDIT_MISMATCH: (Code.STUCK, Code.LAGGING),
-    Code.DISK_FULL: (Code.DISK_LOW, Code.COMMITTER_FAILING),
-    Code.DISK_STALLED: (Code.PROCESS_DOWN, Code.NOT_SETTLING, Code.COMMITTER_FAILING),
-    Code.NODE_DOWN: (Code.FOLLOWER_LAGGING,),
-    Code.NODE_SLOW: (Code.FOLLOWER_LAGGING,),
-    Code.STORE_FAULT: (Code.FOLLOWER_LAGGING,),
+"""The stages whose hold-up explains a problem, in their order. A code that is not here shows a fault of its own."""
+_FOLLOWS_FROM: Mapping[Code, tuple[Code, ...]] = {
+    Code.PROCESS_DOWN: (Code.DISK_STALLED,),
+    Code.STUCK: (Code.AUDIT_MISMATCH,),
+    Code.LAGGING: (Code.AUDIT_MISMATCH, Code.STUCK),
+    Code.DISK_LOW: (Code.DISK_FULL,),
+    Code.COMMITTER_FAILING: (Code.DISK_FULL, Code.DISK_STALLED),
+    Code.NOT_SETTLING: (Code.DISK_STALLED,),
+    Code.FOLLOWER_LAGGING: (Code.NODE_DOWN, Code.NODE_SLOW, Code.STORE_FAULT),
 }
-"""What a problem implies for the same subject."""
+"""The more specific problems of the same subject that explain a problem."""
+_RANKS: Mapping[Code, Rank] = {
+    Code.SAFE_MODE: Rank.REJECTS_ORDERS,
+    Code.BUDGETS_SUSPENDED: Rank.REJECTS_ORDERS,
+    Code.BAND_BLOCKS_TRADING: Rank.REJECTS_ORDERS,
+    Code.MEMORY_LOW: Rank.WARNING,
+    Code.CAPACITY_LOW: Rank.WARNING,
+    Code.FILES_CHANGED: Rank.WARNING,
+    Code.UPGRADE_INCOMPLETE: Rank.WARNING,
+    Code.DISK_LOW: Rank.WARNING,
+    Code.CERTIFICATE_EXPIRING: Rank.WARNING,
+}
+"""The rank of a problem that does not fail health, if it is not FAULT."""
+_ESTABLISHED_S = 30.0
+"""Much longer than the time by which the checks can notice a consequence before its cause."""
+
+
+def select_keys(findings: Iterable[Finding], unmet: Condition | None = None) -> set[ProblemKey]:
+    """Return the problems of these findings, or only those that fail one of the conditions `unmet`."""
+    return {
+        (problem.subject or finding.name, problem.code)
+        for finding in findings
+        for problem in finding.problems
+        if unmet is None or problem.unmet & unmet
+    }
 
 
 class Assessment(Struct, frozen=True):
-    """The result of one round of checks. `stopped` is the first stage that does not work, if there is one."""
+    """The result of one round of checks."""
 
     findings: tuple[Finding, ...]
     is_failed: bool
-    stopped: Stage | None
+    holdups: Mapping[Stage, AbstractSet[ProblemKey]]
+    """The problems that hold up each stage."""
+    stopping: AbstractSet[ProblemKey]
+    """The problems of the first stage that has stopped, of those that an order needs."""
+    fatal: AbstractSet[ProblemKey]
+    """The other problems that fail health."""
     state_differences: tuple[StateDifference, ...]
 
     def add(self, finding: Finding, is_fatal: bool = False) -> "Assessment":
         """Return the assessment with one more finding."""
-        return replace(self, findings=(*self.findings, finding), is_failed=self.is_failed or is_fatal)
+        fatal = self.fatal | select_keys([finding]) if is_fatal else self.fatal
+        return replace(self, findings=(*self.findings, finding), is_failed=self.is_failed or is_fatal, fatal=fatal)
 
-    def summarize(self) -> Health:
-        """Return the health. It has at least one cause unless it is `ok`."""
-        found = dict.fromkeys((it.subject or each.name, it.code) for each in self.findings for it in each.problems)
-        causes = [(subject, code) for subject, code in found if not self._is_symptom(code)] or list(found)
-        implied = {(subject, other) for subject, code in causes for other in _IMPLIED.get(code, ())}
-        working = DEGRADED if found else OK
+    def summarize(self, established: AbstractSet[tuple[str, str]] = frozenset()) -> Health:
+        """Return the health, with the most urgent cause first. It has at least one cause unless it is `ok`.
+
+        The `established` causes are older than any new hold-up, which therefore does not explain them.
+        """
+        reasons: dict[ProblemKey, str] = {}
+        for finding in self.findings:
+            for problem in finding.problems:
+                reasons.setdefault((problem.subject or finding.name, problem.code), problem.text)
+        ranks: dict[ProblemKey, Rank] = {}
+        for key in reasons:
+            rank = self._rank_alone(key)
+            for root in self._trace(key, reasons.keys(), established):
+                ranks[root] = min(rank, ranks.get(root, rank))
+        causes = (
+            Cause(subject, code.value, rank.value, reasons[subject, code]) for (subject, code), rank in ranks.items()
+        )
+        working = DEGRADED if reasons else OK
         return Health(
             status=FAILED if self.is_failed else working,
             checks=tuple(finding.to_check() for finding in self.findings),
             state_differences=self.state_differences,
-            causes=tuple(Cause(subject, code.value) for subject, code in causes if (subject, code) not in implied),
+            causes=tuple(sorted(causes, key=lambda cause: (cause.rank, cause.check, cause.code))),
         )
 
-    def _is_symptom(self, code: Code) -> bool:
-        return self.stopped is not None and code in _SYMPTOMS and _SYMPTOMS[code] > self.stopped
+    def _rank_alone(self, key: ProblemKey) -> Rank:
+        if key in self.stopping:
+            return Rank.STOPS_TRADING
+        _, code = key
+        return Rank.FAILS_HEALTH if key in self.fatal else _RANKS.get(code, Rank.FAULT)
+
+    def _trace(
+        self, key: ProblemKey, found: AbstractSet[ProblemKey], established: AbstractSet[tuple[str, str]]
+    ) -> set[ProblemKey]:
+        """Return the causes of a problem, which is its own cause if nothing explains it."""
+        subject, code = key
+        explanations = {(subject, other) for other in _FOLLOWS_FROM.get(code, ())} & found
+        if not explanations and key not in established:
+            explanations = set(self._find_holdup(key))
+        return {root for other in explanations for root in self._trace(other, found, established)} or {key}
+
+    def _find_holdup(self, key: ProblemKey) -> AbstractSet[ProblemKey]:
+        """Return the problems of the first stage that is held up, and that this problem waits for."""
+        _, code = key
+        for stage in Stage:
+            holdup = self.holdups.get(stage, frozenset())
+            if key in holdup:  # it holds up this stage itself, so only an earlier one could have explained it
+                break
+            if holdup and stage in _WAITS_FOR.get(code, ()):
+                return holdup
+        return frozenset()
+
+
+class CauseHistory:
+    """Knows which causes have lasted. They stay causes, so that a later outage hides no earlier fault."""
+
+    def __init__(self) -> None:
+        self._since: dict[tuple[str, str], MonotonicSeconds] = {}
+        self.established: AbstractSet[tuple[str, str]] = frozenset()
+        """The check and the code of each."""
+
+    def observe(self, health: Health, now: MonotonicSeconds) -> None:
+        """Take one round's result."""
+        self._since = {(it.check, it.code): self._since.get((it.check, it.code), now) for it in health.causes}
+        self.established = {key for key, since in self._since.items() if now - since >= _ESTABLISHED_S}

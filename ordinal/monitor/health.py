@@ -10,7 +10,7 @@ Both replicas take cuts at the same positions, so different digests at one posit
 import math
 import shlex
 from collections import deque
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -26,6 +26,7 @@ from exchange.hosting.polling import (
     check_stores,
     explain_no_leader,
     list_statuses,
+    list_stores,
     select_indexer,
     select_statuses,
 )
@@ -35,6 +36,7 @@ from exchange.hosting.status_client import NODE, name_supervisor
 from exchange.ledger.limits import LedgerLimits
 from exchange.records.ledger.names import TRANSACTOR
 from exchange.records.partitions import CLEARING, COMMAND, PartitionKind, Ticks, select_by_ticks
+from exchange.records.trading import market_data
 from exchange.records.trading.rules import Rules
 from exchange.runtime.operating_system import read_host_memory_bytes
 from exchange.runtime.remedies import format_command
@@ -59,7 +61,7 @@ from exchange.telemetry.status import (
     find_part,
     select_parts,
 )
-from ordinal.monitor.assessment import Assessment, Stage
+from ordinal.monitor.assessment import Assessment, ProblemKey, Stage, select_keys
 from ordinal.monitor.capacity import check_capacity, check_memory
 from ordinal.monitor.market_state import list_blocked_by_band
 
@@ -67,6 +69,9 @@ CLOCK_CHECK = "venue time"
 """The name of the check that exists while venue time disagrees with a system clock."""
 _ELECTION_S = 15.0
 """A partition that has had no leader for longer than this is not just holding an election."""
+_MISMATCHES = (Code.REPLICAS_DIFFER, Code.AUDIT_MISMATCH)
+_Pairs = Mapping[tuple[str, str | None], Sequence[Finding]]
+"""The checks of the replicas of each decoder or clock, by kind and partition."""
 
 
 class ReplicaStates:
@@ -161,8 +166,9 @@ class HealthEvaluator:
         """By partition, the time until which it need not advance."""
         self._optional = {AUDITOR, *(spec.kind for spec in DECODERS if not spec.required)}
         self._has_market = bool(PartitionKind.SYMBOL.select(self._homes))
+        self._clearing_kinds = {spec.kind for spec in DECODERS if spec.output_patterns(CLEARING)}
         if self._has_market:
-            self._optional |= {spec.kind for spec in DECODERS if spec.output_patterns(CLEARING)}
+            self._optional |= self._clearing_kinds
         self._monitor = config.monitor
         self._replicas = config.monitor.list_readers()
         self._committers = {name: committer.sequencer for name, committer in config.committers.items()}
@@ -195,7 +201,7 @@ class HealthEvaluator:
         committers = {name: self._check_committer(name, polled, node, now) for name in self._committers}
         damaged = {name: _log_damage(name, polled) for name in (*self._config.sequencers, *self._committers)}
         lost = check_lost_messages(polled)
-        disks = self._check_disks(polled, partitions, committers)
+        disks = self._check_disks(polled, partitions, committers, now)
         checks = (*check_stores(polled), *disks, *lost, *self._check_nodes(polled, node), *partitions.values())
         checks += (*(check for _, check in replicas), *gateways.values(), *ledgers.values(), *committers.values())
         clock, certificates = _check_clock(polled), _check_certificates(polled, self._supervisors)
@@ -204,37 +210,88 @@ class HealthEvaluator:
         checks += (*_check_retention(polled), *_check_indexes(polled), *_check_checkpoints(polled))
         checks += tuple(check_capacity(list_statuses(polled, LedgerStatus), self._ledger_limits, self.member_streams))
         checks += tuple(check_memory(self._list_resident_bytes(polled), self._host_memory_bytes))
-        states = tuple(self._states.differences.values())
-        differing = bool(states) or _has_mismatch(polled)
         statuses = select_statuses(polled, GatewayStatus)
-        order_entry = {name: gateways[name] for name in gateways if _takes_orders(statuses.get(name))}
-        rejected = {name for name, check in certificates.items() if check.has(Code.CERTIFICATE_INVALID)}
+        # A gateway that does not answer may be one that takes orders.
+        order_entry = {
+            name: it for name, it in gateways.items() if name not in statuses or _takes_orders(statuses[name])
+        }
         servers = order_entry if self._has_market else ledgers
-        is_reachable = any(check.alive and name not in rejected for name, check in servers.items())
-        stopped = self._find_stopped_stage(partitions, replicas)
-        if stopped is None and not is_reachable:
-            stopped = Stage.GATEWAYS
+        is_reachable, unreachable = _check_access(servers, certificates)
+        needed = self._select_needed(partitions)
+        pairs = _group_pairs(replicas)
+        needed_pairs = [
+            it for (kind, partition), it in pairs.items() if kind not in self._optional and partition in needed
+        ]
+        holdups = {
+            Stage.STORAGE: self._find_storage_holdup(polled, partitions, checks, now),
+            Stage.COMMITTERS: self._find_committer_holdup(committers),
+            Stage.LOG: _select_log_problems(partitions.values()),
+            Stage.DECODERS: _find_pair_holdup(needed_pairs, Condition.ALL),
+            Stage.VENUE_TIME: select_keys(filter(None, [clock])),
+            Stage.CLOCK_TICKS: select_keys(needed.values(), Condition.ALIVE),
+            Stage.GATEWAYS: unreachable,
+            Stage.MARKET_DATA: _find_pair_holdup(_select_pairs(pairs, [market_data.DECODER]), Condition.ALL),
+            Stage.CLEARING: _find_pair_holdup(_select_pairs(pairs, self._clearing_kinds), Condition.ALL),
+        }
+        # Only the first stage counts. In the later ones, a lost standby would seem to be part of the outage.
+        stopping = (
+            _select_log_problems(needed.values())
+            or _find_pair_holdup(needed_pairs, Condition.ALIVE)
+            or holdups[Stage.CLOCK_TICKS]
+            or unreachable
+        )
         # Damage in a committer's log only costs redundancy. In a sequencer's log it can lock members out.
-        is_damaged = bool(lost) or any(damaged[name] for name in self._config.sequencers)
-        is_failed = stopped is not None or differing or is_damaged or clock is not None
-        return Assessment(checks, is_failed, stopped, states)
+        fatal = select_keys(filter(None, (*lost, *(damaged[name] for name in self._config.sequencers), clock)))
+        fatal |= {(subject, code) for subject, code in select_keys(checks) if code in _MISMATCHES}
+        states = tuple(self._states.differences.values())
+        is_failed = bool(stopping or fatal or states) or not is_reachable or _has_mismatch(polled)
+        return Assessment(checks, is_failed, holdups, stopping, fatal, states)
 
-    def _find_stopped_stage(
-        self, partitions: Mapping[str, Finding], replicas: list[tuple[Role, Finding]]
-    ) -> Stage | None:
-        """Return the first stage that has stopped, or None if each partition and a replica of each pair work."""
-        # Without clearing, trading continues, and the ledger catches up from the tape.
-        needed = [name for name in partitions if name != CLEARING or not self._has_market]
-        pairs: dict[tuple[str | None, str], list[Finding]] = {}
-        for role, check in replicas:
-            if role.kind not in self._optional and role.partition in needed:
-                pairs.setdefault((role.partition, role.kind), []).append(check)
-        idle = [partitions[name] for name in needed if not partitions[name].alive]
-        if any(not check.has(Code.NO_CLOCK_TICKS) or check.has(Code.NOT_SETTLING) for check in idle):
-            return Stage.LOG
-        if any(not any(check.alive for check in pair) for pair in pairs.values()):
-            return Stage.DECODERS
-        return Stage.CLOCK_TICKS if idle else None
+    def _select_needed(self, partitions: Mapping[str, Finding]) -> dict[str, Finding]:
+        """Return the partitions that an order needs. Without clearing, the ledger catches up from the tape later."""
+        return {name: check for name, check in partitions.items() if name != CLEARING or not self._has_market}
+
+    def _find_storage_holdup(
+        self,
+        polled: Mapping[str, PollResult],
+        partitions: Mapping[str, Finding],
+        checks: Iterable[Finding],
+        now: MonotonicSeconds,
+    ) -> set[ProblemKey]:
+        """Return the problems of the sequencers that store nothing, or of the nodes that cost a cluster its quorum."""
+        if not select_engine(self._config).is_clustered:
+            return _select_log_problems(
+                check
+                for name, check in partitions.items()
+                if not check.has(Code.NOT_SETTLING) or self._is_own_disk_behind(name, now)
+            )
+        if not any(check.has(Code.NO_LEADER) for check in partitions.values()):
+            return set()
+        if select_indexer(self._config, polled) is None:
+            indexers = {node.indexer for node in self._config.nodes.values()}
+            return select_keys(check for check in checks if check.name in indexers)
+        full = {name_supervisor(store.server) for store in list_stores(polled) if not store.free_bytes}
+        lost = {
+            (subject, code)
+            for subject, code in select_keys(checks)
+            if code in (Code.NODE_DOWN, Code.STORE_FAULT) or (code is Code.DISK_LOW and subject in full)
+        }
+        lost_nodes = {subject for subject, _ in lost}
+        return lost if 2 * len(lost_nodes) >= len(self._config.nodes) else set()
+
+    def _find_committer_holdup(self, committers: Mapping[str, Finding]) -> set[ProblemKey]:
+        """Return the problems of the extra committers of each sequencer that has too few of them to settle a record."""
+        holdup = set()
+        for sequencer in self._config.sequencers:
+            own = [check for name, check in committers.items() if self._committers[name] == sequencer]
+            if 1 + sum(check.meets(Condition.ALL) for check in own) < self._config.settle_level:
+                holdup |= select_keys(own, Condition.ALL)
+        return holdup
+
+    def _is_own_disk_behind(self, partition: str, now: MonotonicSeconds) -> bool:
+        """Return whether the sequencer's own disk has stopped syncing the records of a partition."""
+        synced = self._tracker(f"{partition} synced")
+        return synced.stale(now) and synced.end < self._tracker(partition).earlier_end
 
     def _check_partition(
         self, name: str, polled: Mapping[str, PollResult], node: Mapping[str, str], now: MonotonicSeconds
@@ -249,6 +306,7 @@ class HealthEvaluator:
         tracker.observe(levels.get("sequenced", -1), now)
         settled = self._tracker(f"{name} {self._settled}")
         settled.observe(levels.get(self._settled, 0), now)
+        self._tracker(f"{name} synced").observe(levels.get("committed:1", 0), now)
         caught_up = settled.end >= tracker.earlier_end
         log = status.log
         problems = []
@@ -278,12 +336,20 @@ class HealthEvaluator:
         }
 
     def _check_disks(
-        self, polled: Mapping[str, PollResult], partitions: Mapping[str, Finding], committers: Mapping[str, Finding]
+        self,
+        polled: Mapping[str, PollResult],
+        partitions: Mapping[str, Finding],
+        committers: Mapping[str, Finding],
+        now: MonotonicSeconds,
     ) -> Iterator[Finding]:
         """Name the disk of each sequencer or committer that makes no progress, and is blocked on that disk."""
         directories = {name: self._config.committers[name].directory for name, it in committers.items() if not it.alive}
-        # A silent partition that has settled all its records lacks input, which is no fault of the disk.
-        blocked = (name for name, it in partitions.items() if not (it.alive or it.meets(Condition.CAUGHT_UP)))
+        # A sequencer that lacks input, or that waits for another committer, may be seen in a normal sync.
+        blocked = (
+            name
+            for name, it in partitions.items()
+            if not it.meets(Condition.CONNECTED) or (it.has(Code.NOT_SETTLING) and self._is_own_disk_behind(name, now))
+        )
         for sequencer in (self._homes[name] for name in blocked):
             directories[sequencer] = str(locate_sequencer(Path(self._config.data_dir), sequencer, self._homes[COMMAND]))
         for supervisor in select_statuses(polled, NodeStatus).values():
@@ -388,7 +454,9 @@ class HealthEvaluator:
             problems = [replace(problem, code=Code.COMMITTER_FAILING) for problem in progress]
         own = find_part(polled[process].status, CommitterStatus)
         if own is not None and own.follower.free_bytes < self._log_free_bytes:
-            code, state = (Code.DISK_FULL, "full") if problems else (Code.DISK_LOW, "nearly full")
+            # A committer disconnects after a failed write. One that is only behind may be waiting for its sequencer.
+            has_failed = status is not None and (link is None or not link.connected)
+            code, state = (Code.DISK_FULL, "full") if has_failed else (Code.DISK_LOW, "nearly full")
             text = f"the disk is {state}: {own.follower.free_bytes} bytes free"
             problems.append(Problem(code, text, Condition.NONE, process))
         return Finding(name, tuple(problems), tracker.age_s(now))
@@ -473,8 +541,40 @@ def _lack(process: str, text: str) -> Problem:
     return Problem(Code.SERVICE_FAILED, text, Condition.ALL, process)
 
 
-def _takes_orders(status: GatewayStatus | None) -> bool:
-    return status is not None and "order_entry" in status.purposes
+def _takes_orders(status: GatewayStatus) -> bool:
+    return "order_entry" in status.purposes
+
+
+def _check_access(servers: Mapping[str, Finding], certificates: Mapping[str, Finding]) -> tuple[bool, set[ProblemKey]]:
+    """Return whether clients can use any of these processes, and if not, the problems that keep them out."""
+    invalid = {name: it for name, it in certificates.items() if name in servers and it.has(Code.CERTIFICATE_INVALID)}
+    if any(check.alive and name not in invalid for name, check in servers.items()):
+        return True, set()
+    refused = {(subject, code) for subject, code in select_keys(invalid.values()) if code is Code.CERTIFICATE_INVALID}
+    return False, refused | select_keys(servers.values(), Condition.ALIVE)
+
+
+def _select_log_problems(partitions: Iterable[Finding]) -> set[ProblemKey]:
+    """Return the problems that keep these partitions from storing records. A lack of input is not one."""
+    stopped = select_keys(partitions, Condition.ALIVE)
+    return {(subject, code) for subject, code in stopped if code is not Code.NO_CLOCK_TICKS}
+
+
+def _group_pairs(replicas: Iterable[tuple[Role, Finding]]) -> _Pairs:
+    pairs: dict[tuple[str, str | None], list[Finding]] = {}
+    for role, check in replicas:
+        pairs.setdefault((role.kind, role.partition), []).append(check)
+    return pairs
+
+
+def _select_pairs(pairs: _Pairs, kinds: Container[str]) -> list[Sequence[Finding]]:
+    return [pair for (kind, _), pair in pairs.items() if kind in kinds]
+
+
+def _find_pair_holdup(pairs: Iterable[Sequence[Finding]], conditions: Condition) -> set[ProblemKey]:
+    """Return the problems of the pairs in which no replica meets these conditions."""
+    failing = (pair for pair in pairs if not any(check.meets(conditions) for check in pair))
+    return select_keys((check for pair in failing for check in pair), conditions)
 
 
 def _check_progress(

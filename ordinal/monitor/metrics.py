@@ -235,6 +235,8 @@ def _health_metrics(health: Health) -> Iterator[Metric]:
     )
     causes = (((cause.check, cause.code), 1) for cause in health.causes)
     yield _gauge("problem", "1 for each cause of a health that is not ok.", ("check", "code"), causes)
+    ranks = (((cause.check, cause.code), cause.rank) for cause in health.causes)
+    yield _gauge("problem_rank", "How urgent each cause is: 1 stops trading, 5 only warns.", ("check", "code"), ranks)
 
 
 def _process_metrics(polled: Mapping[str, PollResult], supervisors: Container[str]) -> Iterator[Metric]:

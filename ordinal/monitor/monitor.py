@@ -50,6 +50,7 @@ from ordinal.http.disconnects import Disconnects
 from ordinal.http.tokens import Tokens
 from ordinal.http.wrong_tokens import WrongTokens
 from ordinal.monitor import safe_mode
+from ordinal.monitor.assessment import CauseHistory
 from ordinal.monitor.health import HealthEvaluator
 from ordinal.monitor.market_state import list_active_switches
 from ordinal.monitor.metrics import VenueCollector
@@ -136,6 +137,7 @@ class Monitor:
         self._registry = CollectorRegistry(auto_describe=False)
         self._registry.register(self._collector)
         self._assessment = self._evaluator.assess(self._poller.latest, time.monotonic())
+        self._causes = CauseHistory()
         self._health_log = HealthLog(time.monotonic())
         self._metrics: dict[bool, bytes] = {}
         self.disconnects = Disconnects()
@@ -216,6 +218,7 @@ class Monitor:
         self._collector.results = safe_mode.list_announced_results(self.entities)
         self._collector.is_in_safe_mode = None if self.tokens is None else self.is_in_safe_mode()
         health = self.health
+        self._causes.observe(health, now)
         supervisors = select_statuses(self.polled, NodeStatus)
         self._health_log.observe(health, {name for name, status in supervisors.items() if not status.open}, now)
         self._collector.observe(self._poller.latest, health)
@@ -253,15 +256,15 @@ class Monitor:
     @property
     def health(self) -> Health:
         """The latest health result. It is `failed` until the plan log has been read, as every token is rejected."""
-        assessment = self._assessment
+        assessment, established = self._assessment, self._causes.established
         if self.tokens is None:
-            return assessment.add(Finding("tokens", (_TOKENS_UNREAD,)), is_fatal=True).summarize()
+            return assessment.add(Finding("tokens", (_TOKENS_UNREAD,)), is_fatal=True).summarize(established)
         if self._has_member_tokens and (outage := self.describe_member_outage()):
             problem = Problem(Code.MEMBER_API_DOWN, outage, Condition.ALL)
             assessment = assessment.add(Finding("member API", (problem,)), is_fatal=True)
         for finding in self._check_own_work():
             assessment = assessment.add(finding)
-        return assessment.summarize()
+        return assessment.summarize(established)
 
     def _check_own_work(self) -> Iterator[Finding]:
         """Yield the problems that only the monitor knows, and that do not fail the venue."""
@@ -292,6 +295,7 @@ class Monitor:
             health=self.health,
             safe_mode=self._safe_mode,
             announced_results=safe_mode.list_announced_results(self.entities),
+            last_backup=self._collector.last_backup or 0,
             plan_log=end,
             http_disconnects=self.disconnects.counts,
             wrong_tokens=self.wrong_tokens.count + self.wrong_codes.count,

@@ -11,6 +11,7 @@ from rich.table import Table
 from rich.text import Text
 
 from exchange.hosting.engine import select_engine
+from exchange.hosting.last_backup import load_backup_time
 from exchange.hosting.polling import (
     NOT_POLLED,
     PollResult,
@@ -27,12 +28,12 @@ from exchange.hosting.status_client import name_supervisor
 from exchange.record_text import printable, time_text
 from exchange.records.trading.phases import TradingPhase
 from exchange.records.trading.rules import LATEST_RULES, Rules
+from exchange.runtime.times import UtcNs
 from exchange.streams.api import History
 from exchange.telemetry.status import (
     DEGRADED,
     FAILED,
     OK,
-    OVERDUE_MS,
     AnnouncedResult,
     Cause,
     Check,
@@ -65,10 +66,10 @@ from ordinal.config.deployment import Deployment
 from ordinal.config.venue import Process
 from ordinal.errors import CommandError, UnreachableError
 from ordinal.history.venue_log import connect_status, read_entities, read_log
+from ordinal.monitor.failed_start import FailedStart
 from ordinal.monitor.idle_sessions import list_all_sessions
 from ordinal.monitor.market_state import MarketState, list_active_switches, select_markets
 from ordinal.monitor.pending_rows import PendingRow, list_pending_commands
-from ordinal.monitor.safe_mode import describe_safe_mode
 
 _Table = tuple[str, Sequence[str], Sequence[Sequence[object]]]
 """The title, column headings and rows of a table."""
@@ -180,6 +181,9 @@ class VenueStatus(Struct):
     """None if the config has none."""
     releases: dict[str, str] = {}
     """The release of each process that responds, such as `1.5`."""
+    last_backup: UtcNs | None = None
+    failed_starts: list[FailedStart] = []
+    """The last start on this host, if it has failed. There can be one for each node."""
 
 
 class NodeSummary(Struct):
@@ -239,7 +243,10 @@ def _combine(
     rejected_reports = count_rejected_reports(sessions)
     monitors = list_statuses(polled, MonitorStatus)
     newest_monitor = max(monitors, key=lambda monitor: monitor.plan_log, default=None)
+    # The file serves a venue that is stopped, and the monitors a host that runs no node of a cluster.
+    last_backup = max([load_backup_time(deployment.data_dir), *(monitor.last_backup for monitor in monitors)])
     return VenueStatus(
+        last_backup=last_backup or None,
         venue_id=deployment.venue.id or None,
         releases={name: _name_release(it) for name, it in select_statuses(polled, HostStatus).items()},
         processes=_processes(deployment, polled),
@@ -370,37 +377,16 @@ def _health(deployment: Deployment, polled: Mapping[str, PollResult]) -> Health 
     monitors = [polled[monitor.name] for monitor in deployment.venue.processes_running("monitor")]
     reasons = ["does not answer" if result.record else result.reason for result in monitors]
     reason = f"the monitor {next(filter(None, reversed(reasons)), 'is not running')}"
+    if any(not supervisor.open for supervisor in select_statuses(polled, NodeStatus).values()):
+        reason = "the venue is starting or stopping"
     busy = [f"{name} {result.reason}" for name, result in polled.items() if result.record]
     waiting = [name for node in select_statuses(polled, NodeStatus).values() for name in node.disk_waits]
     stalls = [describe_disk_stall(name) for name in waiting if polled.get(name, NOT_POLLED).status is None]
     return UnknownHealth(reason="; ".join([reason, *stalls, *busy]))
 
 
-def _describe_missed_reports(sessions: Sequence[SessionSummary]) -> Iterator[str]:
-    """Name the sessions whose clients may lack a report. A session can have a row for each gateway."""
-    for name, row in {row.name: row for row in sessions}.items():
-        if row.unread_ms is not None and row.unread_ms > OVERDUE_MS:
-            yield f"drop copy {name}: a report has been unread for {row.unread_ms // 1000} s"
-        if row.rejected_reports:
-            yield f"session {name}: its client has rejected {row.rejected_reports} of its reports"
-
-
-def print_status(status: VenueStatus, console: Console) -> None:
-    """Print the status as tables."""
-    health = status.health
-    reason = f", {health.reason}" if isinstance(health, UnknownHealth) else ""
-    console.print(f"health: {health.status}{reason}", highlight=False, markup=False)
-    for check in health.checks:
-        if check.reason:
-            console.print(f"  {check.name}: {printable(check.reason)}", highlight=False, markup=False, soft_wrap=True)
-    if causes := ", ".join(f"{cause.check} reports {cause.code}" for cause in health.causes):
-        console.print(f"causes (docs/reference/health.md): {causes}", highlight=False, markup=False, soft_wrap=True)
-    for line in describe_safe_mode(status.safe_mode):
-        console.print(line, highlight=False, markup=False, soft_wrap=True)
-    for line in _describe_missed_reports(status.sessions):
-        console.print(line, highlight=False, markup=False, soft_wrap=True)
-    venue_id = status.venue_id or "none (docs/venue/running.md, The venue's ID)"
-    console.print(f"venue ID: {venue_id}", highlight=False, markup=False, soft_wrap=True)
+def print_tables(status: VenueStatus, console: Console) -> None:
+    """Print the tables of `ordinal status --all`."""
     for title, columns, rows in _list_tables(status):
         if rows:
             table = Table(*columns, box=None, pad_edge=False)

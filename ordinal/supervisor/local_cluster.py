@@ -23,6 +23,7 @@ from ordinal.config.process_plan import run_dir
 from ordinal.config.venue import BOTS, Venue
 from ordinal.errors import CheckFailedError, UsageError
 from ordinal.fix_tools.bots.plan import BOTS_MODULE, BotPlan, write_plan
+from ordinal.monitor.failed_start import forget_failed_start
 from ordinal.supervisor.child_process import ChildProcess, command_line, describe_exit
 from ordinal.supervisor.data_directory import prepare_data_dir, write_deployment
 from ordinal.supervisor.nats_server import ServerProgram, write_server_config
@@ -130,6 +131,7 @@ class _LocalCluster:
             await self._wait_until_open(node)
         in_force = await fetch_safe_mode(self._venue, self._data_dir)
         clock = await check_clock(self._venue, self._data_dir)
+        forget_failed_start(self._data_dir)
         announce({name: child.pid for name, child in self._children.items()}, in_force, clock)
         if self._bots is not None:
             self._commands[BOTS] = command_line(BOTS_MODULE, write_plan(self._bots))

@@ -40,6 +40,7 @@ from ordinal.config.errors import ConfigErrors
 from ordinal.config.ports import PORTS
 from ordinal.config.process_plan import (
     OPERATOR,
+    node_lock_path,
     peer_config,
     plan_processes,
     run_dir,
@@ -50,6 +51,7 @@ from ordinal.config.tables import MAX_PORT_BASE
 from ordinal.config.venue import BOTS, Venue
 from ordinal.errors import CheckFailedError, PortsInUseError, UnreachableError, UsageError
 from ordinal.fix_tools.bots.plan import BOTS_MODULE, BotPlan, write_plan
+from ordinal.monitor.failed_start import forget_failed_start
 from ordinal.supervisor.child_process import HOST_MODULE, command_line
 from ordinal.supervisor.data_directory import explain_unwritable, make_run_dir, write_deployment
 from ordinal.supervisor.restarts import RestartPolicy
@@ -113,9 +115,9 @@ def lock_data_dir(data_dir: Path) -> Iterator[None]:
 
     A pid file could become stale, whereas the kernel releases a lock however its holder exits.
     """
-    directory = make_run_dir(data_dir)
+    make_run_dir(data_dir)
     try:
-        lock = os.open(directory / "node.lock", os.O_RDWR | os.O_CREAT, 0o600)
+        lock = os.open(node_lock_path(data_dir), os.O_RDWR | os.O_CREAT, 0o600)
     except OSError as error:
         raise explain_unwritable(data_dir, error) from error
     try:
@@ -296,6 +298,7 @@ class _Node:
                 with waiting_for("the sequencer to store the reference data"):
                     is_new |= await self._publish_reference_data(warns)
                     await activate_installed(self._venue, self._data_dir)
+        forget_failed_start(self._data_dir)
         self._is_open = True
         event = "venue waits for its clock" if clock is not None and clock.is_behind else "venue open"
         self._log.info(event, data=str(self._data_dir), new=is_new)

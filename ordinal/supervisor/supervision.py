@@ -85,6 +85,7 @@ class SupervisedProcess:
             deaths=self.deaths,
             last_death=self.last_death,
             roles=self._roles,
+            last_error=self.reason,
         )
 
     @property

@@ -89,7 +89,7 @@ def count_disconnected_transactors(venue: RunningVenue) -> int:
 async def test_ledger_runs_without_a_market(tmp_path: Path) -> None:
     with running_venue(tmp_path / "data", LEDGER) as venue:
         venue.wait_until_healthy()
-        assert "transactor" in venue.output("status")
+        assert "transactor" in venue.output("status", "--all")
         assert "asset=BTC scale=8" in venue.output("tail", "clearing", "--stream", "transactions")
         assert f"clearing transactions: {len(read_transactions(venue))} records match" in venue.output("audit")
         assert apply(venue) == (0, "nothing to change: the venue already matches\n")

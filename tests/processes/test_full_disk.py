@@ -47,7 +47,9 @@ async def test_venue_recovers_from_full_disk_without_loss(small_disk: Path, scra
         sending = asyncio.create_task(client.run_rate(program.turns, RATE, DEADLINE_S))
         await until_the_log_has_failed(venue)
         await asyncio.to_thread(
-            wait_for, lambda: venue.health()["causes"], [{"check": "sequencer", "code": "DISK_FULL"}]
+            wait_for,
+            lambda: [(it["check"], it["code"]) for it in venue.health()["causes"]],
+            [("sequencer", "DISK_FULL")],
         )
         ballast.unlink()
         await sending

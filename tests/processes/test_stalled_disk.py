@@ -18,7 +18,7 @@ def test_health_names_the_disk(tmp_path: Path) -> None:
     with stallable_disk(data) as disk, running_venue(data, DEMO) as venue:
         venue.wait_until_healthy()
         with disk.stall():
-            expected = f"health is failed\nsequencer disk: the disk of {data} has stalled"
+            expected = f"health is failed\nsequencer reports DISK_STALLED: the disk of {data} has stalled"
             wait_until(lambda: ordinal("health", str(data)).stderr, lambda printed: printed.startswith(expected))
         venue.wait_until_healthy()
 

@@ -98,7 +98,7 @@ def test_status_shows_nodes_and_leaders(run: Run) -> None:
         "partition leader followers bytes",
     }
     # On a busy host, a node may lag for a moment at any time.
-    wait_for(lambda: expected - {" ".join(line.split()) for line in run("status").splitlines()}, set())
+    wait_for(lambda: expected - {" ".join(line.split()) for line in run("status --all").splitlines()}, set())
 
 
 def test_book_and_trace(run: Run, order_ids: list[str], monkeypatch: pytest.MonkeyPatch) -> None:
@@ -301,7 +301,7 @@ def test_commands_work_after_a_node_is_lost(run: Run, venue: RunningVenue) -> No
 
     # All partitions, because one that n1 has led may still have its election ahead.
     wait_for(read_health, ("degraded", {"follower n1 has not caught up"}))
-    assert run("status").splitlines()[:2] == ["health: degraded", "  node n1: does not respond"]
+    assert run("status").splitlines()[:2] == ["health: degraded", "  node n1 reports NODE_DOWN: does not respond"]
     states = {row["name"]: row["state"] for row in json.loads(run("status --json"))["processes"]}
     assert (states["matcher-a"], states["matcher-b"]) == ("unknown", "running")
     assert json.loads(run("book BETA --json"))["asks"] == [{"price": "10.10", "quantity": "70", "orders": 1}]

@@ -61,7 +61,7 @@ async def test_commands_for_a_stopped_venue_are_in_force_at_its_start(tmp_path: 
     )
     halts = [("halt", "instrument", symbol, []) for symbol in ("GAMA", "NOPE")]
     assert list_pending(venue) == [("kill", "participant", "ACME", ["sym-1", "sym-2"]), *halts]
-    assert re.search(r"kill +participant +ACME +sym-1 sym-2 +0:\d\d:\d\d", venue.run("status").stdout)
+    assert re.search(r"kill +participant +ACME +sym-1 sym-2 +0:\d\d:\d\d", venue.run("status", "--all").stdout)
 
     with running_venue(data, config) as venue:
         assert re.sub(r"0:\d\d:\d\d", "AGE", venue.printed).splitlines()[-4:-1] == [

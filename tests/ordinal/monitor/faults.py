@@ -1,4 +1,4 @@
-"""Each fault that health can report, as the statuses that it causes, with the symptoms that follow from it."""
+"""Each fault that health can report, as the statuses that it causes, with the consequences that follow from it."""
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
@@ -159,12 +159,28 @@ def lose_leaders(polled: Round) -> None:
     stall_orders(polled)
 
 
+def lose_quorum(polled: Round) -> None:
+    stop("node n2", *(name for name, it in polled.venue.processes.items() if it.node == "n2"))(polled)
+    lose_node(polled)
+    lose_leaders(polled)
+
+
+def stop_role(kind: str) -> Inject:
+    """Return a fault that stops both replicas of each decoder of one kind."""
+
+    def inject(polled: Round) -> None:
+        for replica in (it for host in polled.list_services("decoders") for it in host.decoders if it.kind == kind):
+            replica.stopped = "poison record"
+
+    return inject
+
+
 def keep_earlier_rules(polled: Round) -> None:
     type(polled.monitor).has_earlier_rules = True
 
 
 class Fault(NamedTuple):
-    """The health that the `steps` lead to, and its causes."""
+    """The health that the `steps` lead to, and its causes in their order."""
 
     status: str
     causes: tuple[str, ...]
@@ -184,6 +200,9 @@ STOP_SETTLING = stop_log("committed:2")
 _FULL = {"free_bytes": 0, "free_bytes_low": True}
 _SUSPENDED = documents.TradingStatus(0, 0, {}, {}, {}, {}, ["ACME"])
 _BLOCKED = documents.TradingStatus(0, 0, {}, {}, {}, {}, blocked_by_band={"ALFA": 2})
+_COMMITTER_BEHIND = change(lambda it: it["sequencer"].committers["committer-2"], position=FROZEN_END)
+FILL_FIRST_DISK = (change_log(failed="No space left on device", **_FULL), STOP_APPENDING, _COMMITTER_BEHIND)
+FAIL_RETENTION = change(lambda it: it["sequencer"].retention, failure="denied")
 _ON_DISK = change(lambda it: it.hosts["node"], disk_waits=["sequencer"])
 
 ON_ONE_HOST = (
@@ -206,27 +225,51 @@ ON_ONE_HOST = (
         stall_orders,
     ),
     degraded("matcher-a LAGGING", lambda it: change_replicas("matcher-a", position=it.end // 4)(it)),
+    failed(
+        "matcher-a LAGGING, matcher-b LAGGING",
+        lambda it: [change_replicas(name, position=it.end // 4)(it) for name in ("matcher-a", "matcher-b")],
+        stall_orders,
+    ),
     degraded("memory MEMORY_LOW", change(lambda it: it.hosts["matcher-a"], rss_bytes=1 << 50)),
     degraded("capacity CAPACITY_LOW", change("ledger", assets=9_999)),
     degraded("installation WRONG_RELEASE", change(lambda it: it.hosts["matcher-a"], known_rules=3)),
     degraded("installation FILES_CHANGED", change(lambda it: it.hosts["matcher-a"], changed_files="a.py is gone")),
     degraded("rules UPGRADE_INCOMPLETE", keep_earlier_rules),
     degraded("sequencer DISK_LOW", change_log(free_bytes=1024, free_bytes_low=True)),
-    failed("sequencer DISK_FULL", change_log(failed="No space left on device", **_FULL), STOP_APPENDING),
-    failed("sequencer DISK_FAILED", change_log(failed="Input/output error"), STOP_APPENDING),
+    failed("sequencer DISK_FULL", *FILL_FIRST_DISK),
+    failed("sequencer DISK_FULL", *FILL_FIRST_DISK, FAIL_RETENTION, change("sequencer", index_failure="no space")),
+    failed("sequencer DISK_FULL, committer-2 PROCESS_DOWN", *FILL_FIRST_DISK, stop("committer-2")),
+    failed("sequencer DISK_FULL, matcher-a PROCESS_DOWN", *FILL_FIRST_DISK, stop("matcher-a")),
+    failed(
+        "sequencer DISK_FULL, committer-2 DISK_LOW",
+        *FILL_FIRST_DISK,
+        change(lambda it: it["committer-2"].follower, free_bytes=1024),
+    ),
+    failed("sequencer DISK_FAILED", change_log(failed="Input/output error"), STOP_APPENDING, _COMMITTER_BEHIND),
     failed("sequencer DISK_STALLED", stop_log("committed:1", "committed:2"), _ON_DISK),
     failed("sequencer DISK_STALLED", stall_orders, stop("sequencer"), _ON_DISK),
-    failed("committer-2 PROCESS_DOWN, sequencer NOT_SETTLING", stop("committer-2"), STOP_SETTLING),
+    failed("sequencer NOT_SETTLING", stop_log("committed:1", "committed:2")),
+    failed("committer-2 PROCESS_DOWN", stop("committer-2"), STOP_SETTLING),
+    failed("committer-2 PROCESS_DOWN", stop("committer-2"), STOP_SETTLING, _ON_DISK),  # seen in a normal sync
+    failed("committer-2 COMMITTER_FAILING", _COMMITTER_BEHIND, STOP_SETTLING),
+    failed(
+        "committer-2 DISK_STALLED",
+        _COMMITTER_BEHIND,
+        STOP_SETTLING,
+        change(lambda it: it.hosts["node"], disk_waits=["committer-2", "sequencer"]),
+    ),
     degraded(
         "committer-2 COMMITTER_FAILING",
         change(lambda it: it["sequencer"].committers["committer-2"], connected=False, reason="lost"),
     ),
-    degraded(
-        "committer-2 COMMITTER_FAILING",
-        change(lambda it: it["sequencer"].committers["committer-2"], position=FROZEN_END),
-    ),
+    degraded("committer-2 COMMITTER_FAILING", _COMMITTER_BEHIND),
     failed("sequencer NO_CLOCK_TICKS", STOP_APPENDING),
     failed("venue time CLOCK_WRONG", change(lambda it: it["sequencer"].partitions[0], system_time=_TIME // 2)),
+    failed(
+        "venue time CLOCK_WRONG",
+        change(lambda it: it["sequencer"].partitions[0], system_time=_TIME // 2),
+        STOP_APPENDING,
+    ),
     failed("sequencer log LOG_DAMAGED", change("sequencer", damage=["segment 2"])),
     degraded("committer-2 DISK_LOW", change(lambda it: it["committer-2"].follower, free_bytes=1024)),
     degraded(
@@ -236,7 +279,7 @@ ON_ONE_HOST = (
     ),
     degraded("committer-2 log LOG_DAMAGED", change("committer-2", damage=["segment 2"])),
     degraded("sequencer scrub SCRUB_STOPPED", change("sequencer", scrub_failure="bug")),
-    degraded("sequencer retention RETENTION_FAILING", change(lambda it: it["sequencer"].retention, failure="denied")),
+    degraded("sequencer retention RETENTION_FAILING", FAIL_RETENTION),
     degraded("sequencer index INDEX_FAILING", change("sequencer", index_failure="denied")),
     failed(
         "matcher:sym-1 DECODER_STOPPED",
@@ -267,6 +310,7 @@ ON_ONE_HOST = (
     degraded("gateway-1 MARKET_DATA_STALE", change("gateway-1", stale_market_data=["sym-1", "sym-2"])),
     degraded("gateway-1 DROP_COPY_UNMEASURED", change("gateway-1", unmeasured_drop_copies=1)),
     degraded("ledger LEDGER_STALLED", change("ledger", in_flight_age_ns=10**10)),
+    degraded("transactor:clearing DECODER_STOPPED", stop_role("transactor")),
     failed("member API MEMBER_API_DOWN", lose_member_api),
     degraded("public API PUBLIC_FEED_FAILED", change_monitor(describe_feed_failure=lambda: "bug")),
     failed("tokens TOKENS_UNREAD", change_monitor(tokens=None)),
@@ -293,4 +337,5 @@ IN_A_CLUSTER = (
         delay_follower,
     ),
     failed("jetstream NO_LEADER", lose_leaders),
+    failed("node n2 NODE_DOWN, node n3 NODE_DOWN", lose_quorum),
 )

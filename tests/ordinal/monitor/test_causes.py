@@ -20,6 +20,7 @@ from ordinal.config.process_plan import plan_processes
 from ordinal.config.venue import Venue
 from ordinal.monitor import monitor as monitor_module
 from ordinal.monitor.monitor import Monitor
+from ordinal.monitor.remedies import REMEDIES
 from tests.kit.configs import MONITORING, SEPARATE_CLUSTER, write_demo
 from tests.ordinal.monitor import faults
 from tests.ordinal.monitor.faults import IN_A_CLUSTER, ON_ONE_HOST, Fault, Inject, Round
@@ -35,7 +36,7 @@ runs = ["auditor:sym-1"]
 """
 LASTING = Fault(
     "degraded",
-    ("certificate CERTIFICATE_EXPIRING", "partitioner-b PROCESS_DOWN"),
+    ("partitioner-b PROCESS_DOWN", "certificate CERTIFICATE_EXPIRING"),
     (faults.report_certificate("CERTIFICATE_EXPIRING"), faults.stop("partitioner-b")),
 )
 OWN_ALERTS = {
@@ -92,6 +93,7 @@ class Watch:
             await self.monitor.poll_once()
         lines = self.monitor.render_metrics(has_sessions=True).decode().splitlines()
         scrape = dict(line.rsplit(" ", 1) for line in lines if re.split("[{ ]", line)[0] in USED_BY_RULES)
+        scrape = {name: value for name, value in scrape.items() if "_check{" not in name or '"command"' in name}
         # A counter that stays at 0 raises nothing, and there are hundreds.
         return {name: value for name, value in scrape.items() if value != "0.0" or "reject" not in name} | {"up": "1"}
 
@@ -113,6 +115,24 @@ async def test_band_that_rejects_one_participant_has_a_series_but_leaves_health_
     health = watch.monitor.health
     has_command = any(it.reason.endswith("instrument change ALFA --set reference_price=PRICE") for it in health.checks)
     assert (health.status, has_command) == (status, status == "degraded")
+
+
+def name_causes(watch: Watch) -> list[str]:
+    return [f"{cause.check} {cause.code}" for cause in watch.monitor.health.causes]
+
+
+async def test_an_outage_comes_first_but_hides_no_earlier_fault(
+    one_host: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    watch = Watch(one_host, tmp_path / "data", monkeypatch)
+    earlier = (faults.FAIL_RETENTION, faults.report_certificate("CERTIFICATE_EXPIRING"))
+    await watch.scrape_after(*earlier, polls=16)
+    await watch.scrape_after(*earlier, *faults.FILL_FIRST_DISK)
+    assert [(cause.check, cause.code, cause.rank) for cause in watch.monitor.health.causes] == [
+        ("sequencer", "DISK_FULL", 1),
+        ("sequencer retention", "RETENTION_FAILING", 4),
+        ("certificate", "CERTIFICATE_EXPIRING", 5),
+    ]
 
 
 def list_series(job: str, scrapes: list[Scrape]) -> list[dict[str, str]]:
@@ -162,10 +182,11 @@ def expect_page(job: str, causes: list[tuple[str, str]]) -> dict[str, Any]:
     }
 
 
-def test_every_code_has_a_fault_and_a_row_in_the_reference() -> None:
+def test_every_code_has_a_fault_a_remedy_and_a_row_in_the_reference() -> None:
     injected = {cause.split()[-1] for fault in (*ON_ONE_HOST, *IN_A_CLUSTER) for cause in fault.causes}
     documented = re.findall(r"^\| `([A-Z_]+)` \|", (ROOT / "docs/reference/health.md").read_text(), re.MULTILINE)
     assert injected == {code.value for code in Code}
+    assert list(REMEDIES) == list(Code)
     assert documented == [code.name for code in Code]
 
 
@@ -189,9 +210,11 @@ async def test_each_fault_raises_one_alert_that_names_it(
         watch = Watch(venue_file, tmp_path / job, monkeypatch)
         before = await watch.scrape_after(*earlier.steps, polls=2)
         after = await watch.scrape_after(*earlier.steps, *fault.steps)
-        causes = sorted({tuple(cause.rsplit(" ", 1)) for cause in (*earlier.causes, *fault.causes)})
-        health = watch.monitor.health
-        assert (health.status, sorted((it.check, it.code) for it in health.causes)) == (fault.status, causes)
+        health, named = watch.monitor.health, name_causes(watch)
+        assert (health.status, sorted(named)) == (fault.status, sorted({*earlier.causes, *fault.causes}))
+        if fault.status == "failed" or not earlier.causes:
+            assert named[0] == fault.causes[0]
+        causes = [(it.check, it.code) for it in health.causes]
         series += list_series(job, [before] * 3 + [after] * 4)
         alerts.append(expect_alerts(job, fault.status, causes))
         pages += [expect_page(job, causes)] * (fault.status == "failed")

@@ -349,12 +349,12 @@ def check_dashboard(prometheus: Prometheus, name: str, metric: str, selector: st
 def check_rules(prometheus: Prometheus) -> None:
     """Check that every rule runs, and that the series that it selects have been exported."""
     rules = prometheus.list_rules()
-    assert sorted((rule["name"], rule["health"]) for rule in rules) == sorted((name, "ok") for name in ALERTS)
+    names = [*ALERTS, "job:ordinal_trading_stopped"]
+    assert sorted((rule["name"], rule["health"]) for rule in rules) == sorted((name, "ok") for name in names)
     # The demo has no auditor (test_metrics.py) and no NATS servers (tests/cluster/test_stores.py).
     # Nor does it have a contract (tests/ordinal/admin/test_authority.py).
     absent = {"ordinal_audit_difference", "ordinal_server_store_fault", "ordinal_unpaid_result"}
-    selectors = {it for rule in rules for it in re.findall(r"\b(?:up|ordinal_\w+)\b(?:{[^}]*})?", rule["query"])}
-    absent.add('ordinal_problem{code="NO_LEADER"}')
+    selectors = {it for rule in rules for it in re.findall(r"(?<!:)\b(?:up|ordinal_\w+)\b(?:{[^}]*})?", rule["query"])}
     for selector in selectors - absent:
         prometheus.wait_for_data(f"last_over_time({selector}[1h])")
 
