@@ -661,7 +661,7 @@ class Cause(Struct, frozen=True):
     check: str
     code: str
     rank: int = 0
-    """From 1, which stops trading, to 5, which only warns. Release 1.5 reports neither this nor `reason`."""
+    """From 1, which stops trading, to 5, which only warns. It is 0 unless a monitor since release 2.0 has set it."""
     reason: str = ""
 
 

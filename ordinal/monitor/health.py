@@ -69,6 +69,7 @@ CLOCK_CHECK = "venue time"
 """The name of the check that exists while venue time disagrees with a system clock."""
 _ELECTION_S = 15.0
 """A partition that has had no leader for longer than this is not just holding an election."""
+_LOST_SERVER = (Code.NODE_DOWN, Code.STORE_FAULT)
 _MISMATCHES = (Code.REPLICAS_DIFFER, Code.AUDIT_MISMATCH)
 _Pairs = Mapping[tuple[str, str | None], Sequence[Finding]]
 """The checks of the replicas of each decoder or clock, by kind and partition."""
@@ -159,6 +160,8 @@ class HealthEvaluator:
         """By partition and NATS server, the time since which a follower has not caught up."""
         self._leaders: dict[str, str] = {}
         """The last known leader of each partition."""
+        self._servers: set[str] = set()
+        """The NATS servers that are known to store a partition. A node need not have one."""
         assert config.monitor is not None
         self._config = config
         self._homes = {home.name: home.sequencer for home in config.partitions}
@@ -271,13 +274,14 @@ class HealthEvaluator:
             indexers = {node.indexer for node in self._config.nodes.values()}
             return select_keys(check for check in checks if check.name in indexers)
         full = {name_supervisor(store.server) for store in list_stores(polled) if not store.free_bytes}
+        servers = {name_supervisor(name) for name in self._servers or self._config.nodes}
         lost = {
             (subject, code)
             for subject, code in select_keys(checks)
-            if code in (Code.NODE_DOWN, Code.STORE_FAULT) or (code is Code.DISK_LOW and subject in full)
+            if subject in servers and (code in _LOST_SERVER or (code is Code.DISK_LOW and subject in full))
         }
         lost_nodes = {subject for subject, _ in lost}
-        return lost if 2 * len(lost_nodes) >= len(self._config.nodes) else set()
+        return lost if 2 * len(lost_nodes) >= len(servers) else set()
 
     def _find_committer_holdup(self, committers: Mapping[str, Finding]) -> set[ProblemKey]:
         """Return the problems of the extra committers of each sequencer that has too few of them to settle a record."""
@@ -377,6 +381,7 @@ class HealthEvaluator:
             text = NO_INDEXER if indexer is None else explain_no_leader(polled, suspect)
             return Finding(name, (Problem(Code.NO_LEADER, text, Condition.ALL, self._homes[name]),), tracker.age_s(now))
         self._leaders[name] = replication.leader
+        self._servers |= {replication.leader, *replication.followers}
         tracker.observe(next((row.levels["sequenced"] for row in indexer.partitions if row.name == name), -1), now)
         # Under load, a healthy follower is often a few messages behind.
         self._behind_since[name] = behind = {

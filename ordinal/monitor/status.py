@@ -1,6 +1,6 @@
 """`ordinal status`: poll each process once and combine the results."""
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
 from contextlib import suppress
 from typing import Literal
 
@@ -30,6 +30,7 @@ from exchange.records.trading.phases import TradingPhase
 from exchange.records.trading.rules import LATEST_RULES, Rules
 from exchange.runtime.times import UtcNs
 from exchange.streams.api import History
+from exchange.telemetry.problems import Code
 from exchange.telemetry.status import (
     DEGRADED,
     FAILED,
@@ -377,12 +378,27 @@ def _health(deployment: Deployment, polled: Mapping[str, PollResult]) -> Health 
     monitors = [polled[monitor.name] for monitor in deployment.venue.processes_running("monitor")]
     reasons = ["does not answer" if result.record else result.reason for result in monitors]
     reason = f"the monitor {next(filter(None, reversed(reasons)), 'is not running')}"
-    if any(not supervisor.open for supervisor in select_statuses(polled, NodeStatus).values()):
+    is_open = all(supervisor.open for supervisor in select_statuses(polled, NodeStatus).values())
+    if not is_open:
         reason = "the venue is starting or stopping"
     busy = [f"{name} {result.reason}" for name, result in polled.items() if result.record]
     waiting = [name for node in select_statuses(polled, NodeStatus).values() for name in node.disk_waits]
     stalls = [describe_disk_stall(name) for name in waiting if polled.get(name, NOT_POLLED).status is None]
-    return UnknownHealth(reason="; ".join([reason, *stalls, *busy]))
+    causes = tuple(_list_outages(deployment, polled, waiting)) if is_open else ()
+    return UnknownHealth(reason="; ".join([reason, *stalls, *busy]), causes=causes)
+
+
+def _list_outages(deployment: Deployment, polled: Mapping[str, PollResult], on_disk: Container[str]) -> Iterator[Cause]:
+    """Yield the causes that one poll can show without a monitor: the processes and services that are down."""
+    for name in deployment.venue.processes:
+        status = polled[name].status
+        if status is None and name in on_disk:
+            yield Cause(name, Code.DISK_STALLED.value, reason=describe_disk_stall(name))
+        elif status is None:
+            yield Cause(name, Code.PROCESS_DOWN.value, reason=f"{name} {polled[name].reason}")
+        elif isinstance(status, HostStatus):
+            for service, failure in status.failures.items():
+                yield Cause(f"{name} {service}", Code.SERVICE_FAILED.value, reason=failure.reason)
 
 
 def print_tables(status: VenueStatus, console: Console) -> None:

@@ -40,7 +40,8 @@ _Process = ChildStatus | UnsupervisedProcess
 
 def print_status(status: VenueStatus, console: Console, now: UtcNs, shows_all: bool = False) -> None:
     """Print the summary or, if it `shows_all`, every cause, failing check and table."""
-    for line in _describe_all(status, now) if shows_all else _summarize(status, now):
+    lines = _describe_all(status, now) if shows_all else _summarize(status, now)
+    for line in lines:
         console.print(printable(line), highlight=False, markup=False, soft_wrap=True)
     if shows_all:
         print_tables(status, console)
@@ -71,13 +72,14 @@ def _describe_all(status: VenueStatus, now: UtcNs) -> Iterator[str]:
     yield from describe_failed_starts(status.failed_starts, now)
     for cause in status.health.causes:
         yield from _describe_cause(cause, status)
-    yield from _describe_last_errors(status.processes)
+    if not status.health.causes:
+        yield from _describe_last_errors(status.processes)
     if failing := [check for check in status.health.checks if check.reason]:
         yield "failing checks, with the consequences:"
         yield from (f"  {check.name}: {check.reason}" for check in failing)
     yield from describe_safe_mode(status.safe_mode)
-    for descriptions in (_describe_unread(status.sessions), _describe_rejected_reports(status.sessions)):
-        yield from descriptions
+    yield from _describe_unread(status.sessions)
+    yield from _describe_rejected_reports(status.sessions)
     yield _describe_backup(status, now)
     yield _describe_id(status)
 
@@ -98,10 +100,10 @@ def _describe_health(health: Health | UnknownHealth) -> str:
 
 def _summarize_causes(status: VenueStatus, rows: int) -> list[str]:
     """Describe the first cause, and as many more as fit. The others are only named."""
-    if isinstance(status.health, UnknownHealth):
+    causes = status.health.causes
+    if not causes and not status.failed_starts:  # as during a start
         return [_shorten(line, _MAX_REASON_LENGTH) for line in _describe_last_errors(status.processes)][:1]
     lines: list[str] = []
-    causes = status.health.causes
     for number, cause in enumerate(causes):
         own = [_shorten(line, _MAX_REASON_LENGTH) for line in _describe_cause(cause, status)]
         rows_for_the_rest = 0 if cause is causes[-1] else 2
@@ -194,9 +196,11 @@ def _describe_rejected_reports(sessions: Sequence[SessionSummary]) -> Iterator[s
 
 
 def _summarize_processes(status: VenueStatus, rows: int) -> list[str]:
-    """Return a table of the processes. If they do not all fit, count them, and list only the exceptions."""
+    """Return a table of the processes. If they do not fit, or have all stopped, count them and list the exceptions."""
     processes = status.processes
-    if len(processes) < rows:
+    if not processes:
+        return []
+    if len(processes) < rows and any(it.state != ProcessState.STOPPED for it in processes):
         return _format_processes(status, processes)
     states = ", ".join(f"{count} {state}" for state, count in Counter(it.state for it in processes).most_common())
     releases = sorted(set(status.releases.values()))

@@ -91,9 +91,12 @@ async def run_venue(
         if node is not None:
             with waiting_for("the NATS cluster to say whether this node is already running"):
                 await check_node_stopped(peer_config(venue, data_dir, OPERATOR), node)
-        write_deployment(venue, data_dir)
-        for config in plan.values():
-            write_process_config(config)
+        try:
+            write_deployment(venue, data_dir)
+            for config in plan.values():
+                write_process_config(config)
+        except OSError as error:
+            raise explain_unwritable(data_dir, error) from error
         supervisor = _Node(venue, data_dir, plan, bots, host_module, safe_mode)
         async with relay_statuses(peer_config(venue, data_dir, OPERATOR, node), node, plan):
             await supervisor.run(announce)

@@ -28,6 +28,6 @@ def test_commands_name_the_disk_if_the_monitor_hangs_with_the_sequencer(tmp_path
     with stallable_disk(data) as disk, running_venue(data, SINGLE) as venue:
         venue.wait_until_healthy()
         with disk.stall():
-            expected = f"health: failed, the monitor did not answer within 2 s; {reason}"
+            expected = f"health: failed, the monitor did not answer within 2 s; {reason}  venue reports DISK_STALLED"
             wait_until(lambda: venue.run("status").stdout, lambda printed: printed.startswith(expected))
             assert ordinal("health", str(data)).stderr.endswith(reason)
