@@ -15,11 +15,13 @@ from pathlib import Path
 import msgspec
 
 from exchange.hosting import pending_commands
+from exchange.hosting.local_storage import read_stored_id
 from exchange.record_text import printable
 from exchange.runtime.files import write_private_file
 from exchange.runtime.reasons import kind_and_reason
 from exchange.runtime.times import UtcNs
 from ordinal.config.deployment import deployment_path
+from ordinal.config.location import read_venue_key
 from ordinal.config.process_plan import default_data_dir, node_lock_path, run_dir
 from ordinal.errors import CommandError
 
@@ -48,7 +50,7 @@ def record_failed_start(config: Path, data: Path | None, node: str | None = None
         kept = tuple(printable(line)[:_MAX_LINE_LENGTH] for line in lines[:_MAX_LINES])
         with suppress(OSError, CommandError):  # the start's own error matters more
             if data is not None or config.exists():  # otherwise nothing says which venue was meant
-                _save(_locate_data_dir(config, data, node), FailedStart(time.time_ns(), node, kept))
+                _save(config, _locate_data_dir(config, data, node), FailedStart(time.time_ns(), node, kept))
         raise
     with suppress(CommandError):
         forget_failed_start(_locate_data_dir(config, data, node))
@@ -88,15 +90,16 @@ def _locate_spare(data_dir: Path, user: int) -> Path:
     return pending_commands.SPARE_DIRECTORY / f"ordinal-{digest}-{_NAME}-{user}"
 
 
-def _save(data_dir: Path, failure: FailedStart) -> None:
+def _save(config: Path, data_dir: Path, failure: FailedStart) -> None:
     """Store an error, unless the venue runs, so that this was only a second start by mistake. Raises OSError."""
     if _is_in_use(data_dir):
         return
-    forget_failed_start(data_dir)
     text = msgspec.json.encode(failure).decode()
     with suppress(OSError):
         # Nothing is created here, because a directory without `run` may be the mount point of a missing disk.
-        if run_dir(data_dir).lstat().st_uid == os.geteuid():
+        is_own = run_dir(data_dir).lstat().st_uid == os.geteuid()
+        # Another venue's config must change nothing in the directory.
+        if is_own and read_stored_id(data_dir) in ("", read_venue_key(config, "id")):
             write_private_file(run_dir(data_dir) / _NAME, text)
             return
     write_private_file(_locate_spare(data_dir, os.geteuid()), text)

@@ -354,6 +354,7 @@ def check_rules(prometheus: Prometheus) -> None:
     # The demo has no auditor (test_metrics.py) and no NATS servers (tests/cluster/test_stores.py).
     # Nor does it have a contract (tests/ordinal/admin/test_authority.py).
     absent = {"ordinal_audit_difference", "ordinal_server_store_fault", "ordinal_unpaid_result"}
+    absent.add("ordinal_band_blocked_participants")  # no band blocks its trading (test_causes.py)
     selectors = {it for rule in rules for it in re.findall(r"(?<!:)\b(?:up|ordinal_\w+)\b(?:{[^}]*})?", rule["query"])}
     for selector in selectors - absent:
         prometheus.wait_for_data(f"last_over_time({selector}[1h])")
