@@ -24,7 +24,7 @@ _MESSAGE = re.compile(rb"\x0135=(.)(\x01.*?\x01)10=\d{3}\x01", re.DOTALL)
 _SYMBOL = re.compile(rb"\x0155=([^\x01]+)")
 _LEVEL = re.compile(rb"\x01269=([01])\x01(?:55=[^\x01]+\x01)?270=([^\x01]+)(?:\x01271=(\d+).*?\x01346=(\d+))?")
 _TRADE_ID = re.compile(rb"\x01278=([^\x01]+)")
-_QUIET_S = 0.3
+_QUIET_S, _LATE_S = 0.3, 30
 _MAX_SAMPLES = 100_000
 
 Levels = tuple[tuple[str, str, int], ...]
@@ -78,6 +78,10 @@ class Subscriber(LoadSession):
                 elif msg_type not in b"01":
                     raise LoadError(f"{self.comp_id}: unexpected MsgType {msg_type.decode()}: {body!r}")
 
+    def count_trades(self) -> int:
+        """Return the number of trades in the stored messages."""
+        return sum(data.count(b"\x01278=") for _, data in self.arrivals)
+
     def apply_messages(self) -> dict[str, int]:
         """Update the books, and return each new trade's arrival time by ID. Raise LoadError for an invalid book."""
         trades: dict[str, int] = {}
@@ -127,12 +131,15 @@ def _take_websocket_trades(arrivals: list[tuple[int, str]]) -> dict[str, int]:
     return {trade["id"]: at for at, message in messages if message["type"] == "update" for trade in message["trades"]}
 
 
-async def _wait_until_quiet(sessions: list[Subscriber]) -> None:
-    """Return once no session has received anything for _QUIET_S."""
+async def _wait_until_quiet(sessions: list[Subscriber], trades: int) -> None:
+    """Return once no session has received anything for _QUIET_S. A loaded feed gets time for the round's trades."""
+    deadline = time.monotonic() + _LATE_S
     while True:
         before = [len(session.arrivals) for session in sessions]
         await asyncio.sleep(_QUIET_S)
-        if before == [len(session.arrivals) for session in sessions]:
+        if before == [len(session.arrivals) for session in sessions] and (
+            time.monotonic() > deadline or all(session.count_trades() >= trades for session in sessions)
+        ):
             return
 
 
@@ -147,7 +154,7 @@ async def _main(host: str, port: int, http_port: int, comp_ids: list[str]) -> No
     gc.disable()
     while line := await asyncio.to_thread(sys.stdin.buffer.readline):
         fills, fix_leads = json.loads(line), []
-        await _wait_until_quiet(sessions)
+        await _wait_until_quiet(sessions, len(fills))
         for session in sessions:
             if session.failure is not None:
                 raise LoadError(session.failure)

@@ -40,10 +40,11 @@ groups:
             {{- end }}.
           runbook: docs/venue/monitoring.md#ordinalfailed
 
-      # Exists while no member can trade, and for a minute afterwards. The alerts that this would cause do not begin then.
+      # Exists while OrdinalFailed fires for a cause that stops trading, and for a minute afterwards. It mutes the alerts
+      # that such an outage would cause. A shorter outage mutes nothing, or repeated ones would never raise any alert.
       - record: job:ordinal_trading_stopped
         expr: |
-          min by (job) (max_over_time(ordinal_health{status="failed"}[1m])) == 1
+          max by (job) (max_over_time(ALERTS{alertname="OrdinalFailed", alertstate="firing"}[1m]))
           and min by (job) (min_over_time(ordinal_problem_rank[1m])) == 1
 
       # One alert for each cause, except the three that have alerts of their own.

@@ -481,6 +481,7 @@ def _check_second_disks(venue: Venue, data_dir: Path) -> dict[str, str]:
         ]
         usable_disks = 1 + sum(name not in unusable for name in own)
         if usable_disks < venue.settle_level:
+            find_second_logs(venue, data_dir)  # this refuses an unreadable disk, for which the remedy would not work
             remedy = f"To restore and trade without that disk, set durability.settle_level = {usable_disks}"
             raise UsageError([*unusable.values(), f"Nothing was changed. {remedy}"])
     return unusable

@@ -21,7 +21,7 @@ ProblemKey = tuple[str, Code]
 
 
 class Stage(IntEnum):
-    """The parts of a venue that others wait for. None waits for a later one, and orders do not need the last two."""
+    """The parts of a venue that others wait for. Orders need all but the last two, in this order."""
 
     STORAGE = auto()
     """The sequencers with their own disks, or a quorum of a cluster's nodes."""
