@@ -69,7 +69,7 @@ from ordinal.errors import CommandError, UnreachableError
 from ordinal.history.venue_log import connect_status, read_entities, read_log
 from ordinal.monitor.failed_start import FailedStart
 from ordinal.monitor.idle_sessions import list_all_sessions
-from ordinal.monitor.market_state import MarketState, list_active_switches, select_markets
+from ordinal.monitor.market_state import MarketState, list_active_switches, list_blocked_by_band, select_markets
 from ordinal.monitor.pending_rows import PendingRow, list_pending_commands
 
 _Table = tuple[str, Sequence[str], Sequence[Sequence[object]]]
@@ -185,6 +185,8 @@ class VenueStatus(Struct):
     last_backup: UtcNs | None = None
     failed_starts: list[FailedStart] = []
     """The last start on this host, if it has failed. There can be one for each node."""
+    blocked_by_band: list[str] = []
+    """The instruments that their price bands keep from trading."""
 
 
 class NodeSummary(Struct):
@@ -274,6 +276,7 @@ def _combine(
             )
             for row in sessions
         ],
+        blocked_by_band=list(list_blocked_by_band(hosts)),
         halted=sorted(halted, key=lambda instrument: (instrument.partition, instrument.symbol)),
         phases=_list_phases(markets),
         safe_mode=newest_monitor.safe_mode if newest_monitor else None,

@@ -174,6 +174,7 @@ def _list_notices(status: VenueStatus, now: UtcNs) -> list[str]:
         ("pending commands: ", [str(row) for row in status.pending_commands]),
         ("kill switches: ", list(switches)),
         ("halted instruments: ", [instrument.symbol for instrument in status.halted]),
+        ("not trading, because the price band rejects the orders (docs/venue/markets.md): ", status.blocked_by_band),
         ("instruments by phase: ", phases),
         ("announced results: ", results),
         ("", list(_describe_unread(status.sessions))),

@@ -181,9 +181,9 @@ def test_tls_to_a_plain_tcp_port_is_explained(venue: RunningVenue, tmp_path: Pat
 def test_status_has_processes_partitions_decoders_sessions_and_health(venue: RunningVenue) -> None:
     status = venue.report("status")
     assert sorted(status) == [
-        "announced_results", "clocks", "decoders", "failed_starts", "halted", "health", "history", "installed_versions",
-        "kill_switches", "last_backup", "ledgers", "partitions", "pending_commands", "phases", "processes",
-        "rejected_logons", "releases", "safe_mode", "sessions", "venue_id",
+        "announced_results", "blocked_by_band", "clocks", "decoders", "failed_starts", "halted", "health", "history",
+        "installed_versions", "kill_switches", "last_backup", "ledgers", "partitions", "pending_commands", "phases",
+        "processes", "rejected_logons", "releases", "safe_mode", "sessions", "venue_id",
     ]  # fmt: skip
     assert status["history"] == [{"sequencer": "sequencer", "history": "keep", "free_point": 0, "segments": 0}]
     assert {decoder["name"]: decoder["version"] for decoder in status["decoders"]} == status["installed_versions"]

@@ -77,6 +77,13 @@ def test_status_has_the_causes_with_their_remedies_the_processes_and_the_backup(
     assert "  gateway-1: sym-1 is stalled" in show(status, shows_all=True)
 
 
+def test_instrument_that_rejects_one_participant_for_its_band_is_named_although_health_is_ok() -> None:
+    assert show(build_status(blocked_by_band=["ALFA"]))[:2] == [
+        "health: ok",
+        "not trading, because the price band rejects the orders (docs/venue/markets.md): ALFA",
+    ]
+
+
 def test_a_large_cluster_is_counted_and_its_exceptions_are_named() -> None:
     processes = list_processes(60)
     processes[40].state = ProcessState.STARTING
