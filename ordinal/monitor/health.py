@@ -698,12 +698,12 @@ def _check_bands(polled: Mapping[str, PollResult]) -> Iterator[Finding]:
         others = f" and {len(symbols) - 1} more" if len(symbols) > 1 else ""
         problem = f"nothing trades in {symbols[0]}{others}, because the price band rejects most orders"
         symbol = shlex.quote(symbols[0])
-        steps = (  # without the halt and the auction, the first order would take the quotes at the old price
-            f"instrument halt {symbol}",
-            f"instrument change {symbol} --set reference_price=PRICE",
-            f"phase reopening-auction {symbol} --for 60",
+        commands = (  # without the halt and the auction, the first order would take the quotes at the old price
+            format_command("admin", f"instrument halt {symbol}"),
+            format_command("admin", f"instrument change {symbol} --set reference_price=PRICE"),
+            format_command("admin", f"phase reopening-auction {symbol} --for 60"),
         )
-        remedy = " && ".join(format_command("admin", step) for step in steps)
+        remedy = " && ".join(commands)
         reason = f"{problem}; if the price has really moved (docs/venue/markets.md), run {remedy}"
         yield Finding.from_fault("price bands", Code.BAND_BLOCKS_TRADING, reason)
 
