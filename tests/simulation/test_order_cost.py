@@ -28,22 +28,25 @@ from tests.tidy.sources import PACKAGES
 
 pytestmark = pytest.mark.long
 
-MAX_CALLS_PER_ORDER = {"standard": 281, "single": 176}
+MAX_CALLS_PER_ORDER = {"standard": 298, "single": 195}
 """About 3 % above the count, because any change of scheduling moves it a little. Lower it when the count falls.
 
 Only `standard` has sockets and second replicas, and only `single` has the in-memory path.
 """
 
-MAX_CALLS_WITH_FEES_AND_CREDIT = {"standard": 337, "single": 209}
+MAX_CALLS_WITH_FEES_AND_CREDIT = {"standard": 353, "single": 225}
 """The same if the member is credit-checked, and each trade has a fee and a rebate."""
 
-MAX_CALLS_WITH_COLLATERAL = {"standard": 385, "single": 232}
+MAX_CALLS_WITH_COLLATERAL = {"standard": 400, "single": 248}
 """The same if, in addition, the instrument is a collateralized contract."""
 
-MAX_CALLS_PER_LONE_ORDER = {"standard": 698, "single": 548}
-"""The same for a plain order that rests and shares no pass through the sequencer: the fixed cost of a batch."""
+MAX_CALLS_PER_LONE_ORDER = {"standard": 832, "single": 677}
+"""The same for a plain order that rests and shares no pass through the sequencer: the fixed cost of a batch.
 
-MAX_CALLS_WITH_MANY_SESSIONS = {"standard": 260, "single": 207}
+Each such order also gets a market data update of its own.
+"""
+
+MAX_CALLS_WITH_MANY_SESSIONS = {"standard": 268, "single": 214}
 """The same if SESSIONS members send such an order at the same time: the fixed cost of a session."""
 
 SESSIONS = 100
