@@ -26,6 +26,7 @@ from ordinal.config.location import read_venue_key
 from ordinal.config.process_plan import default_data_dir
 from ordinal.errors import ConfigError, NotProvedError, UsageError
 from ordinal.history.venue_log import name_venue
+from ordinal.monitor.failed_start import forget_failed_start
 
 
 def backup(
@@ -101,6 +102,7 @@ def restore(
     venue, data_dir = load_venue(config, port_base), data or default_data_dir(config)
     with progress_bars() as progress:
         manifest, notices, damaged, unfilled = restore_backup(venue, directory, data_dir, attribution, progress)
+    forget_failed_start(data_dir)  # its advice may be to create a new venue
     for notice in (*notices, *list_shared_disks(venue, data_dir)):
         print_notice(notice)
     try:

@@ -22,7 +22,7 @@ REMEDIES: Mapping[str, str] = {
     Code.FILES_CHANGED: "restart those processes",
     Code.UPGRADE_INCOMPLETE: "complete the upgrade (docs/venue/rolling-upgrade.md)",
     Code.DISK_LOW: "free space, or configure retention (docs/venue/storage.md, Retention)",
-    Code.DISK_FULL: "free space, but delete no segment (docs/venue/storage.md, Recover from a full disk)",
+    Code.DISK_FULL: "free log_free_bytes (512 MiB by default), but delete no segment (docs/venue/storage.md)",
     Code.DISK_FAILED: f"{_FIX}, or replace the disk (docs/venue/storage.md, Recover from a lost disk)",
     Code.DISK_STALLED: "repair the disk or its connection; a restart does not help",
     Code.COMMITTER_FAILING: "check its disk, and read its log",

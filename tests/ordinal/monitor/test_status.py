@@ -63,7 +63,7 @@ def test_status_has_the_causes_with_their_remedies_the_processes_and_the_backup(
     assert show(status) == [
         "health: failed",
         "  sequencer reports DISK_FULL: the log failed",
-        "    to do: free space, but delete no segment (docs/venue/storage.md, Recover from a full disk)",
+        "    to do: free log_free_bytes (512 MiB by default), but delete no segment (docs/venue/storage.md)",
         "  p1 reports PROCESS_DOWN: p1 is failed",
         "    last error: no port",
         "    to do: if it stays down, fix the error in its log (docs/venue/running.md)",
