@@ -319,10 +319,10 @@ def test_repairs_of_log_files_are_rejected(command: list[str], capsys: pytest.Ca
 
 
 @pytest.mark.parametrize("line", ["status", "book ALFA", "audit", "admin instrument resume ALFA", "ledger assets"])
-def test_unreachable_cluster_is_one_line(line: str) -> None:
+def test_unreachable_cluster_is_one_line(line: str, tmp_path: Path) -> None:
     base = free_port_base((41, 42, 43))
     command, *arguments = line.split()
-    done = ordinal(command, str(CLUSTER), *arguments, "--port-base", str(base))
+    done = ordinal(command, str(CLUSTER), *arguments, "--port-base", str(base), "--data", str(tmp_path))
     servers = ", ".join(f"nats://127.0.0.1:{base + offset} (connection refused)" for offset in (41, 42, 43))
     assert (done.returncode, done.stdout, done.stderr) == (
         3,

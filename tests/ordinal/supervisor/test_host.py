@@ -18,7 +18,7 @@ MATCHER = "exchange/matching/matcher.py"
 _ENTERING = "        if isinstance(record, NewOrder):\n"
 _PUBLISHING = "    def _publish(self) -> None:\n"
 _SUBMITTING = "        service.report(status)\n"
-_CHECKING = "    writer, errors = VenueWriter(venue, data_dir), ConfigErrors(venue.file)\n"
+_CHECKING = "    writer = VenueWriter(venue, data_dir)\n"
 EVERY_ROLE = """
 [partition.sym-1]
 home = "all"

@@ -70,6 +70,7 @@ async def test_process_is_running_once_ready_and_stops_on_request(tmp_path: Path
         "state": "stopped",
         "deaths": 0,
         "last_death": None,
+        "last_error": "",
         "roles": (),
     }
 
@@ -83,6 +84,7 @@ async def test_process_fails_at_the_crash_limit(tmp_path: Path) -> None:
             "state": "failed",
             "deaths": 3,
             "last_death": "exit code 3",
+            "last_error": "",
             "roles": (),
         }
 
@@ -148,6 +150,7 @@ async def test_an_unusable_log_fails_the_process_for_good_with_its_reason(tmp_pa
     assert process.reason == "log cannot be used: it is damaged"
     assert to_builtins(process.status) == {
         "name": "child", "pid": None, "state": "failed", "deaths": 1, "last_death": "exit code 78", "roles": (),
+        "last_error": "log cannot be used: it is damaged",
     }  # fmt: skip
 
 

@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
 from typing import Any
+from unittest.mock import ANY
 
 import aiohttp
 import pytest
@@ -445,7 +446,7 @@ async def test_credit_line_in_use_is_not_dropped_by_omission(demo: Api, tmp_path
 
 async def test_list_of_tokens_shows_which_share_references(own: Api) -> None:
     listed, sharing = await own.expect("GET tokens"), ["console", "ops"]
-    first = {"name": "console", "role": "viewer", "shared_references": True}
+    first = {"name": "console", "role": "viewer", "shared_references": True, "created_by": "config", "created_at": ANY}
     assert (listed["tokens"][0], listed["shared_references"]) == (first, sharing)
     async with connect_admin(own.url, own.token) as client:
         assert [it.name for it in (await client.list_tokens()).tokens if it.shared_references] == sharing
@@ -455,7 +456,9 @@ async def test_ordinary_aiohttp_script_sees_every_token_and_key(demo: Api) -> No
     await demo.expect("PUT tokens/signup", {"role": "onboarding"})
     await demo.expect("PUT instruments/SLEET", TERMS | {"cash_settled": True, "min_settlement_delay_s": 600})
     read = partial(demo.expect, headers={"Content-Type": "application/json"})
-    assert {"name": "signup", "role": "onboarding"} in (await read("GET tokens"))["tokens"]
+    assert {"name": "signup", "role": "onboarding", "created_by": "token:demo", "created_at": ANY} in (
+        await read("GET tokens")
+    )["tokens"]
     listed = [*(await read("GET config"))["instrument"], *(await read("GET instruments"))["instruments"]]
     listed.append(await read("GET instruments/SLEET"))
     assert [it["min_settlement_delay_s"] for it in listed if it["symbol"] == "SLEET"] == [600] * 3
