@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from exchange.hosting.cluster_membership import derive_server_id, read_memberships
+from exchange.matching.matcher import VERSION as MATCHER_VERSION
 from exchange.streams.jetstream.connection import Connection
 from exchange.streams.jetstream.log_admin import SuspectedLogError, prepare_logs
 from exchange.streams.jetstream.log_transfer import LogRestorer
@@ -356,6 +357,10 @@ def test_order_of_release_1_5_outlasts_refusals_and_every_harmless_change(tmp_pa
         config.write('[process.gateway-4]\nnode = "n4"\nruns = ["gateway"]\norder_entry_port = 9011\n')
     shutil.rmtree(site.data / "n3/nats")
     with running_venue(site.data, site.config) as venue:  # on other ports
+        upgrade = "activate", "matcher", "sym-1", "--version", str(MATCHER_VERSION), "--why", "release"
+        activated = venue.run("admin", *upgrade, "--port-base", str(venue.port_base))
+        assert activated.returncode == 0, activated.stderr
+        venue.wait_for_events("gate open", process="gateway-4")
         assert "traded: buy 40 ALFA @ 10.50" in trade(venue.port_base + 11, "buy ALFA 40 @ 10.50\nbuy ALFA 1 @ 1\n")
         site.wait_for_logs("n3")
 
