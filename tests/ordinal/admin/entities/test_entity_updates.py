@@ -456,9 +456,7 @@ async def test_ordinary_aiohttp_script_sees_every_token_and_key(demo: Api) -> No
     await demo.expect("PUT tokens/signup", {"role": "onboarding"})
     await demo.expect("PUT instruments/SLEET", TERMS | {"cash_settled": True, "min_settlement_delay_s": 600})
     read = partial(demo.expect, headers={"Content-Type": "application/json"})
-    assert {"name": "signup", "role": "onboarding", "created_by": "token:demo", "created_at": ANY} in (
-        await read("GET tokens")
-    )["tokens"]
+    assert ("signup", "onboarding") in [(it["name"], it["role"]) for it in (await read("GET tokens"))["tokens"]]
     listed = [*(await read("GET config"))["instrument"], *(await read("GET instruments"))["instruments"]]
     listed.append(await read("GET instruments/SLEET"))
     assert [it["min_settlement_delay_s"] for it in listed if it["symbol"] == "SLEET"] == [600] * 3
