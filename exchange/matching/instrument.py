@@ -178,7 +178,7 @@ class TradedInstrument:
         """The band that applies now, in ticks."""
         self.is_band_held = False
         self.published_band: PublishedBand | None = None, None
-        """What readers of the tape know, or None if they must be told again. Derived; see `public_bands.py`."""
+        """The last published band and auction end, or None to publish them again. Derived; see `public_bands.py`."""
         self.changed_bands: dict[str, None] = {}
         """That of the market, once the instrument is in one."""
         self.phase = TradingPhase.CONTINUOUS

@@ -27,7 +27,10 @@ def publish_bands(market: Market, tape: TapeWriter) -> None:
 
 
 def describe_band(market: Market, instrument: TradedInstrument) -> PublishedBand:
-    """Return what readers must have been told. A band that follows trades has the limits 0, as they derive those."""
+    """Return the band and the auction end to publish.
+
+    A band that follows trades has the limits 0 here, so that a trade alone does not count as a change.
+    """
     if market.rules < Rules.RELEASE_2_0 or instrument.phase not in ACCEPTED:
         return None, None
     auction_end = None if instrument.auction is None else _find_auction_end(market, instrument)

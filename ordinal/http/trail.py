@@ -22,7 +22,7 @@ TRAIL_CHANGE_LINES = 200
 TRAIL_OTHER_LINES = 20
 """Lines of one token in a minute, for each of the other events."""
 TRAIL_SOURCES = 20
-"""Combinations of an address, a route and an error that are told apart in a minute, for one token and event."""
+"""Distinct combinations of an address, a route and an error that one token and event have counts for in a minute."""
 TRAIL_ADDRESSES = 256
 """Addresses of one token that are remembered. One that has been forgotten is logged as new again."""
 _MINUTE_S = 60
