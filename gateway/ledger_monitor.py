@@ -69,7 +69,7 @@ class LedgerMonitor:
     async def _handle_failure(self, error: Exception, now: MonotonicNs) -> None:
         if not self._intake.brake.has_stopped(now):
             return  # the next check asks again, so that one lost reply does not release the brake in a rush
-        # During an upgrade, a sequencer or a NATS server may not permit this read yet. Trading must go on.
+        # The clearing partition is unreachable, or a NATS server's config forbids this read. Trading must go on.
         if not self._failure_lines.wait_ns(now):
             self._failure_lines.charge(1, now)
             log.warning("cannot read the ledger's progress; orders do not wait for it", reason=reason_of(error))

@@ -104,7 +104,7 @@ class InstrumentSnapshot(msgspec.Struct, forbid_unknown_fields=True):
     protection_bps: int | None = None
     has_symmetric_fees: bool = False
     band: BandSnapshot | msgspec.UnsetType = msgspec.UNSET
-    """Omitted if it has the defaults. Under its own rules, release 1.4 can then restore and audit the snapshot."""
+    """Omitted if it has the defaults. Under the rules of release 1.4, a snapshot then equals that release's."""
 
 
 class MarketSnapshot(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):

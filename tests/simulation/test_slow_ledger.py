@@ -10,11 +10,9 @@ from msgspec import structs
 
 from exchange.decoding.driver import DecoderDriver
 from exchange.records.ledger.names import TRADES_PREFIX
-from exchange.records.partitions import CLEARING
 from exchange.streams.api import ReadRun, StreamSample
 from exchange.streams.local.client import LocalClient
 from gateway.transport import intake
-from ordinal.config import process_plan
 from ordinal.config.venue import Venue
 from tests.simulation import hosting
 from tests.simulation import venue as simulated
@@ -109,6 +107,9 @@ def test_venue_without_credit_checks_does_not_wait_for_its_ledger() -> None:
     assert rush(checks_credit=False) == (180, set())
 
 
-def test_gateway_trades_on_if_a_sequencer_of_release_1_4_denies_the_sample(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(process_plan, "_LEDGER_PROGRESS", (CLEARING, (), ()))
+def test_gateway_trades_on_if_every_sample_fails(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def fail(*_: object) -> None:
+        raise ConnectionError("connection lost")
+
+    monkeypatch.setattr(LocalClient, "sample_stream", fail)
     assert rush(checks_credit=True) == (180, {UNREADABLE})

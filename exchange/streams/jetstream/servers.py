@@ -257,7 +257,8 @@ class ServerChooser:
         elif INFO_API.lower() in reason.lower() and time.monotonic() < link.surveyed_at + _SURVEY_TIMEOUT_S:
             pass  # a command's config may have a partition that the venue lacks, and that the command does not need
         elif DIRECT_GET_API.lower() in reason.lower() and f".{self._subjects.root}.log.".lower() in reason.lower():
-            # A config of release 1.4 permits no sample of a stream. The request fails, and the process can do without.
+            # A server can keep its config through an upgrade, and one from before release 1.5 permits no sample of a
+            # stream. The request fails, and the process can do without.
             log.warning("sample rejected by the server; generate its config again", server=link.url, reason=reason)
         elif "permissions violation" in reason:
             violation, remedy = reason.removeprefix("nats: "), "generate the server's config again"
