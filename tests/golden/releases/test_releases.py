@@ -49,6 +49,7 @@ VOLUMES["1.2.0"] = VOLUMES["1.1.0"] | {"EPSI": 2, "HAIL": 180}
 VOLUMES["1.3.0"] = VOLUMES["1.2.0"] | {"BETA": 4}
 VOLUMES["1.4.0"] = VOLUMES["1.3.0"] | {"BETA": 6}
 VOLUMES["1.5.0"] = VOLUMES["1.4.0"] | {"DLTA": 4}
+VOLUMES["2.0.0"] = VOLUMES["1.5.0"] | {"ZETA": 7}
 
 
 @pytest.fixture(params=RELEASES)

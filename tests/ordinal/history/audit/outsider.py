@@ -16,6 +16,7 @@ from tests.tidy.sources import ROOT
 
 READER = ROOT / "examples" / "daily_volume.py"
 STREAM_BOUND = 1
+MOVED_FORMAT = 2
 
 
 def run_reader(backup: Path) -> subprocess.CompletedProcess[str]:
@@ -76,31 +77,35 @@ def read_ranges(segment: Path) -> list[bytes]:
     return ranges
 
 
-def read_blocks(log: Path) -> Iterator[tuple[int, int, int, Any]]:
-    """Yield the partition number, first position, record count and body of each block that remains."""
+def read_blocks(log: Path) -> Iterator[tuple[int, int, int, int, Any]]:
+    """Yield the format, partition number, first position, record count and body of each block that remains."""
     for segment in sorted({path.with_suffix(".log") for path in log.glob("segment-*")}):
         first, *others = read_ranges(segment)
         for data in (first[24:], *others):
             offset = 0
             while offset < len(data):
-                magic, number, position, count, size = struct.unpack_from("<4s2xH4xQ8xII", data, offset)
+                magic, block_format, number, position, count, size = struct.unpack_from("<4sBxH4xQ8xII", data, offset)
                 assert magic == b"ORDB"
-                yield number, position, count, msgpack.unpackb(data[offset + 48 : offset + 48 + size])
+                yield block_format, number, position, count, msgpack.unpackb(data[offset + 48 : offset + 48 + size])
                 offset += 48 + size
 
 
 def read_records(log: Path) -> Iterator[Record]:
-    """Yield every record that remains in a log, also after retention."""
-    partitions = {number: body[0] for number, _, count, body in read_blocks(log) if not count}
+    """Yield every record that remains in a log, also after retention or a move."""
+    blocks = list(read_blocks(log))
+    partitions = {number: body[0] for form, number, _, count, body in blocks if form != MOVED_FORMAT and not count}
     streams = {(number, 0): "streams" for number in partitions}
-    for number, first, count, body in read_blocks(log):
+    for block_format, number, first, count, body in blocks:
+        is_moved = block_format == MOVED_FORMAT
         if not count:
+            if is_moved:
+                streams.update({(number, stream_number): name for stream_number, name, _ in body})
             continue
         for stream_number, stream_first, _, payloads, preceding in body:
             stream = streams[number, stream_number]
             for index, payload in enumerate(payloads):
                 record = Record(partitions[number], first + preceding + index, stream, stream_first + index, payload)
-                if stream == "streams" and record.fields[0] == STREAM_BOUND:
+                if stream == "streams" and not is_moved and record.fields[0] == STREAM_BOUND:
                     streams[number, record.fields[1]] = record.fields[2]
                 yield record
 

@@ -84,7 +84,7 @@ async def test_outsider_reads_the_kept_records_and_their_partition_names(tmp_pat
     await write(tmp_path)
     tape = [record for record in read_records(tmp_path / "log") if record.stream == "tape"]
     await retain(tmp_path, REMOVE, SEALED)
-    assert next(read_blocks(tmp_path / "log")) == (1, 0, 0, ["sym-1", 1])  # the block that begins the first epoch
+    assert next(read_blocks(tmp_path / "log")) == (1, 1, 0, 0, ["sym-1", 1])  # it begins the first epoch
     assert [record for record in read_records(tmp_path / "log") if record.stream == "tape"] == tape != []
 
 
