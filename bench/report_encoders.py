@@ -11,7 +11,7 @@ from fixcore.message.message import Message as FixcoreMessage
 
 from exchange.records.trading.order_entry import OrderAttributes, OrderType, Side, TimeInForce
 from exchange.records.trading.trade_tape import OrderAccepted
-from exchange.records.trading.user_feed import Fill, Liquidity
+from exchange.records.trading.user_stream import Fill, Liquidity
 from exchange.runtime.times import Instant
 from gateway.fix.session.session import Session
 from gateway.messages.execution_report import render

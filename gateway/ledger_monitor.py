@@ -1,4 +1,4 @@
-"""Reads the ledger's latest transaction for a gateway's `LedgerBrake`."""
+"""Reads the ledger's latest transaction for a gateway's `LedgerBackpressure`."""
 
 import asyncio
 from collections.abc import Callable
@@ -22,7 +22,7 @@ log = logger()
 
 
 class LedgerMonitor:
-    """Enables the brake of an intake while any participant is credit-checked, and samples the ledger for it.
+    """Enables an intake's backpressure while any participant is credit-checked, and samples the ledger for it.
 
     `client` is that of the clearing partition. `on_failure` receives an unexpected exception.
     """
@@ -33,7 +33,7 @@ class LedgerMonitor:
         self._on_failure = on_failure
         self._checked: set[str] = set()
         self._sampling: asyncio.Task[None] | None = None
-        self._holding_lines, self._failure_lines = Allowance(1, _LINE_NS, 0), Allowance(1, _LINE_NS, 0)
+        self._pause_lines, self._failure_lines = Allowance(1, _LINE_NS, 0), Allowance(1, _LINE_NS, 0)
 
     def on_participant(self, participant: Participant) -> None:
         """Apply a participant's current settings."""
@@ -41,15 +41,15 @@ class LedgerMonitor:
             self._checked.add(participant.name)
         else:
             self._checked.discard(participant.name)
-        self._intake.brake.is_enabled = bool(self._checked)
+        self._intake.backpressure.is_enabled = bool(self._checked)
 
     def check(self, now: MonotonicNs) -> None:
-        """Request a sample if the brake needs one, unless a request is open."""
-        brake = self._intake.brake
-        if brake.is_holding and not self._holding_lines.wait_ns(now):
-            self._holding_lines.charge(1, now)
+        """Read the ledger's latest transaction if the backpressure needs it, unless a read is in progress."""
+        backpressure = self._intake.backpressure
+        if backpressure.must_pause and not self._pause_lines.wait_ns(now):
+            self._pause_lines.charge(1, now)
             log.warning("orders slowed down for the ledger")
-        if brake.needs_sample(now) and (self._sampling is None or self._sampling.done()):
+        if backpressure.needs_sample(now) and (self._sampling is None or self._sampling.done()):
             self._sampling = spawn(self._sample(), self._on_failure)
 
     def close(self) -> None:
@@ -67,11 +67,11 @@ class LedgerMonitor:
             self._intake.on_ledger_sample(sample, instant().monotonic)
 
     async def _handle_failure(self, error: Exception, now: MonotonicNs) -> None:
-        if not self._intake.brake.has_stopped(now):
-            return  # the next check asks again, so that one lost reply does not release the brake in a rush
+        if not self._intake.backpressure.has_stopped(now):
+            return  # the next check asks again, so that one lost reply does not end the backpressure in a rush
         # During an upgrade, a sequencer or a NATS server may not permit this read yet. Trading must go on.
         if not self._failure_lines.wait_ns(now):
             self._failure_lines.charge(1, now)
             log.warning("cannot read the ledger's progress; orders do not wait for it", reason=reason_of(error))
-        self._intake.brake.forget_backlog()
+        self._intake.backpressure.forget_backlog()
         await asyncio.sleep(_RETRY_S)

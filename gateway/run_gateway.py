@@ -54,8 +54,8 @@ from gateway.order_entry.converter import RequestConverter
 from gateway.sessions.acquirer import SessionAcquirer
 from gateway.sessions.context import SessionContext
 from gateway.sessions.credentials import Passwords
+from gateway.sessions.delivery.backlog_reader import CommitLevels
 from gateway.sessions.delivery.dispatcher import ReportDispatcher
-from gateway.sessions.delivery.feed_reader import CommitLevels
 from gateway.sessions.delivery.stall_detector import StallDetector
 from gateway.sessions.journal import LOSS, Resets
 from gateway.sessions.journal_reader import read_numbers
@@ -64,7 +64,7 @@ from gateway.sessions.ports.port import FixPort
 from gateway.sessions.ports.registry import Application, SessionRegistry
 from gateway.transport.hop import serve_hop
 from gateway.transport.intake import Intake
-from gateway.transport.ledger_brake import BACKLOG_CHECK_MS, LedgerBrake
+from gateway.transport.ledger_backpressure import BACKLOG_CHECK_MS, LedgerBackpressure
 from gateway.transport.turns import get_turns
 from gateway.withdrawal import withdraw_while_congested
 
@@ -106,15 +106,15 @@ class Gateway:
         self.certificate = Certificate(entry.tls)
         self._dates = TradeDates()
         self._references = {name: self._create_reader(name) for name in entry.symbol_partitions}
-        self._feed_names: list[str] = []
+        self._stream_names: list[str] = []
         self._stalled_partitions: list[str] = []
         self._user_partitions: set[str] = set()
         """Those that have participants. `_dispatchers` has the ones that this gateway reads."""
         self._dispatchers: dict[str, ReportDispatcher] = {}
         clients, limits = self._clients, self._limits
         self._stall_timeout_ms = config.limits.select(MatcherLimits).stall_timeout_ms
-        brake = LedgerBrake(config.limits.select(StreamLimits).delivery_interval_ms)
-        self.intake = Intake(get_turns(), self._stall_timeout_ms, limits.in_flight_orders, brake)
+        backpressure = LedgerBackpressure(config.limits.select(StreamLimits).delivery_interval_ms)
+        self.intake = Intake(get_turns(), self._stall_timeout_ms, limits.in_flight_orders, backpressure)
         has_trades_to_book = CLEARING in clients and "order_entry" in entry.ports
         self._ledger = LedgerMonitor(clients[CLEARING], self.intake, self._fail) if has_trades_to_book else None
         converter, levels = RequestConverter(self._references), CommitLevels(clients)
@@ -139,7 +139,7 @@ class Gateway:
             "drop_copy": self._drop_copy,
             "market_data": self.market_data,
         }
-        self._acquirer = SessionAcquirer(entry.comp_id, clients, entry.symbol_partitions, self._feed_names, limits)
+        self._acquirer = SessionAcquirer(entry.comp_id, clients, entry.symbol_partitions, self._stream_names, limits)
         self._message_log = MessageLog(Path(config.data_dir), config.name, config.limits.select(MessageLogLimits))
         self.ports = {name: self._create_port(name, each) for name, each in applications.items() if name in entry.ports}
         """By session purpose."""
@@ -232,7 +232,7 @@ class Gateway:
         dispatcher = self._dispatchers[name] = ReportDispatcher(
             partition=name,
             client=self._clients[name],
-            feed_names=self._feed_names,
+            stream_names=self._stream_names,
             stalls=StallDetector(self._references),
             intake=self.intake,
             limits=self._limits,
@@ -248,8 +248,9 @@ class Gateway:
         return dispatcher
 
     def _weigh_fills(self) -> None:
-        """Have the brake assume that the user partitions which this gateway does not read are as busy as the others."""
-        self.intake.brake.fill_weight = max(1, round(len(self._user_partitions) / max(1, len(self._dispatchers))))
+        """Scale the backpressure's count of fills, as if the unread user partitions were as busy as those read."""
+        partitions_read = max(1, len(self._dispatchers))
+        self.intake.backpressure.fill_weight = max(1, round(len(self._user_partitions) / partitions_read))
 
     def _find_user_partition(self, participant: str) -> str | None:
         """Return a participant's user partition, or None if the participant is unknown."""
@@ -396,9 +397,10 @@ class Gateway:
         """Watch for stalled partitions, a lagging ledger and stale market data, until cancelled."""
         election_ms = ELECTION_TIMEOUT_S * 1000 if select_engine(self._config).is_clustered else 0
         cut_off = CutOffDetector(max(2 * self._stall_timeout_ms, election_ms))
-        brake = self.intake.brake
+        backpressure = self.intake.backpressure
         while True:
-            await asyncio.sleep((BACKLOG_CHECK_MS if brake.has_backlog or brake.is_behind else STALL_CHECK_MS) / 1000)
+            may_pause = backpressure.has_backlog or backpressure.is_behind
+            await asyncio.sleep((BACKLOG_CHECK_MS if may_pause else STALL_CHECK_MS) / 1000)
             if not self._listening:
                 continue
             now = instant()

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable
 
-from exchange.records.trading.reject_reasons import REJECT_CAUSES, RejectCause, RejectReason
+from exchange.records.trading.reject_reasons import REJECT_CATEGORIES, RejectCategory, RejectReason
 from gateway.fix.dictionary.tags import BUSINESS_MESSAGE_REJECT, LOGOUT, MARKET_DATA_REQUEST_REJECT, REJECT
 from gateway.fix.reject_reasons import NO_REASON, NO_REPLY, SessionRejectReason
 from gateway.messages.rejects import REJECT_MAPPINGS, GatewayRejectReason
@@ -35,12 +35,16 @@ Codes are listed in order of precedence: if several apply, the first is reported
 orders and IDs, which matters for `DUPLICATE_CL_ORD_ID` and `UNKNOWN_ORDER`: see
 [rules.md](rules.md#ids).
 
-The cause says what becomes of the order when a replace is rejected. With *time or load* or *state or limit*, the
+The category says what becomes of the order when a replace is rejected. With *time or load* or *state or limit*, the
 replace is [refused](rules.md#refused-replaces), and can still reduce or cancel its order. With *request*, the order is
 unchanged.
 """
 
-_CAUSES = {RejectCause.LOAD: "time or load", RejectCause.STATE: "state or limit", RejectCause.REQUEST: "request"}
+_CATEGORIES = {
+    RejectCategory.LOAD: "time or load",
+    RejectCategory.STATE: "state or limit",
+    RejectCategory.REQUEST: "request",
+}
 
 _MEMBER_API = """\
 ## Rejects in the member API
@@ -91,7 +95,7 @@ the request ID in 379; 380 is 2 for `MD_UNKNOWN_SYMBOL`, 1 for `MD_UNKNOWN_REQUE
 
 def render_rejects_page() -> str:
     """Return the page as Markdown."""
-    parts = [_INTRODUCTION, _REQUESTS, _table(("code", "text", "103", "102", "cause", "remedy"), _request_rows())]
+    parts = [_INTRODUCTION, _REQUESTS, _table(("code", "text", "103", "102", "category", "remedy"), _request_rows())]
     parts += [_MEMBER_API, _table(("code", "message"), _member_api_rows())]
     for msg_type, text in _SESSION.items():
         reason = {REJECT: ("373",), BUSINESS_MESSAGE_REJECT: ("380",), MARKET_DATA_REQUEST_REJECT: ("281",)}.get(
@@ -105,7 +109,7 @@ def _request_rows() -> Iterable[tuple[str, ...]]:
     for number, (ord_rej_reason, cxl_rej_reason, sentence, remedy, _) in REJECT_MAPPINGS.items():
         reasons = ("" if reason is None else str(reason) for reason in (ord_rej_reason, cxl_rej_reason))
         code = RejectReason(number)
-        yield f"`{code.name}`", sentence, *reasons, _CAUSES[REJECT_CAUSES[code]], remedy
+        yield f"`{code.name}`", sentence, *reasons, _CATEGORIES[REJECT_CATEGORIES[code]], remedy
 
 
 def _member_api_rows() -> Iterable[tuple[str, ...]]:

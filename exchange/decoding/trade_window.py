@@ -40,7 +40,7 @@ class WindowSnapshot(msgspec.Struct, array_like=True, forbid_unknown_fields=True
     """A TradeWindow without the content of its closed pages."""
 
     limit: int
-    floor: int
+    earliest_start: int
     first_page: int
     closed_pages: int
     unpaged: TradePage
@@ -53,7 +53,7 @@ class TradeWindow:
     unknown one. Entries are dropped a page at a time, and passed to `on_drop`.
     """
 
-    __slots__ = ("_first_page", "_floor", "_name", "_on_drop", "_pages", "_read_key", "_unpaged", "limit")
+    __slots__ = ("_earliest_start", "_first_page", "_name", "_on_drop", "_pages", "_read_key", "_unpaged", "limit")
 
     def __init__(
         self, name: str, read_key: Callable[[bytes], TradeKey], on_drop: Callable[[TradePage], None] | None = None
@@ -62,7 +62,7 @@ class TradeWindow:
         self._read_key = read_key
         self._on_drop = on_drop
         self.limit = REMEMBERED_TRADES
-        self._floor = 0
+        self._earliest_start = 0
         """The index at which the window started when the limit last changed."""
         self._first_page = 0
         self._pages: list[bytes] = []
@@ -81,7 +81,7 @@ class TradeWindow:
 
     def set_limit(self, limit: int) -> None:
         """Change the size. A higher limit brings no entry back."""
-        self._floor, self.limit = self._start, limit
+        self._earliest_start, self.limit = self._start, limit
         self._drop_pages()
 
     @property
@@ -112,7 +112,7 @@ class TradeWindow:
 
     def state(self) -> WindowSnapshot:
         """Return the snapshot state that is not in a page."""
-        return WindowSnapshot(self.limit, self._floor, self._first_page, len(self._pages), self._unpaged)
+        return WindowSnapshot(self.limit, self._earliest_start, self._first_page, len(self._pages), self._unpaged)
 
     def parts(self) -> Iterator[Part]:
         """Yield one snapshot part per closed page."""
@@ -121,13 +121,13 @@ class TradeWindow:
 
     def restore(self, state: WindowSnapshot, parts: Mapping[str, bytes]) -> None:
         """Restore from the results of `state` and `parts`."""
-        self.limit, self._floor, self._first_page = state.limit, state.floor, state.first_page
+        self.limit, self._earliest_start, self._first_page = state.limit, state.earliest_start, state.first_page
         self._pages = [parts[f"{self._name}/{state.first_page + page}"] for page in range(state.closed_pages)]
         self._unpaged = state.unpaged
 
     @property
     def _start(self) -> int:
-        return max(self._floor, self._end - self.limit)
+        return max(self._earliest_start, self._end - self.limit)
 
     @property
     def _end(self) -> int:

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from exchange.hosting.creation import has_permit, remove_permit, warn_of_missing_id
 from exchange.hosting.local_storage import load_sequencer_mark, locate_mark, locate_sequencer
 from exchange.hosting.pending_commands import PendingCommands
-from exchange.hosting.pending_feed import PendingFeed
+from exchange.hosting.pending_publisher import PendingPublisher
 from exchange.hosting.process_config import ProcessConfig, build_retention
 from exchange.hosting.service import Service, exit_code_for
 from exchange.record_text import time_text
@@ -81,9 +81,9 @@ async def run_sequencer(
         if isinstance(error, OSError) and error.errno == ENOSPC:
             await service.wait_for_free_space(disk, log_directory(_find_directory(config)), limits.log_free_bytes)
         return exit_code_for(error)
-    feed = PendingFeed(sequencer, PendingCommands(Path(config.data_dir)), wall_clock)
+    publisher = PendingPublisher(sequencer, PendingCommands(Path(config.data_dir)), wall_clock)
     try:
-        feed.start()
+        publisher.start()
     except OSError as error:  # orders must not trade while a kill switch may be pending
         log.error("pending commands cannot be read", reason=reason_of(error))
         sequencer.close()
@@ -112,7 +112,7 @@ async def run_sequencer(
         memory.close()
     for server in servers:
         server.close()
-    feed.close()
+    publisher.close()
     retaining.cancel()
     cataloging.cancel()
     scrubbing.cancel()

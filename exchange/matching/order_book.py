@@ -25,7 +25,7 @@ from exchange.records.trading.order_entry import (
     OrderOptions,
     OrderType,
     OrdStatus,
-    Route,
+    ReplyRoute,
     Side,
 )
 
@@ -67,7 +67,13 @@ class Order:
     """The lots that an iceberg in the book may trade before its next refill. It has no meaning for other orders."""
 
     def __init__(
-        self, participant: str, session: str, route: Route, position: int, cl_ord_id: str, attributes: OrderAttributes
+        self,
+        participant: str,
+        session: str,
+        route: ReplyRoute,
+        position: int,
+        cl_ord_id: str,
+        attributes: OrderAttributes,
     ) -> None:
         self.participant = participant
         self.session = session

@@ -1,15 +1,21 @@
-"""What is left of an order when its replace is refused (docs/reference/rules.md, refused replaces).
+"""What is left of an order when its cancel/replace is rejected (docs/reference/rules.md, refused replaces).
 
-A replace is half a cancel and half a new order. The venue may refuse the new order, because it is busy or because of
-the market's state or a limit, but it never refuses a cancel. If it kept the order unchanged, a market maker would go on
-offering prices that it has left, and just when the market moves. A replace that is wrong in itself is not refused but
-only rejected, because it does not show what its member wants. `RejectCause` tells the two apart.
+A cancel/replace has two halves: it cancels the old terms, and enters new ones. The venue may reject the new terms,
+because it is busy, or because of the market's state or a limit. But it has no such reason to reject a cancel. If it
+kept the order unchanged, a market maker would go on offering a price that it has tried to leave, and just when the
+market moves.
 
-So the half that takes risk away still applies. From the refusal on, the order trades no more than the replace allows,
-at no worse a price, and no later. A lower quantity can be applied in place. Any other change would be a new order, so
-the order is canceled instead, as in Nasdaq's OUCH. A replace that only adds risk leaves the order as it is.
+So the half that takes risk away still applies, and the request is then called *refused*, as in `REPLACE_REFUSED`. From
+then on, the order trades no more than the request allows, at no worse a price, and no later. A lower quantity can be
+applied in place. Any other change would be a new order, so the order is canceled instead, as in Nasdaq's OUCH. A
+request that only adds risk leaves the order as it is.
 
-A stop is different, because it protects its owner. Until it executes it is only reduced, and keeps its prices.
+There are two exceptions:
+
+- A request that is wrong in itself, such as one with a price off the tick, does not show what its member wants. It is
+  rejected without any effect. `RejectCategory` tells such requests from refused ones.
+- A stop order protects the member, so canceling it would add risk. Until it executes, it is only reduced, and keeps its
+  prices.
 """
 
 from exchange.matching.order_book import Order

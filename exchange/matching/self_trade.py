@@ -1,6 +1,6 @@
 """Self-trade prevention: which resting orders an incoming order may not trade with.
 
-Only the incoming order's mode counts, so two modes never conflict. An owner is always within one participant, so that
+Only the incoming order's mode counts, so two modes never conflict. A group is always within one participant, so that
 no member can cancel another's orders by guessing an ID. The participant's mode is an operator's control. It is
 therefore looked up here and not in the gateway, and applies at once to every session and to waiting stops.
 """
@@ -21,14 +21,14 @@ FILL_OR_KILL_ORDERS = 10_000
 
 
 class Prevention(msgspec.Struct, frozen=True, gc=False):
-    """The mode of an incoming order, and its owner: a participant, or only its orders with one `self_trade_id`."""
+    """The mode of an incoming order, and its self-trade group: a participant's orders, or those with one ID."""
 
     mode: SelfTradeMode
     participant: str
     self_trade_id: str | None = None
 
     def covers(self, maker: Order) -> bool:
-        """Return whether a resting order has the same owner."""
+        """Return whether a resting order is in the same self-trade group."""
         if maker.participant != self.participant:
             return False
         options = maker.attributes.options
@@ -54,7 +54,7 @@ def find_prevention(
 def list_own_orders(
     taker: Order, prevention: Prevention, opposite: BookSide, limit: int | None, max_visits: int
 ) -> tuple[list[tuple[Order, int]], int]:
-    """Return the owner's orders that an incoming order could reach in an uncross, and the number of orders visited.
+    """Return the group's orders that an incoming order could reach in an uncross, and the number of orders visited.
 
     Each comes with the lots that others have ahead of it.
     """
@@ -83,7 +83,7 @@ def search_minimum(
     for level in islice(opposite.levels(), FILL_OR_KILL_LEVELS):
         if not opposite.is_within(level.price, limit):
             break
-        # A refill goes behind the owner's order, so hidden quantity counts only if the taker gets past that order.
+        # A refill goes behind the group's order, so hidden quantity counts only if the taker gets past that order.
         hidden, maker = 0, level.next
         while maker is not level:
             if visits == max_visits:

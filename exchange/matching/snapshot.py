@@ -23,7 +23,7 @@ from exchange.matching.trading_day import TradingDay
 from exchange.records.codec import DECODE_ERRORS
 from exchange.records.trading.entities import ParticipantLimits, Units
 from exchange.records.trading.operator_commands import KillSwitchSet
-from exchange.records.trading.order_entry import NO_ORDER, OrderAttributes, Route, SelfTradeMode
+from exchange.records.trading.order_entry import NO_ORDER, OrderAttributes, ReplyRoute, SelfTradeMode
 from exchange.records.trading.phases import TradingPhase
 from exchange.records.trading.reference_data import PaymentHeld, ResultAnnounced
 from exchange.records.trading.rules import Rules
@@ -42,7 +42,7 @@ class OrderSnapshot(msgspec.Struct, array_like=True, gc=False, forbid_unknown_fi
 
     participant: str
     session: str
-    route: Route
+    route: ReplyRoute
     position: int
     cl_ord_id: str
     attributes: OrderAttributes

@@ -33,8 +33,8 @@ from exchange.records.trading.order_entry import (
     NewOrder,
     OrderAttributes,
     OrdStatus,
+    ReplyRoute,
     Request,
-    Route,
     Side,
     StatusRequest,
 )
@@ -556,7 +556,7 @@ class TapeWriter:
 
     def _response_fields(
         self, source: OrderSource, request: Request
-    ) -> tuple[int, int, int, str, str, Route, int, int]:
+    ) -> tuple[int, int, int, str, str, ReplyRoute, int, int]:
         """Return the fields of Response."""
         return (
             self.cause,
@@ -571,7 +571,7 @@ class TapeWriter:
 
     def _order_fields(
         self, order: Order, leaves_qty: int
-    ) -> tuple[int, int, int, str, str, Route, int, str, OrderAttributes, Units, int, int, Notional]:
+    ) -> tuple[int, int, int, str, str, ReplyRoute, int, str, OrderAttributes, Units, int, int, Notional]:
         """Return the fields of OrderReport."""
         attributes = order.attributes
         return (

@@ -29,7 +29,7 @@ from exchange.records.platform.projection import (
 )
 from exchange.records.positions import Outputs
 from exchange.records.registry import SCHEMAS, decode_record
-from exchange.records.trading import clock, market_data, reference_data, user_feed
+from exchange.records.trading import clock, market_data, reference_data, user_stream
 from exchange.records.trading.order_entry import (
     ChangeRequest,
     InvalidOrder,
@@ -183,7 +183,7 @@ def _matches_account(account: str, record: Payload) -> bool:
 def _is_fill_of(participant: str, record: Payload) -> bool:
     if isinstance(record, Trade | TradeAmended):
         return participant in (record.maker.participant, record.taker.participant)
-    return isinstance(record, user_feed.Fill | user_feed.FillAmended) and record.participant == participant
+    return isinstance(record, user_stream.Fill | user_stream.FillAmended) and record.participant == participant
 
 
 def _matches_kind(name: str, record: Payload) -> bool:

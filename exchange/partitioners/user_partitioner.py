@@ -28,7 +28,7 @@ from exchange.records.trading.trade_tape import (
     TradeHalf,
     decode_tape,
 )
-from exchange.records.trading.user_feed import (
+from exchange.records.trading.user_stream import (
     FeedHeartbeat,
     Fill,
     FillAmended,

@@ -28,12 +28,14 @@ from exchange.records.trading.order_entry import GatewayAlive, OrderStreamPayloa
 from exchange.records.trading.plans import PlanRecord, RequestRecord
 from exchange.records.trading.scripts import ScriptStep
 from exchange.records.trading.trade_tape import TapePayload
-from exchange.records.trading.user_feed import UserFeedPayload
+from exchange.records.trading.user_stream import UserStreamPayload
 
 _PlatformRecord = (
     Binding | Checkpoint | SnapshotPart | DamageAccepted | Decision | EpochRecord | JournalRecord | PasswordSet
 )
-_TradingRecord = OrderStreamPayload | GatewayAlive | TapePayload | MatcherHeartbeat | UserFeedPayload | MarketDataRecord
+_TradingRecord = (
+    OrderStreamPayload | GatewayAlive | TapePayload | MatcherHeartbeat | UserStreamPayload | MarketDataRecord
+)
 _OperatorRecord = PlanRecord | RequestRecord | OperatorCommand | MovedRecord | ScriptStep | NewsPublished
 _ClearingRecord = Submission | SubmissionWithOptions | AnyOperation | Transaction | Effect
 

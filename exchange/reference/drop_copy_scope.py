@@ -25,7 +25,7 @@ from exchange.records.trading.trade_tape import (
     ReplaceRejected,
     ScriptedMessage,
 )
-from exchange.records.trading.user_feed import Fill, FillAmended, UserFeedPayload
+from exchange.records.trading.user_stream import Fill, FillAmended, UserStreamPayload
 from exchange.runtime.times import UtcNs
 
 OrderEvent = (
@@ -139,7 +139,7 @@ class ScopeHistory:
             return self.latest
         return next(scope for since, scope in reversed(self._scopes) if since <= time)
 
-    def has_all(self, records: Sequence[UserFeedPayload], participant: str) -> TypeGuard[Sequence[OrderEvent]]:
+    def has_all(self, records: Sequence[UserStreamPayload], participant: str) -> TypeGuard[Sequence[OrderEvent]]:
         """Whether all these records of a participant's user stream are copied, each as its own session's report.
 
         This is a fast check for a whole batch. False may only mean that the records must be checked one by one.
@@ -162,11 +162,11 @@ class ScopeHistory:
         scope = self.latest if event.transact_time >= self._since else self.at(event.transact_time)
         return scope.reporting_session(event)
 
-    def in_scope(self, record: UserFeedPayload) -> bool:
+    def in_scope(self, record: UserStreamPayload) -> bool:
         """Whether a record is an order event that was in scope at its own time."""
         return isinstance(record, OrderEvent) and self.reporting_session(record) is not None
 
-    def has_settlement(self, record: UserFeedPayload, stream: str) -> TypeGuard[ContractSettled]:
+    def has_settlement(self, record: UserStreamPayload, stream: str) -> TypeGuard[ContractSettled]:
         """Whether a record is a settlement, at a time when anything of its user stream was in scope."""
         return isinstance(record, ContractSettled) and self.at(record.transact_time).reads(stream)
 

@@ -47,8 +47,8 @@ from gateway.messages.rejects import GatewayRejectReason
 from gateway.order_entry.converter import IDENTIFIER_BYTES, RequestConverter, SessionReject
 from gateway.sessions.acquirer import SessionProfile
 from gateway.sessions.context import SessionContext
+from gateway.sessions.delivery.backlog_reader import BacklogReader, CommitLevels
 from gateway.sessions.delivery.dispatcher import ReportDispatcher
-from gateway.sessions.delivery.feed_reader import CommitLevels, FeedReader
 from gateway.sessions.delivery.report_delivery import ReportDelivery
 from gateway.sessions.handler import ConnectionEnd, SessionHandler
 from gateway.sessions.journal_reader import read_records
@@ -125,9 +125,11 @@ class DropCopyApplication:
         self.handlers[session] = DropCopyHandler(self, session, owned, self.create_reader(session), feed_state)
         return self.handlers[session]
 
-    def create_reader(self, session: SessionContext) -> FeedReader:
+    def create_reader(self, session: SessionContext) -> BacklogReader:
         """Return a reader of the user streams for a session."""
-        return FeedReader(self._dispatchers[session.user_partition], self._dispatcher_of, session.level, self._levels)
+        return BacklogReader(
+            self._dispatchers[session.user_partition], self._dispatcher_of, session.level, self._levels
+        )
 
     def scopes_changed(self) -> None:
         """Refresh each session's scopes after reference data changes or a user partition is added."""
@@ -145,7 +147,7 @@ class DropCopyHandler(SessionHandler):
         application: DropCopyApplication,
         session: SessionContext,
         owned: OwnedSession,
-        reader: FeedReader,
+        reader: BacklogReader,
         feed_state: DropCopyFeedState,
     ) -> None:
         self._feed_state = feed_state

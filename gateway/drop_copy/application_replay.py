@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 
 from exchange.records.positions import StreamEnd, StreamPosition
 from exchange.records.trading.trade_tape import ContractSettled
-from exchange.records.trading.user_feed import UserFeedPayload, decode_user_feed
+from exchange.records.trading.user_stream import UserStreamPayload, decode_user_stream
 from exchange.reference.drop_copy_scope import OrderEvent, ScopeHistory
 from exchange.streams.search import LogSearch
 from gateway.drop_copy.encoder import DropCopyEncoder
@@ -141,7 +141,7 @@ class ApplicationReplay(HistoryReplay[Message | ReplayedCopies]):
             search.answer(payloads is not None)
         return search.found
 
-    def _matches(self, stream: str, record: UserFeedPayload) -> bool:
+    def _matches(self, stream: str, record: UserStreamPayload) -> bool:
         return self._scope.in_scope(record) or self._scope.has_settlement(record, stream)
 
     def _emit(self, found: MatchedRange) -> Steps[None]:
@@ -150,7 +150,7 @@ class ApplicationReplay(HistoryReplay[Message | ReplayedCopies]):
         while position < found.end:
             copies = ReplayedCopies(found.stream, [], [])
             for payload in (yield from self._read(found.stream, position, found.end, COPIES_PER_READ)):
-                record, copy = decode_user_feed(payload), None
+                record, copy = decode_user_stream(payload), None
                 if isinstance(record, OrderEvent) and (session := self._scope.reporting_session(record)):
                     copy = replayed_copy(stream, position, session, stream.report(record, session))
                 elif self._scope.has_settlement(record, found.stream):

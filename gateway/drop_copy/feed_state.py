@@ -19,7 +19,7 @@ from exchange.records.trading.trade_tape import (
     StatusUnknown,
     TapeRecord,
 )
-from exchange.records.trading.user_feed import NotDelivered, UserFeedPayload, cause_of
+from exchange.records.trading.user_stream import NotDelivered, UserStreamPayload, cause_of
 from exchange.reference.drop_copy_scope import OrderEvent, Scope, ScopeHistory
 from exchange.runtime.times import MonotonicNs, UtcNs
 from gateway.drop_copy.application_replay import replayed_copy, replayed_settlement
@@ -150,7 +150,7 @@ class DropCopyFeedState:
         self,
         name: str,
         first: int,
-        records: Sequence[UserFeedPayload],
+        records: Sequence[UserStreamPayload],
         reports: list[Message | None],
         unsent: int,
     ) -> list[ReportBatch | Message]:
@@ -231,13 +231,15 @@ class DropCopyFeedState:
             return self._mass_cancels.on_record(stream, position, record, scope)
         return self._mass_status.on_record(stream.symbol_partition, record, MonotonicNs(0))
 
-    def render_resend(self, name: str, position: int, record: UserFeedPayload, dialect: str, replayed: bool) -> Message:
+    def render_resend(
+        self, name: str, position: int, record: UserStreamPayload, dialect: str, replayed: bool
+    ) -> Message:
         """Render a record's message again, in the dialect in which it was first sent."""
         stream = self.encoder_for(name) if dialect == self.dialect else DropCopyEncoder(name, dialect, self.dates)
         return self._render(stream, position, record, replayed)
 
     def _render(
-        self, stream: DropCopyEncoder, position: int, record: UserFeedPayload, replayed: bool = False
+        self, stream: DropCopyEncoder, position: int, record: UserStreamPayload, replayed: bool = False
     ) -> Message:
         if isinstance(record, _StatusResponse):
             return stream.report(_remove_echo(record), self._name)

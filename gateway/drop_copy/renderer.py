@@ -9,7 +9,7 @@ from functools import partial
 
 from exchange.records.platform.session_journal import ReportRun
 from exchange.records.positions import StreamEnd
-from exchange.records.trading.user_feed import UserFeedPayload, cause_of
+from exchange.records.trading.user_stream import UserStreamPayload, cause_of
 from exchange.runtime.times import Instant
 from gateway.clock import instant
 from gateway.drop_copy.application_replay import ApplicationReplay, ReplayedCopies, create_application_replay
@@ -26,8 +26,8 @@ from gateway.fix.codec.messages import ApplicationMessage, Message
 from gateway.fix.dictionary.tags import APPLICATION_MESSAGE_REQUEST, TRADE_CAPTURE_REPORT_REQUEST
 from gateway.messages.news import RunningTotals, build_feed_heartbeat_news
 from gateway.sessions.context import SessionContext
-from gateway.sessions.delivery.dispatcher import Feed, Records, ReportBatch, ReportDispatcher
-from gateway.sessions.delivery.feed_reader import FeedReader
+from gateway.sessions.delivery.backlog_reader import BacklogReader
+from gateway.sessions.delivery.dispatcher import Records, ReportBatch, ReportDispatcher, ReportStream
 from gateway.sessions.delivery.report_delivery import ReportDelivery
 from gateway.sessions.owned_session import OwnedSession
 
@@ -41,7 +41,7 @@ class DropCopyRenderer:
         self,
         session: SessionContext,
         owned: OwnedSession,
-        reader: FeedReader,
+        reader: BacklogReader,
         feed_state: DropCopyFeedState,
         amendments: Amendments,
     ) -> None:
@@ -62,8 +62,8 @@ class DropCopyRenderer:
         """See ReportRenderer."""
         return sorted(self._feed_state.scopes.owners())
 
-    def is_held(self, feed: Feed) -> bool:
-        """Return False: the feeds do not wait for each other."""
+    def is_held(self, stream: ReportStream) -> bool:
+        """Return False: the streams do not wait for each other."""
         return False
 
     def awaits_responses(self) -> bool:
@@ -76,15 +76,17 @@ class DropCopyRenderer:
         """See ReportRenderer."""
         dispatcher.subscribe_drop_copy(participant, self._session, partial(self._send_copies, delivery))
 
-    def render_backlog(self, delivery: ReportDelivery, feed: Feed, first: int, records: Records, unsent: int) -> int:
+    def render_backlog(
+        self, delivery: ReportDelivery, stream: ReportStream, first: int, records: Records, unsent: int
+    ) -> int:
         """See ReportRenderer."""
-        self._send_copies(delivery, feed, first, records, [None] * len(records), instant(), unsent)
+        self._send_copies(delivery, stream, first, records, [None] * len(records), instant(), unsent)
         return len(records)
 
     def _send_copies(
         self,
         delivery: ReportDelivery,
-        feed: Feed,
+        stream: ReportStream,
         first: int,
         records: Records,
         reports: list[Message | None],
@@ -92,19 +94,19 @@ class DropCopyRenderer:
         unsent: int = 0,
     ) -> None:
         if self._is_unused:
-            self._mark_beginning(feed, now)
+            self._mark_beginning(stream, now)
         feed_state = self._feed_state
-        for output in feed_state.on_records(feed.name, first, records, reports, unsent):
+        for output in feed_state.on_records(stream.name, first, records, reports, unsent):
             if not isinstance(output, ReportBatch):
                 # Built from one of these records, so it is a possible resend if the first record is.
-                delivery.send_summary(feed, cause_of(records[0]), output, now)
+                delivery.send_summary(stream, cause_of(records[0]), output, now)
                 delivery.save_state()
             elif output.positions:
-                delivery.send_reports(feed, output, now)
+                delivery.send_reports(stream, output, now)
         if self._subscriptions.active:
-            self._send_updates(feed, first, records, now)
+            self._send_updates(stream, first, records, now)
 
-    def render_resend(self, run: ReportRun, position: int, record: UserFeedPayload, dialect: str) -> Message:
+    def render_resend(self, run: ReportRun, position: int, record: UserStreamPayload, dialect: str) -> Message:
         """See ReportRenderer."""
         return self._feed_state.render_resend(run.stream, position, record, dialect, run.replayed)
 
@@ -131,7 +133,7 @@ class DropCopyRenderer:
             self._owned.fix.send_transient(*self._build_feed_heartbeat(now), now)
             self._owned.rejects.note_feed_heartbeat()
 
-    def _mark_beginning(self, feed: Feed, now: Instant) -> None:
+    def _mark_beginning(self, stream: ReportStream, now: Instant) -> None:
         """Send a feed heartbeat with position 0 before the first drop copy of a FIX 4.2 session.
 
         Totals cover one day, and FIX 4.2 has no replay, so nothing else shows a client that no other has received
@@ -140,17 +142,17 @@ class DropCopyRenderer:
         self._is_unused = False
         fix = self._owned.fix
         if self._session.entry.feed_heartbeat_s and fix.settings.dictionary.begin_string == b"FIX.4.2":
-            fix.send_transient(*build_feed_heartbeat_news({feed.name: RunningTotals(feed.name)}, {}, now.wall), now)
+            fix.send_transient(*build_feed_heartbeat_news({stream.name: RunningTotals(stream.name)}, {}, now.wall), now)
             self._owned.rejects.note_feed_heartbeat()
 
     def _build_feed_heartbeat(self, now: Instant) -> Message:
         """Build a feed heartbeat with each stream's totals and its symbol partition's last clock tick."""
         last_ticks = {
-            feed.name: dispatcher.last_ticks[feed.symbol_partition_name]
+            stream.name: dispatcher.last_ticks[stream.symbol_partition_name]
             for participant in self.participants()
             if (dispatcher := self._reader.dispatcher_of(participant)) is not None
-            for feed in dispatcher.feeds(participant)
-            if feed.symbol_partition_name in dispatcher.last_ticks
+            for stream in dispatcher.streams(participant)
+            if stream.symbol_partition_name in dispatcher.last_ticks
         }
         return self._feed_state.feed_heartbeat(last_ticks, now.wall)
 
@@ -194,7 +196,7 @@ class DropCopyRenderer:
     def _find_snapshot_ends(self, delivery: ReportDelivery) -> dict[str, StreamEnd]:
         if self._session.level is not None:  # a replay of unsent trades would bypass the commit level
             return _find_sent_ends(delivery)
-        return {feed.name: StreamEnd(feed.end) for feed in delivery.feeds()}
+        return {stream.name: StreamEnd(stream.end) for stream in delivery.streams()}
 
     def _continue_replay(self, delivery: ReportDelivery, replay: AnyReplay, payloads: list[bytes] | None) -> None:
         if replay is not self._replay:  # a reset ended it during the read
@@ -209,7 +211,7 @@ class DropCopyRenderer:
         fix = self._owned.fix
         for output in outputs:
             if isinstance(output, ReplayedCopies):
-                number = next(feed.number for feed in delivery.feeds() if feed.name == output.stream)
+                number = next(stream.number for stream in delivery.streams() if stream.name == output.stream)
                 fix.send_applications(number, output.positions, output.messages, now, poss_resend=True, replayed=True)
             else:
                 fix.send_stored(*output, now)
@@ -226,7 +228,7 @@ class DropCopyRenderer:
         delivery.save_state()
         self._owned.catch_up()
 
-    def _send_updates(self, feed: Feed, first: int, records: Records, now: Instant) -> None:
+    def _send_updates(self, stream: ReportStream, first: int, records: Records, now: Instant) -> None:
         """Send the updates for records that have just been copied, while the session has room for more output."""
         owned = self._owned
         for subscription in self._subscriptions.active.values():
@@ -234,7 +236,7 @@ class DropCopyRenderer:
                 if owned.live:
                     owned.connection.run(self._catch_up_later())
                 return
-            for update in subscription.on_records(feed.name, first, records, self._feed_state.scopes):
+            for update in subscription.on_records(stream.name, first, records, self._feed_state.scopes):
                 owned.fix.send_stored(*update, now)
 
     async def _catch_up_later(self) -> None:
@@ -246,7 +248,10 @@ class DropCopyRenderer:
         if not self._subscriptions.active:
             return False
         # After a failover, the session may have been sent records that this gateway has yet to receive.
-        ends = {feed.name: StreamEnd(min(feed.end, delivery.delivered_end(feed.name))) for feed in delivery.feeds()}
+        ends = {
+            stream.name: StreamEnd(min(stream.end, delivery.delivered_end(stream.name)))
+            for stream in delivery.streams()
+        }
         needed = self._subscriptions.find_read(ends, self._owned.batch_size)
         if needed is None:
             return False
@@ -264,4 +269,4 @@ class DropCopyRenderer:
 
 def _find_sent_ends(delivery: ReportDelivery) -> dict[str, StreamEnd]:
     """Return the end up to which the drop copies of each user stream have been sent."""
-    return {feed.name: StreamEnd(delivery.delivered_end(feed.name)) for feed in delivery.feeds()}
+    return {stream.name: StreamEnd(delivery.delivered_end(stream.name)) for stream in delivery.streams()}

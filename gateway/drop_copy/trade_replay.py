@@ -22,7 +22,7 @@ from typing import Generic, NamedTuple, TypeVar
 
 from exchange.records.positions import StreamEnd, StreamPosition
 from exchange.records.trading.trade_tape import TapeRecord
-from exchange.records.trading.user_feed import Fill, FillAmended, UserFeedPayload, cause_of, decode_user_feed
+from exchange.records.trading.user_stream import Fill, FillAmended, UserStreamPayload, cause_of, decode_user_stream
 from exchange.reference.amendments import AmendmentIndex
 from exchange.reference.drop_copy_scope import ScopeHistory
 from exchange.streams.search import LogSearch
@@ -111,13 +111,13 @@ class HistoryReplay(ABC, Generic[_Output]):
         """Perform the replay, appending the messages to send to `_output`."""
 
     @abstractmethod
-    def _matches(self, stream: str, record: UserFeedPayload) -> bool:
+    def _matches(self, stream: str, record: UserStreamPayload) -> bool:
         """Whether a decoded user-stream record matches the request."""
 
-    def _on_unmatched(self, stream: str, record: UserFeedPayload) -> None:
+    def _on_unmatched(self, stream: str, record: UserStreamPayload) -> None:
         """Take a record that the first pass does not count."""
 
-    def _is_after(self, record: UserFeedPayload) -> bool:
+    def _is_after(self, record: UserStreamPayload) -> bool:
         """Whether a non-matching record implies that no later record matches."""
         return False
 
@@ -126,7 +126,7 @@ class HistoryReplay(ABC, Generic[_Output]):
         position = first
         while position < end:
             for payload in (yield from self._read(name, position, end, RECORDS_PER_READ)):
-                record = decode_user_feed(payload)
+                record = decode_user_stream(payload)
                 if self._matches(name, record):
                     match_first = match_first if matches else position
                     match_end = position + 1
@@ -206,16 +206,16 @@ class TradeReplay(HistoryReplay[Message]):
             if payloads is None:
                 search.skip_removed()
             else:
-                search.answer(not self._is_before(decode_user_feed(payloads[0])))
+                search.answer(not self._is_before(decode_user_stream(payloads[0])))
         return search.found, search.retained_from
 
-    def _is_before(self, record: UserFeedPayload) -> bool:
+    def _is_before(self, record: UserStreamPayload) -> bool:
         """Whether this record, and so every earlier one, precedes the requested range."""
         if isinstance(record, TapeRecord) and record.transact_time < self._request.since:
             return True
         return cause_of(record) < self._causes.start
 
-    def _is_after(self, record: UserFeedPayload) -> bool:
+    def _is_after(self, record: UserStreamPayload) -> bool:
         """Whether this record, and so every later one, follows the requested range."""
         if not isinstance(record, TapeRecord):
             return False
@@ -227,7 +227,7 @@ class TradeReplay(HistoryReplay[Message]):
         position, request = found.first, self._request
         while position < found.end:
             for payload in (yield from self._read(found.stream, position, found.end, RECORDS_PER_READ)):
-                record = decode_user_feed(payload)
+                record = decode_user_stream(payload)
                 if (
                     isinstance(record, _Captured)
                     and request.matches(record)
@@ -241,13 +241,13 @@ class TradeReplay(HistoryReplay[Message]):
                     remaining -= 1
                 position += 1
 
-    def _on_unmatched(self, stream: str, record: UserFeedPayload) -> None:
+    def _on_unmatched(self, stream: str, record: UserStreamPayload) -> None:
         if self._scope.has_settlement(record, stream) and self._request.includes(record):
             # It has no ApplSeqNum, because it can overtake live drop copies.
             msg_type, body = settlement_news(stream.partition("/")[0], record)
             self._output.append((msg_type, POSS_RESEND + body))
 
-    def _matches(self, stream: str, record: UserFeedPayload) -> bool:
+    def _matches(self, stream: str, record: UserStreamPayload) -> bool:
         if not isinstance(record, _Captured) or record.cause not in self._causes:
             return False
         return self._request.matches(record) and self._scope.in_scope(record)

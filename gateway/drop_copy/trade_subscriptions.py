@@ -16,7 +16,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 from exchange.records.positions import StreamEnd, StreamPosition
-from exchange.records.trading.user_feed import Fill, FillAmended, UserFeedPayload, decode_user_feed
+from exchange.records.trading.user_stream import Fill, FillAmended, UserStreamPayload, decode_user_stream
 from exchange.reference.drop_copy_scope import ScopeHistory
 from gateway.drop_copy.encoder import DropCopyEncoder
 from gateway.drop_copy.trade_replay import NO_INDEXES, Amendments, ReadRequest, TradeReplay
@@ -75,7 +75,7 @@ class TradeSubscription:
         return None
 
     def on_records(
-        self, stream: str, first: int, records: Sequence[UserFeedPayload], scope: ScopeHistory
+        self, stream: str, first: int, records: Sequence[UserStreamPayload], scope: ScopeHistory
     ) -> list[Message]:
         """Return the updates for a stream's records from position `first`, unless something else must precede them."""
         start = self._positions.get(stream, 0)
@@ -178,4 +178,4 @@ class TradeSubscriptions:
         if payloads is None:
             del self.active[request.request_id]
             return [build_request_reject(request, TradeRejectReason.HISTORY_REMOVED)]
-        return subscription.on_records(read.stream, read.first, [*map(decode_user_feed, payloads)], scope)
+        return subscription.on_records(read.stream, read.first, [*map(decode_user_stream, payloads)], scope)

@@ -24,7 +24,7 @@ from exchange.records.partitions import SESSION
 from exchange.records.trading.entities import Session
 from exchange.records.trading.phases import Schedule, TradingPhase
 from exchange.records.trading.trade_tape import TapeRecord
-from exchange.records.trading.user_feed import decode_user_feed
+from exchange.records.trading.user_stream import decode_user_stream
 from exchange.reference.drop_copy_scope import ScopeHistory
 from exchange.reference.trading_calendar import ScheduledPhase, find_period
 from exchange.runtime.pacer import Pacer
@@ -36,8 +36,8 @@ from exchange.telemetry.status import UnreadReports
 from gateway.clock import instant
 from gateway.drop_copy.feed_state import ClientHistory, read_client_history
 from gateway.sessions.context import SessionContext
-from gateway.sessions.delivery.dispatcher import Feed
-from gateway.sessions.delivery.feed_reader import FeedReader
+from gateway.sessions.delivery.backlog_reader import BacklogReader
+from gateway.sessions.delivery.dispatcher import ReportStream
 from gateway.sessions.journal import Receipts
 from gateway.sessions.journal_reader import read_state
 
@@ -62,7 +62,7 @@ class _StreamSearch:
     If `unread_since` is set, the record at `position` is unread, and that is when it was caused.
     """
 
-    feed: Feed
+    stream: ReportStream
     position: int
     unread_since: MonotonicNs | None = None
 
@@ -105,7 +105,7 @@ class UnreadMeter:
         self,
         list_sessions: Callable[[], list[SessionContext]],
         client: StreamClient,
-        create_reader: Callable[[SessionContext], FeedReader],
+        create_reader: Callable[[SessionContext], BacklogReader],
         scopes_of: Callable[[Session], ScopeHistory],
         schedule_of: Callable[[Session], Schedule | None],
         read_venue_time: Callable[[], UtcNs],
@@ -136,7 +136,7 @@ class UnreadMeter:
             age_ns = _limit_to_hours(age_ns, schedule, self._read_venue_time(), search.client.has_logged_out)
             if age_ns < 0:
                 return UnreadReports()
-        return UnreadReports(age_ns // MILLISECOND_NS, sum(it.feed.end - it.position for _, it in unread))
+        return UnreadReports(age_ns // MILLISECOND_NS, sum(it.stream.end - it.position for _, it in unread))
 
     def count_unmeasured(self) -> int:
         """Return the number of sessions whose measurements keep failing. Health reports them, as no alert can."""
@@ -190,18 +190,18 @@ class UnreadMeter:
             return
         received = _find_received_ends(receipts.acked_ends, client)
         reader, scopes = self._create_reader(session), self._scopes_of(session.entry)
-        feeds = [feed for participant in sorted(scopes.owners()) for feed in reader.feeds_of(participant)]
+        streams = [stream for participant in sorted(scopes.owners()) for stream in reader.streams_of(participant)]
         if (owned := session.owned) is not None:  # live delivery has filtered these records, so spare the search
-            received |= {feed.name: feed.end for feed in feeds if owned.has_delivered_all(feed.name)}
-        for stream in search.streams.values():
-            stream.skip_to(received.get(stream.feed.name, 0))
-        for feed in feeds:
-            if feed.name not in search.streams:
-                first = received.get(feed.name)
+            received |= {stream.name: stream.end for stream in streams if owned.has_delivered_all(stream.name)}
+        for name, stream_search in search.streams.items():
+            stream_search.skip_to(received.get(name, 0))
+        for stream in streams:
+            if stream.name not in search.streams:
+                first = received.get(stream.name)
                 if first is None:
-                    first = await reader.find_time(feed, scopes.reads_since(feed.name), _RECORDS_PER_BATCH)
-                search.streams[feed.name] = _StreamSearch(feed, first)
-            await self._search(search.streams[feed.name], reader, scopes)
+                    first = await reader.find_time(stream, scopes.reads_since(stream.name), _RECORDS_PER_BATCH)
+                search.streams[stream.name] = _StreamSearch(stream, first)
+            await self._search(search.streams[stream.name], reader, scopes)
 
     async def _read_receipts(self, session: SessionContext, search: _SessionSearch, end: int) -> Receipts | None:
         """Return what a session's journal shows, or None if it has none."""
@@ -210,24 +210,24 @@ class UnreadMeter:
             await self._pacer.pause()
         return search.receipts if session.owned is None else session.owned.receipts
 
-    async def _search(self, stream: _StreamSearch, reader: FeedReader, scopes: ScopeHistory) -> None:
+    async def _search(self, search: _StreamSearch, reader: BacklogReader, scopes: ScopeHistory) -> None:
         """Advance to the first unread report, or as far as one turn allows."""
-        name, limit = stream.feed.name, stream.position + _RECORDS_PER_TURN
-        end = min(stream.feed.end, limit)
-        while stream.unread_since is None and stream.position < end:
+        name, limit = search.stream.name, search.position + _RECORDS_PER_TURN
+        end = min(search.stream.end, limit)
+        while search.unread_since is None and search.position < end:
             try:
-                payloads = await reader.read(name, stream.position, min(_RECORDS_PER_BATCH, end - stream.position))
+                payloads = await reader.read(name, search.position, min(_RECORDS_PER_BATCH, end - search.position))
             except HistoryRemovedError:
                 # Retention must not end an alert. The records' times are unknown, so assume the earliest.
-                stream.unread_since = self._to_monotonic(scopes.reads_since(name))
+                search.unread_since = self._to_monotonic(scopes.reads_since(name))
                 return
-            for record in map(decode_user_feed, payloads):
+            for record in map(decode_user_stream, payloads):
                 if isinstance(record, TapeRecord) and (scopes.in_scope(record) or scopes.has_settlement(record, name)):
-                    stream.unread_since = self._to_monotonic(record.transact_time)
+                    search.unread_since = self._to_monotonic(record.transact_time)
                     break
-                stream.position += 1
+                search.position += 1
             await self._pacer.pause()
-        self._has_unfinished_search |= stream.position == limit
+        self._has_unfinished_search |= search.position == limit
 
     def _to_monotonic(self, time: UtcNs) -> MonotonicNs:
         """Convert a past venue time, so that an age keeps growing whatever happens to the clocks."""

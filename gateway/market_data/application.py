@@ -6,8 +6,8 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 
 from exchange.market_data.backlog import SharedOutput
+from exchange.market_data.conflating_queue import ConflatingQueue, find_heavy_clients
 from exchange.market_data.feed import MarketDataFeed
-from exchange.market_data.lanes import Lane, find_heavy_clients
 from exchange.market_data.update_timer import UpdateTimer
 from exchange.market_data.updates import InstrumentUpdate
 from exchange.records.platform.session_journal import ReportRun
@@ -72,7 +72,7 @@ class MarketDataApplication:
         """The monotonic time until which stale partitions are a normal part of the start."""
         self._refresh_timer = UpdateTimer(self._send_refreshes, interval_ms=0)
         """Full refreshes cost more than increments. With a share of their own, they do not slow those down."""
-        self._heavy_lane = Lane(self._publish_to_heavy_clients)
+        self._heavy_queue = ConflatingQueue(self._publish_to_heavy_clients)
         feed.listeners.append(self._publish)
 
     @property
@@ -147,8 +147,8 @@ class MarketDataApplication:
         return sorted({*self._feed.stale_partitions(now.wall, now.monotonic), *loading})
 
     def _publish(self, updates: Mapping[str, InstrumentUpdate]) -> None:
-        if not self._heavy_lane.is_empty or self._assign_heavy_clients():
-            self._heavy_lane.add(updates)
+        if not self._heavy_queue.is_empty or self._assign_heavy_clients():
+            self._heavy_queue.add(updates)
         self._clear_caches()
         now = instant()
         for handler in self._shuffle_handlers():
@@ -157,21 +157,21 @@ class MarketDataApplication:
                 self._refresh_timer.request()
 
     def _assign_heavy_clients(self) -> bool:
-        """Decide which participants the lane serves from now on. Return whether there are any."""
+        """Decide which participants the queue serves from now on. Return whether there are any."""
         counts: dict[str, int] = defaultdict(int)
         for session, handler in self.handlers.items():
             counts[session.entry.participant] += handler.subscriber.subscription_count
         heavy = find_heavy_clients(counts)
         for session, handler in self.handlers.items():
-            handler.subscriber.assign_to_lane(session.entry.participant in heavy)
+            handler.subscriber.assign_to_queue(session.entry.participant in heavy)
         return bool(heavy)
 
     def _publish_to_heavy_clients(self, updates: Mapping[str, InstrumentUpdate]) -> None:
         self._clear_caches()
         now = instant()
         for handler in self._shuffle_handlers():
-            if handler.subscriber.lane_views:
-                handler.on_updates(updates, now, is_from_lane=True)
+            if handler.subscriber.queued_views:
+                handler.on_updates(updates, now, is_from_queue=True)
 
     def _send_refreshes(self) -> MonotonicSeconds:
         began_s = instant().monotonic / SECOND_NS
@@ -194,7 +194,7 @@ class MarketDataApplication:
         """Stop following the feed."""
         self._feed.close()
         self._refresh_timer.cancel()
-        self._heavy_lane.clear()
+        self._heavy_queue.clear()
         for task in self._loading.values():
             task.cancel()
 
@@ -251,13 +251,13 @@ class MarketDataHandler(SessionHandler):
         self.subscriber.on_gap_fill()
         self._backlog.is_answering = True
 
-    def on_updates(self, updates: Mapping[str, InstrumentUpdate], now: Instant, is_from_lane: bool = False) -> None:
+    def on_updates(self, updates: Mapping[str, InstrumentUpdate], now: Instant, is_from_queue: bool = False) -> None:
         """Send the feed's updates in one write, or add them to the backlog if they are many or there is no room."""
         owned, subscriber = self._owned, self.subscriber
         if not owned.fix.established:
             return
         try:
-            messages = subscriber.on_updates(updates, min(owned.room_bytes, _BATCH_BYTES), now.wall, is_from_lane)
+            messages = subscriber.on_updates(updates, min(owned.room_bytes, _BATCH_BYTES), now.wall, is_from_queue)
             if subscriber.backlog.is_overrun:
                 self._conflate("market_data_backlog_bytes")
             if messages:

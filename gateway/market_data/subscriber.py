@@ -139,8 +139,8 @@ class FixSubscriber:
         """The snapshots to send, in order, each with the end of the backlog that precedes it."""
         self.changed_views: dict[tuple[_Subscription, str], None] = {}
         """The views of full refresh subscriptions that have changed since the last `schedule_refreshes`."""
-        self.lane_views: set[tuple[_Subscription, str]] = set()
-        """The views whose updates come from the lane of heavy clients (lanes.py)."""
+        self.queued_views: set[tuple[_Subscription, str]] = set()
+        """The views whose updates come from the queue of heavy clients (conflating_queue.py)."""
         self._staleness_after: int | None = None
         """The end of the backlog that precedes the next notices about partitions."""
         self._late: set[str] = set()
@@ -165,7 +165,7 @@ class FixSubscriber:
         """End all subscriptions, and forget which partitions were reported as stale."""
         self._active.clear()
         self._pending.clear()
-        self.lane_views.clear()
+        self.queued_views.clear()
         self.changed_views.clear()
         self._announced_stale.clear()
         self._waiting.clear()
@@ -235,10 +235,10 @@ class FixSubscriber:
 
     # --- updates
 
-    def assign_to_lane(self, is_heavy: bool) -> None:
-        """Have the lane serve the incremental subscriptions of a heavy client, or none. The lane must be empty."""
+    def assign_to_queue(self, is_heavy: bool) -> None:
+        """Have the queue serve the incremental subscriptions of a heavy client, or none. The queue must be empty."""
         subscriptions = self._active.values() if is_heavy else ()
-        self.lane_views = {
+        self.queued_views = {
             (subscription, symbol)
             for subscription in subscriptions
             if subscription.book is not None and subscription.book.is_incremental
@@ -247,7 +247,7 @@ class FixSubscriber:
         }
 
     def on_updates(
-        self, updates: Mapping[str, InstrumentUpdate], room_bytes: int, now_ns: UtcNs, is_from_lane: bool = False
+        self, updates: Mapping[str, InstrumentUpdate], room_bytes: int, now_ns: UtcNs, is_from_queue: bool = False
     ) -> list[Message]:
         """Return the messages for the feed's updates that fit in `room_bytes`. The others wait in the backlog.
 
@@ -258,7 +258,7 @@ class FixSubscriber:
             for symbol, sequence in subscription.sequences.items():
                 if symbol not in updates and symbol != _ALL_SYMBOLS:
                     continue
-                if ((subscription, symbol) in self.lane_views) != is_from_lane:
+                if ((subscription, symbol) in self.queued_views) != is_from_queue:
                     continue
                 if sequence is None:  # the feed may not have had the instrument before
                     self._schedule_snapshot(subscription, symbol)
@@ -409,7 +409,7 @@ class FixSubscriber:
 
     def _schedule_snapshot(self, subscription: _Subscription, symbol: str) -> None:
         subscription.sequences[symbol] = None
-        self.lane_views.discard((subscription, symbol))
+        self.queued_views.discard((subscription, symbol))
         self._pending.setdefault((subscription, symbol), self.backlog.end)
 
     def check_lateness(self) -> None:

@@ -36,7 +36,7 @@ from exchange.records.trading.trade_tape import (
     StatusReport,
     StatusUnknown,
 )
-from exchange.records.trading.user_feed import Fill, FillAmended, Liquidity
+from exchange.records.trading.user_stream import Fill, FillAmended, Liquidity
 from gateway.fix.codec.messages import Message
 from gateway.fix.dictionary.tags import (
     BUSINESS_MESSAGE_REJECT,

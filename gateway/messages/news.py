@@ -15,7 +15,7 @@ from exchange.records.trading.bands import AuctionEnd, Band
 from exchange.records.trading.ids import format_exec_id
 from exchange.records.trading.news import NewsDelivered
 from exchange.records.trading.trade_tape import CancelRejected, ContractSettled, ReplaceRejected, TapeRecord
-from exchange.records.trading.user_feed import Fill
+from exchange.records.trading.user_stream import Fill
 from exchange.runtime.times import DAY_NS, MILLISECOND_NS, SECOND_NS, UtcNs, UtcSeconds
 from gateway.fix.codec.fields import timestamp_text
 from gateway.fix.codec.messages import Message

@@ -12,7 +12,7 @@ from exchange.records.trading.ids import (
     split_trade_id,
 )
 from exchange.records.trading.trade_tape import ContractSettled
-from exchange.records.trading.user_feed import Fill, FillAmended
+from exchange.records.trading.user_stream import Fill, FillAmended
 from exchange.runtime.times import UtcNs
 from gateway.fix.codec.fields import TIMESTAMP_UNITS, Fields, encode_fields, group_entries, parse_timestamp
 from gateway.fix.codec.messages import Message

@@ -47,8 +47,8 @@ from gateway.order_entry.order_reports import OrderReports, list_recipients
 from gateway.order_entry.order_streams import OrderStreams
 from gateway.sessions.acquirer import SessionProfile
 from gateway.sessions.context import SessionContext
+from gateway.sessions.delivery.backlog_reader import BacklogReader, CommitLevels
 from gateway.sessions.delivery.dispatcher import ReportDispatcher
-from gateway.sessions.delivery.feed_reader import CommitLevels, FeedReader
 from gateway.sessions.delivery.report_delivery import ReportDelivery
 from gateway.sessions.handler import ConnectionEnd, SessionHandler
 from gateway.sessions.order_latency import LatencyTracker
@@ -95,9 +95,9 @@ class OrderEntryApplication:
     def profile(self, session: SessionContext) -> SessionProfile:
         """See Application. A new session starts at the ends of its user streams and its news stream."""
         dispatcher = self._dispatchers[session.user_partition]
-        feeds = [feed for name in list_recipients(session.entry) for feed in dispatcher.feeds(name)]
+        streams = [stream for name in list_recipients(session.entry) for stream in dispatcher.streams(name)]
         types = _STATUS_REQUEST_TYPES if session.entry.read_only else SINGLE_REQUEST_TYPES | MASS_REQUEST_TYPES
-        return SessionProfile(types, {feed.name: feed.end for feed in feeds})
+        return SessionProfile(types, {stream.name: stream.end for stream in streams})
 
     def validate_logon(self, session: SessionContext, now: Instant) -> Reason | None:
         """Reject a session that is banned for throttle breaches."""
@@ -165,7 +165,7 @@ class OrderEntryHandler(SessionHandler):
         self.orders = orders
         self.cancels_on_logout = session.entry.cancel_on_logout or session.is_of_token
         self._renderer = OrderReports(session, owned, orders, dispatcher.dates)
-        reader = FeedReader(dispatcher, lambda _: dispatcher, session.level, levels)
+        reader = BacklogReader(dispatcher, lambda _: dispatcher, session.level, levels)
         self.reports = ReportDelivery(session, owned, reader, self._renderer)
         self._application = application
         self._session = session

@@ -31,7 +31,7 @@ from exchange.records.trading.order_entry import (
     PossDupRequest,
     RefusedReplace,
     ReplaceOrder,
-    Route,
+    ReplyRoute,
     Side,
     StatusRequest,
     TimeInForce,
@@ -188,7 +188,11 @@ class RequestConverter:
         return self._require_listing(symbol).units
 
     def convert(
-        self, home_partition: str, message: ApplicationMessage, route: Route = b"", unsupported: bytes | None = None
+        self,
+        home_partition: str,
+        message: ApplicationMessage,
+        route: ReplyRoute = b"",
+        unsupported: bytes | None = None,
     ) -> tuple[str, SingleRequest] | SessionReject:
         """Convert one of SINGLE_REQUEST_TYPES to (symbol partition, record), or to a session reject.
 
@@ -226,7 +230,7 @@ class RequestConverter:
         message: ApplicationMessage,
         stale_after_s: int,
         reject_reason: RejectReason | None = None,
-        route: Route = b"",
+        route: ReplyRoute = b"",
         echo_tags: Collection[bytes] = (),
     ) -> tuple[str, SingleRequest | PossDupRequest] | SessionReject:
         """Convert like `convert`, and also handle unsupported fields, failed admission and possible duplicates.
@@ -234,7 +238,7 @@ class RequestConverter:
         `reject_reason`, the outcome of admission, has the matcher reject an order or replace. The record goes to the
         message's normal partition, so that a resend, which might pass admission, is recognized as already sequenced
         (architecture, sessions). A possible duplicate stays flagged, so that the matcher can report the original.
-        A refused replace keeps its terms, to which the matcher restricts the order.
+        A rejected cancel/replace keeps its terms, because the matcher still reduces or cancels an order beyond them.
 
         The matcher rejects a resend older than `stale_after_s` seconds; 0 disables this. The session has checked that a
         resend has OrigSendingTime(122).
@@ -269,7 +273,7 @@ class RequestConverter:
         home_partition: str,
         message: ApplicationMessage,
         whole_participant: bool = False,
-        route: Route = b"",
+        route: ReplyRoute = b"",
     ) -> tuple[tuple[str, ...], MassCancel | MassStatusRequest] | SessionReject:
         """Convert one of MASS_REQUEST_TYPES to (symbol partitions, record), or to a session reject.
 
@@ -324,7 +328,7 @@ class RequestConverter:
         return self._validate_lengths(fields, (Tag.CL_ORD_ID, Tag.MASS_STATUS_REQ_ID, Tag.SYMBOL))
 
     def _convert_order(
-        self, home_partition: str, message: ApplicationMessage, route: Route, unsupported: bytes | None
+        self, home_partition: str, message: ApplicationMessage, route: ReplyRoute, unsupported: bytes | None
     ) -> tuple[str, SingleRequest] | SessionReject:
         """Convert a NewOrderSingle(D). A limit order with a cached price and quantity needs no further Python call."""
         fields = message.fields
@@ -430,7 +434,7 @@ class RequestConverter:
         return None if symbol is None else symbol.encode()
 
     def _reject_security_id(
-        self, home_partition: str, message: ApplicationMessage, route: Route, error: InvalidTermError
+        self, home_partition: str, message: ApplicationMessage, route: ReplyRoute, error: InvalidTermError
     ) -> tuple[str, SingleRequest] | SessionReject:
         """Build the record of a request whose SecurityID(48) is unknown or contradicts its symbol."""
         fields = message.fields
@@ -493,7 +497,7 @@ def _rank_listing(state: VenueState, symbol: str) -> tuple[bool, bool]:
 
 
 def _build_change_request(
-    partition: str, message: ApplicationMessage, route: Route, listing: _Listing, unsupported: bytes | None
+    partition: str, message: ApplicationMessage, route: ReplyRoute, listing: _Listing, unsupported: bytes | None
 ) -> CancelOrder | ReplaceOrder:
     """Build the record of a cancel or replace. Raises InvalidTermError."""
     fields = message.fields
@@ -522,8 +526,8 @@ def _build_change_request(
 
 
 def _parse_change_fields(
-    partition: str, message: ApplicationMessage, route: Route
-) -> tuple[int, int, Route, str, str, int | None, str]:
+    partition: str, message: ApplicationMessage, route: ReplyRoute
+) -> tuple[int, int, ReplyRoute, str, str, int | None, str]:
     """Return the constructor arguments that all subclasses of ChangeRequest share."""
     fields = message.fields
     cl_ord_id, orig_cl_ord_id = (
@@ -542,7 +546,7 @@ def _parse_order_position(fields: Fields, partition: str) -> int | None:
     return position if named == partition else NO_ORDER
 
 
-def _build_status_request(partition: str, message: ApplicationMessage, route: Route) -> StatusRequest:
+def _build_status_request(partition: str, message: ApplicationMessage, route: ReplyRoute) -> StatusRequest:
     fields = message.fields
     return StatusRequest(
         message.sequence_index,
@@ -557,7 +561,7 @@ def _build_status_request(partition: str, message: ApplicationMessage, route: Ro
 
 
 def _build_invalid_request(
-    partition: str, message: ApplicationMessage, route: Route, reject_reason: RejectReason, detail: str
+    partition: str, message: ApplicationMessage, route: ReplyRoute, reject_reason: RejectReason, detail: str
 ) -> InvalidOrder | InvalidCancel | InvalidReplace:
     """Build the record of an order, cancel or replace for the matcher of `partition` to reject."""
     msg_type, fields = message.msg_type, message.fields

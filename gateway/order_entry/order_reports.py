@@ -9,7 +9,7 @@ from exchange.records.trading.entities import Session, find_token_name
 from exchange.records.trading.news import NewsDelivered, name_mailbox
 from exchange.records.trading.order_entry import MassScope, MassStatusRequest
 from exchange.records.trading.trade_tape import ConnectionStateReported, MassStatusReported, Report
-from exchange.records.trading.user_feed import UserFeedPayload
+from exchange.records.trading.user_stream import UserStreamPayload
 from exchange.runtime.times import SECOND_NS, Instant
 from gateway.clock import instant
 from gateway.fix.codec.messages import Message
@@ -20,10 +20,10 @@ from gateway.order_entry.order_streams import OrderStreams
 from gateway.sessions.context import SessionContext
 from gateway.sessions.delivery.dispatcher import (
     ControlRecord,
-    Feed,
     Records,
     ReportBatch,
     ReportDispatcher,
+    ReportStream,
     render_reports,
 )
 from gateway.sessions.delivery.report_delivery import ReportDelivery
@@ -57,9 +57,9 @@ class OrderReports:
         """See ReportRenderer."""
         return self._recipients
 
-    def is_held(self, feed: Feed) -> bool:
+    def is_held(self, stream: ReportStream) -> bool:
         """Hold a partition's reports after its part of the Logon's order list, until the list is complete."""
-        return self._mass_requests.awaits_order_list and self._mass_requests.has_listed(feed.symbol_partition_name)
+        return self._mass_requests.awaits_order_list and self._mass_requests.has_listed(stream.symbol_partition_name)
 
     def awaits_responses(self) -> bool:
         """Return whether the Logon's order list is incomplete."""
@@ -71,14 +71,16 @@ class OrderReports:
         """See ReportRenderer."""
         dispatcher.subscribe_order_entry(participant, delivery, partial(self._on_control_record, delivery))
 
-    def render_backlog(self, delivery: ReportDelivery, feed: Feed, first: int, records: Records, unsent: int) -> int:
-        """See ReportRenderer. Without a FeedProgress, `first` is always `unsent`."""
+    def render_backlog(
+        self, delivery: ReportDelivery, stream: ReportStream, first: int, records: Records, unsent: int
+    ) -> int:
+        """See ReportRenderer. Without a StreamProgress, `first` is always `unsent`."""
         records = self._truncate_at_order_list(records)
-        for _, output in render_reports(feed, records, first, {self._session.name: delivery}, [None] * len(records)):
+        for _, output in render_reports(stream, records, first, {self._session.name: delivery}, [None] * len(records)):
             if isinstance(output, ReportBatch):
-                delivery.send_reports(feed, output, instant())
+                delivery.send_reports(stream, output, instant())
             else:
-                self._on_control_record(delivery, feed, output, instant())
+                self._on_control_record(delivery, stream, output, instant())
         return len(records)
 
     def _truncate_at_order_list(self, records: Records) -> Records:
@@ -89,7 +91,7 @@ class OrderReports:
                     return records[:index]
         return records
 
-    def render_resend(self, run: ReportRun, position: int, record: UserFeedPayload, dialect: str) -> Message:
+    def render_resend(self, run: ReportRun, position: int, record: UserStreamPayload, dialect: str) -> Message:
         """See ReportRenderer. Order-entry reports do not depend on the dialect."""
         if isinstance(record, NewsDelivered):
             return operator_news(record, self._session.entry.participant)
@@ -127,19 +129,21 @@ class OrderReports:
         self._mass_requests.track_logon_request(request, instant().monotonic)
         self._orders.broadcast(encode(request))
 
-    def _on_control_record(self, delivery: ReportDelivery, feed: Feed, control: ControlRecord, now: Instant) -> None:
+    def _on_control_record(
+        self, delivery: ReportDelivery, stream: ReportStream, control: ControlRecord, now: Instant
+    ) -> None:
         """Handle a user stream record that updates the connection state or a mass request."""
         position, record = control
         if isinstance(record, ConnectionStateReported):
-            self._orders.on_connection_state(feed.symbol_partition_name, record)
+            self._orders.on_connection_state(stream.symbol_partition_name, record)
             return
-        if delivery.is_requeued(feed.name, position):
+        if delivery.is_requeued(stream.name, position):
             return  # counted before a reset, which requeues the original response
-        response = self._mass_requests.on_record(feed.symbol_partition_name, record, now.monotonic)
+        response = self._mass_requests.on_record(stream.symbol_partition_name, record, now.monotonic)
         if response is not None:
-            delivery.send_summary(feed, record.cause, response, now)
+            delivery.send_summary(stream, record.cause, response, now)
         # The cursor and the open requests are saved together, so that the next owner counts each response once.
-        delivery.mark_consumed(feed.name, position)
+        delivery.mark_consumed(stream.name, position)
         delivery.save_state(self._orders.save_mass_requests)
 
     def send_partial_responses(self, delivery: ReportDelivery, now: Instant) -> None:

@@ -57,20 +57,20 @@ class SessionProfile(NamedTuple):
 
 
 class SessionAcquirer:
-    """Acquires sessions for one gateway. `clients` is keyed by partition; for `feed_names` see MessageStore."""
+    """Acquires sessions for one gateway. `clients` is keyed by partition; for `stream_names` see MessageStore."""
 
     def __init__(
         self,
         comp_id: str,
         clients: Mapping[str, StreamClient],
         symbol_partitions: tuple[str, ...],
-        feed_names: Sequence[str],
+        stream_names: Sequence[str],
         limits: GatewayLimits,
     ) -> None:
         self._comp_id = comp_id
         self._clients = clients
         self._symbol_partitions = symbol_partitions
-        self._feed_names = feed_names
+        self._stream_names = stream_names
         self._limits = limits
         self._pacer = Pacer(REPLAY_LOOP_PERCENT, lambda: instant().monotonic)
 
@@ -106,7 +106,7 @@ class SessionAcquirer:
             fix = self._create_fix_session(entry, profile, state.numbers, wire_format)
             journal = SessionJournal(state, writer.next, NO_EPOCH)
             max_ahead = find_max_ahead(self._limits) if profile.sends_ahead else 0
-            store = MessageStore(fix, journal, self._clients[SESSION], writer, self._feed_names, max_ahead)
+            store = MessageStore(fix, journal, self._clients[SESSION], writer, self._stream_names, max_ahead)
             owned = OwnedSession(fix, store, connection, self._limits, self._pacer)
             owned.handler = await open_handler(owned)
         except BaseException:

@@ -6,7 +6,7 @@ from collections import Counter
 from dataclasses import dataclass, field
 
 from exchange.records.trading.entities import Session, find_token_name
-from exchange.records.trading.user_feed import user_stream
+from exchange.records.trading.user_stream import user_stream
 from exchange.runtime.times import SECOND_NS, DeadlineNs, MonotonicNs, UtcSeconds
 from exchange.telemetry.status import ClientEvent
 from gateway.fix.reject_reasons import Reason

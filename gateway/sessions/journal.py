@@ -1,6 +1,6 @@
 """The journalled state of an owned FIX session, and the records from which another gateway recovers it. Sans-I/O.
 
-The records are defined in exchange.records.platform.session_journal. `feeds` maps the stream numbers that the
+The records are defined in exchange.records.platform.session_journal. `streams` maps the stream numbers that the
 FIX session uses to user stream names.
 """
 
@@ -353,7 +353,7 @@ class SessionJournal:
         self.position += 1
         return encode(state.to_record(reason, self.partition_epoch))
 
-    def record_used(self, used: Sequence[SentEntry], feeds: Sequence[str]) -> list[bytes]:
+    def record_used(self, used: Sequence[SentEntry], streams: Sequence[str]) -> list[bytes]:
         """Return the records for used outbound sequence numbers. A message that can be resent keeps its own time."""
         payloads: list[bytes] = []
         runs: list[Run] = []
@@ -361,7 +361,7 @@ class SessionJournal:
         for sent in used:
             run: Run
             if type(sent) is ReportsSent:
-                run = ReportRun(feeds[sent.stream], tuple(sent.positions), sent.poss_resend, sent.replayed)
+                run = ReportRun(streams[sent.stream], tuple(sent.positions), sent.poss_resend, sent.replayed)
                 run_bytes = len(sent.positions) * _POSITION_BYTES
             elif isinstance(sent, StoredMessageSent):
                 run, run_bytes = StoredRun(sent.msg_type, sent.body), len(sent.body)

@@ -21,7 +21,7 @@ _RECORD_MESSAGES = 500
 class MessageStore:
     """Writes one session's journal, and holds its output until the journal records are sequenced.
 
-    `journal_lag.py` decides what pauses if `held_bytes` grows. `feed_names` maps the stream numbers
+    `journal_lag.py` decides what pauses if `held_bytes` grows. `stream_names` maps the stream numbers
     in `Session.send_applications` to user stream names. Up to `max_ahead` unsettled sequence numbers, output is sent
     ahead of the journal. It is 0 for a session that has reports.
     """
@@ -32,7 +32,7 @@ class MessageStore:
         journal: SessionJournal,
         client: StreamClient,
         writer: ExclusivePublication,
-        feed_names: Sequence[str],
+        stream_names: Sequence[str],
         max_ahead: int = 0,
     ) -> None:
         self.max_ahead = max_ahead
@@ -45,7 +45,7 @@ class MessageStore:
         """The first inbound MsgSeqNum being processed. If processing fails, the member must resend from there."""
         self._fix = fix
         self._progress = fix.progress
-        self._feed_names = feed_names
+        self._stream_names = stream_names
         self._held: deque[tuple[int, bytes]] = deque()
         """Pairs of (journal end that must be sequenced first, output)."""
         self._released: asyncio.Event | None = None
@@ -115,7 +115,7 @@ class MessageStore:
         if not progress.sent and not self._is_state_due:
             return
         self.update_settled_inbound()
-        payloads = journal.record_used(fix.drain_sent(), self._feed_names)
+        payloads = journal.record_used(fix.drain_sent(), self._stream_names)
         journal.acknowledge(fix.acked_seq_num)
         if self._is_state_due:
             if self._update_state is not None:

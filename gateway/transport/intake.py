@@ -1,20 +1,21 @@
-"""Bounds the requests that a gateway has in flight over all its sessions (architecture, rule 18).
+"""Applies backpressure: bounds the requests that a gateway has in flight in all (architecture, rule 18).
 
 A request that has been published waits in a queue that everyone shares: the log. Nothing can pass it there, neither a
 cancel nor a kill switch nor the heartbeat by which the gateway knows that the partition is alive. A request that has
 not been read waits in its sender's own connection, and delays nobody else. So the gateway keeps the shared queue short.
 
-Each symbol partition has a *window*: the number of requests that may be in flight. It is the number that the partition
-has finished within the last *horizon*, a fraction of `stall_timeout_ms`. By Little's law, a busy partition then answers
-in about one horizon, however fast the machine is and however many gateways use it. While answers come sooner than
-that, the window grows, so a distant partition is not mistaken for a busy one.
+Each symbol partition has a *window*: the number of requests that may be in flight. The aim is that a busy partition
+answers within the *target latency*, a fraction of `stall_timeout_ms`. So the window is the number of requests that the
+partition has finished during the last such period. By Little's law, answers then take about that long, however fast the
+machine is and however many gateways use it. While answers come sooner, the window grows, so a distant partition is not
+mistaken for a busy one.
 
 A partition answers in the order of its log. One answer therefore shows that all earlier requests are finished, even
 those whose answers are not delivered, or never come. A member that does not read thus occupies neither the window nor
 its session's limit.
 
-While a window is full, or the `LedgerBrake` holds, connections wait for a turn in a lane of `Turns`, where the
-participant that has used the least goes first. Decision 257 has the alternatives.
+While a window is full, or `LedgerBackpressure` pauses the input, connections wait for a turn in a lane of `Turns`. The
+participant that has used the least CPU time goes first. Decision 257 has the alternatives.
 """
 
 from collections import defaultdict, deque
@@ -26,15 +27,15 @@ from msgspec import Struct
 from exchange.runtime.times import MILLISECOND_NS, MonotonicNs
 from exchange.streams.api import StreamSample
 from gateway.clock import instant
-from gateway.transport.ledger_brake import LedgerBrake
+from gateway.transport.ledger_backpressure import LedgerBackpressure
 from gateway.transport.turns import Lane, Turns
 
 MIN_WINDOW = 500
 """The window of a partition that has been idle. Even a very slow machine finishes these within a second."""
 CROWDED_IN_FLIGHT_ORDERS = 50
 """The unanswered requests per session while `in_flight_orders` wait for a partition that has stopped."""
-_HORIZONS_PER_TIMEOUT = 8
-"""A horizon is this small a part of `stall_timeout_ms`, so that a busy partition can pause without closing the gate."""
+_TARGET_LATENCY_DIVISOR = 8
+"""`stall_timeout_ms` divided by this is the target latency, so a busy partition can pause without closing the gate."""
 _TRICKLE_NS = 50 * MILLISECOND_NS
 """A full window still admits a few requests this often, so that a cancel is sequenced even while nothing finishes."""
 
@@ -74,7 +75,7 @@ class _Window:
         self.batches: deque[_Batch] = deque()
         """Those that are not finished, oldest first."""
         self.recent: deque[tuple[MonotonicNs, int]] = deque()
-        """For each answer within the horizon: its time, and the number that had been finished before it."""
+        """For each answer within the last target latency: its time, and the number that had been finished before it."""
         self.answered_at = MonotonicNs(0)
         self.has_stopped = False
         """Whether the partition is stalled and answers nothing. A stalled one may also be working off its queue."""
@@ -99,8 +100,10 @@ class Intake:
     the stopped one are rejected. Its queue is bounded by `session_limit` instead.
     """
 
-    def __init__(self, turns: Turns, stall_timeout_ms: int, in_flight_orders: int, brake: LedgerBrake) -> None:
-        self.brake = brake
+    def __init__(
+        self, turns: Turns, stall_timeout_ms: int, in_flight_orders: int, backpressure: LedgerBackpressure
+    ) -> None:
+        self.backpressure = backpressure
         self.lane = Lane(turns, None, self._wait_ns)
         """Where connections wait while `is_full`, and afterwards until none is left."""
         self.is_full = False
@@ -112,7 +115,7 @@ class Intake:
         """By user stream: the requests whose answers end a batch, each with the value to pass to `on_answered`."""
         self._in_flight_orders = in_flight_orders
         self._timeout_ns = stall_timeout_ms * MILLISECOND_NS
-        self._horizon_ns = self._timeout_ns // _HORIZONS_PER_TIMEOUT
+        self._target_latency_ns = self._timeout_ns // _TARGET_LATENCY_DIVISOR
         self._windows: defaultdict[str, _Window] = defaultdict(_Window)
         self._published_at = MonotonicNs(0)
 
@@ -135,8 +138,8 @@ class Intake:
         window.batches.append(_Batch(sender, count, end, now, user_stream, last))
         self.awaited[user_stream][last] = end
         self._published_at = now
-        self.brake.requests += count
-        if end - window.finished >= window.size or self.brake.is_behind:
+        self.backpressure.requests += count
+        if end - window.finished >= window.size or self.backpressure.is_behind:
             self._update()
 
     def on_answered(self, partition: str, end: int, now: MonotonicNs) -> None:
@@ -145,7 +148,7 @@ class Intake:
         window.recent.append((now, window.finished))
         window.answered_at = now
         self._finish(window, end)
-        window.resize(now - self._horizon_ns)
+        window.resize(now - self._target_latency_ns)
         if self.is_full or window.has_stopped:
             window.has_stopped = False
             self._update()
@@ -157,13 +160,13 @@ class Intake:
             # A partition that keeps up has passed these. They were lost in a takeover, or they wait for funds.
             while partition not in stalled and window.batches and self._is_overdue(window.batches[0], now):
                 self._finish(window, window.batches[0].end)
-            window.resize(now - self._horizon_ns)
-        self.brake.check(now)
+            window.resize(now - self._target_latency_ns)
+        self.backpressure.check(now)
         self._update()
 
     def on_ledger_sample(self, sample: StreamSample, now: MonotonicNs) -> None:
-        """Pass the ledger's latest transaction to the brake."""
-        self.brake.on_sample(sample, now)
+        """Pass the ledger's latest transaction to `backpressure`."""
+        self.backpressure.on_sample(sample, now)
         self._update()
 
     def _is_overdue(self, batch: _Batch, now: MonotonicNs) -> bool:
@@ -180,7 +183,7 @@ class Intake:
         windows = self._windows.values()
         was_full = self.is_full
         has_full_window = any(window.in_flight >= window.size and not window.has_stopped for window in windows)
-        self.is_full = has_full_window or self.brake.is_holding
+        self.is_full = has_full_window or self.backpressure.must_pause
         is_crowded = any(window.has_stopped and window.in_flight >= self._in_flight_orders for window in windows)
         largest = max((window.size for window in windows), default=MIN_WINDOW)
         self.slice_bytes = FEW_REQUESTS_BYTES if self.is_full or is_crowded else largest * _SLICE_BYTES_PER_REQUEST

@@ -11,7 +11,7 @@ from exchange.records.partitions import CLEARING
 from exchange.records.trading import clock, operator_commands, reference_data, trade_tape
 from exchange.records.trading.credit import CREDIT
 from exchange.records.trading.order_entry import order_stream
-from exchange.records.trading.user_feed import user_stream
+from exchange.records.trading.user_stream import user_stream
 from ordinal.config.loader import load_venue
 from ordinal.config.process_plan import OPERATOR, default_data_dir
 from ordinal.config.venue import Venue

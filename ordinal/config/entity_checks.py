@@ -27,7 +27,7 @@ from exchange.records.trading.entities import (
     parse_rate,
 )
 from exchange.records.trading.reference_data import SessionSet
-from exchange.records.trading.user_feed import user_stream
+from exchange.records.trading.user_stream import user_stream
 from exchange.reference.drop_copy_scope import Scope
 from exchange.reference.venue_state import VenueState
 from exchange.runtime.reasons import reason_of

@@ -257,8 +257,8 @@ def _role_permissions(venue: Venue, process: str, role: Role) -> list[_Permissio
             controls = [(name, control_streams, ()) for name in venue.symbol_partitions]
             return [*controls, journal, *_market_data_permissions(venue)]
         reports = [(name, ("*",), ()) for name in venue.user_partitions]
-        has_brake = CLEARING in venue.partitions and "order_entry" in venue.processes[process].ports
-        progress = [_LEDGER_PROGRESS] if has_brake else []
+        has_backpressure = CLEARING in venue.partitions and "order_entry" in venue.processes[process].ports
+        progress = [_LEDGER_PROGRESS] if has_backpressure else []
         return [*orders, *reports, *progress, journal, *_market_data_permissions(venue)]
     if venue.jetstream is not None and role.kind in (INDEXER, "monitor", AUDITOR):  # they have no log files to read
         return [(name, ("*",), ()) for name in venue.partitions]

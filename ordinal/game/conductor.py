@@ -23,7 +23,7 @@ from ordinal.client.member import AsyncClient
 from ordinal.game.case import MAX_BOTS, Case, Contract, parse_case
 from ordinal.game.directory import GameDirectory
 from ordinal.game.draws import Draws, estimate_result
-from ordinal.game.floor import Floor
+from ordinal.game.floor import TradingFloor
 from ordinal.game.house import HouseBot, Market, compute_neutral_position, is_house, name_bot
 from ordinal.game.messages import Phase
 from ordinal.game.observer import Observer
@@ -65,7 +65,7 @@ class Conductor:
         self,
         directory: GameDirectory,
         record: GameRecord,
-        floor: Floor,
+        floor: TradingFloor,
         observer: Observer,
         create_client: Callable[[str], AsyncClient],
     ) -> None:

@@ -27,7 +27,7 @@ _LEDGER_POLL_S = 0.05
 _LEDGER_POLLS = 100
 
 
-class Floor:
+class TradingFloor:
     """The venue, in a game's terms."""
 
     def __init__(self, admin: AdminClient, ledger: LedgerConnections) -> None:

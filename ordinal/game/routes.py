@@ -12,7 +12,7 @@ from ordinal.api.schemas import Request
 from ordinal.game.addresses import create_invitation
 from ordinal.game.conductor import Conductor
 from ordinal.game.directory import GameDirectory
-from ordinal.game.floor import Floor
+from ordinal.game.floor import TradingFloor
 from ordinal.game.messages import GameState, Invitation, PlayerState, PlayerToken, PlayerTrades, Results, TeacherState
 from ordinal.game.observer import Observer
 from ordinal.game.presenter import GamePresenter
@@ -28,7 +28,7 @@ class Context(NamedTuple):
     conductor: Conductor
     observer: Observer
     presenter: GamePresenter
-    floor: Floor
+    floor: TradingFloor
     directory: GameDirectory
     describe_problem: Callable[[], str]
     find_origin: Callable[[], str] = str

@@ -32,7 +32,7 @@ from ordinal.config.deployment import admin_socket
 from ordinal.game import addresses
 from ordinal.game.conductor import Conductor, create_record
 from ordinal.game.directory import GameDirectory
-from ordinal.game.floor import Floor
+from ordinal.game.floor import TradingFloor
 from ordinal.game.observer import Observer
 from ordinal.game.presenter import GamePresenter
 from ordinal.game.routes import GUARDED_ROUTES, OPEN_ROUTES, Context
@@ -93,7 +93,7 @@ class GameServer:
             admin = await stack.enter_async_context(connect_admin(socket_path))
             ledger = LedgerConnections(self._config, [self._config.name], _LEDGER_TIMEOUT_S)
             stack.push_async_callback(ledger.close)
-            floor, observer = Floor(admin, ledger), Observer(admin, record.first_trade)
+            floor, observer = TradingFloor(admin, ledger), Observer(admin, record.first_trade)
             own_origin = addresses.format_own_origin(self._host, self._port)
             conductor = Conductor(
                 directory, record, floor, observer, partial(AsyncClient, own_origin, timeout_s=_BOT_TIMEOUT_S)

@@ -32,7 +32,7 @@ from exchange.records.trading.trade_tape import (
     TapeRecord,
     decode_tape,
 )
-from exchange.records.trading.user_feed import Fill
+from exchange.records.trading.user_stream import Fill
 from exchange.runtime.times import DAY_NS, MICROSECOND_NS, UtcNs
 from exchange.streams.api import History, HistoryRemovedError
 from exchange.streams.venue_time import Timeline, find_by_time

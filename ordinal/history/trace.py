@@ -64,7 +64,7 @@ from exchange.records.trading.trade_tape import (
     Trade,
     TradeAmended,
 )
-from exchange.records.trading.user_feed import Fill, FillAmended, user_stream
+from exchange.records.trading.user_stream import Fill, FillAmended, user_stream
 from exchange.reference.amendments import read_amendment_index
 from exchange.reference.published_calendar import PublishedCalendar, read_calendar
 from exchange.runtime.times import UtcNs

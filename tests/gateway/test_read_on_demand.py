@@ -77,12 +77,12 @@ async def test_absent_drop_copy_is_measured_where_its_partition_is_read(running:
     assert await is_measured()
 
 
-async def test_brake_counts_a_fill_for_each_partition_that_is_not_read(running: Venue) -> None:
+async def test_backpressure_counts_a_fill_for_each_partition_that_is_not_read(running: Venue) -> None:
     await assign_elsewhere(running, "user-1", "user-2")
     await running.logged_on()
-    assert running.gateway.intake.brake.fill_weight == 2
+    assert running.gateway.intake.backpressure.fill_weight == 2
     await running.logged_on("BOLT-1")
-    assert running.gateway.intake.brake.fill_weight == 1
+    assert running.gateway.intake.backpressure.fill_weight == 1
 
 
 async def test_wrong_password_opens_no_partition_and_is_explained_once_they_are_open(running: Venue) -> None:

@@ -24,7 +24,7 @@ from exchange.records.trading.trade_tape import (
     Requester,
     StatusUnknown,
 )
-from exchange.records.trading.user_feed import Fill, Liquidity
+from exchange.records.trading.user_stream import Fill, Liquidity
 from tests.kit.records import amend
 from tests.kit.wire import NINE_O_CLOCK
 

@@ -18,7 +18,7 @@ from exchange.records.trading.operator_commands import CancelOnBehalf, Instrumen
 from exchange.records.trading.reference_data import InstrumentDelisted, decode_reference_data
 from exchange.records.trading.reject_reasons import RejectReason
 from exchange.records.trading.trade_tape import MassResponse
-from exchange.records.trading.user_feed import decode_user_feed
+from exchange.records.trading.user_stream import decode_user_stream
 from exchange.reference.venue_state import VenueState
 from gateway.fix.codec.messages import ApplicationMessage
 from gateway.fix.session.handshake import UnidentifiedConnection
@@ -107,7 +107,7 @@ class SansIoVenue:
             self._report(partition, user_record)
 
     def _report(self, partition: str, payload: bytes) -> None:
-        record = decode_user_feed(payload)
+        record = decode_user_stream(payload)
         for name, request_sequence_index in recipients(record):
             if request_sequence_index is not None:
                 self.unanswered[name] -= 1

@@ -25,7 +25,7 @@ from exchange.records.registry import decode_record
 from exchange.records.trading.operator_commands import is_command_stream
 from exchange.records.trading.order_entry import NewOrder, OrderAttributes
 from exchange.records.trading.trade_tape import MassResponse, decode_tape
-from exchange.records.trading.user_feed import decode_user_feed
+from exchange.records.trading.user_stream import decode_user_stream
 from exchange.runtime.times import LogTimeNs
 from gateway.messages.execution_report import render
 from gateway.sessions.delivery.dispatcher import recipients
@@ -350,7 +350,7 @@ def check_quarantine_reject(case: Case, hostile: Hostile) -> None:
                 if case.name == "matcher"
                 else outputs
             )
-            for reject in (decode_user_feed(report) for _, report in reports):
+            for reject in (decode_user_stream(report) for _, report in reports):
                 for session, _ in recipients(reject):
                     assert b"QUARANTINED" in render_reject(reject, session)
     assert encode_snapshot(decoder.snapshot()) == before

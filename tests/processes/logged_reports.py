@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from exchange.records.positions import Record
 from exchange.records.trading.trade_tape import MassResponse
-from exchange.records.trading.user_feed import decode_user_feed
+from exchange.records.trading.user_stream import decode_user_stream
 from gateway.messages.execution_report import render
 from gateway.sessions.delivery.dispatcher import ControlReport, recipients
 from gateway.sessions.delivery.mass_requests import MassRequests
@@ -39,7 +39,7 @@ def render_reports(records: Iterable[Record]) -> Iterator[Report]:
         source, slash, _ = record.stream.partition("/")
         if not slash:
             continue  # the appender's internal stream
-        report = decode_user_feed(record.payload)
+        report = decode_user_stream(record.payload)
         for session, _ in recipients(report):
             if not isinstance(report, ControlReport):
                 content = _parse_body(*render(report, source, session))

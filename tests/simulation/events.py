@@ -24,7 +24,7 @@ from exchange.records.trading.reference_data import (
     ResultAnnounced,
     ResultWithdrawn,
 )
-from exchange.records.trading.reject_reasons import REJECT_CAUSES, RejectCause, RejectReason
+from exchange.records.trading.reject_reasons import REJECT_CATEGORIES, RejectCategory, RejectReason
 from tests.simulation.checkers.close_outs import is_close_out
 from tests.simulation.checkers.credit_lines import CheckedFill, list_checked_fills
 from tests.simulation.checkers.evidence import Evidence
@@ -134,9 +134,9 @@ def _name_quote_events(evidence: Evidence, partition: str) -> Iterator[str]:
                 if in_auction.get(record.attributes.symbol):
                     yield "post-only order in an auction"
             case tape.ReplaceRejected():
-                cause = REJECT_CAUSES[record.reject_reason]
+                cause = REJECT_CATEGORIES[record.reject_reason]
             case tape.OrderRestricted() | tape.OrderCanceled(reason=tape.CancelReason.REPLACE_REFUSED):
-                if cause is RejectCause.STATE:
+                if cause is RejectCategory.STATE:
                     yield "order restricted for a state or a limit"
 
 

@@ -44,7 +44,7 @@ from exchange.hosting.service import EXIT_NO_RESTART, Body, Service
 from exchange.ledger.functions import sandbox
 from exchange.ledger.service.service import LedgerService
 from exchange.ledger.transactor import deduplication, transactor
-from exchange.market_data import feed, lanes, update_timer
+from exchange.market_data import conflating_queue, feed, update_timer
 from exchange.matching import connection_tracker
 from exchange.records.trading.entities import Account
 from exchange.streams.address import SequencerAddress
@@ -53,7 +53,7 @@ from exchange.streams.certificate import Certificate
 from exchange.streams.local.client import LocalClient
 from exchange.telemetry.status import SequencerStatus
 from exchange.telemetry.status_socket import StatusProtocol
-from gateway.transport import intake, ledger_brake, turns
+from gateway.transport import intake, ledger_backpressure, turns
 from ordinal.admin import operator_peer
 from ordinal.admin.controls import halts
 from ordinal.admin.maintenance import clock
@@ -72,7 +72,7 @@ from tests.simulation.world import MILLISECOND, SECOND, Loop, SimulatedProcess, 
 DATA = Path("/simulated")
 VENUE_ID = "simulated"
 TINY_WINDOW: int | None = 4
-"""A gateway's least window and its brake's floors, so that members often wait. None keeps those of a real venue."""
+"""A gateway's least window and its guaranteed rates, so that members often wait. None keeps those of a real venue."""
 PASSWORD = b"demo"
 ACCOUNT = "A1"
 """An account of ACME's."""
@@ -319,15 +319,15 @@ def _host_replacements(world: World) -> list[tuple[ModuleType, str, Any]]:
     timed = (
         driver, clock_driver, gateway.clock, gateway.sessions.delivery.dispatcher, run_ledger, feed, update_timer,
         gateway.transport.fix_connection, gateway.order_entry.cancel_on_disconnect, operator_peer,
-        service, clock, turns, lanes,
+        service, clock, turns, conflating_queue,
     )  # fmt: skip
     return [
         *((module, "GATEWAY_TIMEOUT_TICKS", GATEWAY_TIMEOUT_TICKS) for module in (connection_tracker, oracle)),
         (gateway.order_entry.cancel_on_disconnect, "_HEARTBEAT_INTERVAL_S", 0.25),
         (gateway.drop_copy.application, "SECOND_NS", FEED_HEARTBEAT_NS),
         (intake, "MIN_WINDOW", TINY_WINDOW or intake.MIN_WINDOW),
-        (ledger_brake, "MIN_BRAKED_FILLS", TINY_WINDOW or ledger_brake.MIN_BRAKED_FILLS),
-        (ledger_brake, "MIN_BRAKED_REQUESTS", TINY_WINDOW or ledger_brake.MIN_BRAKED_REQUESTS),
+        (ledger_backpressure, "GUARANTEED_FILLS", TINY_WINDOW or ledger_backpressure.GUARANTEED_FILLS),
+        (ledger_backpressure, "GUARANTEED_REQUESTS", TINY_WINDOW or ledger_backpressure.GUARANTEED_REQUESTS),
         (deduplication, "PAGE_OPERATIONS", PAGE_OPERATIONS),
         (transactor, "POSITIONS_PER_TRANSACTION", CONVERSIONS_PER_STEP),
         (transactor, "TRANSACTIONS_PER_STEP", 1),

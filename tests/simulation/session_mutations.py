@@ -14,8 +14,8 @@ from gateway.fix.session.outbound_gap import OutboundGap, PeerPosition
 from gateway.order_entry.connection_state import SessionConnectionState
 from gateway.order_entry.order_streams import OrderStreams
 from gateway.sessions.acquirer import SessionAcquirer
+from gateway.sessions.delivery.backlog_reader import BacklogReader
 from gateway.sessions.delivery.dispatcher import ReportDispatcher
-from gateway.sessions.delivery.feed_reader import FeedReader
 from gateway.sessions.journal import JournalState, SessionJournal
 from gateway.sessions.owned_session import OwnedSession
 from gateway.sessions.replayer import Replayer
@@ -82,9 +82,9 @@ def reports_by_partition(_: World) -> Iterator[Replacement]:
     original = ReportDispatcher.on_records
 
     def on_records(self: ReportDispatcher, run: Any) -> None:
-        feed = self._feeds.get(run.stream)
-        if feed is not None:
-            feed.end = min(feed.end, run.first)
+        stream = self._streams.get(run.stream)
+        if stream is not None:
+            stream.end = min(stream.end, run.first)
         original(self, run)
 
     yield ReportDispatcher, "on_records", on_records
@@ -178,7 +178,7 @@ def gap_filled_report(_: World) -> Iterator[Replacement]:
         except _NotRepublishedError:
             return
 
-    async def read_range(self: FeedReader, stream: str, first: StreamPosition, count: int | None) -> list[bytes]:
+    async def read_range(self: BacklogReader, stream: str, first: StreamPosition, count: int | None) -> list[bytes]:
         dispatcher = self.dispatcher_of(stream.partition("/")[2])
         try:
             payloads, _ = await dispatcher.client.read_stream(dispatcher.partition, stream, first, count)
@@ -189,7 +189,7 @@ def gap_filled_report(_: World) -> Iterator[Replacement]:
         return payloads
 
     yield Replayer, "_messages_of", messages_of
-    yield FeedReader, "_read_range", read_range
+    yield BacklogReader, "_read_range", read_range
 
 
 class _NotRepublishedError(Exception):

@@ -92,7 +92,7 @@ def test_gateway_slows_down_for_the_ledger() -> None:
     assert warnings == {SLOWED}
 
 
-def test_one_failed_sample_does_not_release_the_brake(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_one_failed_sample_does_not_end_the_backpressure(monkeypatch: pytest.MonkeyPatch) -> None:
     sample_stream, numbers = LocalClient.sample_stream, itertools.count()
 
     async def fail_once(client: LocalClient, partition: str, stream: str) -> StreamSample | None:

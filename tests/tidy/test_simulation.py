@@ -13,7 +13,7 @@ CLOCK_READERS = {
     "exchange.hosting.clock_driver",
     "exchange.hosting.service",
     "exchange.market_data.feed",
-    "exchange.market_data.lanes",
+    "exchange.market_data.conflating_queue",
     "exchange.market_data.update_timer",
     "gateway.clock",
     "gateway.sessions.delivery.dispatcher",

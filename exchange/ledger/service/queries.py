@@ -211,7 +211,7 @@ class LedgerQueries:
         """Return whether an account is that of a participant."""
         return account in self._state.credit_lines
 
-    def is_settled(self, asset: str) -> bool:
+    def is_settled_contract(self, asset: str) -> bool:
         """Return whether an asset is a contract that has been settled."""
         contract = self._state.contracts.get(asset)
         return contract is not None and contract.settlement is not None

@@ -65,10 +65,10 @@ from exchange.records.trading.order_entry import (
 from exchange.records.trading.phases import TradingPhase
 from exchange.records.trading.reject_reasons import (
     ADMISSION_REJECTS,
-    REJECT_CAUSES,
+    REJECT_CATEGORIES,
     UNIT_REJECTS,
     Reject,
-    RejectCause,
+    RejectCategory,
     RejectReason,
 )
 from exchange.records.trading.rules import Rules
@@ -419,7 +419,11 @@ class OrderHandler:
         reject: Reject,
         parked: ParkedRequest | None = None,
     ) -> None:
-        """Reject a cancel or replace. If that refuses a replace, restrict its order too."""
+        """Reject a cancel or a cancel/replace.
+
+        If a cancel/replace is rejected through no fault of its own, for example as stale, throttled or outside the
+        band, still reduce or cancel its order. refused_replaces.py explains why.
+        """
         ids = source.ids
         # An admission reject precedes the check for duplicates.
         is_duplicate = reject.reason is RejectReason.DUPLICATE_CL_ORD_ID or (ids and ids.is_used(request.cl_ord_id))
@@ -431,28 +435,28 @@ class OrderHandler:
             return
         order = target.order
         if _could_change(ids, request, order) and self._is_refusal(reject, request, target):
-            self._restrict(order, request)
+            self._reduce_or_cancel(order, request)
             if parked is None or parked.position == self._tape.cause:  # none precedes a replace that has waited
                 self._refuse_parked_replaces(order)
         ids.remember_rejected_replace(request.cl_ord_id, order.position)
 
     def _is_refusal(self, reject: Reject, request: ReplaceOrder | InvalidReplace, target: ResolvedOrder) -> bool:
-        """Return whether a replace was rejected for time or load, or was well-formed and met a state or a limit."""
-        cause = REJECT_CAUSES[reject.reason]
-        if cause is not RejectCause.STATE:
-            return cause is RejectCause.LOAD
+        """Return whether a cancel/replace was rejected through no fault of its own: for load, a state or a limit."""
+        category = REJECT_CATEGORIES[reject.reason]
+        if category is not RejectCategory.STATE:
+            return category is RejectCategory.LOAD
         if self._market.rules < Rules.RELEASE_2_0 or (terms := _find_terms(request)) is None:
             return False
         # Some states, such as safe mode, precede the checks of the terms, and so can hide a fault of the request.
         instrument, terms = self._market.instruments[terms.symbol], _drop_repeats(terms, target.order.attributes)
         fault = self._validate_replace(terms, target)
-        if fault is not None and REJECT_CAUSES[fault.reason] is RejectCause.REQUEST:
+        if fault is not None and REJECT_CATEGORIES[fault.reason] is RejectCategory.REQUEST:
             return False
         if terms.units != instrument.units:
             return True  # its amounts cannot be compared with the order's
         return self._limits.check_terms(terms, _merge_attributes(target.order, terms), instrument) is None
 
-    def _restrict(self, order: Order, refused: ReplaceOrder | InvalidReplace) -> None:
+    def _reduce_or_cancel(self, order: Order, refused: ReplaceOrder | InvalidReplace) -> None:
         """Reduce or cancel a live order, so that it trades only as a refused replace allows (refused_replaces.py)."""
         market, instrument = self._market, self._market.instruments[order.attributes.symbol]
         terms, wanted = _find_terms(refused), None
@@ -473,7 +477,7 @@ class OrderHandler:
         self._tape.write_restricted(order)
 
     def _refuse_parked_replaces(self, order: Order) -> None:
-        """Refuse an order's replaces that wait for funds, because they would undo its restriction."""
+        """Reject an order's earlier replaces that wait for funds. They would later undo the order's reduction."""
         credit, ids = self._market.credit.get(order.participant), self._market.participants[order.participant]
         if credit is None or order.position not in ids.parked_replaces.values():
             return

@@ -26,7 +26,7 @@ NO_ORDER = -1
 Unsigned = Annotated[int, msgspec.Meta(ge=0, le=MAX_INT)]
 _Time = Annotated[UtcNs, msgspec.Meta(ge=0, le=MAX_INT)]
 
-Route = bytes
+ReplyRoute = bytes
 """The FIX-encoded routing fields of a reply, such as `57=DESK-1` followed by SOH. Empty if there are none.
 
 A message sent by a desk or through a hub names its originator in the header, and replies must name it too (FIX 4.4
@@ -105,7 +105,7 @@ class TimeInForce(IntEnum):
 
 
 class SelfTradeMode(IntEnum):
-    """FIX SelfMatchPreventionInstruction(2964): what happens when an incoming order would trade with its owner."""
+    """FIX SelfMatchPreventionInstruction(2964): what to do if an order would trade with its own firm's."""
 
     CANCEL_NEWEST = 1
     CANCEL_OLDEST = 2
@@ -178,7 +178,7 @@ class SessionRecord(Payload, frozen=True):
 class Request(SessionRecord, frozen=True):
     """The base of member requests. After a failover, the gateway uses these records to discard duplicates."""
 
-    route: Route
+    route: ReplyRoute
 
 
 class NewOrder(Request, frozen=True, tag=Kind.NEW_ORDER.value):
@@ -288,7 +288,7 @@ class InvalidReplace(InvalidRequest, frozen=True, tag=Kind.INVALID_REPLACE.value
 class RefusedReplace(InvalidReplace, frozen=True, tag=Kind.REFUSED_REPLACE.value):
     """A well-formed replace that the gateway has refused for time or load. It is never executed.
 
-    The matcher rejects it with `reject_reason`, and restricts the order to what `terms` allow.
+    The matcher rejects it with `reject_reason`, and reduces or cancels the order if it exceeds `terms`.
     """
 
     terms: ReplaceOrder

@@ -132,8 +132,8 @@ ADMISSION_REJECTS = frozenset((RejectReason.THROTTLED, RejectReason.NOT_ENTITLED
 """Rejects by the gateway's admission checks, whose result depends on timing. They do not consume the ClOrdID."""
 
 
-class RejectCause(Enum):
-    """What a reject is due to. That decides whether a rejected replace restricts its order (refused_replaces.py)."""
+class RejectCategory(Enum):
+    """Why a request was rejected. It decides what a rejected cancel/replace does to its order (refused_replaces.py)."""
 
     LOAD = auto()
     """Time or load. The venue has not looked at the request's terms."""
@@ -143,8 +143,8 @@ class RejectCause(Enum):
     """The request is wrong in itself, or a sandbox's script or a quarantine says that it must have no effect."""
 
 
-def _classify(reason: RejectReason) -> RejectCause:
-    """Return a reason's cause. There is no default, so that a new reason cannot leave a quote at its old price."""
+def _classify(reason: RejectReason) -> RejectCategory:
+    """Return a reason's category. There is no default, so that a new reason cannot leave a quote at its old price."""
     match reason:
         case (
             RejectReason.THROTTLED
@@ -154,7 +154,7 @@ def _classify(reason: RejectReason) -> RejectCause:
             | RejectReason.STALE_ORDER
             | RejectReason.CREDIT_UNAVAILABLE
         ):
-            return RejectCause.LOAD
+            return RejectCategory.LOAD
         case (
             RejectReason.KILL_SWITCH
             | RejectReason.SAFE_MODE
@@ -176,7 +176,7 @@ def _classify(reason: RejectReason) -> RejectCause:
             | RejectReason.CREDIT_CHECK_REQUIRED
             | RejectReason.INSUFFICIENT_CREDIT
         ):
-            return RejectCause.STATE
+            return RejectCategory.STATE
         case (
             RejectReason.QUARANTINED
             | RejectReason.NOT_ENTITLED
@@ -211,12 +211,12 @@ def _classify(reason: RejectReason) -> RejectCause:
             | RejectReason.TRADE_BUSTED
             | RejectReason.NOTHING_TO_DO
         ):
-            return RejectCause.REQUEST
+            return RejectCategory.REQUEST
     assert_never(reason)
 
 
-REJECT_CAUSES = {reason: _classify(reason) for reason in RejectReason}
-"""Old logs depend on these, so a released reason can get another cause only under new rules."""
+REJECT_CATEGORIES = {reason: _classify(reason) for reason in RejectReason}
+"""Old logs depend on these, so a released reason can get another category only under new rules."""
 
 UNIT_REJECTS = frozenset(
     (

@@ -12,7 +12,7 @@ import msgspec
 from exchange.records.codec import MAX_INT, Payload
 from exchange.records.kinds import Kind
 from exchange.records.trading.operator_commands import AmendTrade
-from exchange.records.trading.order_entry import MemberRequest, OrdStatus, Route
+from exchange.records.trading.order_entry import MemberRequest, OrdStatus, ReplyRoute
 
 STREAM = "script"
 COUNTERPARTY = "HOUSE"
@@ -84,7 +84,7 @@ class SendMessage(OrderStep, frozen=True, tag=Kind.SEND_MESSAGE.value):
     """
 
     session: str
-    route: Route
+    route: ReplyRoute
     message: bytes
     is_verbatim: bool
     is_copied: bool

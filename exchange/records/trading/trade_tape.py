@@ -19,7 +19,7 @@ from exchange.records.trading.credit import BudgetReport
 from exchange.records.trading.entities import NO_IDENTIFIERS, Identifiers, Units
 from exchange.records.trading.fees import Fee as Fee
 from exchange.records.trading.operator_commands import KillScope
-from exchange.records.trading.order_entry import OrderAttributes, OrdStatus, Route, Side
+from exchange.records.trading.order_entry import OrderAttributes, OrdStatus, ReplyRoute, Side
 from exchange.records.trading.phases import TradingPhase as TradingPhase
 from exchange.records.trading.reference_data import ValidUnits
 from exchange.records.trading.reject_reasons import RejectReason
@@ -123,7 +123,7 @@ class Report(TapeRecord, frozen=True):
 
     participant: str
     session: str
-    route: Route
+    route: ReplyRoute
 
 
 class Response(Report, frozen=True):
@@ -208,7 +208,7 @@ class TradeHalf(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid_u
 
     participant: str
     session: str
-    route: Route
+    route: ReplyRoute
     order_position: int
     cl_ord_id: str
     attributes: OrderAttributes

@@ -309,13 +309,13 @@ class Sequencer:
     def _commit(self) -> None:
         self._awaited = False
         if self._committers:
-            self._feed_committers()
+            self._send_to_committers()
         self.log.commit()
 
-    def _feed_committers(self) -> None:
+    def _send_to_committers(self) -> None:
         """Send new blocks to the extra committers, which sync in parallel with the local disk."""
         for committer in self._committers:
-            committer.feed()
+            committer.send_blocks()
 
     def _seal(self, appender: Appender) -> None:
         sealed = appender.seal(self._clocks[appender].advance(self._wall_clock()), self.log.synced)
@@ -488,7 +488,7 @@ class Sequencer:
     def close(self) -> None:
         """Disconnect the peers, write and sync the remaining blocks, and unlock the directory."""
         self.flush()
-        self._feed_committers()
+        self._send_to_committers()
         for peer in list(self.peers):
             peer.close()
         if self.failed is None:

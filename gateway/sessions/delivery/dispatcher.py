@@ -38,12 +38,12 @@ from exchange.records.trading.trade_tape import (
     ScriptedMessage,
     StatusUnknown,
 )
-from exchange.records.trading.user_feed import (
+from exchange.records.trading.user_stream import (
     FeedHeartbeat,
     Fill,
-    UserFeedPayload,
+    UserStreamPayload,
     cause_of,
-    decode_user_feed,
+    decode_user_stream,
     user_stream,
 )
 from exchange.runtime.times import Instant, MonotonicNs, UtcNs
@@ -60,7 +60,7 @@ from gateway.sessions.delivery.stall_detector import StallDetector
 from gateway.sessions.order_latency import MessageKey
 from gateway.transport.intake import Intake, RequestKey
 
-Records = Sequence[UserFeedPayload]
+Records = Sequence[UserStreamPayload]
 
 _FLUSH_RECORDS = 1_000
 """Flush before a run that would exceed this many unflushed records: one read may exceed `unsettled_seq_nums`."""
@@ -83,8 +83,8 @@ _TAKEN_OVER = CancelReason.TAKEN_OVER
 
 
 @dataclass(slots=True, eq=False)
-class Feed:
-    """A user or news stream, and the end received so far. `number` is its index in the gateway's `feed_names`."""
+class ReportStream:
+    """A user or news stream, and the end received so far. `number` is its index in the gateway's `stream_names`."""
 
     name: str
     number: int
@@ -124,7 +124,7 @@ class Recipient(Protocol):
     def is_requeued(self, stream: str, position: int) -> bool:
         """Return whether the record at a position was delivered before a sequence reset."""
 
-    def send_reports(self, feed: Feed, batch: ReportBatch, now: Instant) -> None:
+    def send_reports(self, stream: ReportStream, batch: ReportBatch, now: Instant) -> None:
         """Send reports under new sequence numbers."""
 
 
@@ -135,10 +135,10 @@ class ControlRecord(NamedTuple):
     report: ControlReport
 
 
-ControlCallback = Callable[[Feed, ControlRecord, Instant], None]
+ControlCallback = Callable[[ReportStream, ControlRecord, Instant], None]
 """Applies a control record, after the reports that precede it have been sent."""
-DropCopyCallback = Callable[[Feed, int, Records, list[Message | None], Instant], None]
-"""Receives a feed's records from a position, and each one's rendered report if that is available."""
+DropCopyCallback = Callable[[ReportStream, int, Records, list[Message | None], Instant], None]
+"""Receives a stream's records from a position, and each one's rendered report if that is available."""
 ConnectionStateCallback = Callable[[str, ConnectionStateReported], None]
 """Receives a symbol partition's name and its report."""
 
@@ -146,14 +146,14 @@ ConnectionStateCallback = Callable[[str, ConnectionStateReported], None]
 class ReportDispatcher:
     """Reads one user partition for the sessions of its participants.
 
-    `feed_names` lists all streams that this gateway reads. Sessions refer to a stream by its index in this list.
+    `stream_names` lists all streams that this gateway reads. Sessions refer to a stream by its index in this list.
     """
 
     def __init__(
         self,
         partition: str,
         client: StreamClient,
-        feed_names: list[str],
+        stream_names: list[str],
         stalls: StallDetector,
         intake: Intake,
         limits: GatewayLimits,
@@ -175,9 +175,9 @@ class ReportDispatcher:
         self._control_callbacks: dict[SessionContext, ControlCallback] = {}
         self._watched: dict[str, dict[str, ConnectionStateCallback]] = {}
         self._drop_copies: dict[str, dict[SessionContext, DropCopyCallback]] = {}
-        self._feeds: dict[str, Feed] = {}
-        self._feeds_of: dict[str, list[Feed]] = {}
-        self._feed_names = feed_names
+        self._streams: dict[str, ReportStream] = {}
+        self._streams_of: dict[str, list[ReportStream]] = {}
+        self._stream_names = stream_names
         self._touched: dict[SessionContext, bool] = {}
         """The order-entry sessions that have output, and whether that is only reports."""
         self._touched_drop_copies: dict[SessionContext, bool] = {}
@@ -192,8 +192,8 @@ class ReportDispatcher:
     def on_subscribed(self, ends: dict[str, StreamEnd]) -> None:
         """Start at the current ends on the first subscription. Later subscriptions keep the existing positions."""
         if not self.ready.is_set():
-            for stream, end in ends.items():
-                self._add_feed(stream, end)
+            for name, end in ends.items():
+                self._add_stream(name, end)
             self.ready.set()
         self._notify_update()
 
@@ -203,55 +203,55 @@ class ReportDispatcher:
 
     def on_records(self, run: ReadRun) -> None:
         """Deliver records of one participant's stream to its live sessions. Raises ReadGapError after a gap."""
-        feed = self._feeds.get(run.stream)
-        if feed is None:
-            feed = self._add_feed(run.stream, 0)
-        expected = feed.end
+        stream = self._streams.get(run.stream)
+        if stream is None:
+            stream = self._add_stream(run.stream, 0)
+        expected = stream.end
         payloads = run.payloads if run.first == expected else self._skip_received(run, expected)
         count = len(payloads)
         if self._unflushed_records + count > self._flush_records:
             self._flush()
         if count > self._max_live_records or (count >= _BULK_RECORDS and _is_bulk(payloads)):
-            _start_backlogs(feed)  # before the end advances, so that they start with this run
-        feed.end += count
-        if self._intake.brake.is_enabled:
-            self._intake.brake.on_reports(payloads)
-        if feed.watched:
-            _forward_connection_states(feed, payloads)
-        live, drop_copies = feed.live, feed.drop_copies
-        if not live and not drop_copies and not feed.logged_on:
-            if payloads and feed.is_heartbeat_stream:
-                self._on_heartbeat(feed, payloads[-1], run.sequencing_time)
+            _start_backlogs(stream)  # before the end advances, so that they start with this run
+        stream.end += count
+        if self._intake.backpressure.is_enabled:
+            self._intake.backpressure.on_reports(payloads)
+        if stream.watched:
+            _forward_connection_states(stream, payloads)
+        live, drop_copies = stream.live, stream.drop_copies
+        if not live and not drop_copies and not stream.logged_on:
+            if payloads and stream.is_heartbeat_stream:
+                self._on_heartbeat(stream, payloads[-1], run.sequencing_time)
             else:
-                self._finish_requests(feed, map(decode_user_feed, reversed(payloads)))
+                self._finish_requests(stream, map(decode_user_stream, reversed(payloads)))
             return
         now = self._now = self._now or instant()
-        records = list(map(decode_user_feed, payloads))
-        _charge_for_throttled(feed, records)
-        self._finish_requests(feed, reversed(records))
+        records = list(map(decode_user_stream, payloads))
+        _charge_for_throttled(stream, records)
+        self._finish_requests(stream, reversed(records))
         reports: list[Message | None] = [None] * len(records)
         if live:
-            for name, output in render_reports(feed, records, expected, live, reports):
+            for name, output in render_reports(stream, records, expected, live, reports):
                 recipient = live[name]
                 if isinstance(output, ReportBatch):
-                    recipient.send_reports(feed, output, now)
+                    recipient.send_reports(stream, output, now)
                     self._touched.setdefault(recipient.session, True)
                 else:
-                    self._control_callbacks[recipient.session](feed, output, now)
+                    self._control_callbacks[recipient.session](stream, output, now)
                     self._touched[recipient.session] = False
         if drop_copies:
             for session, send_copies in drop_copies.items():
-                send_copies(feed, expected, records, reports, now)
+                send_copies(stream, expected, records, reports, now)
                 self._touched_drop_copies[session] = True
         self._unflushed_records += len(records)
 
-    def _finish_requests(self, feed: Feed, newest_first: Iterable[UserFeedPayload]) -> None:
+    def _finish_requests(self, stream: ReportStream, newest_first: Iterable[UserStreamPayload]) -> None:
         """Tell the intake of the latest answer that it awaits, whether or not its session can be sent it now."""
-        if awaited := self._intake.awaited.get(feed.name):
+        if awaited := self._intake.awaited.get(stream.name):
             for record in newest_first:
                 if (request := _find_request(record)) in awaited:
                     now = self._now = self._now or instant()
-                    self._intake.on_answered(feed.symbol_partition_name, awaited[request], now.monotonic)
+                    self._intake.on_answered(stream.symbol_partition_name, awaited[request], now.monotonic)
                     return
 
     def _skip_received(self, run: ReadRun, expected: int) -> Sequence[bytes]:
@@ -260,10 +260,10 @@ class ReportDispatcher:
             raise ReadGapError(f"{self.partition} {run.stream}: {run.first} follows {expected}")
         return run.payloads[expected - run.first :]
 
-    def _on_heartbeat(self, feed: Feed, payload: bytes, sequencing_time: UtcNs) -> None:
-        heartbeat = decode_user_feed(payload)
+    def _on_heartbeat(self, stream: ReportStream, payload: bytes, sequencing_time: UtcNs) -> None:
+        heartbeat = decode_user_stream(payload)
         if isinstance(heartbeat, FeedHeartbeat):
-            partition = feed.symbol_partition_name
+            partition = stream.symbol_partition_name
             self.last_ticks[partition] = heartbeat.sequencing_time
             now = MonotonicNs(time.monotonic_ns())
             self.stalls.on_heartbeat(partition, heartbeat.sequencing_time, sequencing_time, now)
@@ -271,12 +271,12 @@ class ReportDispatcher:
     async def read_stored_heartbeats(self, symbol_partitions: Iterable[str]) -> None:
         """Pass each partition's last heartbeat to the stall detector, so that a start need not wait for a tick."""
         for partition in symbol_partitions:
-            feed = self._feeds.get(user_stream(partition, ALL_PARTICIPANTS))
-            if feed is None or not feed.end:
+            stream = self._streams.get(user_stream(partition, ALL_PARTICIPANTS))
+            if stream is None or not stream.end:
                 continue
             with suppress(ConnectionError, LogError):  # the next heartbeat serves as well
-                batch = await self.client.read_stream(self.partition, feed.name, StreamPosition(feed.end - 1))
-                if batch.payloads and isinstance(heartbeat := decode_user_feed(batch.payloads[-1]), FeedHeartbeat):
+                batch = await self.client.read_stream(self.partition, stream.name, StreamPosition(stream.end - 1))
+                if batch.payloads and isinstance(heartbeat := decode_user_stream(batch.payloads[-1]), FeedHeartbeat):
                     now = instant()
                     self.stalls.on_stored_heartbeat(partition, heartbeat.sequencing_time, now.wall, now.monotonic)
 
@@ -307,13 +307,13 @@ class ReportDispatcher:
             self._next_update.set_result(None)
             self._next_update = None
 
-    def _add_feed(self, stream: str, end: int) -> Feed:
-        participant = stream.partition("/")[2]
+    def _add_stream(self, name: str, end: int) -> ReportStream:
+        participant = name.partition("/")[2]
         live, watched = self._live.setdefault(participant, {}), self._watched.setdefault(participant, {})
         drop_copies = self._drop_copies.setdefault(participant, {})
-        feed = Feed(
-            name=stream,
-            number=len(self._feed_names),
+        stream = ReportStream(
+            name=name,
+            number=len(self._stream_names),
             end=end,
             live=live,
             logged_on=self.logged_on(participant),
@@ -321,19 +321,19 @@ class ReportDispatcher:
             drop_copies=drop_copies,
             dates=self.dates,
         )
-        self._feed_names.append(stream)
-        self._feeds[stream] = feed
-        self._feeds_of.setdefault(participant, []).append(feed)
-        return feed
+        self._stream_names.append(name)
+        self._streams[name] = stream
+        self._streams_of.setdefault(participant, []).append(stream)
+        return stream
 
     # --- starting and suspending live delivery
 
-    def feeds(self, participant: str) -> Sequence[Feed]:
-        """Return a participant's feeds, one for each symbol partition that has reported to it."""
-        return self._feeds_of.get(participant, ())
+    def streams(self, participant: str) -> Sequence[ReportStream]:
+        """Return a participant's streams, one for each symbol partition that has reported to it."""
+        return self._streams_of.get(participant, ())
 
     def logged_on(self, participant: str) -> dict[str, SessionContext]:
-        """Return `Feed.logged_on` for a participant. Its sessions add and remove themselves."""
+        """Return `ReportStream.logged_on` for a participant. Its sessions add and remove themselves."""
         return self._logged_on.setdefault(participant, {})
 
     def subscribe_order_entry(self, participant: str, recipient: Recipient, on_control_record: ControlCallback) -> None:
@@ -374,34 +374,34 @@ def _is_bulk(payloads: Sequence[bytes]) -> bool:
     The length alone would also select the runs of a busy member, for whom live delivery is cheaper.
     """
     start = (len(payloads) - _BULK_RECORDS) // 2
-    first, last = decode_user_feed(payloads[start]), decode_user_feed(payloads[start + _BULK_RECORDS - 1])
+    first, last = decode_user_stream(payloads[start]), decode_user_stream(payloads[start + _BULK_RECORDS - 1])
     return cause_of(first) == cause_of(last)
 
 
-def _charge_for_throttled(feed: Feed, records: Records) -> None:
+def _charge_for_throttled(stream: ReportStream, records: Records) -> None:
     """Charge for THROTTLED rejects as they arrive, and not as they are sent, which a client can put off."""
     for record in records:
         if type(record) is not OrderRejected and type(record) is not ReplaceRejected:
             continue
-        if record.reject_reason is _THROTTLED and record.session in feed.logged_on:
-            feed.logged_on[record.session].on_throttled()
+        if record.reject_reason is _THROTTLED and record.session in stream.logged_on:
+            stream.logged_on[record.session].on_throttled()
 
 
-def _start_backlogs(feed: Feed) -> None:
-    """Suspend live delivery to a feed's sessions. They read its next records as backlog."""
-    for session in (*(each.session for each in feed.live.values()), *feed.drop_copies):
+def _start_backlogs(stream: ReportStream) -> None:
+    """Suspend live delivery to a stream's sessions. They read its next records as backlog."""
+    for session in (*(each.session for each in stream.live.values()), *stream.drop_copies):
         assert session.owned is not None
         session.owned.catch_up()
 
 
-def _forward_connection_states(feed: Feed, payloads: Sequence[bytes]) -> None:
-    symbol_partition = feed.symbol_partition_name
-    for record in map(decode_user_feed, payloads):
-        if type(record) is ConnectionStateReported and record.session in feed.watched:
-            feed.watched[record.session](symbol_partition, record)
+def _forward_connection_states(stream: ReportStream, payloads: Sequence[bytes]) -> None:
+    symbol_partition = stream.symbol_partition_name
+    for record in map(decode_user_stream, payloads):
+        if type(record) is ConnectionStateReported and record.session in stream.watched:
+            stream.watched[record.session](symbol_partition, record)
 
 
-def recipients(record: UserFeedPayload) -> tuple[tuple[str, int | None], ...]:
+def recipients(record: UserStreamPayload) -> tuple[tuple[str, int | None], ...]:
     """Return (session, sequence index of the request answered, or None) for each recipient of a record.
 
     Reports go to the session that entered the order, and responses to the requester. Only a Report has recipients. A
@@ -423,7 +423,7 @@ def recipients(record: UserFeedPayload) -> tuple[tuple[str, int | None], ...]:
     return ((record.session, None),) if isinstance(record, Report) else ()
 
 
-def _find_request(record: UserFeedPayload) -> RequestKey | None:
+def _find_request(record: UserStreamPayload) -> RequestKey | None:
     """Return the request that a record answers, if any."""
     if type(record) is Fill:
         return None
@@ -436,9 +436,9 @@ def _find_request(record: UserFeedPayload) -> RequestKey | None:
 
 
 def render_reports(
-    feed: Feed, records: Records, first: int, sessions: Mapping[str, Recipient], reports: list[Message | None]
+    stream: ReportStream, records: Records, first: int, sessions: Mapping[str, Recipient], reports: list[Message | None]
 ) -> Collection[tuple[str, ReportBatch | ControlRecord]]:
-    """Render a feed's records, starting at position `first`, for `sessions`, and count their rejects.
+    """Render a stream's records, starting at position `first`, for `sessions`, and count their rejects.
 
     Return (session name, output) in the order in which to send. A reject is counted once, even if it is sent again.
     `reports` has a slot for each record, and receives the report to the record's own session for drop copies to reuse,
@@ -448,12 +448,12 @@ def render_reports(
         return _render_news(records, first, sessions)
     batches: dict[str, ReportBatch] = {}
     completed: list[tuple[str, ReportBatch | ControlRecord]] = []
-    partition = feed.symbol_partition_name
+    partition = stream.symbol_partition_name
     for position, record in enumerate(records, first):
         for name, request_sequence_index in recipients(record):
             recipient = sessions.get(name)
             if recipient is not None:
-                is_response = request_sequence_index is not None and not recipient.is_requeued(feed.name, position)
+                is_response = request_sequence_index is not None and not recipient.is_requeued(stream.name, position)
             elif (name := find_recipient(name)) in sessions:
                 recipient, is_response = sessions[name], False  # the session has not requested a close-out
             else:
@@ -472,7 +472,7 @@ def render_reports(
             if batch is None:
                 batch = batches[name] = ReportBatch([], [], [])
             batch.positions.append(position)
-            batch.messages.append(message := render(record, partition, name, True, feed.dates))  # noqa: FBT003 - the order path
+            batch.messages.append(message := render(record, partition, name, True, stream.dates))  # noqa: FBT003 - the order path
             batch.causes.append(record.cause)
             if is_response and (type(record) is OrderAccepted or type(record) is OrderRejected):
                 batch.new_orders.append((record.sequence_index, record.msg_seq_num))

@@ -14,7 +14,7 @@ from itertools import groupby
 from typing import Protocol
 
 from exchange.records.platform.session_journal import ReportRun
-from exchange.records.trading.user_feed import UserFeedPayload, decode_user_feed
+from exchange.records.trading.user_stream import UserStreamPayload, decode_user_stream
 from exchange.runtime.times import Instant, UtcNs
 from exchange.streams.api import HistoryRemovedError
 from exchange.telemetry.log import logger
@@ -23,8 +23,8 @@ from gateway.fix.codec.messages import Message
 from gateway.fix.dictionary.tags import POSS_RESEND
 from gateway.messages.news import LostRange, never_sent_news
 from gateway.sessions.context import SessionContext
-from gateway.sessions.delivery.dispatcher import Feed, Records, ReportBatch, ReportDispatcher
-from gateway.sessions.delivery.feed_reader import FeedReader
+from gateway.sessions.delivery.backlog_reader import BacklogReader
+from gateway.sessions.delivery.dispatcher import Records, ReportBatch, ReportDispatcher, ReportStream
 from gateway.sessions.owned_session import OwnedSession
 
 log = logger()
@@ -39,8 +39,8 @@ class ReportRenderer(Protocol):
     def participants(self) -> Sequence[str]:
         """Return the participants whose user streams the session reads, in the order in which to catch up."""
 
-    def is_held(self, feed: Feed) -> bool:
-        """Return whether a feed's backlog must wait for the other feeds."""
+    def is_held(self, stream: ReportStream) -> bool:
+        """Return whether a stream's backlog must wait for the other streams."""
 
     def awaits_responses(self) -> bool:
         """Return whether the session waits for responses that it cannot receive live."""
@@ -48,10 +48,12 @@ class ReportRenderer(Protocol):
     def subscribe(self, delivery: "ReportDelivery", dispatcher: ReportDispatcher, participant: str) -> None:
         """Add the session to a participant's live readers."""
 
-    def render_backlog(self, delivery: "ReportDelivery", feed: Feed, first: int, records: Records, unsent: int) -> int:
+    def render_backlog(
+        self, delivery: "ReportDelivery", stream: ReportStream, first: int, records: Records, unsent: int
+    ) -> int:
         """Send the messages for records from position `first`, except those below `unsent`. Return the records used."""
 
-    def render_resend(self, run: ReportRun, position: int, record: UserFeedPayload, dialect: str) -> Message:
+    def render_resend(self, run: ReportRun, position: int, record: UserStreamPayload, dialect: str) -> Message:
         """Render a record as it was first sent, without PossResend(97)."""
 
     async def send_requested(self, delivery: "ReportDelivery", is_idle: bool) -> bool:
@@ -61,7 +63,7 @@ class ReportRenderer(Protocol):
         """
 
 
-class FeedProgress(Protocol):
+class StreamProgress(Protocol):
     """The progress of a renderer that must process each record once, even if its report has been sent already."""
 
     def end(self, stream: str) -> int | None:
@@ -88,9 +90,9 @@ class ReportDelivery:
         self,
         session: SessionContext,
         owned: OwnedSession,
-        reader: FeedReader,
+        reader: BacklogReader,
         renderer: ReportRenderer,
-        progress: FeedProgress | None = None,
+        progress: StreamProgress | None = None,
     ) -> None:
         self.session = session
         self._owned = owned
@@ -108,18 +110,22 @@ class ReportDelivery:
 
     # --- the session's progress
 
-    def feeds(self) -> list[Feed]:
-        """Return every feed that the session reads."""
-        return [feed for participant in self._renderer.participants() for feed in self._reader.feeds_of(participant)]
+    def streams(self) -> list[ReportStream]:
+        """Return every stream that the session reads."""
+        return [
+            stream for participant in self._renderer.participants() for stream in self._reader.streams_of(participant)
+        ]
 
     def has_backlog(self) -> bool:
         """See ReportSource."""
-        return any(map(self._is_behind, self.feeds()))
+        return any(map(self._is_behind, self.streams()))
 
     def has_requeued(self) -> bool:
         """See ReportSource."""
         requeued = self._state.poss_resend_below_position
-        return any(self._cursor.end(feed.name) < min(requeued.get(feed.name, 0), feed.end) for feed in self.feeds())
+        return any(
+            self._cursor.end(stream.name) < min(requeued.get(stream.name, 0), stream.end) for stream in self.streams()
+        )
 
     def is_requeued(self, stream: str, position: int) -> bool:
         """Return whether the record at a position was delivered before a sequence reset."""
@@ -133,13 +139,13 @@ class ReportDelivery:
 
     def is_catching_up(self) -> bool:
         """Return whether a resend or a backlog is being sent, or waits only for the client to read."""
-        return not self._owned.live and (self._fix.resending or any(map(self._has_sendable, self.feeds())))
+        return not self._owned.live and (self._fix.resending or any(map(self._has_sendable, self.streams())))
 
     def count_backlog(self) -> int:
         """Return the number of user stream records that the session has not processed or sent yet."""
         if self._owned.live:
             return 0
-        return sum(max(0, feed.end - self._next_position(feed.name)) for feed in self.feeds())
+        return sum(max(0, stream.end - self._next_position(stream.name)) for stream in self.streams())
 
     def delivered_end(self, stream: str) -> int:
         """Return the end up to which a user stream has been sent or processed."""
@@ -153,8 +159,8 @@ class ReportDelivery:
             return self._cursor.end(stream)
         return self._progress.end(stream) or 0
 
-    def _is_behind(self, feed: Feed) -> bool:
-        return self._next_position(feed.name) < feed.end
+    def _is_behind(self, stream: ReportStream) -> bool:
+        return self._next_position(stream.name) < stream.end
 
     def _may_send(self) -> bool:
         return self._fix.established and not self._fix.resending
@@ -179,51 +185,51 @@ class ReportDelivery:
 
         That happens after a failover or a new epoch. Live delivery would send those records again as new.
         """
-        ends = {feed.name: feed.end for feed in self.feeds()}
-        return any(end > ends.get(stream, 0) for stream, end in self._cursor.to_dict().items())
+        ends = {stream.name: stream.end for stream in self.streams()}
+        return any(end > ends.get(name, 0) for name, end in self._cursor.to_dict().items())
 
     def suspend(self) -> None:
         """See ReportSource."""
         for dispatcher, participant in self._subscriptions:
             dispatcher.unsubscribe(participant, self.session)
-            for feed in dispatcher.feeds(participant):
-                self._cursor.advance(feed.name, feed.end)
+            for stream in dispatcher.streams(participant):
+                self._cursor.advance(stream.name, stream.end)
         self._subscriptions.clear()
 
     # --- sending
 
-    def send_reports(self, feed: Feed, batch: ReportBatch, now: Instant) -> None:
+    def send_reports(self, stream: ReportStream, batch: ReportBatch, now: Instant) -> None:
         """Send reports under new sequence numbers. Possible duplicates carry PossResend(97)=Y."""
         fix, state, latency = self._fix, self._state, self._owned.latency
         if batch.new_orders and latency is not None:
-            latency.on_reported(feed.symbol_partition_name, batch.new_orders, self._store.writer.next)
+            latency.on_reported(stream.symbol_partition_name, batch.new_orders, self._store.writer.next)
         positions, messages, causes = batch.positions, batch.messages, batch.causes
-        position_end = state.poss_resend_below_position.get(feed.name, 0)
-        cause_end = state.poss_resend_below_cause.get(feed.symbol_partition_name, 0)
+        position_end = state.poss_resend_below_position.get(stream.name, 0)
+        cause_end = state.poss_resend_below_cause.get(stream.symbol_partition_name, 0)
         if positions[0] >= position_end and causes[0] >= cause_end:
-            fix.send_applications(feed.number, positions, messages, now)
+            fix.send_applications(stream.number, positions, messages, now)
             return
         flags = [each < position_end or cause < cause_end for each, cause in zip(positions, causes, strict=True)]
         for is_poss_resend, group in groupby(range(len(flags)), flags.__getitem__):
             indexes = list(group)
             prefix = POSS_RESEND if is_poss_resend else b""
             fix.send_applications(
-                feed.number,
+                stream.number,
                 [positions[index] for index in indexes],
                 [(messages[index][0], prefix + messages[index][1]) for index in indexes],
                 now,
                 is_poss_resend,
             )
         if positions[-1] >= position_end:
-            state.poss_resend_below_position.pop(feed.name, None)
+            state.poss_resend_below_position.pop(stream.name, None)
 
-    def send_summary(self, feed: Feed, cause: int, message: Message, now: Instant) -> None:
-        """Send a message that was built from several records, the last of which is in `feed` and has `cause`.
+    def send_summary(self, stream: ReportStream, cause: int, message: Message, now: Instant) -> None:
+        """Send a message that was built from several records, the last of which is in `stream` and has `cause`.
 
         Follow it with `save_state`, or the next owner would build the message again.
         """
         msg_type, body = message
-        if cause < self._state.poss_resend_below_cause.get(feed.symbol_partition_name, 0):
+        if cause < self._state.poss_resend_below_cause.get(stream.symbol_partition_name, 0):
             body = POSS_RESEND + body.removeprefix(POSS_RESEND)
         self._fix.send_stored(msg_type, body, now)
 
@@ -250,43 +256,43 @@ class ReportDelivery:
 
     async def send_backlog(self) -> bool:
         """See ReportSource."""
-        feed = next(filter(self._has_sendable, self.feeds()), None)
-        if feed is not None:
+        stream = next(filter(self._has_sendable, self.streams()), None)
+        if stream is not None:
             try:
-                await self._send_batch(feed)
+                await self._send_batch(stream)
             except HistoryRemovedError:  # removed or lost reports must not lock the session out
-                await self._skip_missing(feed.name)
+                await self._skip_missing(stream.name)
         elif not await self._renderer.send_requested(self, is_idle=True):
             return False
         return True
 
-    def _has_sendable(self, feed: Feed) -> bool:
-        return not self._renderer.is_held(feed) and self._is_behind(feed) and self._reader.is_committed(feed)
+    def _has_sendable(self, stream: ReportStream) -> bool:
+        return not self._renderer.is_held(stream) and self._is_behind(stream) and self._reader.is_committed(stream)
 
-    async def _send_batch(self, feed: Feed) -> None:
-        """Send the next records of a feed's backlog. Raises HistoryRemovedError."""
+    async def _send_batch(self, stream: ReportStream) -> None:
+        """Send the next records of a stream's backlog. Raises HistoryRemovedError."""
         if self._progress is not None:
-            await self._start_stream(feed, self._progress)
-        first, unsent = self._next_position(feed.name), self._cursor.end(feed.name)
-        if first == feed.end:
+            await self._start_stream(stream, self._progress)
+        first, unsent = self._next_position(stream.name), self._cursor.end(stream.name)
+        if first == stream.end:
             return
-        count = min(feed.end - first, self._owned.batch_size)  # later records are left to the live edge
-        payloads = await self._reader.read(feed.name, first, count)
-        if self._was_interrupted(feed.name, unsent):
+        count = min(stream.end - first, self._owned.batch_size)  # later records are left to the live edge
+        payloads = await self._reader.read(stream.name, first, count)
+        if self._was_interrupted(stream.name, unsent):
             return
-        records = self._reader.committed_prefix(feed, [decode_user_feed(payload) for payload in payloads])
-        used = self._renderer.render_backlog(self, feed, first, records, unsent)
-        self._flush_and_advance(feed.name, first + used)
+        records = self._reader.committed_prefix(stream, [decode_user_stream(payload) for payload in payloads])
+        used = self._renderer.render_backlog(self, stream, first, records, unsent)
+        self._flush_and_advance(stream.name, first + used)
         await self._renderer.send_requested(self, is_idle=False)
 
-    async def _start_stream(self, feed: Feed, progress: FeedProgress) -> None:
+    async def _start_stream(self, stream: ReportStream, progress: StreamProgress) -> None:
         """Give the renderer and the cursor a position in a stream that is new to them."""
-        first = progress.end(feed.name)
+        first = progress.end(stream.name)
         if first is None:
-            first = await self._reader.find_time(feed, progress.reads_since(feed.name), self._owned.batch_size)
-            progress.start_at(feed.name, first)
-            self._state.acked_read.setdefault(feed.name, first)  # or a reset would rewind to position 0
-        self._cursor.start_at(feed.name, first)
+            first = await self._reader.find_time(stream, progress.reads_since(stream.name), self._owned.batch_size)
+            progress.start_at(stream.name, first)
+            self._state.acked_read.setdefault(stream.name, first)  # or a reset would rewind to position 0
+        self._cursor.start_at(stream.name, first)
 
     async def _skip_missing(self, stream: str) -> None:
         """Skip the missing range at a stream's next position, and announce its unsent part in a News."""
@@ -311,7 +317,7 @@ class ReportDelivery:
         payload = await self._reader.read_sent(run.stream, position, before_waiting=self._owned.flush)
         if payload is None:
             return None
-        return self._renderer.render_resend(run, position, decode_user_feed(payload), dialect)
+        return self._renderer.render_resend(run, position, decode_user_stream(payload), dialect)
 
     async def replay(
         self, stream: str, first: int, count: int, on_payloads: Callable[[list[bytes] | None], None]

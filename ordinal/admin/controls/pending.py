@@ -18,7 +18,7 @@ from exchange.hosting.pending_commands import (
     call_with_timeout,
     name_command,
 )
-from exchange.hosting.pending_feed import CHECK_INTERVAL_NS
+from exchange.hosting.pending_publisher import CHECK_INTERVAL_NS
 from exchange.records.partitions import PartitionKind
 from exchange.records.trading.operator_commands import (
     EmergencyCommand,

@@ -15,7 +15,7 @@ from exchange.records.partitions import CLEARING, has_consumers
 from exchange.records.platform.epochs import LOSS_STREAM
 from exchange.records.platform.projection import STREAMS, ProjectionEntry, projection_stream
 from exchange.records.trading.order_entry import order_stream
-from exchange.records.trading.user_feed import user_stream
+from exchange.records.trading.user_stream import user_stream
 from exchange.runtime.times import MonotonicSeconds, UtcNs
 from exchange.streams.api import PartitionState
 from ordinal.admin.context import Context

@@ -38,7 +38,7 @@ from exchange.records.trading.trade_tape import (
     Trade,
     TradeAmended,
 )
-from exchange.records.trading.user_feed import Fill, FillAmended, Liquidity
+from exchange.records.trading.user_stream import Fill, FillAmended, Liquidity
 from exchange.runtime.times import UtcNs
 from ordinal.history.reporting.merged_tape import TapeEvent
 

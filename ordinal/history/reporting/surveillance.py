@@ -31,7 +31,7 @@ from exchange.records.trading.trade_tape import (
     Trade,
     TradeAmended,
 )
-from exchange.records.trading.user_feed import Fill, FillAmended
+from exchange.records.trading.user_stream import Fill, FillAmended
 from ordinal.history.reporting.merged_tape import TapeEvent
 from ordinal.history.reporting.rows import TradeRow, build_trade_row
 

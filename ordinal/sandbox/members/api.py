@@ -20,7 +20,7 @@ from exchange.records.tables import read_table
 from exchange.records.trading import trade_tape as tape
 from exchange.records.trading.entities import DEFAULT_SYMBOL_PARTITION, find_token_name, name_token_session
 from exchange.records.trading.ids import find_run_suffix
-from exchange.records.trading.user_feed import decode_user_feed
+from exchange.records.trading.user_stream import decode_user_stream
 from exchange.streams.api import StreamClient, StreamClientError
 from ordinal.api.errors import ApiError
 from ordinal.api.member_messages import START
@@ -222,7 +222,7 @@ class _FaultyReports(MemberReports):
         if first > (end := stream.end + len(self._delayed)):
             return
         for payload in payloads[end - first :]:
-            record, due, disconnected = decode_user_feed(payload), now, None
+            record, due, disconnected = decode_user_stream(payload), now, None
             if isinstance(record, tape.Report):
                 self.received = record.cause, record.ordinal
                 token = find_token_name(record.session) if self._is_loaded and _is_event(record) else None

@@ -325,7 +325,7 @@ class RuleDriver:
             await self._wait_for_outcomes()  # it changes orders that it does not name
 
     async def _refuse_replace(self, request: Request) -> None:
-        """Have the matcher reject a replace and restrict its order. It cannot read a FIX-only one, so that ends."""
+        """Have the matcher reject a replace, and reduce or cancel its order. A FIX-only order is always canceled."""
         order = next(iter(self.orders.list_orders(request)), None)
         if order is not None and order.state.stage is Stage.RECEIVED:
             await self._end(order, ACCEPT)  # the matcher does not have it yet

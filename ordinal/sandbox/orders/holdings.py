@@ -9,7 +9,7 @@ from exchange.records.amounts import to_exact
 from exchange.records.trading.entities import Instrument
 from exchange.records.trading.fees import compute_fee
 from exchange.records.trading.order_entry import BOOK_SIDES, Side
-from exchange.records.trading.user_feed import Fill, FillAmended
+from exchange.records.trading.user_stream import Fill, FillAmended
 
 
 @dataclass(slots=True)

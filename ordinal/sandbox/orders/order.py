@@ -17,7 +17,7 @@ from exchange.records.trading.entities import DEFAULT_SYMBOL_PARTITION, Units
 from exchange.records.trading.ids import format_exec_id, format_order_id, split_exec_id
 from exchange.records.trading.order_entry import NewOrder, OrderAttributes, OrdStatus, TimeInForce
 from exchange.records.trading.trade_tape import CancelReason, OrderCanceled, OrderExpired, OrderReport
-from exchange.records.trading.user_feed import Fill, FillAmended
+from exchange.records.trading.user_stream import Fill, FillAmended
 from gateway.fix.codec.fields import Fields, parse_timestamp
 from gateway.fix.dictionary.tags import EXECUTION_REPORT, Tag
 from ordinal.sandbox.orders.amounts import format_amount, measure_units

@@ -35,7 +35,7 @@ from exchange.records.trading.trade_tape import (
     StatusReport,
     TapeRecord,
 )
-from exchange.records.trading.user_feed import Fill, FillAmended
+from exchange.records.trading.user_stream import Fill, FillAmended
 from exchange.runtime.times import UtcNs
 from gateway.fix.codec.fields import Fields
 from gateway.fix.dictionary.tags import (

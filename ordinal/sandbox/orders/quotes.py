@@ -17,7 +17,7 @@ from exchange.records.trading.order_entry import (
 )
 from exchange.records.trading.scripts import COUNTERPARTY, ReleaseRequest
 from exchange.records.trading.trade_tape import MassCanceled, OrderRejected, OrderReport, Report
-from exchange.records.trading.user_feed import FillAmended
+from exchange.records.trading.user_stream import FillAmended
 from exchange.runtime.times import UtcNs
 from ordinal.sandbox.orders.amounts import measure_units
 from ordinal.sandbox.run_ids import new_id

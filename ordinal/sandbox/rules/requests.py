@@ -29,7 +29,7 @@ from exchange.records.trading.order_entry import (
     unwrap,
 )
 from exchange.records.trading.order_entry import Request as RoutedRecord
-from exchange.records.trading.reject_reasons import ADMISSION_REJECTS, REJECT_CAUSES, RejectCause, RejectReason
+from exchange.records.trading.reject_reasons import ADMISSION_REJECTS, REJECT_CATEGORIES, RejectCategory, RejectReason
 from gateway.fix.codec.fields import Fields
 from gateway.fix.dictionary.tags import (
     NEW_ORDER_LIST,
@@ -172,9 +172,9 @@ class Request:
 
     @property
     def is_refused_replace(self) -> bool:
-        """Whether it is a replace that the gateway has refused for load, which restricts its order."""
+        """Whether it is a replace that the gateway has rejected for load. It can still reduce or cancel its order."""
         subject = self.subject
-        return isinstance(subject, InvalidReplace) and REJECT_CAUSES[subject.reject_reason] is RejectCause.LOAD
+        return isinstance(subject, InvalidReplace) and REJECT_CATEGORIES[subject.reject_reason] is RejectCategory.LOAD
 
     def change(self, **fields: object) -> None:
         """Change fields of the subject."""

@@ -166,7 +166,9 @@ async def get_balances(context: Context, parameters: _Balances) -> responses.Bal
     balances = presenter.present_balances(queries.balances(account))
     overdrawn = presenter.present_amounts(queries.overdrafts(account))
     found = responses.Balances(account, balances, account in queries.frozen, overdrawn)
-    return found if parameters.settled == "all" else found.omit_empty(set(filter(queries.is_settled, balances)))
+    return (
+        found if parameters.settled == "all" else found.omit_empty(set(filter(queries.is_settled_contract, balances)))
+    )
 
 
 async def get_booked(context: Context, parameters: _Account) -> responses.Booked:

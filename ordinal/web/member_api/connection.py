@@ -16,7 +16,7 @@ import msgspec
 from aiohttp import WSCloseCode, WSMsgType, web
 
 from exchange.records.trading.news import NewsDelivered
-from exchange.records.trading.user_feed import NotDelivered, UserFeedPayload, decode_user_feed
+from exchange.records.trading.user_stream import NotDelivered, UserStreamPayload, decode_user_stream
 from exchange.runtime.fair_queue import PacedQueue
 from exchange.runtime.tasks import limit_time, start_awaited
 from exchange.runtime.times import MonotonicSeconds
@@ -389,14 +389,14 @@ async def _find_start(desk: OrderDesk, cursor: str | None) -> Positions:
 def _encode_events(partition: str, payloads: list[bytes], positions: Positions) -> list[bytes | None]:
     """Return the message of each record after `positions`, or None for one that is not an event."""
     frames = []
-    for record in map(decode_user_feed, payloads):
+    for record in map(decode_user_stream, payloads):
         positions[partition] += 1
         event = _present_record(partition, record, format_cursor(positions))
         frames.append(None if event is None else _encode(event))
     return frames
 
 
-def _present_record(partition: str, record: UserFeedPayload, cursor: str) -> messages.VenueMessage | None:
+def _present_record(partition: str, record: UserStreamPayload, cursor: str) -> messages.VenueMessage | None:
     if type(record) is NotDelivered:
         return messages.EventWithheld(cursor)
     if type(record) is NewsDelivered:

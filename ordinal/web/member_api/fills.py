@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
 
-from exchange.records.trading import user_feed
+from exchange.records.trading import user_stream
 from exchange.records.trading.trade_tape import PositionSettled
 from exchange.streams.api import HistoryRemovedError
 from ordinal.api.member_messages import Fill, Fills, Settlement
@@ -28,7 +28,7 @@ async def read_fills(
 ) -> Fills:
     """Return the latest `limit` fills before `ends`, newest first. `charge` gets the cost of each read, in requests."""
     positions = {name: min(ends[name], stream.end) for name, stream in reports.streams.items()}
-    batches: dict[str, list[user_feed.UserFeedPayload]] = {name: [] for name in positions}
+    batches: dict[str, list[user_stream.UserStreamPayload]] = {name: [] for name in positions}
     fills: list[Fill] = []
     settlements: list[Settlement] = []
     is_removed = False
@@ -45,7 +45,10 @@ async def read_fills(
         latest = max(unread, key=lambda name: getattr(batches[name][-1], "transact_time", 2**63))
         record = batches[latest].pop()
         positions[latest] -= 1
-        if isinstance(record, user_feed.Fill | user_feed.FillAmended) and symbol in (None, record.attributes.symbol):
+        if isinstance(record, user_stream.Fill | user_stream.FillAmended) and symbol in (
+            None,
+            record.attributes.symbol,
+        ):
             fills.append(present_fill(latest, record))
         elif type(record) is PositionSettled and symbol in (None, record.symbol):
             settlements.append(present_settlement(record))
@@ -55,14 +58,14 @@ async def read_fills(
 
 async def _read_before(
     reports: MemberReports, stream: ReportStream, end: int, take_turn: _TakeTurn
-) -> list[user_feed.UserFeedPayload]:
+) -> list[user_stream.UserStreamPayload]:
     """Return a batch of records that ends at `end`. It is empty if retention has removed them."""
     first = max(0, end - BATCH_RECORDS)
     while first < end:
         try:
             payloads = await reports.read(stream, first, end)
             async with take_turn():
-                return list(map(user_feed.decode_user_feed, payloads))
+                return list(map(user_stream.decode_user_stream, payloads))
         except HistoryRemovedError:
             first = await reports.skip_removed(stream, first, end)
     return []

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from exchange.records.trading.trade_tape import OrderReport, StatusReport
-from exchange.records.trading.user_feed import UserFeedPayload, cause_of, decode_user_feed
+from exchange.records.trading.user_stream import UserStreamPayload, cause_of, decode_user_stream
 from exchange.streams.api import HistoryRemovedError
 from exchange.streams.search import LogSearch
 from ordinal.web.member_api.fills import MEMBER_FILL_SEARCH, REPORTS_PER_REQUEST
@@ -30,7 +30,7 @@ async def find_last_report(
         charge(1)
         try:
             (payload,) = await reports.read(stream, position, position + 1)
-            search.answer(cause_of(decode_user_feed(payload)) >= status.order_position)
+            search.answer(cause_of(decode_user_stream(payload)) >= status.order_position)
         except HistoryRemovedError:
             search.skip_removed()
     end = min(stream.end, search.found + MEMBER_FILL_SEARCH)
@@ -39,12 +39,12 @@ async def find_last_report(
             payloads = await reports.read(stream, first, min(end, first + BATCH_RECORDS))
             charge(len(payloads) // REPORTS_PER_REQUEST)
             for payload in payloads:
-                if _leads_to(decode_user_feed(payload), status):
+                if _leads_to(decode_user_stream(payload), status):
                     return payload
     return None
 
 
-def _leads_to(record: UserFeedPayload, status: StatusReport) -> bool:
+def _leads_to(record: UserStreamPayload, status: StatusReport) -> bool:
     """Return whether a record left the order in `status`. A bust or a correction can change an order that has ended."""
     return (
         isinstance(record, OrderReport)

@@ -9,7 +9,13 @@ from typing import NamedTuple, TypeVar
 from exchange.records.trading import trade_tape as tape
 from exchange.records.trading.ids import format_order_id, split_order_id
 from exchange.records.trading.order_entry import NO_ORDER, OrderAttributes
-from exchange.records.trading.reject_reasons import ADMISSION_REJECTS, REJECT_CAUSES, Reject, RejectCause, RejectReason
+from exchange.records.trading.reject_reasons import (
+    ADMISSION_REJECTS,
+    REJECT_CATEGORIES,
+    Reject,
+    RejectCategory,
+    RejectReason,
+)
 from exchange.runtime.times import MonotonicSeconds
 from gateway.fix.codec.messages import Message
 from ordinal.api.errors import ApiError
@@ -151,7 +157,7 @@ class OrderDesk:
             raise _build_conflict(cl_ord_id)
         if not isinstance(record, tape.ReplaceRejected):
             return await self._present_result(partition, record, is_own)
-        if REJECT_CAUSES[record.reject_reason] is RejectCause.REQUEST:
+        if REJECT_CATEGORIES[record.reject_reason] is RejectCategory.REQUEST:
             raise _build_reject(record, order_id)
         raise await self._explain_refusal(partition, record, order_id, attributes.quantity)
 

@@ -10,7 +10,7 @@ from exchange.record_text import time_text, to_datetime
 from exchange.records.codec import decimal_text
 from exchange.records.platform.epochs import RecordsLost
 from exchange.records.trading import trade_tape as tape
-from exchange.records.trading import user_feed
+from exchange.records.trading import user_stream
 from exchange.records.trading.ids import format_exec_id, format_order_id, format_trade_id
 from exchange.records.trading.news import NewsDelivered
 from exchange.records.trading.order_entry import (
@@ -43,10 +43,10 @@ SELL_SIDES: Mapping[int, Any] = {Side.SELL: "no", Side.SELL_SHORT: "yes", Side.S
 _STATUSES: Mapping[OrdStatus, Any] = {each: each.name.lower() for each in OrdStatus} | {
     OrdStatus.PARTLY_FILLED: "partially_filled"
 }
-_LIQUIDITY: Mapping[user_feed.Liquidity, Literal["maker", "taker", "auction"]] = {
-    user_feed.Liquidity.ADDED: "maker",
-    user_feed.Liquidity.REMOVED: "taker",
-    user_feed.Liquidity.AUCTION: "auction",
+_LIQUIDITY: Mapping[user_stream.Liquidity, Literal["maker", "taker", "auction"]] = {
+    user_stream.Liquidity.ADDED: "maker",
+    user_stream.Liquidity.REMOVED: "taker",
+    user_stream.Liquidity.AUCTION: "auction",
 }
 _EVENTS: Mapping[type, EventKind] = {
     tape.OrderAccepted: "accepted",
@@ -61,11 +61,11 @@ _EVENTS: Mapping[type, EventKind] = {
     tape.OrderRestricted: "reduced",
     tape.CancelRejected: "cancel_rejected",
     tape.ReplaceRejected: "replace_rejected",
-    user_feed.Fill: "fill",
-    user_feed.FillAmended: "correction",
+    user_stream.Fill: "fill",
+    user_stream.FillAmended: "correction",
 }
 """The records that are events of orders. The others answer status requests and mass requests."""
-_REPORTS_WITH_STATUS = (tape.StatusReport, user_feed.FillAmended)
+_REPORTS_WITH_STATUS = (tape.StatusReport, user_stream.FillAmended)
 _BUY = Side.BUY  # looking up an enum member is slow
 _NO_OPTIONS = OrderOptions()
 as_number = cast(Callable[[str], Decimal], str)
@@ -187,10 +187,10 @@ def _present_unread_order(partition: str, record: tape.OrderRejected) -> Order:
     )
 
 
-def present_fill(partition: str, record: user_feed.Fill | user_feed.FillAmended) -> Fill:
+def present_fill(partition: str, record: user_stream.Fill | user_stream.FillAmended) -> Fill:
     """Return a fill, a correction or a bust."""
     kind: Literal["fill", "correction", "bust"]
-    if isinstance(record, user_feed.Fill):
+    if isinstance(record, user_stream.Fill):
         kind, trade_cause, quantity, price = "fill", record.cause, record.last_qty, record.last_px
     else:
         kind = "correction" if record.quantity else "bust"
@@ -275,7 +275,7 @@ def _present_settlement_event(partition: str, record: tape.PositionSettled, curs
     )
 
 
-def present_event(partition: str, record: user_feed.UserFeedPayload, cursor: str) -> OrderEvent | None:
+def present_event(partition: str, record: user_stream.UserStreamPayload, cursor: str) -> OrderEvent | None:
     """Return the event of a record, or None if it is not one."""
     if type(record) is tape.PositionSettled:
         return _present_settlement_event(partition, record, cursor)
@@ -292,7 +292,7 @@ def present_event(partition: str, record: user_feed.UserFeedPayload, cursor: str
         order_id, time = order.order_id, order.time
         if type(record) is tape.OrderRejected:
             code, message = explain_reject(record)
-        elif type(record) is user_feed.Fill or type(record) is user_feed.FillAmended:
+        elif type(record) is user_stream.Fill or type(record) is user_stream.FillAmended:
             fill = present_fill(partition, record)
             kind = fill.kind
     exec_id = format_exec_id(partition, record.cause, record.ordinal)

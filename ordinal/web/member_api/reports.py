@@ -18,11 +18,11 @@ from exchange.records.trading.ids import split_order_id
 from exchange.records.trading.news import name_mailbox, select_news_partition
 from exchange.records.trading.order_entry import OrdStatus
 from exchange.records.trading.reject_reasons import Reject
-from exchange.records.trading.user_feed import (
+from exchange.records.trading.user_stream import (
     Fill,
     FillAmended,
-    UserFeedPayload,
-    decode_user_feed,
+    UserStreamPayload,
+    decode_user_stream,
     user_stream,
 )
 from exchange.runtime.times import UtcNs
@@ -137,9 +137,9 @@ class ReportStream:
         """The latest reports that change the participant's balances."""
         return ReportedTrades(self._fill, self._amendments, self._settled)
 
-    def append(self, payload: bytes) -> UserFeedPayload:
+    def append(self, payload: bytes) -> UserStreamPayload:
         """Apply and return the record at `end`."""
-        record = decode_user_feed(payload)
+        record = decode_user_stream(payload)
         self.end += 1
         self.latest.append(payload)
         if type(record) is tape.OrderAccepted or type(record) is tape.OrderReplaced:
@@ -200,18 +200,18 @@ class ReportStream:
     def find_order(self, position: int) -> OrderState | None:
         """Return the latest record of an open or recently ended order."""
         payload = self._ended.get(position)
-        return self.open.get(position) if payload is None else cast(OrderState, decode_user_feed(payload))
+        return self.open.get(position) if payload is None else cast(OrderState, decode_user_stream(payload))
 
     def find_outcome(self, cl_ord_id: str) -> Outcome | None:
         """Return the response to a recent order or replace, or else the open order that has this ClOrdID."""
         if (request := self._requests.get(cl_ord_id)) is not None:
-            return cast(Outcome, decode_user_feed(request.outcome))
+            return cast(Outcome, decode_user_stream(request.outcome))
         return self.open[self._open_ids[cl_ord_id]] if cl_ord_id in self._open_ids else None
 
     def find_result(self, outcome: tape.OrderReport) -> tape.OrderReport:
         """Return the state in which an accepted order or replace has left its order, without any later change."""
         request = self._requests.get(outcome.cl_ord_id)
-        return outcome if request is None else cast(tape.OrderReport, decode_user_feed(request.result))
+        return outcome if request is None else cast(tape.OrderReport, decode_user_stream(request.result))
 
     def note_terms(self, cl_ord_id: str, terms: object) -> None:
         """Remember the terms of the request that has used up a ClOrdID. Its record need not repeat them."""
@@ -225,7 +225,7 @@ class ReportStream:
 
     def list_ended(self) -> list[OrderState]:
         """Return the last records of the recently ended orders."""
-        return [cast(OrderState, decode_user_feed(payload)) for payload in self._ended.values()]
+        return [cast(OrderState, decode_user_stream(payload)) for payload in self._ended.values()]
 
 
 def is_pending(record: tape.Report) -> bool:

@@ -78,7 +78,10 @@ def encode_replace(cl_ord_id: str, order_id: str, order: OrderAttributes, new: A
 
 
 def mark_stale(replace: Message, wall: UtcNs) -> Message:
-    """Return a replace as an old resend. The matcher refuses that with STALE_ORDER, and restricts the order."""
+    """Return a replace as an old resend. The matcher then rejects it with STALE_ORDER.
+
+    As for any stale cancel/replace, the order is reduced or canceled if it exceeds the new terms.
+    """
     msg_type, body = replace
     first_sent = timestamp_text(wall - _STALE_AGE_NS).decode()
     _, header = _encode(msg_type, {Tag.POSS_DUP_FLAG: "Y", Tag.ORIG_SENDING_TIME: first_sent})

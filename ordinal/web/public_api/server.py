@@ -17,7 +17,7 @@ from msgspec import Meta
 from msgspec.structs import replace
 
 from exchange.market_data.backlog import SharedOutput
-from exchange.market_data.lanes import Lane
+from exchange.market_data.conflating_queue import ConflatingQueue
 from exchange.market_data.summary import find_period
 from exchange.market_data.updates import InstrumentUpdate
 from exchange.record_text import UNIX_EPOCH, to_nanoseconds
@@ -53,7 +53,7 @@ from ordinal.web.public_api.source import MarketDataSource
 from ordinal.web.public_api.subscriptions import (
     Pace,
     WebSocketSubscriber,
-    assign_to_lane,
+    assign_to_queue,
     send_heartbeats,
     send_updates,
 )
@@ -179,9 +179,9 @@ class PublicApi:
         self._connections: dict[WebSocketSubscriber, WebSocketConnection] = {}
         self._places: WebSocketPlaces[WebSocketConnection] = WebSocketPlaces(limits.websocket_connections)
         self._heartbeat: asyncio.TimerHandle | None = None
-        self._lanes = {
-            Pace.HEAVY: Lane(partial(self._send_updates, Pace.HEAVY)),
-            Pace.SLOW: Lane(partial(self._send_updates, Pace.SLOW), SLOW_UPDATE_MS),
+        self._queues = {
+            Pace.HEAVY: ConflatingQueue(partial(self._send_updates, Pace.HEAVY)),
+            Pace.SLOW: ConflatingQueue(partial(self._send_updates, Pace.SLOW), SLOW_UPDATE_MS),
         }
         source.listeners.append(self._on_updates)
         source.on_interrupted.append(self._close_connections)
@@ -241,9 +241,9 @@ class PublicApi:
         return None
 
     def _on_updates(self, updates: Mapping[str, InstrumentUpdate]) -> None:
-        for pace, lane in self._lanes.items():
-            if not lane.is_empty or assign_to_lane(self._connections, pace):
-                lane.add(updates)
+        for pace, queue in self._queues.items():
+            if not queue.is_empty or assign_to_queue(self._connections, pace):
+                queue.add(updates)
         self._send_updates(Pace.PROMPT, updates)
 
     def _send_updates(self, pace: Pace, updates: Mapping[str, InstrumentUpdate]) -> None:
@@ -264,8 +264,8 @@ class PublicApi:
         send_heartbeats(self._connections, self._source.get_market(), time.time_ns())
 
     def _close_connections(self) -> None:
-        for lane in self._lanes.values():
-            lane.clear()
+        for queue in self._queues.values():
+            queue.clear()
         if self._heartbeat is not None:
             self._heartbeat.cancel()
             self._heartbeat = None

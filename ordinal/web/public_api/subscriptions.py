@@ -14,7 +14,7 @@ from typing import NamedTuple
 import msgspec
 
 from exchange.market_data.backlog import TRADE_BYTES, TRADES_PER_MESSAGE, Backlog, SharedOutput
-from exchange.market_data.lanes import find_heavy_clients
+from exchange.market_data.conflating_queue import find_heavy_clients
 from exchange.market_data.state import FULL_DEPTH
 from exchange.market_data.updates import InstrumentUpdate
 from exchange.record_text import time_text
@@ -56,7 +56,7 @@ class Frame(NamedTuple):
 
 
 class Pace(Enum):
-    """Where a subscription's updates come from: the feed itself, or one of its lanes (lanes.py)."""
+    """Where a subscription's updates come from: the feed itself, or one of its queues (conflating_queue.py)."""
 
     PROMPT = auto()
     HEAVY = auto()
@@ -112,8 +112,8 @@ class WebSocketSubscriber:
             symbols.intersection_update(self.subscriptions)
         self.served[Pace.PROMPT] = self.subscriptions.keys() - self.served[Pace.HEAVY] - self.served[Pace.SLOW]
 
-    def serve_in_lane(self, pace: Pace, symbols: set[str]) -> None:
-        """Serve exactly these symbols at the pace of a lane, which must be empty."""
+    def serve_in_queue(self, pace: Pace, symbols: set[str]) -> None:
+        """Serve exactly these symbols at the pace of a queue, which must be empty."""
         if symbols != self.served[pace]:
             self.served[pace] = set(symbols)
             self._index_subscriptions()
@@ -196,18 +196,18 @@ class WebSocketSubscriber:
         return snapshot
 
 
-def assign_to_lane(subscribers: Collection[WebSocketSubscriber], pace: Pace) -> bool:
-    """Decide which subscriptions an empty lane serves from now on. Return whether there are any."""
+def assign_to_queue(subscribers: Collection[WebSocketSubscriber], pace: Pace) -> bool:
+    """Decide which subscriptions an empty queue serves from now on. Return whether there are any."""
     if pace is Pace.SLOW:
         for subscriber in subscribers:
-            subscriber.serve_in_lane(pace, subscriber.slow_symbols)
+            subscriber.serve_in_queue(pace, subscriber.slow_symbols)
     else:
         counts: dict[str | int, int] = defaultdict(int)
         for subscriber in subscribers:
             counts[subscriber.site] += len(subscriber.prompt_symbols)
         heavy = find_heavy_clients(counts)
         for subscriber in subscribers:
-            subscriber.serve_in_lane(pace, subscriber.prompt_symbols if subscriber.site in heavy else set())
+            subscriber.serve_in_queue(pace, subscriber.prompt_symbols if subscriber.site in heavy else set())
     return any(subscriber.served[pace] for subscriber in subscribers)
 
 

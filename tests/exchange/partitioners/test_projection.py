@@ -14,7 +14,7 @@ from exchange.records.registry import decode_record
 from exchange.records.trading.order_entry import CancelOrder, PossDupRequest, ReplaceOrder
 from exchange.records.trading.reference_data import InstrumentDelisted, LimitSet
 from exchange.records.trading.trade_tape import Trade, decode_tape
-from exchange.records.trading.user_feed import Fill
+from exchange.records.trading.user_stream import Fill
 from exchange.runtime.times import LogTimeNs
 from tests.kit.records import TRADE, half, new_order, refuse
 from tests.laws.programs import apply_all, program

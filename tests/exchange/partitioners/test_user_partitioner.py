@@ -11,7 +11,7 @@ from exchange.records.positions import Outputs, Record
 from exchange.records.trading.clock import MatcherHeartbeat
 from exchange.records.trading.order_entry import InvalidOrder, OrderAttributes
 from exchange.records.trading.reject_reasons import RejectReason
-from exchange.records.trading.user_feed import FeedHeartbeat, Fill, Liquidity, decode_user_feed
+from exchange.records.trading.user_stream import FeedHeartbeat, Fill, Liquidity, decode_user_stream
 from tests.kit.decoders import with_rules
 from tests.kit.records import TRADE, UNITS, amend, participant_set
 from tests.kit.symbol_partition import BUY, DAY, GTC, LIMIT, SELL, SymbolPartition, time_of
@@ -74,7 +74,7 @@ def test_self_trade_yields_two_fills() -> None:
     _, trade = harness.symbols.order("ACME-2", "A2", BUY, 4, 1000)
     outputs = harness.tape([trade])
     assert [stream for (_, stream), _ in outputs] == ["sym-1/ACME"] * 2
-    assert [decode_user_feed(payload).cl_ord_id for _, payload in outputs] == ["A1", "A2"]
+    assert [decode_user_stream(payload).cl_ord_id for _, payload in outputs] == ["A1", "A2"]
 
 
 def test_one_feed_heartbeat_is_sent_per_user_partition() -> None:
@@ -97,7 +97,7 @@ def test_unknown_participant_is_skipped_but_its_counterparty_gets_a_fill() -> No
         with_unknown = amend(trade, **{half: amend(getattr(trade, half), participant="NOBODY")})
         outputs = harness.tape([with_unknown])
         assert [stream for (_, stream), _ in outputs] == expected
-        assert decode_user_feed(outputs[0][1]).ordinal == (2 if half == "maker" else 1)
+        assert decode_user_stream(outputs[0][1]).ordinal == (2 if half == "maker" else 1)
 
 
 def test_input_rejected_is_not_forwarded() -> None:

@@ -5,7 +5,7 @@ from typing import Any
 
 from exchange.records.codec import encode
 from exchange.records.positions import StreamEnd
-from exchange.records.trading.user_feed import FeedHeartbeat, Liquidity, NotDelivered
+from exchange.records.trading.user_stream import FeedHeartbeat, Liquidity, NotDelivered
 from exchange.reference.drop_copy_scope import Scope, ScopeHistory
 from gateway.drop_copy.application_replay import (
     COPIES_PER_READ,

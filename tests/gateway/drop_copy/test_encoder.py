@@ -12,7 +12,7 @@ from exchange.records.codec import encode
 from exchange.records.trading.order_entry import OrderAttributes
 from exchange.records.trading.reject_reasons import ADMISSION_REJECTS, RejectReason
 from exchange.records.trading.trade_tape import MassCanceled, OrderReport
-from exchange.records.trading.user_feed import UserFeedPayload, decode_user_feed
+from exchange.records.trading.user_stream import UserStreamPayload, decode_user_stream
 from exchange.reference.drop_copy_scope import Scope
 from gateway.drop_copy.encoder import (
     DROP_COPY_REQUEST_TYPES,
@@ -42,9 +42,9 @@ ORDER = "1=acc|55=ABC|54=1|40=2|59=1|38=10|44=9.90|"
 AT = "60=20260105-09:00:00.123456|"
 
 
-def copy(record: UserFeedPayload, scope: Scope = WHOLE, reports: list[Message | None] | None = None) -> str | None:
+def copy(record: UserStreamPayload, scope: Scope = WHOLE, reports: list[Message | None] | None = None) -> str | None:
     """Round-trip a record through the codec and return its drop copy at stream position 6 as text."""
-    copied = copy_at(6, decode_user_feed(encode(record)), scope, reports=reports)
+    copied = copy_at(6, decode_user_stream(encode(record)), scope, reports=reports)
     return None if copied is None else f"35={copied[0].decode()}|{text(copied[1])}"
 
 
@@ -62,7 +62,7 @@ def copy(record: UserFeedPayload, scope: Scope = WHOLE, reports: list[Message | 
          f"{ORDER}151=0|14=4|6=9.8925|{AT}378=99|58=REQUESTED: canceled by session CL2|797=Y|"),
     ],
 )  # fmt: skip
-def test_drop_copy_wraps_the_report(record: UserFeedPayload, expected: str) -> None:
+def test_drop_copy_wraps_the_report(record: UserStreamPayload, expected: str) -> None:
     assert copy(record) == expected
 
 
@@ -210,7 +210,7 @@ def test_quickfix_parses_the_source_session_and_sequence_fields(dictionary: quic
     ],
 )  # fmt: skip
 def test_extended_dialect_uses_appl_id_and_appl_seq_num(
-    record: UserFeedPayload, expected: str, later_dictionaries: ExtendedDictionaries
+    record: UserStreamPayload, expected: str, later_dictionaries: ExtendedDictionaries
 ) -> None:
     copied = copy_at(6, record, WHOLE, dialect=Dialect.EXTENDED)
     assert copied is not None
@@ -262,7 +262,7 @@ def test_disallowed_request_is_rejected_as_not_authorized(
     assert (response, text(body)) == (b"j", f"45=7|372={msg_type}|379=A1|380=6|58={expected_text}|")
 
 
-def order_entry_reports(name: str, event: UserFeedPayload) -> set[tuple[str, str, Message]]:
+def order_entry_reports(name: str, event: UserStreamPayload) -> set[tuple[str, str, Message]]:
     """Return (stream, session, report) for each order-entry report of an event. Status responses are not events."""
     if isinstance(event, ControlReport):
         return set()
@@ -285,7 +285,7 @@ def test_drop_copies_match_order_entry_in_random_trading(seed: int) -> None:
     for record in program(seed, 1_500):
         if partitioner.reads(record.stream):
             for (_, name), payload in partitioner.apply(*record):
-                event = decode_user_feed(payload)
+                event = decode_user_stream(payload)
                 participant = name.partition("/")[2]
                 reports = order_entry_reports(name, event)
                 copy = copy_at(6, event, Scope(frozenset({participant})), name)

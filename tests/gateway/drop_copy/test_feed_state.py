@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from exchange.records.trading.reject_reasons import RejectReason
 from exchange.records.trading.trade_tape import OrderAccepted
-from exchange.records.trading.user_feed import UserFeedPayload, decode_user_feed
+from exchange.records.trading.user_stream import UserStreamPayload, decode_user_stream
 from exchange.reference.drop_copy_scope import OrderEvent, Scope, ScopeHistory
 from gateway.drop_copy.encoder import DropCopyEncoder
 from gateway.drop_copy.feed_state import DropCopyFeedState
@@ -30,14 +30,14 @@ SECOND = [
 ]
 
 
-def streams(seed: int) -> dict[str, list[UserFeedPayload]]:
+def streams(seed: int) -> dict[str, list[UserStreamPayload]]:
     """Generate user streams of order events, including admission rejects. Even seeds add other record kinds.
 
     Batches containing only events are common in production but rare in generated programs, hence the odd seeds.
     """
     found = defaultdict(list)
     for record in user_program(seed, 3_000):
-        report = decode_user_feed(record.payload)
+        report = decode_user_stream(record.payload)
         if isinstance(report, RejectReport) and len(found[record.stream]) % 50 == 0:
             report = amend(report, reject_reason=RejectReason.THROTTLED)
         if not record.stream.endswith("*") and (seed % 2 == 0 or isinstance(report, OrderEvent)):

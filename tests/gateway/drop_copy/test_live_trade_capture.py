@@ -15,7 +15,7 @@ from exchange.runtime.times import DAY_NS
 from gateway.drop_copy import trade_replay
 from gateway.fix.dictionary.tags import Version
 from gateway.messages.dictionary.wire_format import Dialect
-from gateway.sessions.delivery.feed_reader import CommitLevels
+from gateway.sessions.delivery.backlog_reader import CommitLevels
 from gateway.sessions.owned_session import OwnedSession
 from tests.gateway.drop_copy.copies import as_resent, report, trade
 from tests.kit.dictionaries import own_dictionaries, stock_dictionaries, validate_frame
@@ -71,8 +71,8 @@ async def test_trade_id_leads_to_amendments_without_the_reports_between(
     await trade(running, acme, bolt, 60, start=1)
     await amend_trade(running, capture, None, "0")
     await client.until("|150=H|")
-    decode = Mock(wraps=trade_replay.decode_user_feed)
-    monkeypatch.setattr(trade_replay, "decode_user_feed", decode)
+    decode = Mock(wraps=trade_replay.decode_user_stream)
+    monkeypatch.setattr(trade_replay, "decode_user_stream", decode)
     assert "|748=3|" in await ask(client, f"{subscription}880={values([capture], 880)[0]}|")
     assert values(await read_captures(client, 3), 150) == ["F", "G", "H"]
     assert decode.call_count < 60

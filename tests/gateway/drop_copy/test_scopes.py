@@ -3,7 +3,7 @@
 import re
 
 from exchange.records.trading.reference_data import SessionRemoved
-from exchange.records.trading.user_feed import NotDelivered
+from exchange.records.trading.user_stream import NotDelivered
 from exchange.reference.drop_copy_scope import Scope, ScopeHistory
 from gateway.drop_copy.feed_state import DropCopyFeedState
 from gateway.messages.dictionary.wire_format import Dialect

@@ -249,7 +249,7 @@ async def test_scope_change_affects_only_later_events(running: Venue) -> None:
     copied = await drop_copy.frames(len(first))
     assert sorted(map(original, copied)) == sorted(first)
     await running.configure("ACME-DC", scope_participants=("BOLT",))
-    await until(lambda: running.session("ACME-DC").owned.handler.reports.feeds()[-1].drop_copies)
+    await until(lambda: running.session("ACME-DC").owned.handler.reports.streams()[-1].drop_copies)
     second = [pair for pair in await trade(running, acme, bolt, 2, start=3) if pair[0] == "BOLT-1"]
     later = await drop_copy.frames(len(second))
     assert sorted(map(original, later)) == sorted(second)

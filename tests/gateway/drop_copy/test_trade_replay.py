@@ -14,7 +14,7 @@ from exchange.records.codec import encode
 from exchange.records.positions import StreamEnd
 from exchange.records.trading.operator_commands import AmendTrade
 from exchange.records.trading.order_entry import OrdStatus
-from exchange.records.trading.user_feed import FillAmended, Liquidity, NotDelivered
+from exchange.records.trading.user_stream import FillAmended, Liquidity, NotDelivered
 from exchange.reference.amendments import AmendmentIndex
 from exchange.reference.drop_copy_scope import Scope
 from gateway.drop_copy.trade_replay import (

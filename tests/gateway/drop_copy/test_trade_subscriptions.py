@@ -5,7 +5,7 @@ from hypothesis import strategies as st
 
 from exchange.records.codec import encode
 from exchange.records.positions import StreamEnd
-from exchange.records.trading.user_feed import UserFeedPayload
+from exchange.records.trading.user_stream import UserStreamPayload
 from gateway.drop_copy.trade_subscriptions import TradeSubscriptions
 from gateway.fix.codec.fields import FieldViolation
 from gateway.fix.codec.messages import Message
@@ -28,7 +28,7 @@ class Subscriber:
 
     def __init__(self) -> None:
         self.subscriptions = TradeSubscriptions((), Dialect.STRICT, UTC_DATES)
-        self.streams: dict[str, list[UserFeedPayload]] = {}
+        self.streams: dict[str, list[UserStreamPayload]] = {}
         self.sent: list[str] = []
 
     def request(self, body: str = "263=1|") -> None:

@@ -307,10 +307,10 @@ async def test_participant_with_most_subscriptions_is_conflated_without_delaying
         other = await running.logged_on("BOLT-MD")
         await other.send(other.frame("V", SUBSCRIBE))
         await asyncio.gather(heavy.frames(3), other.frames(1))
-        lane = running.gateway.market_data._heavy_lane
-        with patch.object(lane._timer, "request"):
+        queue = running.gateway.market_data._heavy_queue
+        with patch.object(queue._timer, "request"):
             assert values(await send_updates(trader, other, 2), 270) == ["1.00", "2.00"]
-            # The snapshot of a new subscription is ahead of the lane, so its update must not come from there.
+            # The snapshot of a new subscription is ahead of the queue, so its update must not come from there.
             await heavy.send(heavy.frame("V", SUBSCRIBE.replace("M1", "M5")))
             assert values(await heavy.frames(1), 268) == ["2"]
         await send_updates(trader, other, 1, first=3)

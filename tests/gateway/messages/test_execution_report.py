@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from exchange.records.codec import encode
 from exchange.records.trading.reject_reasons import RejectReason
 from exchange.records.trading.trade_tape import CancelReason, Report
-from exchange.records.trading.user_feed import FeedHeartbeat, FillAmended, Liquidity, decode_user_feed
+from exchange.records.trading.user_stream import FeedHeartbeat, FillAmended, Liquidity, decode_user_stream
 from gateway.fix.codec.framing import FrameEncoder
 from gateway.messages import value_texts
 from gateway.messages.execution_report import render
@@ -64,7 +64,7 @@ AT = "60=20260105-09:00:00.123456|"
 
 def report(record: Report, session: str = "CL1") -> tuple[str, str]:
     """Encode and decode a record, then render it for `session`."""
-    msg_type, body = render(decode_user_feed(encode(record)), "sym-1", session)
+    msg_type, body = render(decode_user_stream(encode(record)), "sym-1", session)
     return msg_type.decode(), text(body)
 
 

@@ -6,7 +6,7 @@ import pytest
 
 from exchange.records.trading.fees import Fee
 from exchange.records.trading.order_entry import OrdStatus
-from exchange.records.trading.user_feed import FillAmended, Liquidity
+from exchange.records.trading.user_stream import FillAmended, Liquidity
 from gateway.fix.codec.framing import FrameEncoder
 from gateway.fix.dictionary.tags import Version
 from gateway.messages.dictionary.translation import translate_message

@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from exchange.records.codec import encode
-from exchange.records.trading.user_feed import NotDelivered
+from exchange.records.trading.user_stream import NotDelivered
 from exchange.reference.drop_copy_scope import Scope
 from gateway.messages.news import (
     LostRange,

@@ -199,7 +199,7 @@ async def test_interrupted_catch_up_resumes_and_lost_reports_are_resent() -> Non
             assert not running.is_live()
             acme.vanish()
         await selling
-        reports = running.gateway._dispatchers["user-1"]._feeds["sym-1/ACME"]
+        reports = running.gateway._dispatchers["user-1"]._streams["sym-1/ACME"]
         await until(lambda: reports.end == 6_001)  # an acceptance and 6,000 fills
         await running.released()
         acme = await running.logging_on(number=acme.number)

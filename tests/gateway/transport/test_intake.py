@@ -11,7 +11,7 @@ from gateway.clock import instant
 from gateway.order_entry.admission import CutOffDetector
 from gateway.sessions.handler import ConnectionEnd
 from gateway.transport.intake import Intake
-from gateway.transport.ledger_brake import LedgerBrake
+from gateway.transport.ledger_backpressure import LedgerBackpressure
 from gateway.transport.turns import Turns
 from tests.kit.fix_client import FixClient, utc_now, values
 from tests.kit.in_process_venue import Venue, venue
@@ -42,7 +42,7 @@ def answer(intake: Intake, number: int, now_ms: int, partition: str = "sym-1") -
 
 def run_saturated(per_ms: int, distance_ms: int) -> tuple[int, int]:
     """Keep the intake full, in batches of `per_ms`. Return the rate per second and the latency in ms after 10 s."""
-    intake, due, number, free_at = Intake(Turns(), 3_000, 10_000, LedgerBrake(50)), [], 0, 0
+    intake, due, number, free_at = Intake(Turns(), 3_000, 10_000, LedgerBackpressure(50)), [], 0, 0
     latencies: list[int] = []
     for now_ms in range(11_000):
         while due and due[0][0] <= now_ms:
@@ -64,7 +64,7 @@ def test_window_keeps_a_partition_busy_and_its_queue_short(per_ms: int, distance
 
 
 def test_one_answer_finishes_all_earlier_requests() -> None:
-    intake = Intake(Turns(), 3_000, 10_000, LedgerBrake(50))
+    intake = Intake(Turns(), 3_000, 10_000, LedgerBackpressure(50))
     first, second = publish(intake, 1, 499, 0), publish(intake, 2, 1, 0)
     assert intake.is_full
     answer(intake, 2, 1)
@@ -73,7 +73,7 @@ def test_one_answer_finishes_all_earlier_requests() -> None:
 
 
 def test_requests_without_any_answer_are_forgotten_unless_the_partition_is_stalled() -> None:
-    intake = Intake(Turns(), 3_000, 10_000, LedgerBrake(50))
+    intake = Intake(Turns(), 3_000, 10_000, LedgerBackpressure(50))
     sender = publish(intake, 1, 500, 0)
     intake.check(["sym-1"], 7_000 * MS)
     intake.check([], 6_000 * MS)
@@ -83,7 +83,7 @@ def test_requests_without_any_answer_are_forgotten_unless_the_partition_is_stall
 
 
 def test_stopped_partition_blocks_no_other_and_its_queue_is_worked_off_before_more_is_read() -> None:
-    intake = Intake(Turns(), 3_000, 10_000, LedgerBrake(50))
+    intake = Intake(Turns(), 3_000, 10_000, LedgerBackpressure(50))
     publish(intake, 1, 500, 0)
     intake.check(["sym-1"], 3_001 * MS)
     assert (intake.is_full, intake.session_limit) == (False, 10_000)

@@ -27,7 +27,7 @@ from exchange.records.trading.trade_tape import (
     Report,
     Trade,
 )
-from exchange.records.trading.user_feed import Fill
+from exchange.records.trading.user_stream import Fill
 from gateway.sessions.delivery.dispatcher import recipients
 from tests.simulation.checkers.close_outs import is_close_out
 from tests.simulation.checkers.evidence import Evidence

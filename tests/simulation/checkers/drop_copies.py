@@ -13,7 +13,7 @@ from exchange.records.trading.entities import find_recipient
 from exchange.records.trading.reference_data import STREAM as REFERENCE_DATA
 from exchange.records.trading.reference_data import SessionSet, decode_reference_data
 from exchange.records.trading.trade_tape import ContractSettled, MassCanceled
-from exchange.records.trading.user_feed import decode_user_feed
+from exchange.records.trading.user_stream import decode_user_stream
 from exchange.reference.drop_copy_scope import Scope
 from gateway.messages.execution_report import render
 from gateway.messages.news import settlement_news
@@ -61,7 +61,7 @@ def _expected_drop_copies(evidence: Evidence, since: int, scope: Scope) -> Itera
     for partition in evidence.user_partitions():
         for record in evidence.records[partition]:
             source, slash, participant = record.stream.partition("/")
-            event = decode_user_feed(record.payload) if slash else None
+            event = decode_user_stream(record.payload) if slash else None
             position = {b"627": b"1", b"628": record.stream.encode(), b"630": b"%d" % (record.stream_position + 1)}
             if isinstance(event, ContractSettled) and participant in scope.owners():
                 _, body = settlement_news(source, event)

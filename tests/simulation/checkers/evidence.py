@@ -19,7 +19,7 @@ from exchange.records.trading.reference_data import STREAM as REFERENCE_DATA
 from exchange.records.trading.reference_data import InstrumentSet
 from exchange.records.trading.trade_tape import STREAM as TAPE
 from exchange.records.trading.trade_tape import TapePayload, Trade, decode_tape
-from exchange.records.trading.user_feed import UserFeedPayload, decode_user_feed
+from exchange.records.trading.user_stream import UserStreamPayload, decode_user_stream
 from exchange.streams.local.storage.log_reader import LogReader
 from exchange.streams.local.storage.segment import read_blocks
 from gateway.messages.execution_report import render
@@ -103,14 +103,14 @@ class Evidence:
         return [(record, decode_tape(record.payload)) for record in self.stream(partition, TAPE)]
 
     @cached_property
-    def user_records(self) -> list[tuple[str, str, UserFeedPayload]]:
+    def user_records(self) -> list[tuple[str, str, UserStreamPayload]]:
         """Every record of the user partitions as (symbol partition, participant, payload)."""
         found = []
         for partition in self.user_partitions():
             for record in self.records[partition]:
                 source, slash, participant = record.stream.partition("/")
                 if slash:
-                    found.append((source, participant, decode_user_feed(record.payload)))
+                    found.append((source, participant, decode_user_stream(record.payload)))
         return found
 
     @cached_property

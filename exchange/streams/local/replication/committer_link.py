@@ -136,7 +136,7 @@ class CommitterLink(asyncio.Protocol):
 
     def resume_writing(self) -> None:
         self._paused = False
-        self.feed()
+        self.send_blocks()
 
     def data_received(self, data: bytes) -> None:
         try:
@@ -196,9 +196,9 @@ class CommitterLink(asyncio.Protocol):
         )
         assert self._transport is not None
         self._transport.write(control_frame(FrameType.FOLLOW, self._next, own.end))
-        self.feed()
+        self.send_blocks()
 
-    def feed(self) -> None:
+    def send_blocks(self) -> None:
         """Send the next batch of blocks unless the socket is full. Any further batch follows in the next iteration."""
         if self._next is None or self._paused or self._transport is None:
             return
@@ -214,7 +214,7 @@ class CommitterLink(asyncio.Protocol):
             self._next += len(data)
             self._transport.write(log_frame(FrameType.BLOCKS, data))
             if len(data) >= LOG_BATCH_BYTES:
-                self._loop.call_soon(self.feed)
+                self._loop.call_soon(self.send_blocks)
 
     def _on_synced(self, body: bytes) -> None:
         self.end, rows = typed_fields(body, int, tuple)

@@ -3,8 +3,8 @@
 import pytest
 from msgspec.structs import replace
 
-from exchange.records.trading.user_feed import decode_user_feed
-from gateway.sessions.delivery.feed_reader import CommitLevels, FeedReader
+from exchange.records.trading.user_stream import decode_user_stream
+from gateway.sessions.delivery.backlog_reader import BacklogReader, CommitLevels
 from tests.kit.fix_client import FixClient, utc_now, values
 from tests.kit.in_process_venue import Venue
 from tests.kit.waiting import until
@@ -19,19 +19,19 @@ async def enter_orders(running: Venue, count: int) -> FixClient:
     return client
 
 
-def create_reader(running: Venue) -> tuple[FeedReader, CommitLevels]:
+def create_reader(running: Venue) -> tuple[BacklogReader, CommitLevels]:
     """Return a reader of ACME's reports that waits for one committer."""
     dispatcher = running.gateway._dispatchers["user-1"]
     levels = CommitLevels({"sym-1": dispatcher.client})
-    return FeedReader(dispatcher, lambda _: dispatcher, 1, levels), levels
+    return BacklogReader(dispatcher, lambda _: dispatcher, 1, levels), levels
 
 
 async def test_search_by_time_includes_a_report_of_that_very_time(running: Venue) -> None:
     """A drop copy starts at the result, and never gets an earlier report."""
     await enter_orders(running, 4)
     reader, _ = create_reader(running)
-    (feed,) = reader.feeds_of("ACME")
-    times = [decode_user_feed(payload).transact_time for payload in await reader.read(feed.name, 0, 4)]
+    (feed,) = reader.streams_of("ACME")
+    times = [decode_user_stream(payload).transact_time for payload in await reader.read(feed.name, 0, 4)]
     assert [await reader.find_time(feed, time, 1) for time in times] == [0, 1, 2, 3]
     assert [await reader.find_time(feed, time + 1, 1) for time in times] == [1, 2, 3, 4]
 
@@ -40,8 +40,8 @@ async def test_report_waits_while_its_cause_is_the_first_uncommitted_record(runn
     reader, levels = create_reader(running)
     assert levels.end("sym-1", 1) == 0  # this subscribes
     client = await enter_orders(running, 1)
-    (feed,) = reader.feeds_of("ACME")
-    (report,) = map(decode_user_feed, await reader.read(feed.name, 0, 1))
+    (feed,) = reader.streams_of("ACME")
+    (report,) = map(decode_user_stream, await reader.read(feed.name, 0, 1))
     await until(lambda: levels.end("sym-1", 1))
     end = levels.end("sym-1", 1)
     committed, uncommitted = replace(report, cause=end - 1), replace(report, cause=end)

@@ -6,7 +6,7 @@ import pytest
 
 from exchange.records.codec import encode
 from exchange.records.positions import StreamEnd
-from exchange.records.trading.user_feed import FeedHeartbeat
+from exchange.records.trading.user_stream import FeedHeartbeat
 from exchange.runtime.times import Instant
 from exchange.streams.api import StreamBatch
 from gateway.limits import GatewayLimits

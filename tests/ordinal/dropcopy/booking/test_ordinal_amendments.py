@@ -5,7 +5,7 @@ from msgspec.structs import astuple
 
 from exchange.records.trading.fees import Fee
 from exchange.records.trading.order_entry import OrdStatus
-from exchange.records.trading.user_feed import FillAmended
+from exchange.records.trading.user_stream import FillAmended
 from gateway.messages.dictionary.translation import translate_message
 from gateway.messages.dictionary.wire_format import WireFormat
 from gateway.messages.execution_report import render

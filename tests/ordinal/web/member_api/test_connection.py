@@ -11,7 +11,7 @@ from aiohttp import ClientSession, ClientWebSocketResponse, WSMsgType, web
 
 from exchange.records.codec import encode
 from exchange.records.trading.entities import Token
-from exchange.records.trading.user_feed import NotDelivered
+from exchange.records.trading.user_stream import NotDelivered
 from ordinal.api.member_messages import CancelResult
 from ordinal.http.limits import ListenerLimits
 from ordinal.http.listener import HttpListener, bind_tcp

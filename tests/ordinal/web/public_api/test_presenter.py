@@ -40,7 +40,7 @@ from ordinal.web.public_api.subscriptions import (
     FRAGMENT_BYTES,
     Pace,
     WebSocketSubscriber,
-    assign_to_lane,
+    assign_to_queue,
     send_heartbeats,
     send_updates,
 )
@@ -327,7 +327,7 @@ class SlowSession:
         """Send the slow update, and return all messages since the previous one."""
         merged = {"ALFA": self._pending[0].merge(self._pending[1:])} if self._pending else {}
         send_updates([self.session], merged, self.market, SharedOutput(), Pace.SLOW)
-        assign_to_lane([self.session], Pace.SLOW)
+        assign_to_queue([self.session], Pace.SLOW)
         messages, self.sent[:], self._pending = list(map(json.loads, self.sent)), [], []
         return messages
 
@@ -354,7 +354,7 @@ def test_slow_subscription_gets_a_snapshot_after_a_change_of_the_tick_size() -> 
     ]
 
 
-def test_address_with_most_subscriptions_is_served_in_a_lane_until_it_has_fewer() -> None:
+def test_address_with_most_subscriptions_is_served_in_a_queue_until_it_has_fewer() -> None:
     market = build_market()
     addresses = ["192.0.2.1"] * 5 + ["192.0.2.2", "192.0.2.3", "192.0.2.4"]
     subscribers = [WebSocketSubscriber(SharedOutput(), lambda: None, 1, address) for address in addresses]
@@ -368,10 +368,10 @@ def test_address_with_most_subscriptions_is_served_in_a_lane_until_it_has_fewer(
         )
         return [len(list(iter(subscriber.pop, None))) for subscriber in subscribers]
 
-    assert assign_to_lane(subscribers, Pace.HEAVY)
+    assert assign_to_queue(subscribers, Pace.HEAVY)
     assert (list_served(Pace.PROMPT), list_served(Pace.HEAVY)) == ([0] * 5 + [1] * 3, [1] * 5 + [0] * 3)
     del subscribers[:4]
-    assert not assign_to_lane(subscribers, Pace.HEAVY)
+    assert not assign_to_queue(subscribers, Pace.HEAVY)
     assert list_served(Pace.PROMPT) == [1] * 4
 
 

@@ -10,9 +10,9 @@ from exchange.records.codec import encode
 from exchange.records.ledger.operations import Deposit
 from exchange.records.ledger.trades import TradeExecuted
 from exchange.records.ledger.transactions import Status, Transaction
-from exchange.records.trading.user_feed import FeedHeartbeat, Fill
+from exchange.records.trading.user_stream import FeedHeartbeat, Fill
 from exchange.streams.api import StreamSample
-from gateway.transport.ledger_brake import BACKLOG_CHECK_MS, LedgerBrake
+from gateway.transport.ledger_backpressure import BACKLOG_CHECK_MS, LedgerBackpressure
 from tests.kit.records import half
 
 MS = 1_000_000
@@ -68,9 +68,9 @@ class Model:
     queue: deque[Work] = field(default_factory=deque)
 
     def __post_init__(self) -> None:
-        self.brakes = [LedgerBrake(self.delivery_interval_ms) for _ in self.orders]
-        for brake in self.brakes:
-            brake.is_enabled, brake.fill_weight = True, self.fill_weight
+        self.gateways = [LedgerBackpressure(self.delivery_interval_ms) for _ in self.orders]
+        for backpressure in self.gateways:
+            backpressure.is_enabled, backpressure.fill_weight = True, self.fill_weight
         self.samples = 0
         self._in_flight = deque([0] * MATCHER_STEPS)
         self._transactions = self._delivered_step = 0
@@ -94,24 +94,24 @@ class Model:
         return self.clock_offset + self.step * STEP_MS * MS
 
     def _take_in(self, number: int, second: Second) -> int:
-        brake, now = self.brakes[number], self.step * STEP_MS * MS
+        backpressure, now = self.gateways[number], self.step * STEP_MS * MS
         if (self.step + number) % (BACKLOG_CHECK_MS // STEP_MS) == 0:
-            brake.check(now)
-            if brake.needs_sample(now) and self.is_readable:
+            backpressure.check(now)
+            if backpressure.needs_sample(now) and self.is_readable:
                 self.samples += 1
                 payload = encode_transaction(self._latest.time, self._latest.is_trade)
-                brake.on_sample(StreamSample(self._transactions, payload), now)
-        count = 0 if brake.is_holding else self.orders[number] // STEPS_PER_S
-        brake.requests += count
+                backpressure.on_sample(StreamSample(self._transactions, payload), now)
+        count = 0 if backpressure.must_pause else self.orders[number] // STEPS_PER_S
+        backpressure.requests += count
         second.orders[number] += count
         return count
 
     def trade(self, count: int) -> None:
         if count:
             self.queue.append(Work(self.step, self._time, count))
-            for brake in self.brakes:
+            for backpressure in self.gateways:
                 fills = [encode_fill(self._time)] * (2 * count // self.fill_weight)
-                brake.on_reports([*fills, encode(FeedHeartbeat(1, self._time))])
+                backpressure.on_reports([*fills, encode(FeedHeartbeat(1, self._time))])
 
     def submit(self, count: int) -> None:
         if count:
@@ -187,16 +187,16 @@ def test_stopped_ledger_is_not_waited_for_and_catches_up_while_members_trade() -
 
 
 def test_deposit_does_not_count_for_the_trades_that_a_slow_clearing_partitioner_still_holds() -> None:
-    brake = LedgerBrake(0)
-    brake.is_enabled = True
+    backpressure = LedgerBackpressure(0)
+    backpressure.is_enabled = True
     for time in (9_000 * MS, 10_000 * MS):
-        brake.on_reports([encode_fill(time)] * 1_000)
-        brake.check(time)
-    brake.on_sample(StreamSample(1, encode_transaction(8_000 * MS, True, forwarding_ms=2_000)), 10_000 * MS)
-    brake.on_sample(StreamSample(2, encode_transaction(10_100 * MS, False)), 10_100 * MS)
-    assert brake.has_backlog
-    brake.on_sample(StreamSample(3, encode_transaction(12_000 * MS, False)), 12_000 * MS)
-    assert not brake.has_backlog
+        backpressure.on_reports([encode_fill(time)] * 1_000)
+        backpressure.check(time)
+    backpressure.on_sample(StreamSample(1, encode_transaction(8_000 * MS, True, forwarding_ms=2_000)), 10_000 * MS)
+    backpressure.on_sample(StreamSample(2, encode_transaction(10_100 * MS, False)), 10_100 * MS)
+    assert backpressure.has_backlog
+    backpressure.on_sample(StreamSample(3, encode_transaction(12_000 * MS, False)), 12_000 * MS)
+    assert not backpressure.has_backlog
 
 
 def test_quiet_gateway_stops_asking_a_stopped_ledger() -> None:
@@ -209,7 +209,7 @@ def test_quiet_gateway_stops_asking_a_stopped_ledger() -> None:
     assert model.samples == samples
 
 
-def test_brake_lets_go_if_the_samples_end_while_it_holds() -> None:
+def test_input_resumes_if_the_samples_end_during_a_pause() -> None:
     model = Model([10_000])
     model.run(3)
     model.is_readable = False
@@ -224,14 +224,14 @@ def test_members_trade_while_a_large_auction_is_booked() -> None:
     assert seconds[-1].lag_ms < 200
 
 
-def test_gateway_keeps_its_floor_beside_one_that_does_not_brake() -> None:
+def test_gateway_keeps_its_guaranteed_rate_beside_one_without_backpressure() -> None:
     model = Model([10_000, 2_000])
-    model.brakes[0].is_enabled = False
+    model.gateways[0].is_enabled = False
     for second in model.run(6)[2:]:
         assert 250 <= second.orders[1] <= 600
 
 
-def test_brake_goes_on_working_after_venue_time_is_set_back() -> None:
+def test_backpressure_goes_on_working_after_venue_time_is_set_back() -> None:
     model = Model([10_000])
     model.run(3)
     model.clock_offset -= 3_600_000 * MS

@@ -90,7 +90,7 @@ class NotDelivered(Payload, frozen=True, tag=Kind.NOT_DELIVERED.value):
     symbol_position: int
 
 
-UserFeedPayload = (
+UserStreamPayload = (
     ReportPayload
     | Fill
     | FillAmended
@@ -102,11 +102,11 @@ UserFeedPayload = (
 )
 """A record of a user stream or of a news stream."""
 
-decode_user_feed: Callable[[bytes], UserFeedPayload] = msgspec.msgpack.Decoder(UserFeedPayload).decode
+decode_user_stream: Callable[[bytes], UserStreamPayload] = msgspec.msgpack.Decoder(UserStreamPayload).decode
 """Decode and validate a record of a user stream. Raises one of DECODE_ERRORS if it is malformed."""
 
 
-def cause_of(record: UserFeedPayload) -> int:
+def cause_of(record: UserStreamPayload) -> int:
     """Return the symbol partition position that caused a record."""
     return record.cause if isinstance(record, TapeRecord) else record.symbol_position
 

@@ -1,11 +1,11 @@
 """Lets some subscribers get the feed's updates at a pace of their own (decision 57).
 
 All subscribers of a feed share its pauses. One client with hundreds of subscriptions could thus delay the feed for
-everybody, and trade on its own fills meanwhile. Such a *heavy* client is served in a *lane*, which collects the feed's
-updates, and sends them merged whenever its own share of the time allows.
+everybody, and trade on its own fills meanwhile. Such a *heavy* client is therefore served from a queue. It collects
+the feed's updates, and sends them merged whenever the queue's own share of the time allows.
 
-A merged update continues the state from before the first of its parts. A subscription may therefore enter or leave a
-lane only while that is empty. After a snapshot, it gets the feed's own updates until then.
+A merged update applies only to the book as it was before the first of its parts. A subscription may therefore enter or
+leave the queue only while the queue is empty. A new subscription gets its updates directly from the feed until then.
 """
 
 import asyncio
@@ -30,7 +30,7 @@ def find_heavy_clients(subscriptions: Mapping[_Client, int]) -> set[_Client]:
     return heavy if sum(subscriptions[client] for client in heavy) < total else set()
 
 
-class Lane:
+class ConflatingQueue:
     """Collects updates, and calls `send` with one for each symbol, at most once per `interval_ms`."""
 
     def __init__(self, send: Callable[[Mapping[str, InstrumentUpdate]], None], interval_ms: int = 0) -> None:
@@ -44,10 +44,10 @@ class Lane:
         return not self._pending
 
     def add(self, updates: Mapping[str, InstrumentUpdate]) -> None:
-        """Collect the feed's updates. Unless the lane is empty, it must get all of them."""
+        """Collect the feed's updates. Unless the queue is empty, it must get all of them."""
         for symbol, update in updates.items():
             self._pending.setdefault(symbol, []).append(update)
-        # One turn later, so that the feed's own subscribers go first, and its timer does not count this lane's work.
+        # One turn later, so that the feed's own subscribers go first, and its timer does not count this queue's work.
         asyncio.get_running_loop().call_soon(self._timer.request)
 
     def clear(self) -> None:

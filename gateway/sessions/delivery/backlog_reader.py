@@ -6,11 +6,11 @@ from contextlib import suppress
 
 from exchange.records.positions import End, Position, StreamEnd, StreamPosition
 from exchange.records.trading.trade_tape import TapeRecord
-from exchange.records.trading.user_feed import cause_of, decode_user_feed
+from exchange.records.trading.user_stream import cause_of, decode_user_stream
 from exchange.runtime.times import UtcNs
 from exchange.streams.api import HistoryRemovedError, ReadRun, StreamClient
 from exchange.streams.search import LogSearch
-from gateway.sessions.delivery.dispatcher import Feed, Records, ReportDispatcher
+from gateway.sessions.delivery.dispatcher import Records, ReportDispatcher, ReportStream
 from gateway.sessions.journal_reader import find_first_retained
 
 _NO_LIMIT = 2**63
@@ -54,7 +54,7 @@ class CommitLevels:
         return followed.end
 
 
-class FeedReader:
+class BacklogReader:
     """Reads for one session, whose `level` is None unless it is above the venue's settle level.
 
     `home` is the dispatcher of the session's own participant, and `dispatcher_of` returns that of any participant.
@@ -78,10 +78,10 @@ class FeedReader:
         self._awaited_causes: dict[str, int] = {}
         """By user stream: the cause that must be committed before the next report is sent."""
 
-    def feeds_of(self, participant: str) -> Sequence[Feed]:
-        """Return a participant's feeds, one for each symbol partition that has reported to it."""
+    def streams_of(self, participant: str) -> Sequence[ReportStream]:
+        """Return a participant's streams, one for each symbol partition that has reported to it."""
         dispatcher = self.dispatcher_of(participant)
-        return () if dispatcher is None else dispatcher.feeds(participant)
+        return () if dispatcher is None else dispatcher.streams(participant)
 
     async def wait_for_progress(self) -> None:
         """Wait for the next block of the session's user partition, or until commit levels are due to be polled."""
@@ -145,18 +145,18 @@ class FeedReader:
 
     async def find_first_retained(self, stream: str, removed: int) -> int:
         """Return the first retained position of a user stream after `removed`, or its end if there is none."""
-        end = next(feed.end for feed in self.feeds_of(stream.partition("/")[2]) if feed.name == stream)
+        end = next(each.end for each in self.streams_of(stream.partition("/")[2]) if each.name == stream)
         return await find_first_retained(lambda position: self.read(stream, position, 1), removed, end)
 
-    async def find_time(self, feed: Feed, since: UtcNs, batch_size: int) -> int:
+    async def find_time(self, stream: ReportStream, since: UtcNs, batch_size: int) -> int:
         """Return the first position that may be at or after `since`. Removed records may be."""
         with suppress(HistoryRemovedError):  # most scopes are older than their streams, which one read shows
-            if feed.end and await self._read_time(feed, 0, batch_size) >= since:
+            if stream.end and await self._read_time(stream, 0, batch_size) >= since:
                 return 0
-        first, search = 0, LogSearch(0, feed.end)
+        first, search = 0, LogSearch(0, stream.end)
         for position in search:
             try:
-                time = await self._read_time(feed, position, batch_size)
+                time = await self._read_time(stream, position, batch_size)
             except HistoryRemovedError:
                 search.skip_removed()
                 continue
@@ -165,31 +165,31 @@ class FeedReader:
                 first = position + 1
         return first
 
-    async def _read_time(self, feed: Feed, position: int, batch_size: int) -> UtcNs:
+    async def _read_time(self, stream: ReportStream, position: int, batch_size: int) -> UtcNs:
         """Return the time of the first report in the batch at a position, or 0 if it has none."""
-        records = map(decode_user_feed, await self.read(feed.name, position, batch_size))
+        records = map(decode_user_stream, await self.read(stream.name, position, batch_size))
         return next((record.transact_time for record in records if isinstance(record, TapeRecord)), 0)
 
     # --- commit levels
 
-    def is_committed(self, feed: Feed) -> bool:
-        """Return False while a feed's next record is known to wait for the session's commit level."""
-        return self._awaited_causes.get(feed.name, -1) < self._level_end(feed)
+    def is_committed(self, stream: ReportStream) -> bool:
+        """Return False while a stream's next record is known to wait for the session's commit level."""
+        return self._awaited_causes.get(stream.name, -1) < self._level_end(stream)
 
-    def committed_prefix(self, feed: Feed, records: Records) -> Records:
+    def committed_prefix(self, stream: ReportStream, records: Records) -> Records:
         """Return the leading records whose causes have reached the session's commit level."""
         if self.level is None:
             return records
-        end = self._level_end(feed)
+        end = self._level_end(stream)
         for index, record in enumerate(records):
             cause = cause_of(record)
             if cause >= end:
-                self._awaited_causes[feed.name] = cause
+                self._awaited_causes[stream.name] = cause
                 return records[:index]
         return records
 
-    def _level_end(self, feed: Feed) -> int:
+    def _level_end(self, stream: ReportStream) -> int:
         """Return the symbol partition position below which causes may be reported."""
         if self.level is None:
             return _NO_LIMIT
-        return self._levels.end(feed.symbol_partition_name, self.level)
+        return self._levels.end(stream.symbol_partition_name, self.level)

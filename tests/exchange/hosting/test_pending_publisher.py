@@ -8,7 +8,7 @@ import pytest
 
 from exchange.hosting import pending_commands
 from exchange.hosting.pending_commands import PendingCommand, PendingCommands
-from exchange.hosting.pending_feed import PendingFeed
+from exchange.hosting.pending_publisher import PendingPublisher
 from exchange.records.trading.operator_commands import InstrumentHalted, KillScope, KillSwitchSet
 from tests.kit.fix_client import summarize_reports
 from tests.kit.in_process_venue import Venue
@@ -24,10 +24,10 @@ async def venue() -> AsyncIterator[Venue]:
         yield running
 
 
-def start_feed(venue: Venue, store: PendingCommands) -> PendingFeed:
-    feed = PendingFeed(venue.sequencer, store, lambda: time.time_ns() + venue.passed_ns)
-    feed.start()
-    return feed
+def start_feed(venue: Venue, store: PendingCommands) -> PendingPublisher:
+    publisher = PendingPublisher(venue.sequencer, store, lambda: time.time_ns() + venue.passed_ns)
+    publisher.start()
+    return publisher
 
 
 def count_pending_records(venue: Venue) -> list[int]:
@@ -53,9 +53,9 @@ async def test_command_stays_pending_until_it_is_settled(venue: Venue, tmp_path:
     store = PendingCommands(tmp_path)
     await store.add([PendingCommand(KILL, "sym-1", 1)])
     venue.hold_disk("sym-1")
-    feed = start_feed(venue, store)
+    publisher = start_feed(venue, store)
     await until(lambda: venue.sequencer.log.end > venue.sequencer.log.synced)
-    feed.close()
+    publisher.close()
     await venue.crash()
     await venue.start_sequencer()
     assert (count_pending_records(venue), len(store.read())) == ([0, 0], 1)

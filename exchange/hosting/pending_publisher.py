@@ -1,8 +1,8 @@
 """Puts the operator's pending commands into a sequencer's log, ahead of every later order (decision 224).
 
 An outage need not end with a start. A sequencer that was frozen, or whose disk stalled, simply goes on with the orders
-that have queued up. So the feed does not depend on how the outage ends: the sequencer appends nothing for a peer unless
-the feed has looked at the pending commands within the last CHECK_INTERVAL_NS. A command waits that long before it says
+that have queued up. So this must not depend on how the outage ends. The sequencer appends nothing for a peer unless the
+publisher has looked at the pending commands within the last CHECK_INTERVAL_NS. A command waits that long before it says
 that it is pending.
 
 A command stays pending until its record is settled. After a crash in between, it is appended again, and the matcher
@@ -55,8 +55,8 @@ class _Listings:
         return symbol in self._state.instruments
 
 
-class PendingFeed:
-    """Feeds one sequencer. Call `start` before it serves a peer."""
+class PendingPublisher:
+    """Publishes the pending commands in one sequencer. Call `start` before it serves a peer."""
 
     def __init__(self, sequencer: Sequencer, commands: PendingCommands, wall_clock: Callable[[], UtcNs]) -> None:
         self._sequencer = sequencer
