@@ -14,7 +14,7 @@ from bench.latency import SESSIONS, tabulate
 from bench.machine import ROOT
 from bench.options import LAYOUTS, STANDARD, Options
 from bench.rounds import SATURATED_ORDERS
-from bench.targets import DEADLINE_S, SETTLE_S, Target, Usage, start_target
+from bench.targets import DEADLINE_S, IDLE_S, Target, Usage, start_target
 from bench.venues import REAL_PRICE_DECIMALS, add_real_terms, check_out, plan_members, read_limits, write_config
 from docs.generators.figures import Cell, Table
 from exchange.hosting.engine import open_local_history
@@ -69,7 +69,7 @@ class BookingVenue:
         """
         deadline, times = time.monotonic() + DEADLINE_S, self._read_booking_times()
         while len(times) < trades and time.monotonic() < deadline:
-            await asyncio.sleep(SETTLE_S)
+            await asyncio.sleep(IDLE_S)
             times += self._read_booking_times()
         if len(times) != trades:
             raise ReportError(f"{self.target.name} has reported {trades:,} trades, and booked {len(times):,}")

@@ -24,8 +24,8 @@ from tests.kit.ports import HOST, free_port_base
 from tests.kit.running_venue import RunningVenue, VenueError
 
 DEADLINE_S = 120.0
-SETTLE_S, SETTLED_CORES = 0.1, 0.5
-"""A target has worked off its backlog once it uses less than SETTLED_CORES for SETTLE_S."""
+IDLE_S, IDLE_CORES = 0.1, 0.5
+"""A target has worked off its backlog once it uses less than IDLE_CORES for IDLE_S."""
 DROP_COPY_READ_BYTES = 16_384
 
 
@@ -67,7 +67,7 @@ class Target:
                 await self.client.run_rate(program.turns, rate, DEADLINE_S, quiet_s=0)
             else:
                 await self.client.run_window(DEADLINE_S, quiet_s=0)
-            await self._settle()
+            await self._wait_until_idle()
             usage = await self.read_usage(since=before)
         reports = await asyncio.to_thread(check_run, self.client, program)
         if reports.rejected:
@@ -85,7 +85,7 @@ class Target:
             usage.log_bytes -= since.log_bytes
         return usage
 
-    async def _settle(self) -> None:
+    async def _wait_until_idle(self) -> None:
         """Wait for a drop copy of every report, and for deferred work such as that of the second replicas."""
         for session in self.drop_copies:
             session.set_low_water_mark(1)
@@ -93,11 +93,11 @@ class Target:
         end = time.monotonic() + DEADLINE_S
         while True:
             before = sum(read_cpu_us(self.pids).values())
-            await asyncio.sleep(SETTLE_S)
-            cores = (sum(read_cpu_us(self.pids).values()) - before) / (SETTLE_S * 1e6)
+            await asyncio.sleep(IDLE_S)
+            cores = (sum(read_cpu_us(self.pids).values()) - before) / (IDLE_S * 1e6)
             reports = sum(count_reports(chunk) for session in self.client.sessions for _, chunk in session.arrivals)
             copies = sum(session.received for session in self.drop_copies)
-            if cores < SETTLED_CORES and (copies == reports or not self.drop_copies):
+            if cores < IDLE_CORES and (copies == reports or not self.drop_copies):
                 return
             if time.monotonic() > end:
                 raise LoadError(f"{self.name} uses {cores:.1f} cores, and sent {copies:,} drop copies of {reports:,}")

@@ -10,9 +10,9 @@ class GatewayLimits(Limits):
     """The limits of the FIX sessions, and those that the venue adds for its ports and order flow."""
 
     unsettled_seq_nums: int = 10_000
-    """Maximum outbound sequence numbers used but not yet settled in the journal. Further reports wait for the disk.
+    """Maximum outbound sequence numbers used but not yet durable in the journal. Further reports wait for the disk.
 
-    This many are skipped on failover if both the gateway and the unsettled journal records were lost.
+    This many are skipped on failover if the gateway was lost together with the end of the journal.
     """
 
     connections: int = 1_000

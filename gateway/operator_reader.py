@@ -19,7 +19,7 @@ from exchange.reference.drop_copy_scope import Scope
 from exchange.reference.venue_state import VenueState
 from exchange.runtime.reasons import reason_of
 from exchange.runtime.times import SECOND_NS, Instant, UtcNs, UtcSeconds
-from exchange.streams.api import SETTLED, Detail, ReadGapError, ReadRun, StreamClient
+from exchange.streams.api import DURABLE, Detail, ReadGapError, ReadRun, StreamClient
 from exchange.telemetry.log import logger
 from gateway.messages.value_texts import TradeDates
 from gateway.sessions.journal import SCHEDULE, Resets
@@ -29,7 +29,7 @@ log = logger()
 
 
 class OperatorReader:
-    """Reads the settled records of one partition's `refdata`, `operator` and `_time` streams from the start.
+    """Reads the durable records of one partition's `refdata`, `operator` and `_time` streams from the start.
 
     Calls `on_record` once it has applied a record of reference data, and `on_reset` for each new reset command.
     With `has_script`, it also reads a sandbox's `script` stream, whose steps can amend trades.
@@ -70,7 +70,7 @@ class OperatorReader:
         self._time_records_end = self._time_records_read = 0
         streams = operator_commands.STREAM, reference_data.STREAM, venue_time.STREAM
         names = (*streams, scripts.STREAM) if has_script else streams
-        self._subscription = client.subscribe(partition, self, SETTLED, Position(0), names, detail=Detail.POSITIONS)
+        self._subscription = client.subscribe(partition, self, DURABLE, Position(0), names, detail=Detail.POSITIONS)
 
     @property
     def caught_up(self) -> bool:
@@ -91,7 +91,7 @@ class OperatorReader:
         return None if limit is None else limit.value
 
     def on_subscribed(self, ends: dict[str, StreamEnd]) -> None:
-        """Record the stream ends. A new epoch may have dropped an unsettled command, whose position is then reused."""
+        """Record the stream ends. A new epoch may have dropped a command that was not durable, freeing its position."""
         self._initial_end = ends.get(reference_data.STREAM, 0)
         self._time_records_end = ends.get(venue_time.STREAM, 0)
         current_end = ends.get(operator_commands.STREAM, 0)
@@ -99,8 +99,8 @@ class OperatorReader:
         self.changed.set()
 
     def on_truncated(self, cut: Position) -> Position:
-        """Fail, because settled records are never truncated."""
-        raise AssertionError(f"{self._partition}: settled records cut at {cut}")
+        """Fail, because durable records are never truncated."""
+        raise AssertionError(f"{self._partition}: durable records cut at {cut}")
 
     def on_records(self, run: ReadRun) -> None:
         """Apply records of the streams in order, and ignore stream bindings."""

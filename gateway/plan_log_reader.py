@@ -8,11 +8,11 @@ from exchange.records.positions import End, Position, StreamEnd
 from exchange.records.trading import plans
 from exchange.records.trading.plans import decode_plan_record
 from exchange.reference.venue_state import PlanBuffer, VenueState
-from exchange.streams.api import SETTLED, ReadRun, StreamClient
+from exchange.streams.api import DURABLE, ReadRun, StreamClient
 
 
 class PlanLogReader:
-    """Follows the settled plan log. Calls `on_change` with the state once it has caught up, and after each plan."""
+    """Follows the durable plan log. Calls `on_change` with the state once it has caught up, and after each plan."""
 
     def __init__(self, client: StreamClient, on_change: Callable[[VenueState], None]) -> None:
         self.end = 0
@@ -22,7 +22,7 @@ class PlanLogReader:
         self._state = VenueState()
         self._buffer = PlanBuffer()
         self._on_change = on_change
-        client.subscribe(COMMAND, self, SETTLED, Position(0), (plans.STREAM,))
+        client.subscribe(COMMAND, self, DURABLE, Position(0), (plans.STREAM,))
 
     @property
     def is_in_safe_mode(self) -> bool:
@@ -35,8 +35,8 @@ class PlanLogReader:
         self._report(has_changed=False)
 
     def on_truncated(self, cut: Position) -> Position:
-        """Fail, because settled records are never truncated."""
-        raise AssertionError(f"{COMMAND}: settled records cut at {cut}")
+        """Fail, because durable records are never truncated."""
+        raise AssertionError(f"{COMMAND}: durable records cut at {cut}")
 
     def on_records(self, run: ReadRun) -> None:
         """Apply the plans that these records commit."""

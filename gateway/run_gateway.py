@@ -470,7 +470,7 @@ class Gateway:
     async def read_stored_numbers(self) -> None:
         """Read the sequence numbers of the sessions that have not logged on here yet. Only the status needs them."""
         client = self._clients[SESSION]
-        ends = (await retry_until_connected(partial(client.state, SESSION))).settled_stream_ends
+        ends = (await retry_until_connected(partial(client.state, SESSION))).durable_stream_ends
         self._journalled = {name for name, end in ends.items() if end}
         for session in [session for port in self.ports.values() for session in port.registry.sessions.values()]:
             if end := ends.get(session.name, 0):
@@ -480,7 +480,7 @@ class Gateway:
                         session.last_numbers, session.last_journal_end = numbers, end
 
     async def stop(self) -> None:
-        """Close the ports, log out all clients and wait for their orders to settle."""
+        """Close the ports, log out all clients and wait for their orders to become durable."""
         await asyncio.gather(*(port.stop() for port in self.ports.values()))
 
     async def close(self) -> None:

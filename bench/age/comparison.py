@@ -151,7 +151,7 @@ async def crash(trial: Trial) -> None:
 
 
 async def add_second_disk(trial: Trial) -> None:
-    """Start with an empty second disk that settling needs, if the config has process tables and no such disk."""
+    """Start with an empty second disk that durability needs, if the config has process tables and no such disk."""
     config, text = trial.config.with_name("second-disk.toml"), trial.config.read_text()
     if "[process." in text and "settle_level = 1" in text:
         text = replace_once(text, ("settle_level = 1", "settle_level = 2"))

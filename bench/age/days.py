@@ -107,7 +107,7 @@ class _DayWriter:
 def _seal_block(log: Log, appender: Appender, now: LogTimeNs) -> None:
     if sealed := appender.seal(now, log.synced):
         log.append(sealed.block, sealed.header, sealed.runs)
-        appender.settle(sealed)
+        appender.mark_durable(sealed)
         appender.release_blocks()
 
 

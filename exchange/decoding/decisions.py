@@ -86,7 +86,7 @@ def logged_decisions(log: History, kind: str, partition: str) -> Decisions:
 
 
 class DecisionsReader:
-    """After `read`, `history` lists the settled decisions in order. `on_decision` is called for each later one."""
+    """After `read`, `history` lists the durable decisions in order. `on_decision` is called for each later one."""
 
     def __init__(self, client: StreamClient, settle_level: int, on_decision: Callable[[PairDecision], None]) -> None:
         self._client = client
@@ -102,16 +102,16 @@ class DecisionsReader:
         await self._caught_up.wait()
 
     def on_subscribed(self, ends: dict[str, StreamEnd]) -> None:
-        """Record the stream's current end. `read` waits until the decisions below it are settled."""
+        """Record the stream's current end. `read` waits until the decisions below it are durable."""
         self._target_end = ends.get(STREAM, StreamEnd(0))
         self._check_caught_up()
 
     def on_truncated(self, cut: Position) -> Position:
-        """Resume at the truncation point. Settled decisions always survive a new epoch."""
+        """Resume at the truncation point. Durable decisions always survive a new epoch."""
         return cut
 
     def on_records(self, run: ReadRun) -> None:
-        """Store settled decisions, skipping any that a new epoch delivers again."""
+        """Store durable decisions, skipping any that a new epoch delivers again."""
         if run.stream != STREAM:
             return  # stream bindings
         for payload in run.payloads[max(0, len(self.history) - run.first) :]:

@@ -95,10 +95,10 @@ class Decoder(Protocol):
 
 
 class ReadLevel(Enum):
-    """When a decoder reads a record: as soon as it is sequenced, or once it is settled."""
+    """When a decoder reads a record: as soon as it is sequenced, or once it is durable."""
 
     SEQUENCED = auto()
-    SETTLED = auto()
+    DURABLE = auto()
 
 
 class SnapshotMode(Enum):
@@ -132,7 +132,7 @@ class DecoderSpec:
     input: PartitionKind | str
     """Every partition of a kind, or one partition by name."""
     outputs: tuple[OutputStreams, ...]
-    read_level: ReadLevel = ReadLevel.SETTLED
+    read_level: ReadLevel = ReadLevel.DURABLE
     max_interval_ms: int | None = 0
     """The longest delivery interval for the input.
 
@@ -150,9 +150,10 @@ class DecoderSpec:
         return venue_interval_ms if self.max_interval_ms is None else min(venue_interval_ms, self.max_interval_ms)
 
     def __post_init__(self) -> None:
-        # A new epoch may discard unsettled input, but not its effects in another partition (architecture, rule 3).
+        # A new epoch may discard input that is not yet durable, but not its effects in another partition
+        # (architecture, rule 3).
         if self.read_level is ReadLevel.SEQUENCED and self.writes_other_partitions:
-            raise ValueError(f"{self.kind}: read_level is SEQUENCED, but it writes to another partition; use SETTLED")
+            raise ValueError(f"{self.kind}: read_level is SEQUENCED, but it writes to another partition; use DURABLE")
 
     @property
     def writes_other_partitions(self) -> bool:

@@ -41,7 +41,7 @@ class _RecordInterrupted(BaseException):
 class DecoderDriver:
     """One replica of a decoder.
 
-    It may write to its input partition from the live edge. Output to other partitions must come from settled input
+    It may write to its input partition from the live edge. Output to other partitions must come from durable input
     (architecture, rule 3). `clients` maps each partition to the client of its sequencer. Reading begins at `start`.
     `interval_ms` is the delivery interval of the input, or 0 for none. `on_progress` is called a few times per second
     while records are applied, even if one delivery blocks the event loop.

@@ -78,7 +78,7 @@ class BookView(Struct, frozen=True, omit_defaults=True):
 
 
 class PresentBook(Struct, frozen=True):
-    """A replica's book. It may include input that is not settled yet, which it has read in `epoch`."""
+    """A replica's book. It may include input that is not durable yet, which it has read in `epoch`."""
 
     epoch: Epoch
     view: BookView

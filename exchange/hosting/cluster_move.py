@@ -57,7 +57,7 @@ class ClusterSource:
             raise LogError(f"partition.{min(unknown)}: missing, but the cluster has it; add it to both configs")
 
     def hold(self) -> AbstractContextManager[None]:
-        """Do nothing: only their retirement stops a cluster's logs, and they have only settled records."""
+        """Do nothing: only their retirement stops a cluster's logs, and they have only durable records."""
         return nullcontext()
 
     def retire(self, note: MoveNote) -> None:

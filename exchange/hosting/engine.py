@@ -104,8 +104,8 @@ class Engine(Protocol):
 
     Otherwise the logs are in the data directory, and their sequencers report it.
     """
-    stores_only_settled: bool
-    """Whether every record in a `History` is settled. It is then ahead of the ends that a status reports."""
+    stores_only_durable: bool
+    """Whether every record in a `History` is durable. It is then ahead of the ends that a status reports."""
     failover_s: int
     """An outage that outlasts a sequencer's restart or a leader election. After it, the venue counts as stopped."""
 
@@ -126,7 +126,7 @@ def select_engine(config: ProcessConfig) -> Engine:
 
 class _LocalEngine:
     is_clustered = False
-    stores_only_settled = False
+    stores_only_durable = False
     failover_s = 10
 
     def __init__(self, config: ProcessConfig) -> None:
@@ -149,7 +149,7 @@ class _LocalEngine:
 
 class _JetStreamEngine:
     is_clustered = True
-    stores_only_settled = True
+    stores_only_durable = True
     failover_s = 30
 
     def __init__(self, config: ProcessConfig, address: JetStreamAddress) -> None:

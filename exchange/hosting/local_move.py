@@ -105,7 +105,7 @@ class LocalSource:
 
     @contextmanager
     def hold(self) -> Iterator[None]:
-        """Lock the logs, and check what a start would check: that they have every settled record.
+        """Lock the logs, and check what a start would check: that they have every durable record.
 
         Raises LogError if one is in use or may have lost records, and OSError.
         """

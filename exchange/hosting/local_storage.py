@@ -22,6 +22,7 @@ from exchange.runtime.times import LogTimeNs, UtcNs
 from exchange.streams.api import HistoryRemovedError, LogError, LogNotFoundError, Progress, ignore_progress
 from exchange.streams.local.protocol.block import BINDING_STREAM as BINDING_STREAM
 from exchange.streams.local.protocol.block import DamagedBlockError
+from exchange.streams.local.replication.durable_mark import MARK_FILE, DurableMark, load_mark, save_empty_mark
 from exchange.streams.local.replication.repair import (
     AcceptedLoss,
     ExpectedLog,
@@ -29,7 +30,6 @@ from exchange.streams.local.replication.repair import (
     load_log_state,
     save_accepted_loss,
 )
-from exchange.streams.local.replication.settled_mark import MARK_FILE, SettledMark, load_mark, save_empty_mark
 from exchange.streams.local.storage.catalog_keeper import CATALOG_FILE, is_catalog_misleading
 from exchange.streams.local.storage.damage import Damage, verify_segment
 from exchange.streams.local.storage.disk import DISK, Disk
@@ -85,12 +85,12 @@ def find_log_directories(data_dir: Path) -> list[Path]:
 
 
 def locate_mark(data_dir: Path, sequencer_dir: Path) -> Path:
-    """Return the path of a sequencer's settled mark. All are in `data_dir`, so that they outlast another's disk."""
+    """Return the path of a sequencer's durable mark. All are in `data_dir`, so that they outlast another's disk."""
     return data_dir / (MARK_FILE if sequencer_dir == data_dir else f"{MARK_FILE}-{sequencer_dir.name}")
 
 
-def load_sequencer_mark(data_dir: Path, sequencer_dir: Path, disk: Disk = DISK) -> SettledMark | None:
-    """Return a sequencer's settled mark, or else what release 1.3 has left in its own directory. Raises OSError."""
+def load_sequencer_mark(data_dir: Path, sequencer_dir: Path, disk: Disk = DISK) -> DurableMark | None:
+    """Return a sequencer's durable mark, or else what release 1.3 has left in its own directory. Raises OSError."""
     return load_mark(disk, locate_mark(data_dir, sequencer_dir)) or load_mark(disk, sequencer_dir / MARK_FILE)
 
 
@@ -272,7 +272,7 @@ def copy_logs(
     """Copy a prefix of every log in `data_dir` to the same place in `target`. No record is copied without its cause.
 
     If given, `reuse` takes the place of `copy_file` for the files of sealed segments.
-    The copy may end in records that are not settled yet. Raises LogNotFoundError, another LogError, or OSError.
+    The copy may end in records that are not durable yet. Raises LogNotFoundError, another LogError, or OSError.
     """
     targets = {directory: target / directory.relative_to(data_dir) for directory in find_log_directories(data_dir)}
     copied: dict[Path, int] = {}

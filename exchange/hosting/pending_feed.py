@@ -5,7 +5,7 @@ that have queued up. So the feed does not depend on how the outage ends: the seq
 the feed has looked at the pending commands within the last CHECK_INTERVAL_NS. A command waits that long before it says
 that it is pending.
 
-A command stays pending until its record is settled. After a crash in between, it is appended again, and the matcher
+A command stays pending until its record is durable. After a crash in between, it is appended again, and the matcher
 rejects the repeat. This cannot undo an `unkill` or a `resume`, because those remove the pending command first.
 """
 
@@ -130,7 +130,7 @@ class PendingFeed:
         if appended:
             self._appended |= appended
             self._waiting = [pending for pending in self._waiting if pending not in appended]
-            task = spawn(self._remove_when_settled(appended, ends), log_failure)
+            task = spawn(self._remove_when_durable(appended, ends), log_failure)
             self._removals.add(task)
             task.add_done_callback(self._removals.discard)
 
@@ -139,8 +139,8 @@ class PendingFeed:
             return [name for name, listings in self._listings.items() if listings.may_include(pending.command.symbol)]
         return [name for name in self._listings if name == pending.partition]
 
-    async def _remove_when_settled(self, appended: set[PendingCommand], ends: dict[Appender, End]) -> None:
-        while any(appender.settled < end for appender, end in ends.items()):  # noqa: ASYNC110 - no order pays for this
+    async def _remove_when_durable(self, appended: set[PendingCommand], ends: dict[Appender, End]) -> None:
+        while any(appender.durable < end for appender, end in ends.items()):  # noqa: ASYNC110 - no order pays for this
             await asyncio.sleep(_POLL_S)
         try:
             await self._commands.remove(appended.__contains__)

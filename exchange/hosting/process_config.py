@@ -33,7 +33,7 @@ INDEXER = "indexer"
 """The role kind that maintains the logs of a JetStream venue. Each node runs one, named `indexer-NODE`."""
 DECODER_SERVICE = "decoders"
 SERVICES = ("committer", "sequencer", INDEXER, DECODER_SERVICE, "gateway", "ledger", "monitor", AUDITOR)
-"""The services, in start order. They stop in reverse, so that the sequencer settles the others' final records."""
+"""The services, in start order. They stop in reverse, so that the others' final records become durable."""
 _Group = TypeVar("_Group")
 
 

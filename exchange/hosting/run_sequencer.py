@@ -31,6 +31,7 @@ from exchange.streams.certificate import Certificate
 from exchange.streams.limits import StreamLimits
 from exchange.streams.local.memory import MemoryServer
 from exchange.streams.local.replication.committer_link import DISAGREEING_LOGS, CommitterLink, report_copy
+from exchange.streams.local.replication.durable_mark import MarkKeeper, save_empty_mark
 from exchange.streams.local.replication.repair import (
     CHECK_COMMITTER,
     ConflictingLogError,
@@ -40,7 +41,6 @@ from exchange.streams.local.replication.repair import (
     load_accepted_loss,
     repair,
 )
-from exchange.streams.local.replication.settled_mark import MarkKeeper, save_empty_mark
 from exchange.streams.local.sequencer import Sequencer
 from exchange.streams.local.sequencer_peer import HELLO_S, Peer
 from exchange.streams.local.storage.catalog_keeper import CatalogKeeper
@@ -170,7 +170,7 @@ async def _start(
     sequencer.accepts_clock = config.accepts_clock
     await _wait_until_begun(sequencer, committers, limits.committer_wait_s)
     starts = repaired.reader.table.starts
-    mark = MarkKeeper(disk, locate_mark(Path(config.data_dir), data_dir), starts[-1], lambda: sequencer.settled)
+    mark = MarkKeeper(disk, locate_mark(Path(config.data_dir), data_dir), starts[-1], lambda: sequencer.durable)
     remove_permit(data_dir, disk)
     if loss is not None:
         delete_accepted_loss(data_dir, disk)

@@ -1,9 +1,9 @@
 """Tells the disk of an extra committer from its mount point, and from a disk that it has replaced (decision 256).
 
-A copy of the log in the wrong place would settle records, while the real disk falls behind unnoticed. A recovery from
-that disk would then lose them. So an accepted directory gets a number, which the data directory records too, and a
-committer uses no directory with a lower one. The number only grows, so a first disk that is lost or has gone back
-still accepts the second. The committer's own file is written first, so a crash never causes a refusal.
+A copy of the log in the wrong place would make records count as durable, while the real disk falls behind unnoticed. A
+recovery from that disk would then lose them. So an accepted directory gets a number, which the data directory records
+too, and a committer uses no directory with a lower one. The number only grows, so a first disk that is lost or has gone
+back still accepts the second. The committer's own file is written first, so a crash never causes a refusal.
 """
 
 import time

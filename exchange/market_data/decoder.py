@@ -1,4 +1,4 @@
-"""The market data decoder: derives anonymous price levels, trades and phases from the settled trade tape.
+"""The market data decoder: derives anonymous price levels, trades and phases from the durable trade tape.
 
 The tape states what each order displays and where each event ends. The decoder adds the displayed quantities up by
 price, and knows nothing of order types (decision 57).

@@ -3,8 +3,8 @@
 The FIX port and the WebSocket API each use one. The feed changes its state only while it calls its listeners, so a
 snapshot taken at any other time joins the next update exactly.
 
-The feed does not wait until these records are settled, which would cost a sync for each update. The decoder computes
-them from the settled tape, so it writes the same records again if a crash loses them (architecture, rule 3).
+The feed does not wait until these records are durable, which would cost a sync for each update. The decoder computes
+them from the durable tape, so it writes the same records again if a crash loses them (architecture, rule 3).
 """
 
 import asyncio
@@ -54,7 +54,7 @@ class MarketDataLimits:
 
 
 class MarketDataFeed:
-    """The public state of every instrument, from the settled tape.
+    """The public state of every instrument, from the durable tape.
 
     Add to and remove from `listeners` at any time. `markets` has the state of each partition that has been loaded.
     """

@@ -3,9 +3,9 @@
 An engine merges the streams of a partition into one sequence by the positional rule, and stores it. Processes get a
 `StreamClient`, and tools a `History`, from `select_engine`. `tests/exchange/streams/contract` specifies both.
 
-Unsettled records can be lost when an epoch ends. An engine that delivers only settled records keeps one epoch, even
-across a leader election, and treats all levels alike. An engine may add streams of its own to a partition, so readers
-must ignore streams that they do not know.
+Records that are not yet durable can be lost when an epoch ends. An engine that delivers only durable records keeps one
+epoch, even across a leader election, and treats all levels alike. An engine may add streams of its own to a partition,
+so readers must ignore streams that they do not know.
 """
 
 import asyncio
@@ -30,7 +30,7 @@ SEQUENCED = 0
 """The live edge: everything the appender has assigned a position to."""
 COMMITTED_1 = 1
 """Synced to the sequencer's own disk. Level k means synced by k committers, always including the sequencer's."""
-SETTLED = 255
+DURABLE = 255
 """A reader's alias for the venue's configured `settle_level`."""
 
 
@@ -104,13 +104,13 @@ class StreamSample(NamedTuple):
 
 
 class PartitionState(NamedTuple):
-    """The sequenced and settled ends of a running partition, and of its streams by name."""
+    """The sequenced and durable ends of a running partition, and of its streams by name."""
 
     epoch: Epoch
     end: End
-    settled: End
+    durable: End
     stream_ends: Mapping[str, StreamEnd]
-    settled_stream_ends: Mapping[str, StreamEnd]
+    durable_stream_ends: Mapping[str, StreamEnd]
 
 
 class StoredPartition(NamedTuple):
@@ -209,7 +209,7 @@ def is_unexpected(error: Exception) -> bool:
 
 
 class Publication(Protocol):
-    """Writes one stream. Keeps records until they are settled, and resends them if needed (architecture, rule 4).
+    """Writes one stream. Keeps records until they are durable, and resends them if needed (architecture, rule 4).
 
     Only the engine changes the attributes. It inherits the waits, which are built on its `wait_for_progress`.
     """
@@ -222,9 +222,9 @@ class Publication(Protocol):
     """The position of the next record to be staged."""
     end: StreamEnd
     """The stream's last known end, which includes the records of other replicas."""
-    settled: StreamEnd
+    durable: StreamEnd
     retained_bytes: int
-    """The size of the staged records that are not settled yet. The caller must bound it."""
+    """The size of the staged records that are not durable yet. The caller must bound it."""
     is_open: bool
     """Whether the engine currently accepts records of this publication."""
     lost: bool
@@ -250,21 +250,21 @@ class Publication(Protocol):
         while not self.is_open:
             await self.wait_for_progress()
 
-    async def wait_settled(self) -> None:
-        """Wait until all records staged so far are settled.
+    async def wait_until_durable(self) -> None:
+        """Wait until all records staged so far are durable.
 
         Raises ClaimRejectedError if the stream is lost, in which case the outcome is unknown.
         """
         end = self.next
-        while self.settled < end and not self.lost:
+        while self.durable < end and not self.lost:
             await self.wait_for_progress()
         if self.lost:
             reason = f"{self.partition} {self.name} has been claimed by another owner"
             raise ClaimRejectedError(ClaimRejectReason.FENCED, reason)
 
     async def drain(self) -> None:
-        """Wait until no record is unsettled, including those staged meanwhile, or the stream is lost."""
-        while self.settled < self.next and not self.lost:
+        """Wait until every record is durable, including those staged meanwhile, or the stream is lost."""
+        while self.durable < self.next and not self.lost:
             await self.wait_for_progress()
 
 
@@ -328,8 +328,8 @@ class History(Protocol):
 
     Partitions may be captured at different times, so a record's cause is certain to be included only after `refresh`.
 
-    The last records of a running venue may be unsettled. All calls block. Reads stop at the view's ends, and raise
-    LogError or a subclass for unreadable records. Reading a range of an unknown partition raises KeyError.
+    The last records of a running venue may not be durable yet. All calls block. Reads stop at the view's ends, and
+    raise LogError or a subclass for unreadable records. Reading a range of an unknown partition raises KeyError.
     """
 
     @property
@@ -400,7 +400,7 @@ class StreamClient(Protocol):
         is_wanted: bool = False,
         preempts: bool = False,
     ) -> ExclusivePublication:
-        """Take ownership of a stream, at its end. The claim and all earlier records are settled on return.
+        """Take ownership of a stream, at its end. The claim and all earlier records are durable on return.
 
         NEXT_TOKEN is rejected while another live process holds the stream, unless `preempts` is set. An explicit higher
         token always preempts the holder. Waits while the engine is unreachable. Raises ClaimRejectedError.
@@ -446,8 +446,8 @@ class StreamClient(Protocol):
     async def sample_stream(self, partition: str, stream: str) -> StreamSample | None:
         """Return the latest record that has been written to a stream, without following its partition.
 
-        This only shows the writer's progress. The record may be unsettled or a repeated older one, and None means that
-        there is no sample now. Raises like `read_stream`. A denial does not fail the client.
+        This only shows the writer's progress. The record may not be durable yet, or may repeat an older one. None means
+        that there is no sample now. Raises like `read_stream`. A denial does not fail the client.
         """
 
     async def state(self, partition: str, streams: tuple[str, ...] | None = None) -> PartitionState:
@@ -458,7 +458,7 @@ class StreamClient(Protocol):
         """
 
     async def poll_ends(self, partition: str, streams: tuple[str, ...]) -> Mapping[str, StreamEnd]:
-        """Return the settled ends of those `streams` that have records, for a caller that asks every few seconds.
+        """Return the durable ends of those `streams` that have records, for a caller that asks every few seconds.
 
         Unlike `state`, it need not read the partition's other streams, and the ends may lag. Raises like `state`.
         """

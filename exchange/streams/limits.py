@@ -21,7 +21,7 @@ class StreamLimits:
     stream_name_bytes: int = 128
     """Maximum stream name length, as readers receive all names in one frame. Opening a longer name is rejected."""
     unsettled_tail_bytes: int = 64 * 1024 * 1024
-    """Appended but unsettled bytes over all partitions. At the limit the sequencer stops reading from publishers."""
+    """Bytes appended but not yet durable, over all partitions. At the limit, the sequencer pauses publishers."""
     segment_bytes: int = 64 * 1024 * 1024
     """A log segment is sealed when it reaches this size."""
     segment_blocks: int = 100_000
@@ -39,7 +39,7 @@ class StreamLimits:
     owner_grace_ms: int = 2_000
     """Time for a gateway to reconnect after a sequencer restart. After that, other gateways may take its sessions."""
     optional_committer_wait_s: int = 3
-    """How long start-up waits for committers that the settle level does not require, to compare their logs."""
+    """How long start-up waits for committers that `settle_level` does not require, to compare their logs."""
     committer_wait_s: int = 30
     """How long start-up waits for required committers. On timeout the sequencer exits and names them."""
     log_free_bytes: int = 512 * 1024 * 1024

@@ -3,7 +3,7 @@
 The order is (sequencing time, partition name, position). It depends only on the records, and never on the order in
 which the partitions are read.
 
-Event time would not do as the key. Any settled record, such as a clock tick, proves that none with an earlier
+Event time would not do as the key. Any durable record, such as a clock tick, proves that none with an earlier
 sequencing time can follow, but proves nothing about event times.
 """
 
@@ -29,7 +29,7 @@ class _Input:
 class Merge:
     """Merges partitions from a cut, which holds the first position to read in each. An input may omit records.
 
-    A run is emitted only when no input can still supply an earlier one. Add only settled records, since output cannot
+    A run is emitted only when no input can still supply an earlier one. Add only durable records, since output cannot
     be withdrawn. A caller that adds only to the input `next_partition` keeps at most one run per input in memory.
     """
 

@@ -81,6 +81,7 @@ class LogStatus(Struct):
     segments: int
     bytes: int
     unsettled_bytes: int
+    """The bytes that are appended but not yet durable. Other releases read this field by name."""
     free_bytes: int
     free_bytes_low: bool
     sync_us_p50: int
@@ -526,7 +527,7 @@ class GatewayStatus(ProcessStatus, tag="gateway"):
 class LedgerIndexes(Struct, frozen=True):
     """The id of the last transaction that is executed, durable and visible to queries, as known to one service.
 
-    `compute` >= `commit` >= `snapshot`. Only `compute` can decrease, when a sequencer loses unsettled records.
+    `compute` >= `commit` >= `snapshot`. Only `compute` can decrease, when a sequencer loses records not yet durable.
     """
 
     compute: int

@@ -190,7 +190,7 @@ class DropCopyHandler(SessionHandler):
         if owned.fix.has_peer_left_in_order and acked_ends != owned.sent_ends:
             client.on_unproved_logout(owned.sent_ends)
 
-    async def wait_settled(self) -> None:
+    async def wait_until_durable(self) -> None:
         for writer in tuple(self._writers.values()):
             await writer.drain()
 

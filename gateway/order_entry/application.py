@@ -203,7 +203,7 @@ class OrderEntryHandler(SessionHandler):
         self._dispatcher.logged_on(self._session.entry.participant).pop(self._session.name, None)
         self._application.cancel_on_disconnect.end(self.orders, end)
 
-    async def wait_settled(self) -> None:
+    async def wait_until_durable(self) -> None:
         for writer in self.orders.writers.values():
             await writer.drain()
 

@@ -132,8 +132,8 @@ class OrderStreams:
     ) -> None:
         """Publish partly delivered mass requests to their remaining partitions, ahead of any newer request.
 
-        They must settle before the Logon is answered, because recovery does not look back past a reset. Requests up to
-        `journalled_seq_num` that are not in `mass_requests` have already been answered.
+        They must be durable before the Logon is answered, because recovery does not look back past a reset. Requests up
+        to `journalled_seq_num` that are not in `mass_requests` have already been answered.
         """
         missing: set[str] = set()
         reached: dict[MassCancel | MassStatusRequest, set[str]] = {}
@@ -165,11 +165,11 @@ class OrderStreams:
                 ]
             except HistoryRemovedError:
                 if count == 1:
-                    break  # records removed by retention were settled long ago
+                    break  # records removed by retention became durable long ago
                 count //= 2
                 continue
-            settled = self._owned.settled_inbound
-            recent = [record for record in records if (record.sequence_index, record.msg_seq_num) > settled]
+            durable = self._owned.durable_inbound
+            recent = [record for record in records if (record.sequence_index, record.msg_seq_num) > durable]
             messages = [*filter(is_request, recent), *messages]
             if not recent:
                 break

@@ -221,28 +221,28 @@ class SessionAcquirer:
         marked = state.poss_resend_below_cause
         for partition in self._symbol_partitions:
             fetch_state = partial(self._clients[partition].state, partition, ())
-            settled = (await retry_until_connected(fetch_state)).settled
-            end = settled if cause_end is None else min(settled, cause_end)
+            durable = (await retry_until_connected(fetch_state)).durable
+            end = durable if cause_end is None else min(durable, cause_end)
             marked[partition] = max(end, marked.get(partition, 0))
 
     def _is_journal_complete(self, state: SessionState, is_last: bool) -> bool:
         """Return whether the journal has every sequence number that was used (architecture, sessions: owners).
 
-        It may not if the sequencer died after the previous owner: unsettled records of sent messages may be lost.
+        It may not if the sequencer died after the previous owner: the last records of sent messages may be lost.
         Nor does it if the owner sent ahead of the journal, and did not release the session.
         """
         # The epoch is 0 while the sequencer is down, and it is then unknown whether records were lost.
         return 0 < self._epoch <= state.partition_epoch or (is_last and state.reason == StateChangeReason.YIELDED)
 
     async def release(self, owned: OwnedSession, resets: Resets) -> None:
-        """Wait for a stopped session's requests to settle, apply `resets`, journal the final state and release it.
+        """Once a stopped session's requests are durable, apply `resets`, journal its final state and release it.
 
         The session is released even if one of these steps fails.
         """
         journal, store = owned.journal, owned.store
         try:
-            await owned.handler.wait_settled()
-            store.update_settled_inbound()
+            await owned.handler.wait_until_durable()
+            store.update_durable_inbound()
             if journal.state.is_delivery_in_doubt:
                 journal.state.requeue_unacked(journal.position)
             reset = journal.apply_resets(resets)

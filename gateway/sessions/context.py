@@ -30,7 +30,7 @@ class SessionContext:
 
     `password_hash`: the one that the operator set last. The member may have replaced it since.
     `intake`: the gateway's, or None if any number of requests may stay unanswered.
-    `level`: how many committers must hold a report's cause, if that is above the venue's settle level.
+    `level`: how many committers must hold a report's cause, if that is above the venue's `settle_level`.
     `pending`: the entry and level that replace the current ones when the client disconnects.
     `disabled`: whether the operator has disabled the session.
     `connection`: set from an authenticated Logon until either side closes.

@@ -294,7 +294,7 @@ class Passwords:
         try:
             record = PasswordSet(entry.comp_id, password_hash, _fingerprint(entry, operator_hash))
             writer.stage([encode(record)])
-            await writer.wait_settled()
+            await writer.wait_until_durable()
         finally:
             writer.release()
 

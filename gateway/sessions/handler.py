@@ -62,5 +62,5 @@ class SessionHandler:
     def on_logout(self, end: ConnectionEnd) -> None:
         """Stop serving the client, because the connection has ended, with or without a Logout. Called exactly once."""
 
-    async def wait_settled(self) -> None:
+    async def wait_until_durable(self) -> None:
         """Wait until the effects of all messages received are durable. Called before a reset and before a release."""

@@ -22,8 +22,8 @@ class MessageStore:
     """Writes one session's journal, and holds its output until the journal records are sequenced.
 
     `journal_lag.py` decides what pauses if `held_bytes` grows. `feed_names` maps the stream numbers
-    in `Session.send_applications` to user stream names. Up to `max_ahead` unsettled sequence numbers, output is sent
-    ahead of the journal. It is 0 for a session that has reports.
+    in `Session.send_applications` to user stream names. Output is sent ahead of the journal while at most
+    `max_ahead` sequence numbers are not yet durable. That is 0 for a session that has reports.
     """
 
     def __init__(
@@ -52,10 +52,10 @@ class MessageStore:
         """Exists only while a task waits in `wait_for_release`."""
         self._is_state_due = False
         self._update_state: Callable[[], None] | None = None
-        self._unsettled_out: deque[tuple[int, int]] = deque()
+        self._pending_out: deque[tuple[int, int]] = deque()
         """Pairs of (journal end, next outbound MsgSeqNum)."""
-        self._settled_out = fix.next_out
-        self._unsettled_in: deque[tuple[int, int, ExclusivePublication, int]] = deque()
+        self._durable_out = fix.next_out
+        self._pending_in: deque[tuple[int, int, ExclusivePublication, int]] = deque()
         """Per batch of inbound messages: (sequence index, first MsgSeqNum, its stream, the end after the batch)."""
 
     # --- outbound messages
@@ -63,7 +63,7 @@ class MessageStore:
     def store_output(self) -> bool:
         """Journal the session's new output, and hold it for `pop_sendable`. Return whether any output is sendable."""
         data, held = self._fix.data_to_send(), self._held
-        if self.max_ahead and self.count_unsettled() <= self.max_ahead:
+        if self.max_ahead and self.count_not_durable() <= self.max_ahead:
             awaited_end = 0
             if self._is_record_due():
                 self.record_sent()
@@ -82,7 +82,7 @@ class MessageStore:
         has_new_input = self._progress.next_in != state.settled_inbound_seq_num + 1
         if has_new_input or self._is_state_due or self._fix.sequence_index != state.sequence_index:
             return True
-        # In time for the records to settle before the output would have to wait for them.
+        # In time for the records to become durable before the output would have to wait for them.
         return len(self._progress.sent) >= min(_RECORD_MESSAGES, self.max_ahead // 2)
 
     def pop_sendable(self) -> bytes:
@@ -110,11 +110,11 @@ class MessageStore:
         """Journal the sequence numbers used since the last call, followed by the state if that is due."""
         fix, progress, journal = self._fix, self._progress, self.journal
         if journal.state.old_logons_from and journal.state.old_logons_from != fix.numbers.old_logons_from:
-            # A venue-side reset was announced or confirmed. The next owner must know, even if no input has settled.
+            # A venue-side reset was announced or confirmed. The next owner must know, even if no input is durable.
             self._is_state_due = True
         if not progress.sent and not self._is_state_due:
             return
-        self.update_settled_inbound()
+        self.update_durable_inbound()
         payloads = journal.record_used(fix.drain_sent(), self._feed_names)
         journal.acknowledge(fix.acked_seq_num)
         if self._is_state_due:
@@ -123,31 +123,31 @@ class MessageStore:
             self._is_state_due, self._update_state = False, None
             journal.state.old_logons_from = fix.numbers.old_logons_from
             payloads.append(journal.record_state(StateChangeReason.UPDATED))
-        self._unsettled_out.append((journal.position, progress.next_out))
+        self._pending_out.append((journal.position, progress.next_out))
         self.writer.stage(payloads)
 
-    def count_unsettled(self) -> int:
-        """Return the count of used outbound sequence numbers whose journal records are not settled."""
-        unsettled = self._unsettled_out
-        while unsettled and unsettled[0][0] <= self.writer.settled:
-            _, self._settled_out = unsettled.popleft()
-        return self._progress.next_out - self._settled_out
+    def count_not_durable(self) -> int:
+        """Return the count of used outbound sequence numbers whose journal records are not durable."""
+        pending = self._pending_out
+        while pending and pending[0][0] <= self.writer.durable:
+            _, self._durable_out = pending.popleft()
+        return self._progress.next_out - self._durable_out
 
     # --- inbound messages
 
     def on_published(self, sequence_index: int, first_seq_num: int, writer: ExclusivePublication) -> None:
-        """Count the inbound messages from MsgSeqNum `first_seq_num` as unsettled until `writer` has settled them."""
-        self._unsettled_in.append((sequence_index, first_seq_num, writer, writer.next))
+        """Count the inbound messages from MsgSeqNum `first_seq_num` as pending until `writer` reports them durable."""
+        self._pending_in.append((sequence_index, first_seq_num, writer, writer.next))
 
-    def update_settled_inbound(self) -> None:
-        """Recompute the MsgSeqNum up to which all inbound messages are settled."""
-        unsettled, expected = self._unsettled_in, self._progress.next_in
-        while unsettled:
-            sequence_index, first_seq_num, writer, end = unsettled[0]
-            if end > writer.settled and sequence_index >= self._fix.sequence_index:
+    def update_durable_inbound(self) -> None:
+        """Recompute the MsgSeqNum up to which all inbound messages are durable."""
+        pending, expected = self._pending_in, self._progress.next_in
+        while pending:
+            sequence_index, first_seq_num, writer, end = pending[0]
+            if end > writer.durable and sequence_index >= self._fix.sequence_index:
                 expected = first_seq_num
                 break
-            unsettled.popleft()
+            pending.popleft()
         if self.processing_from is not None:
             expected = min(expected, self.processing_from)
         self.journal.state.settled_inbound_seq_num = expected - 1

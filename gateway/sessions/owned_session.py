@@ -123,8 +123,8 @@ class OwnedSession:
         self._timed_early_request_at: DeadlineNs = 0
         """The time of the request for an acknowledgement, when the timer was last set."""
         self._journalled_acked_ends = dict(self.journal.state.acked_read)
-        self._unsettled_changes = 0
-        """The journalled resets, announcements and requeues that are not settled. All output waits for them."""
+        self._changes_not_durable = 0
+        """The journalled resets, announcements and requeues that are not durable. All output waits for them."""
         self._end: ConnectionEnd | None = None
         self._pending_close_reason: str | None = None
         """Set once the connection must close after its last output."""
@@ -140,30 +140,30 @@ class OwnedSession:
         self.store.writer.on_wanted = self.probe
 
     async def accept_logon(self, now: Instant) -> list[Event]:
-        """Journal the reply to a Logon, and return the events for `start` once it is settled.
+        """Journal the reply to a Logon, and return the events for `start` once it is durable.
 
         It must be durable before it is sent, because another gateway may answer the next Logon.
         """
         events = self.fix.accept_logon(now)
         self.journal.state.wire_format = wire_format_of(self.fix)
         self.store.record_sent()
-        await self.store.writer.wait_settled()
+        await self.store.writer.wait_until_durable()
         return events
 
     async def reject_logon(self, reason: Reason) -> None:
-        """Send any Logout for a rejected Logon once it is settled. A reused MsgSeqNum would lock out a stock client."""
+        """Send any Logout for a rejected Logon once it is durable. A reused MsgSeqNum would lock out a stock client."""
         reports = self.handler.reports
         has_backlog = self.journal.state.requeued_range is not None or (reports is not None and reports.has_backlog())
         self.fix.reject_logon(reason, instant(), has_backlog)
         if logout := self.fix.data_to_send():
             self._journal_doubt()
-            await self.store.writer.wait_settled()
+            await self.store.writer.wait_until_durable()
             self.connection.write(logout)
 
     def _journal_doubt(self) -> bool:
         """Journal any change of whether the client may count a Logout or a Reject in place of a report (decision 28).
 
-        Return whether that has just become possible. Output must then wait until the record is settled, so that the
+        Return whether that has just become possible. Output must then wait until the record is durable, so that the
         reports are repeated even if the gateway fails.
         """
         self.store.record_sent()
@@ -264,26 +264,26 @@ class OwnedSession:
         self.store.request_state()
 
     @property
-    def settled_inbound(self) -> tuple[int, int]:
-        """The sequence index and MsgSeqNum up to which all inbound messages are settled."""
+    def durable_inbound(self) -> tuple[int, int]:
+        """The sequence index and MsgSeqNum up to which all inbound messages are durable."""
         return self.journal.state.sequence_index, self.journal.state.settled_inbound_seq_num
 
     def announce_resets(self, resets: Resets) -> None:
-        """Journal `resets`, and hold all output until that is settled, so that any next owner applies them.
+        """Journal `resets`, and hold all output until that is durable, so that any next owner applies them.
 
         A member that is told of a reset starts again at 1. If a crash then lost the record, the next owner would
         continue the old sequence, and resend reports that the member would take for new ones.
         """
         self.store.writer.stage([self.journal.announce_resets(resets)])
-        self._hold_output_until_settled()
+        self._hold_output_until_durable()
 
-    def _hold_output_until_settled(self) -> None:
-        self._unsettled_changes += 1
+    def _hold_output_until_durable(self) -> None:
+        self._changes_not_durable += 1
         self.connection.run(self._release_output())
 
     async def _release_output(self) -> None:
         await self.store.writer.drain()
-        self._unsettled_changes -= 1
+        self._changes_not_durable -= 1
         self.flush()
 
     def send_notice(self, message: Message, mark_sent: Callable[[], None], now: Instant) -> None:
@@ -502,17 +502,17 @@ class OwnedSession:
     async def _reset_in_session(self) -> None:
         """Answer a Logon that resets the sequence numbers in mid-session.
 
-        Recovery does not look back past a reset, so earlier requests must first settle in every partition. Otherwise a
-        mass cancel could remain incomplete (architecture, sessions). As for any Logon, the journal settles before the
-        reply.
+        Recovery does not look back past a reset, so earlier requests must first be durable in every partition.
+        Otherwise a mass cancel could remain incomplete (architecture, sessions). As for any Logon, the journal is
+        durable before the reply.
         """
-        await self.handler.wait_settled()
-        self._unsettled_changes += 1
+        await self.handler.wait_until_durable()
+        self._changes_not_durable += 1
         now = instant()
         self._handle_events(self.fix.accept_logon(now), now)
         self.flush()
         await self.store.writer.drain()
-        self._unsettled_changes -= 1
+        self._changes_not_durable -= 1
         if self.active:
             self.on_data(b"", instant())  # pipelined messages, now that their sequence index is durable
             self.connection.resume_processing(PauseReason.RESET)
@@ -540,15 +540,15 @@ class OwnedSession:
             return
         progress, store = self.fix.progress, self.store
         if progress.outbound_gap.may_be_miscounted and self._journal_doubt():
-            self._hold_output_until_settled()
+            self._hold_output_until_durable()
         is_sendable = store.store_output()
         if self.must_abort:
             self.connection.abort()
             return
-        unsettled = store.count_unsettled()
+        not_durable = store.count_not_durable()
         # No pause starts below these two levels. Testing them here keeps `find_pauses` off the order path.
-        if unsettled > self._max_journal_lag or store.held_bytes > self._limits.outbound_bytes:
-            self._pause_for_journal(unsettled)
+        if not_durable > self._max_journal_lag or store.held_bytes > self._limits.outbound_bytes:
+            self._pause_for_journal(not_durable)
         if progress.is_closing:
             self._pending_close_reason = self.fix.close_reason
         elif not has_only_reports or progress.acks.early_request_at != self._timed_early_request_at:
@@ -563,22 +563,22 @@ class OwnedSession:
             if deadline is not None:
                 self.connection.set_timer(deadline)
 
-    def _pause_for_journal(self, unsettled: int) -> None:
+    def _pause_for_journal(self, not_durable: int) -> None:
         """Start the pauses that the journal's lag calls for."""
-        pauses = find_pauses(self.store.held_bytes, unsettled, self.fix.established, self._limits)
+        pauses = find_pauses(self.store.held_bytes, not_durable, self.fix.established, self._limits)
         if pauses.input_until_journalled:
             self.connection.pause_processing(PauseReason.JOURNAL)
         if pauses.reports and self.live:
             self.catch_up()
-        if pauses.input_until_settled:
-            self._pause_until_settled()
+        if pauses.input_until_durable:
+            self._pause_until_durable()
 
-    def _pause_until_settled(self) -> None:
+    def _pause_until_durable(self) -> None:
         if not self.connection.is_paused_for(PauseReason.UNSETTLED_SEQ_NUMS):
             self.connection.pause_processing(PauseReason.UNSETTLED_SEQ_NUMS)
-            self.connection.run(self._resume_when_settled())
+            self.connection.run(self._resume_when_durable())
 
-    async def _resume_when_settled(self) -> None:
+    async def _resume_when_durable(self) -> None:
         while self._is_journal_lagging() and not self.store.writer.lost:
             await self.store.writer.wait_for_progress()
         self.connection.resume_processing(PauseReason.UNSETTLED_SEQ_NUMS)
@@ -586,7 +586,7 @@ class OwnedSession:
     def _write_journalled(self) -> None:
         """Send the output that the store releases. Complete a pending close once all of it is sent."""
         # A lost journal discards new records, so their output would appear to be journalled.
-        if self._unsettled_changes or self.store.writer.lost:
+        if self._changes_not_durable or self.store.writer.lost:
             return
         self.connection.write(self.store.pop_sendable())
         if self.latency is not None and self.latency.unwritten:
@@ -661,7 +661,7 @@ class OwnedSession:
             await self.store.writer.drain()
 
     def _is_journal_lagging(self) -> bool:
-        return self.store.count_unsettled() > self._max_journal_lag
+        return self.store.count_not_durable() > self._max_journal_lag
 
 
 def _log_reject(session: str, rejected: MessageRejected) -> None:

@@ -106,7 +106,7 @@ class RequestJournal:
         return _replay(digest, first_digest, outcome)
 
     async def _claim(self, peer: OperatorPeer) -> None:
-        """Own the stream and read its new records. All of them are settled, so a later epoch has them too."""
+        """Own the stream and read its new records. All of them are durable, so a later epoch has them too."""
         await peer.claim(COMMAND, REQUESTS)
         end = peer.end(COMMAND, REQUESTS)
         _, payloads = await peer.read_from(COMMAND, REQUESTS, min(end, max(self._end, end - 2 * _REMEMBERED_REQUESTS)))

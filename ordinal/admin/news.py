@@ -113,11 +113,11 @@ class NewsPublisher:
                     await self._publish_batch(peer, batch)
             except Exception as error:  # each request reports it
                 for request in batch:
-                    _settle(request, error)
+                    _resolve(request, error)
                 # The others would each wait as long for the same fault.
                 unsent = ApiError("not_ready", f"news: not published, so retry: {reason_of(error)}")
                 while self._waiting:
-                    _settle(self._waiting.popleft(), unsent)
+                    _resolve(self._waiting.popleft(), unsent)
 
     async def _publish_batch(self, peer: OperatorPeer, batch: list[_Waiting]) -> None:
         """Add waiting requests to `batch`, publish its items and answer the requests."""
@@ -125,7 +125,7 @@ class NewsPublisher:
         # The partition's own state, because its partitioner cannot deliver to a participant that it does not know yet.
         fold = self._writer.folds[partition]
         if (await fold.update(peer)).rules < Rules.RELEASE_1_1:
-            _settle(batch[0], ApiError("conflict", f"news: {Rules.RELEASE_1_1.requirement}"))
+            _resolve(batch[0], ApiError("conflict", f"news: {Rules.RELEASE_1_1.requirement}"))
             return
         await peer.claim(partition, news.STREAM)
         await self._read_keys(peer, partition)
@@ -146,10 +146,10 @@ class NewsPublisher:
                 digest, item_id = earlier
                 if digest != _digest(record):
                     problem = "already used for a different request; choose a new key"
-                    _settle(request, ApiError("conflict", f"{KEY_HEADER}: {problem}"))
+                    _resolve(request, ApiError("conflict", f"{KEY_HEADER}: {problem}"))
             elif unknown := [name for name in participants or () if name not in state.participants]:
                 problem = f"no participant {unknown[0]}; allowed: {list_names(state.participants)}"
-                _settle(request, UnknownNameError(f"participants: {problem}"))
+                _resolve(request, UnknownNameError(f"participants: {problem}"))
             else:
                 records.append(record)
                 if key:
@@ -157,10 +157,10 @@ class NewsPublisher:
             ids.append(item_id)
         await _deliver(peer, partition, state, records)
         for request, item_id in zip(batch, ids, strict=True):
-            _settle(request, item_id)
+            _resolve(request, item_id)
 
     async def _read_keys(self, peer: OperatorPeer, partition: str) -> None:
-        """Read the new records of the claimed stream. All of them are settled, so a later epoch has them too."""
+        """Read the new records of the claimed stream. All of them are durable, so a later epoch has them too."""
         end = peer.end(partition, news.STREAM)
         first = max(self._end, end - REMEMBERED_NEWS)
         async with limit_time(TIMEOUT_S, lambda: self._end):
@@ -202,7 +202,7 @@ def _authorize_all(batch: list[_Waiting]) -> None:
         try:
             request.authorize()
         except ApiError as error:
-            _settle(request, error)
+            _resolve(request, error)
             raise ApiError("not_ready", "news: another item of its batch has lost its authority; retry") from error
 
 
@@ -214,7 +214,7 @@ def _digest(record: NewsPublished) -> bytes:
     return hashlib.sha256(encode((record.headline, record.text, record.participants))).digest()
 
 
-def _settle(request: _Waiting, outcome: str | Exception) -> None:
+def _resolve(request: _Waiting, outcome: str | Exception) -> None:
     with suppress(asyncio.InvalidStateError):  # it has an outcome already, or its client has left
         if isinstance(outcome, str):
             request.outcome.set_result(outcome)

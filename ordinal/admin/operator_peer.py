@@ -1,7 +1,7 @@
 """The operator's connection to the sequencers.
 
 Operator streams have a single writer, so concurrent commands are serialized. Publishing waits until the records are
-settled and, for a matcher command, until the matcher's response is settled too.
+durable and, for a matcher command, until the matcher's response is durable too.
 
 A token can be revoked while its command waits for a lock, a query or a stream. The peer therefore checks the authority
 of a command just before it sends the first record. The remaining records follow in any case, because half a command,
@@ -26,8 +26,8 @@ from exchange.runtime.remedies import format_command
 from exchange.runtime.tasks import limit_time
 from exchange.runtime.times import MILLISECOND_NS, LogTimeNs
 from exchange.streams.api import (
+    DURABLE,
     NEXT_TOKEN,
-    SETTLED,
     ClaimRejectedError,
     ClaimRejectReason,
     ForeignRecordsError,
@@ -96,7 +96,7 @@ class Confirmation:
     ) -> None:
         self.reading = False
         self.positions: list[Position] = []
-        """Partition positions of the settled records, in order."""
+        """Partition positions of the durable records, in order."""
         self.response: trade_tape.TapePayload | None = None
         """The first tape record caused by the first published record, apart from those that precede a response."""
         self.earlier_runs = 0
@@ -109,14 +109,14 @@ class Confirmation:
         self._is_response = is_response
 
     @property
-    def settled(self) -> bool:
-        """Whether all records are settled."""
+    def durable(self) -> bool:
+        """Whether all records are durable."""
         return self._next == self._end
 
     @property
     def done(self) -> bool:
-        """Whether all records are settled and the matcher has responded, if a response is expected."""
-        return self.settled and (self.response is not None or not self._await_matcher)
+        """Whether all records are durable and the matcher has responded, if a response is expected."""
+        return self.durable and (self.response is not None or not self._await_matcher)
 
     @property
     def location(self) -> str:
@@ -129,7 +129,7 @@ class Confirmation:
         return f"rejected: {reason}: {self.location}" if (reason := explain_rejection(self.response)) else None
 
     def has_reached(self, end: int) -> bool:
-        """Return whether the records are settled up to a stream position."""
+        """Return whether the records are durable up to a stream position."""
         return self._next >= end
 
     def on_subscribed(self, ends: dict[str, StreamEnd]) -> None:
@@ -137,7 +137,7 @@ class Confirmation:
         self.reading = True
 
     def on_truncated(self, cut: Position) -> Position:
-        """Restart at `cut`, because the subscription began beyond it. Settled records are never truncated."""
+        """Restart at `cut`, because the subscription began beyond it. Durable records are never truncated."""
         return cut
 
     def on_records(self, run: ReadRun) -> None:
@@ -313,7 +313,7 @@ class OperatorPeer:
         state = await self.fetch_state(partition, None)
         if ends := {stream: end for stream, end in state.stream_ends.items() if is_command_stream(stream) and end}:
             client = self._clients[partition]
-            reading = client.subscribe(partition, _RunReader(take_run), SETTLED, first, tuple(ends))
+            reading = client.subscribe(partition, _RunReader(take_run), DURABLE, first, tuple(ends))
             async with self._limit_time(partition, lambda: reading.end):
                 await _wait_until(
                     lambda: len(payloads) >= sum(ends.values()) or reading.end >= state.end, client, lambda: reading.end
@@ -333,7 +333,7 @@ class OperatorPeer:
                 times.update((position, run.sequencing_time) for position in in_run if position in positions)
 
         client = self._clients[partition]
-        reading = client.subscribe(partition, _RunReader(take_run), SETTLED, Position(0), (stream,))
+        reading = client.subscribe(partition, _RunReader(take_run), DURABLE, Position(0), (stream,))
         async with self._limit_time(partition, lambda: reading.end):
             await _wait_until(lambda: len(times) == len(positions), client, lambda: reading.end)
         return times
@@ -355,9 +355,9 @@ class OperatorPeer:
         """Return the end of an open stream, including the records that this peer has published."""
         return self._writers[partition, stream].next
 
-    def settled_end(self, partition: str, stream: str) -> int:
-        """Return the settled end of an open stream."""
-        return self._writers[partition, stream].settled
+    def durable_end(self, partition: str, stream: str) -> int:
+        """Return the durable end of an open stream."""
+        return self._writers[partition, stream].durable
 
     async def publish(
         self,
@@ -368,7 +368,7 @@ class OperatorPeer:
         repeatable: bool = False,
         is_response: _ResponseTest = _is_response,
     ) -> Confirmation:
-        """Publish records and wait until they are settled.
+        """Publish records and wait until they are durable.
 
         With `await_matcher`, also wait for the matcher's response to the first record. Raises CheckFailedError on
         timeout; its message states how far the records got, so that the operator does not publish them twice unless
@@ -380,7 +380,7 @@ class OperatorPeer:
         if not payloads:
             return confirmation
         streams = (stream, trade_tape.STREAM) if await_matcher else (stream,)
-        client.subscribe(partition, confirmation, SETTLED, None, streams)
+        client.subscribe(partition, confirmation, DURABLE, None, streams)
         async with self._limit_time(partition):
             # After a reconnection, opening the stream again shows whether another command has written to it. If records
             # were staged before that, those of the other command would be mistaken for them.
@@ -414,14 +414,14 @@ class OperatorPeer:
         self, writer: Publication, confirmation: Confirmation, error: Exception, repeatable: bool
     ) -> str:
         partition, tail = writer.partition, format_command("tail", writer.partition)
-        if confirmation.settled:
+        if confirmation.durable:
             position = confirmation.positions[0]
             advice = "" if repeatable else f". Do not repeat it; check {tail} --stream tape --from {position}"
             return (
                 f"{confirmation.location}: published, but no matcher responded in {TIMEOUT_S:g} s. It will "
                 f"be applied when one runs{advice}"
             )
-        why = f"not settled in {TIMEOUT_S:g} s" if isinstance(error, TimeoutError) else str(error)
+        why = f"not durable in {TIMEOUT_S:g} s" if isinstance(error, TimeoutError) else str(error)
         advice = "" if repeatable else f". Before repeating it, check {tail} --stream {writer.name}"
         return f"{partition}: published, but {why}{advice}"
 

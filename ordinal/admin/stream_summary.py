@@ -31,7 +31,7 @@ class StreamSummary(Generic[_State]):
         while True:
             first = self.end
             epoch, payloads = await peer.read_from(self._partition, self._stream, first)
-            if epoch != self._epoch and self.end:  # the previous epoch may have lost records that were not settled
+            if epoch != self._epoch and self.end:  # the previous epoch may have lost records that were not durable
                 self._reset()
             self._epoch, state = epoch, self.state
             # Another task may have applied some of these records meanwhile, or started again for another epoch.

@@ -391,9 +391,9 @@ class Streams(Struct, frozen=True):
 
 
 class RecordPage(Struct, frozen=True, omit_defaults=True):
-    """Settled records in position order. For the following ones, pass `next` as `from`, and `last_time` unless null.
+    """Durable records in position order. For the following ones, pass `next` as `from`, and `last_time` unless null.
 
-    `end` is the partition's settled end. While `next` is below it, more records may exist, even if the page is empty.
+    `end` is the partition's durable end. While `next` is below it, more records may exist, even if the page is empty.
     """
 
     records: list[dict[str, Any]]

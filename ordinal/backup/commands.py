@@ -115,7 +115,7 @@ _DAMAGE_REMEDY = (
 )
 _GUIDE = "docs/venue/cluster-backup.md, Restore a cluster"
 _JOB_REMEDY = "if this error recurs, see docs/venue/troubleshooting.md, If the job keeps failing"
-_SETTLE_TIMEOUT_S = 30
+_SYNC_TIMEOUT_S = 30
 _POLL_S = 0.02
 
 
@@ -313,7 +313,7 @@ def _write_backup(
         )
         log = read_log(observer_config(copied_venue, backup))
         _check_partitions(venue, data_dir, log.partitions)
-        asyncio.run(_wait_until_settled(venue, data_dir, log))
+        asyncio.run(_wait_until_durable(venue, data_dir, log))
     else:
         _save_cluster_logs(venue, data_dir, backup, previous, progress)
     last_time, has_all_history, uncompared = _verify_copy(backup, previous, progress)
@@ -425,17 +425,17 @@ def _save_cluster_logs(
         raise _explain_change(error) from error
 
 
-async def _wait_until_settled(venue: Venue, data_dir: Path, copied: History) -> None:
-    """Wait until the venue has settled every copied record. Raises CheckFailedError on timeout."""
-    deadline = time.monotonic() + _SETTLE_TIMEOUT_S
-    while reason := await _describe_unsettled(venue, data_dir, copied):
+async def _wait_until_durable(venue: Venue, data_dir: Path, copied: History) -> None:
+    """Wait until every copied record is durable in the venue. Raises CheckFailedError on timeout."""
+    deadline = time.monotonic() + _SYNC_TIMEOUT_S
+    while reason := await _explain_not_durable(venue, data_dir, copied):
         if time.monotonic() > deadline:
-            raise CheckFailedError(f"{data_dir}: after {_SETTLE_TIMEOUT_S} s, {reason}; see {format_command('status')}")
+            raise CheckFailedError(f"{data_dir}: after {_SYNC_TIMEOUT_S} s, {reason}; see {format_command('status')}")
         await asyncio.sleep(_POLL_S)
 
 
-async def _describe_unsettled(venue: Venue, data_dir: Path, copied: History) -> str:
-    """Return why a copied record may not be settled, or "". The whole log of a stopped venue is settled."""
+async def _explain_not_durable(venue: Venue, data_dir: Path, copied: History) -> str:
+    """Return why a copied record may not be durable, or "". The whole log of a stopped venue is durable."""
     try:
         partitions = await fetch_partitions(venue, data_dir) or []
     except UnreachableError as error:
@@ -444,7 +444,7 @@ async def _describe_unsettled(venue: Venue, data_dir: Path, copied: History) -> 
     if any(status.epoch != stored.epoch for status, stored in pairs):
         raise CheckFailedError(f"{data_dir}: a sequencer restarted during the backup; try again")
     level = f"committed:{venue.settle_level}"
-    return next((f"{status.name} is not settled" for status, stored in pairs if status.levels[level] < stored.end), "")
+    return next((f"{status.name} is not durable" for status, stored in pairs if status.levels[level] < stored.end), "")
 
 
 def restore_backup(

@@ -35,7 +35,7 @@ from ordinal.backup.move_records import list_start_records
 from ordinal.config.deployment import Deployment
 from ordinal.config.process_plan import explain_other_data_dir
 from ordinal.errors import CheckFailedError, CommandError, UnreachableError, UsageError
-from ordinal.history.venue_log import DATA_DIR_HINT, check_own_log, explain_stop, fetch_settled_ends
+from ordinal.history.venue_log import DATA_DIR_HINT, check_own_log, explain_stop, fetch_durable_ends
 from ordinal.supervisor.data_directory import prepare_data_dir
 from ordinal.supervisor.node import lock_data_dir
 
@@ -46,7 +46,7 @@ _ATTEMPTS = 5
 
 
 def prepare_move(old: Deployment, new: Deployment, progress: Progress) -> list[str]:
-    """Check that a running or stopped venue can move, and copy its settled records. Return the lines to print.
+    """Check that a running or stopped venue can move, and copy its durable records. Return the lines to print.
 
     Raises CommandError, whose last line says whether the old venue is still usable.
     """
@@ -176,10 +176,10 @@ class _Move:
             raise UsageError("--prepare: too late, because the old log is retired; omit it")
         with self._hold_copy() as found:
             mover = LogMover(self._copy, self._claim_copy(found), self._progress, self._check_all_disks)
-            total = latest = self._copy_settled(mover)
+            total = latest = self._copy_durable(mover)
             # Each round copies what was sequenced during the previous one, so this ends when that no longer halves.
             while latest:
-                earlier, latest = latest, self._copy_settled(mover)
+                earlier, latest = latest, self._copy_durable(mover)
                 total += latest
                 if 2 * latest > earlier:
                     break
@@ -249,15 +249,15 @@ class _Move:
         self._copy.save_note(note)
         return note
 
-    def _copy_settled(self, mover: LogMover) -> int:
-        """Copy the records that are settled now, and return their number."""
+    def _copy_durable(self, mover: LogMover) -> int:
+        """Copy the records that are durable now, and return their number."""
         venue, data_dir, problem = self._old.venue, self._old.data_dir, ""
         for _ in range(_ATTEMPTS):
-            # A cluster stores only settled records.
-            settled = None if venue.nodes else asyncio.run(fetch_settled_ends(venue, data_dir))
+            # A cluster stores only durable records.
+            durable = None if venue.nodes else asyncio.run(fetch_durable_ends(venue, data_dir))
             history = self._source.open_history()
             try:
-                return mover.copy_round(history, _limit_ends(history, settled))
+                return mover.copy_round(history, _limit_ends(history, durable))
             except HistoryRemovedError as error:
                 problem = f"{error}, because retention keeps overtaking the copy"
         raise CheckFailedError(f"{problem}; raise limits.history_s, or stop the venue first")
@@ -294,7 +294,7 @@ def _check_free_space(deployment: Deployment, directories: Iterable[Path]) -> No
                 raise OSError(error.errno, f"the copy {error.strerror}", str(directory)) from error
 
 
-def _limit_ends(history: History, settled: Mapping[str, End] | None) -> dict[str, End]:
-    """Return the ends of a history, but at most the `settled` ones. None means that all records are settled."""
+def _limit_ends(history: History, durable: Mapping[str, End] | None) -> dict[str, End]:
+    """Return the ends of a history, but at most the `durable` ones. None means that all records are durable."""
     ends = {name: stored.end for name, stored in history.partitions.items()}
-    return ends if settled is None else {name: min(end, settled.get(name, End(0))) for name, end in ends.items()}
+    return ends if durable is None else {name: min(end, durable.get(name, End(0))) for name, end in ends.items()}

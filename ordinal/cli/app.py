@@ -71,7 +71,7 @@ from ordinal.history.book import ask_matchers, print_book, view_book
 from ordinal.history.order_search import SEARCH_S, Reach, find_orders, parse_until, start_timer
 from ordinal.history.tail import TailQuery, tail_partition
 from ordinal.history.trace import print_trace, trace_order
-from ordinal.history.venue_log import read_settled_log
+from ordinal.history.venue_log import read_durable_log
 from ordinal.monitor.failed_start import forget_failed_start, list_failed_starts
 from ordinal.monitor.safe_mode import describe_safe_mode
 from ordinal.monitor.status import venue_status
@@ -219,13 +219,13 @@ def tail(
 ) -> None:
     """Show the records of a partition, decoded: all from position 0, or the latest with --last.
 
-    Works on a running venue and on a stopped one. With --url, it shows the settled records of a running one.
+    Works on a running venue and on a stopped one. With --url, it shows the durable records of a running one.
 
     Example: ordinal tail config/demo.toml sym-1 --stream tape --last 20 --follow
     """
     wanted = TailQuery(partition, first, end, stream, level or "committed:1", follow, last)
     if url is not None and (raw or level):
-        problem = "not allowed with --url, which shows only settled records, without secrets"
+        problem = "not allowed with --url, which shows only durable records, without secrets"
         raise UsageError(f"{'--raw' if raw else '--level'}: {problem}; run the command on a host of the venue")
 
     def show(record: Record) -> None:
@@ -270,13 +270,13 @@ def book(
     Example: ordinal book config/demo.toml ALFA
     """
     venue, data_dir = load_venue(config, port_base), data or default_data_dir(config)
-    log, settled = uvloop.run(read_settled_log(venue, data_dir))
+    log, durable = uvloop.run(read_durable_log(venue, data_dir))
 
     def ask(partition: str, symbol: str, end: End) -> BookView | None:
         return uvloop.run(ask_matchers(venue, data_dir, log, partition, symbol, end))
 
     with progress_bars() as progress:
-        view = view_book(venue, log, settled, symbol, as_of, progress, partition, ask)
+        view = view_book(venue, log, durable, symbol, as_of, progress, partition, ask)
     if as_json:
         print(json.dumps(msgspec.to_builtins(view)))
     else:
@@ -305,15 +305,15 @@ def trace(
     Example: ordinal trace config/demo.toml sym-1-1234
     """
     venue, data_dir = load_venue(config, port_base), data or default_data_dir(config)
-    log, settled = uvloop.run(read_settled_log(venue, data_dir))
+    log, durable = uvloop.run(read_durable_log(venue, data_dir))
     notices: list[str] = []
     with progress_bars() as progress:
         reach = Reach(is_exhaustive=is_all, until=parse_until(until))
         timed = reach._replace(is_overdue=start_timer(SEARCH_S))
-        matches = find_orders(venue, log, settled, identifier, progress, notices.append, timed)
+        matches = find_orders(venue, log, durable, identifier, progress, notices.append, timed)
         shown = matches if len(matches) <= _MAX_TRACES else []
         traces = [
-            (match, *trace_order(venue, log, settled, match.order_id, progress, notices.append, reach, match.cause))
+            (match, *trace_order(venue, log, durable, match.order_id, progress, notices.append, reach, match.cause))
             for match in shown
         ]
     for notice in dict.fromkeys(notices):

@@ -40,7 +40,7 @@ def audit(
     ] = None,
     from_checkpoint: Annotated[bool, typer.Option(help="Replay only from the latest checkpoints (faster).")] = False,
     follow: Annotated[
-        bool, typer.Option(help="Start at the latest checkpoints and keep auditing records as they settle.")
+        bool, typer.Option(help="Start at the latest checkpoints and keep auditing records as they become durable.")
     ] = False,
     jobs: Annotated[
         int | None, typer.Option(min=1, help="Partitions to audit in parallel, without --follow. Default: one per CPU.")

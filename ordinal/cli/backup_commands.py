@@ -126,7 +126,7 @@ def move(
     config: Annotated[Path, typer.Argument(metavar="OLD", help="The config under which the venue has run so far.")],
     to: Annotated[Path, typer.Option(metavar="NEW", help="The config under which it continues.")],
     prepare: Annotated[
-        bool, typer.Option("--prepare", help="Only check NEW and copy what is settled. The venue may be trading.")
+        bool, typer.Option("--prepare", help="Only check NEW and copy what is durable. The venue may be trading.")
     ] = False,
     data: Data = None,
     to_data: Annotated[

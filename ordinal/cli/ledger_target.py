@@ -31,8 +31,8 @@ from ordinal.history.venue_log import (
     DATA_DIR_HINT,
     fetch_partitions,
     observer_config,
+    read_durable_log,
     read_log,
-    read_settled_log,
 )
 from ordinal.web.ledger_api.routes import Context, answer_call, convert_ledger_errors
 from ordinal.web.ledger_api.statements import has_entries_before, write_statement, write_statements_until
@@ -86,8 +86,8 @@ class LedgerTarget:
 
     def print_statement(self, day: date | None, account: str | None, all_days: bool) -> None:
         """Write the statement of `day`, of the current trading day, or of all days to stdout. Say what it lacks."""
-        log, settled = uvloop.run(read_settled_log(self._venue, self._data_dir))
-        last, end = day or read_calendar(log).find_day(time.time_ns()), settled.get(CLEARING)
+        log, durable = uvloop.run(read_durable_log(self._venue, self._data_dir))
+        last, end = day or read_calendar(log).find_day(time.time_ns()), durable.get(CLEARING)
         with _translate_errors():
             write = write_statements_until if all_days else write_statement
             if not write(log, last, sys.stdout, account, end):

@@ -16,7 +16,7 @@ from ordinal.history.venue_log import Notify
 
 
 class RemoteTail:
-    """Runs one query, whose `level` does not apply: the API serves only settled records."""
+    """Runs one query, whose `level` does not apply: the API serves only durable records."""
 
     def __init__(self, admin: AdminClient, query: TailQuery, as_json: bool, notify: Notify) -> None:
         self._admin = admin

@@ -194,16 +194,16 @@ def _open_tape(
     venue, data_dir = load_venue(config, port_base), data or default_data_dir(config)
     status = uvloop.run(fetch_partitions(venue, data_dir)) or ()
     observer = observer_config(venue, data_dir)
-    lacks_ends = not status and not select_engine(observer).stores_only_settled
+    lacks_ends = not status and not select_engine(observer).stores_only_durable
     if lacks_ends and uvloop.run(pid_of(run_dir(data_dir) / f"{NODE}.sock")) is not None:
-        # Reading it as a stopped venue would include unsettled records.
+        # Reading it as a stopped venue would include records that are not yet durable.
         raise UnreachableError(
             f"{data_dir}: the venue is running, but no sequencer responds; see {format_command('status')}"
         )
-    settled = {entry.name: End(entry.levels[f"committed:{venue.settle_level}"]) for entry in status}
+    durable = {entry.name: End(entry.levels[f"committed:{venue.settle_level}"]) for entry in status}
     try:
-        log, settled = read_log_with_ends(observer, settled)
-        yield MergedTape(log, settled, None if day is None else day.date(), cut, all_days)
+        log, durable = read_log_with_ends(observer, durable)
+        yield MergedTape(log, durable, None if day is None else day.date(), cut, all_days)
     except HistoryRemovedError as error:
         remedy = "choose a later --day or --after, or pass a backup to --data"
         raise CheckFailedError(f"part of this range is no longer in the log: {error}; {remedy}") from error

@@ -443,7 +443,7 @@ class AdminClient:
         last_time: UtcNs | None = None,
         patience_s: float = _PATIENCE_S,
     ) -> AsyncGenerator[dict[str, Any], None]:
-        """Yield each settled record from position `start` on once, as `ordinal tail --json` prints it, without end.
+        """Yield each durable record from position `start` on once, as `ordinal tail --json` prints it, without end.
 
         To continue after a record, pass its `position` plus one as `start`, and its `sequencing_time` as `last_time`.
         An error that can pass, as during a restart or a failover, is raised only once it has lasted for `patience_s`.

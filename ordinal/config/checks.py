@@ -163,7 +163,7 @@ def _check_fix_ports(venue: Venue, errors: ConfigErrors) -> None:
 
 
 def check_durability(venue: Venue, errors: ConfigErrors) -> None:
-    """Check that there are enough committers for the settle level, each with its own directory."""
+    """Check that there are enough committers for `settle_level`, each with its own directory."""
     extra = venue.processes_running("committer")
     sequencers = [sequencer.name for sequencer in venue.processes_running("sequencer")]
     for committer in extra:

@@ -17,7 +17,7 @@ from ordinal.config.venue import Venue
 _NODE_NAME = re.compile(r"[a-z][a-z0-9-]{0,23}")
 _LOCAL_KEYS = {
     "venue.host": "ports listen on the host of their [node.NAME]",
-    "durability.settle_level": "a record is settled once a quorum of NATS servers has stored it",
+    "durability.settle_level": "a record is durable once a quorum of NATS servers has stored it",
     "partition.*.home": "the NATS servers store every partition",
     "process.*.sequencer_transport": "processes connect to the NATS servers",
 }

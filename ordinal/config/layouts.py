@@ -205,7 +205,7 @@ def _check_cluster_keys(text: Mapping[str, Any], layout: str, errors: ConfigErro
 
 
 def add_second_disk(text: dict[str, Any], errors: ConfigErrors) -> dict[str, Any]:
-    """Return a parsed config with the committer of its `durability.second_disk`, which by default settles every record.
+    """Return a parsed config with a committer for `durability.second_disk`. By default, durability needs both disks.
 
     `text` has the tables of its layout, and is not yet validated.
     """

@@ -247,7 +247,7 @@ def _market_data_permissions(venue: Venue) -> list[_Permission]:
 def _role_permissions(venue: Venue, process: str, role: Role) -> list[_Permission]:
     """Return the permissions that a role needs."""
     if role.kind == "gateway":
-        # No access to the tape: gateways get settled results from the user partitions (architecture, rule 3).
+        # No access to the tape: gateways get durable results from the user partitions (architecture, rule 3).
         control_streams = (operator_commands.STREAM, reference_data.STREAM, venue_time.STREAM)
         orders = [
             (name, (*control_streams, "orders/*"), ("gateways/*", "orders/*")) for name in venue.symbol_partitions

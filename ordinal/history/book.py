@@ -31,20 +31,20 @@ from ordinal.history.audit.matcher_replay import replay_matcher
 from ordinal.history.audit.workers import Progress
 from ordinal.history.venue_log import VenueLayout, connect_status, find_partitions, observer_config, read_state
 
-_SETTLE_POLLS, _SETTLE_POLL_S = 50, 0.02
+_DURABILITY_POLLS, _DURABILITY_POLL_S = 50, 0.02
 
 
 def view_book(
     venue: VenueLayout,
     log: History,
-    settled: Mapping[str, End],
+    durable: Mapping[str, End],
     symbol: str,
     as_of: int | None,
     progress: Progress,
     partition: str | None = None,
     ask: Callable[[str, str, End], BookView | None] | None = None,
 ) -> BookView:
-    """Return the book of `symbol` at the partition end `as_of`, by default the settled end (see `read_settled_log`).
+    """Return the book of `symbol` at the partition end `as_of`, by default the durable end (see `read_durable_log`).
 
     `partition` defaults to the one that listed the symbol last. The book is empty before the instrument was listed.
     The present book of a running venue comes from `ask`, such as `ask_matchers`, unless that returns None.
@@ -59,11 +59,11 @@ def view_book(
         homes = [name for name in venue.symbol_partitions if symbol in read_state(log, name).last_settings]
         if partition not in homes:
             raise UsageError(f"--partition: {partition} has never listed {symbol}; allowed: {', '.join(homes)}")
-    end = settled.get(partition, log.partitions[partition].end)
+    end = durable.get(partition, log.partitions[partition].end)
     if as_of is not None and as_of > end:
         raise UsageError(f"--as-of: {as_of} is beyond the end of {partition}; allowed: 0 to {end}")
     position = end if as_of is None else End(as_of)
-    if as_of is None and settled and ask is not None and (view := ask(partition, symbol, end)) is not None:
+    if as_of is None and durable and ask is not None and (view := ask(partition, symbol, end)) is not None:
         return view
     return build_view(replay_matcher(log, partition, position, progress).instruments.get(symbol), symbol, position)
 
@@ -71,7 +71,7 @@ def view_book(
 async def ask_matchers(
     venue: Venue, data_dir: Path, log: History, partition: str, symbol: str, end: End
 ) -> BookView | None:
-    """Return a settled book of a running venue that is no older than `end`, or None if no replica has one."""
+    """Return a durable book of a running venue that is no older than `end`, or None if no replica has one."""
     config, reads = observer_config(venue, data_dir), Matcher(partition).reads
     hosts = {
         role.tag or "": process.name
@@ -92,24 +92,24 @@ async def ask_matchers(
             # A matcher is not woken by records that it does not read, such as its own output.
             if position < end and next(log.runs(partition, Position(position), end, reads), None) is not None:
                 continue
-            if await _wait_until_settled(PartitionPoller(client, config), config, partition, book):
+            if await _wait_until_durable(PartitionPoller(client, config), config, partition, book):
                 return replace(book.view, position=max(position, end))
     return None
 
 
-async def _wait_until_settled(
+async def _wait_until_durable(
     poller: PartitionPoller, config: ProcessConfig, partition: str, book: PresentBook
 ) -> bool:
     """Return True once no crash can undo a book (architecture, rule 3), or False if that is not soon."""
-    if select_engine(config).stores_only_settled:
+    if select_engine(config).stores_only_durable:
         return True
-    for _ in range(_SETTLE_POLLS):
+    for _ in range(_DURABILITY_POLLS):
         status = next((row for row in await poller.poll() or () if row.name == partition), None)
         if status is None or status.epoch != book.epoch:
             return False
         if status.levels[f"committed:{config.settle_level}"] >= book.view.position:
             return True
-        await asyncio.sleep(_SETTLE_POLL_S)
+        await asyncio.sleep(_DURABILITY_POLL_S)
     return False
 
 

@@ -101,7 +101,7 @@ class OrderMatch(NamedTuple):
 def find_orders(
     venue: VenueLayout,
     log: History,
-    settled: Mapping[str, End],
+    durable: Mapping[str, End],
     identifier: str,
     progress: Progress,
     notify: Notify = ignore_notice,
@@ -113,7 +113,7 @@ def find_orders(
     none has matched when the search is overdue.
     """
     ends = {
-        name: settled.get(name, log.partitions[name].end) for name in venue.symbol_partitions if name in log.partitions
+        name: durable.get(name, log.partitions[name].end) for name in venue.symbol_partitions if name in log.partitions
     }
     venue_id = remove_run_suffix(venue.name, identifier)
     for partition, end in ends.items():

@@ -9,8 +9,8 @@ A consumer knows only a position, so every way in which that position can have l
 - The log was replaced without the venue's knowledge, for example by a snapshot of its disk. The position may then hold
   another record. Only the time of the preceding record reveals that, so a consumer can send it along.
 
-The log's files may end with records that are not settled, and that a new epoch will replace. The parent therefore asks
-the engine for the epoch and the settled end, and nothing is read beyond that end or from a view of another epoch.
+The log's files may end with records that are not durable, and that a new epoch will replace. The parent therefore asks
+the engine for the epoch and the durable end, and nothing is read beyond that end or from a view of another epoch.
 """
 
 from collections.abc import Callable, Iterator, Mapping
@@ -47,7 +47,7 @@ _LEDGER_KINDS = ("submission", "submission_with_options", "transaction")
 """Those with a reference and an operation. The ledger API shows a viewer neither references nor a function's binary."""
 
 
-class SettledEnd(Struct, frozen=True):
+class DurableEnd(Struct, frozen=True):
     """What the engine has just reported of a partition."""
 
     partition: str
@@ -58,7 +58,7 @@ class SettledEnd(Struct, frozen=True):
 class PageQuery(Struct, frozen=True):
     """Selects up to `limit` records from `first` to `end`. `last_time` is that of the record before `first`."""
 
-    settled: SettledEnd
+    durable: DurableEnd
     stream: str | None
     first: int
     end: int
@@ -81,7 +81,7 @@ class Page(Struct, frozen=True):
 class OutlineQuery(Struct, frozen=True):
     """Asks for the Outline of a partition."""
 
-    settled: SettledEnd
+    durable: DurableEnd
 
 
 class Outline(Struct, frozen=True):
@@ -120,18 +120,18 @@ class PageReader:
         return self._answer_once(query)
 
     def _answer_once(self, query: PageQuery | OutlineQuery) -> Page | Outline:
-        settled = query.settled
+        durable = query.durable
         if isinstance(query, OutlineQuery):
-            stored = self._load(settled, settled.end).partitions[settled.partition]
+            stored = self._load(durable, durable.end).partitions[durable.partition]
             return Outline(sorted(stored.stream_ends), [*stored.lost_ranges])
-        return _read_page(self._load(settled, query.first + SCAN_POSITIONS), query)
+        return _read_page(self._load(durable, query.first + SCAN_POSITIONS), query)
 
-    def _load(self, settled: SettledEnd, needed_end: int) -> History:
-        """Return a view of the current epoch with the settled records below `needed_end`. Raises LogError."""
+    def _load(self, durable: DurableEnd, needed_end: int) -> History:
+        """Return a view of the current epoch with the durable records below `needed_end`. Raises LogError."""
 
         def is_sufficient(history: History) -> bool:
-            stored = history.partitions.get(settled.partition)
-            return stored is not None and stored.epoch == settled.epoch and stored.end >= min(needed_end, settled.end)
+            stored = history.partitions.get(durable.partition)
+            return stored is not None and stored.epoch == durable.epoch and stored.end >= min(needed_end, durable.end)
 
         if self._history is None:
             self._history = self._open_history()
@@ -141,7 +141,7 @@ class PageReader:
             if _list_epochs(self._history) != epochs:  # the view may have kept records that their epoch has lost
                 self._history = self._open_history()
         if not is_sufficient(self._history):
-            raise LogError(f"{settled.partition}: the log has changed while it was read; retry", retryable=True)
+            raise LogError(f"{durable.partition}: the log has changed while it was read; retry", retryable=True)
         return self._history
 
 
@@ -150,11 +150,11 @@ def _list_epochs(history: History) -> dict[str, Epoch]:
 
 
 def _read_page(log: History, query: PageQuery) -> Page:
-    partition = query.settled.partition
+    partition = query.durable.partition
     stored = log.partitions[partition]
     _check_position(log, query)
     first = _pass_lost(stored, query.first)
-    end = End(max(query.first, min(first + SCAN_POSITIONS, query.end, query.settled.end, stored.end)))
+    end = End(max(query.first, min(first + SCAN_POSITIONS, query.end, query.durable.end, stored.end)))
     items: list[bytes] = []
     size, last = 0, None
     try:
@@ -168,7 +168,7 @@ def _read_page(log: History, query: PageQuery) -> Page:
         if last is None:
             raise
         end = End(last.position + 1)  # the next page begins with the error
-    limit = min(query.end, query.settled.end, stored.end)
+    limit = min(query.end, query.durable.end, stored.end)
     if last is None and query.stream is not None and end < limit:
         with suppress(LogError):  # a quiet stream must not cost a page for each part of the history
             following = next(seek_stream(log, partition, query.stream, end), None)
@@ -186,7 +186,7 @@ def _read_page(log: History, query: PageQuery) -> Page:
 
 def _check_position(log: History, query: PageQuery) -> None:
     """Raise ApiError if the consumer has read records that the log no longer has."""
-    partition, first = query.settled.partition, query.first
+    partition, first = query.durable.partition, query.first
     for intact_end, resumed in log.partitions[partition].lost_ranges:
         if intact_end < first < resumed:
             problem = f"{partition} has lost its records from position {intact_end} on in a restore or an accepted loss"

@@ -69,7 +69,7 @@ async def tail_partition(venue: Venue, data_dir: Path, query: TailQuery, show: S
         allowed = ", ".join(level_name(level) for level in range(committers + 1))
         raise UsageError(f"--level: {query.level} is not allowed; allowed: {allowed}") from error
     observer = observer_config(venue, data_dir)
-    needs_status = query.follow or not select_engine(observer).stores_only_settled
+    needs_status = query.follow or not select_engine(observer).stores_only_durable
     status = await fetch_partitions(venue, data_dir) if needs_status else None
     if status is None and query.follow:
         raise UnreachableError(f"{await explain_silence(venue, data_dir)}, so there is nothing to follow")

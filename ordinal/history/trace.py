@@ -219,21 +219,21 @@ class TraceEntry(NamedTuple):
 def trace_order(
     venue: VenueLayout,
     log: History,
-    settled: Mapping[str, End],
+    durable: Mapping[str, End],
     order_id: str,
     progress: Progress,
     notify: Notify = ignore_notice,
     reach: Reach = USUAL_REACH,
     cause: int | None = None,
 ) -> tuple[list[TraceEntry], Units | None]:
-    """Return the settled records about an order, and the order's units (None if the gateway could not convert it).
+    """Return the durable records about an order, and the order's units (None if the gateway could not convert it).
 
     `cause` is that of an OrderMatch: the record by which the order was found is included, however late it is.
-    For `settled`, see `read_settled_log`. Raises UsageError for a malformed OrderID(37), and CheckFailedError if no
+    For `durable`, see `read_durable_log`. Raises UsageError for a malformed OrderID(37), and CheckFailedError if no
     order has it.
     """
     partition, position = parse_order_id(venue, order_id)
-    ends = {name: settled.get(name, table.end) for name, table in log.partitions.items()}
+    ends = {name: durable.get(name, table.end) for name, table in log.partitions.items()}
     if position < ends.get(partition, 0):
         record = next(log.records(partition, position, End(position + 1)), None)
         if record is None:

@@ -123,8 +123,8 @@ def check_own_log(venue: Venue, data_dir: Path) -> None:
             raise ConfigError(f"{venue.file}: {problem}")
 
 
-async def fetch_settled_ends(venue: Venue, data_dir: Path) -> dict[str, End] | None:
-    """Return the settled end of each partition, or None if the venue is stopped, so that its whole log is settled.
+async def fetch_durable_ends(venue: Venue, data_dir: Path) -> dict[str, End] | None:
+    """Return the durable end of each partition, or None if the venue is stopped, so that its whole log is durable.
 
     Raises UnreachableError if any process is running, but a partition's ends are unknown.
     """
@@ -138,8 +138,8 @@ async def fetch_settled_ends(venue: Venue, data_dir: Path) -> dict[str, End] | N
     return None
 
 
-async def read_settled_log(venue: Venue, data_dir: Path) -> tuple[History, dict[str, End]]:
-    """Return the log and each partition's settled end. A stopped venue has no ends: its whole log is settled."""
+async def read_durable_log(venue: Venue, data_dir: Path) -> tuple[History, dict[str, End]]:
+    """Return the log and each partition's durable end. A stopped venue has no ends: its whole log is durable."""
     status = await fetch_partitions(venue, data_dir)
     level = f"committed:{venue.settle_level}"
     ends = {} if status is None else {name: level_end(venue, status, name, level) for name in venue.partitions}
@@ -147,9 +147,9 @@ async def read_settled_log(venue: Venue, data_dir: Path) -> tuple[History, dict[
 
 
 def read_log_with_ends(config: ProcessConfig, polled: dict[str, End]) -> tuple[History, dict[str, End]]:
-    """Load the log after its settled ends were polled, and return it with the latest known settled ends."""
+    """Load the log after its durable ends were polled, and return it with the latest known durable ends."""
     log = read_log(config)
-    if select_engine(config).stores_only_settled:
+    if select_engine(config).stores_only_durable:
         return log, {name: log.partitions[name].end for name in polled}
     return log, polled
 

@@ -175,7 +175,7 @@ class HealthEvaluator:
         self._monitor = config.monitor
         self._replicas = config.monitor.list_readers()
         self._committers = {name: committer.sequencer for name, committer in config.committers.items()}
-        self._settled = f"committed:{config.settle_level}"
+        self._durable_level = f"committed:{config.settle_level}"
         self._ledgers = config.monitor.list_running("ledger")
         self._gateways = config.monitor.list_running("gateway")
         self._supervisors = {
@@ -284,7 +284,7 @@ class HealthEvaluator:
         return lost if 2 * len(lost_nodes) >= len(servers) else set()
 
     def _find_committer_holdup(self, committers: Mapping[str, Finding]) -> set[ProblemKey]:
-        """Return the problems of the extra committers of each sequencer that has too few of them to settle a record."""
+        """Return the problems of the extra committers of each sequencer that has too few of them for durability."""
         holdup = set()
         for sequencer in self._config.sequencers:
             own = [check for name, check in committers.items() if self._committers[name] == sequencer]
@@ -308,10 +308,10 @@ class HealthEvaluator:
             return Finding(name, (outage or _lack(sequencer, f"{sequencer} is not a sequencer"),), tracker.age_s(now))
         levels = next((partition.levels for partition in status.partitions if partition.name == name), {})
         tracker.observe(levels.get("sequenced", -1), now)
-        settled = self._tracker(f"{name} {self._settled}")
-        settled.observe(levels.get(self._settled, 0), now)
+        durable = self._tracker(f"{name} {self._durable_level}")
+        durable.observe(levels.get(self._durable_level, 0), now)
         self._tracker(f"{name} synced").observe(levels.get("committed:1", 0), now)
-        caught_up = settled.end >= tracker.earlier_end
+        caught_up = durable.end >= tracker.earlier_end
         log = status.log
         problems = []
         if log.failed is not None:
@@ -319,11 +319,11 @@ class HealthEvaluator:
             problems.append(Problem(code, f"the log failed: {log.failed}", subject=sequencer))
         else:
             problems += self._check_ticks(name, now)
-            if not caught_up and settled.stale(now):
-                text = f"nothing was settled for {settled.age_s(now):.1f} s"
+            if not caught_up and durable.stale(now):
+                text = f"nothing became durable for {durable.age_s(now):.1f} s"
                 problems.append(Problem(Code.NOT_SETTLING, text, subject=sequencer))
         if not caught_up:
-            text = f"{self._settled} {settled.end} of {tracker.end}"
+            text = f"{self._durable_level} {durable.end} of {tracker.end}"
             problems.append(Problem(Code.LAGGING, text, Condition.CAUGHT_UP, sequencer))
         if log.free_bytes_low:
             text = f"the disk is nearly full: {log.free_bytes} bytes free"
@@ -373,7 +373,7 @@ class HealthEvaluator:
     def _check_replicated_partition(
         self, name: str, polled: Mapping[str, PollResult], now: MonotonicSeconds
     ) -> Finding:
-        """Check a partition on JetStream, where every sequenced record is settled."""
+        """Check a partition on JetStream, where every sequenced record is durable."""
         tracker, indexer = self._tracker(name), select_indexer(self._config, polled)
         replication = None if indexer is None else indexer.replication.get(name)
         if indexer is None or replication is None or replication.leader is None:

@@ -404,7 +404,7 @@ def _log_metrics(sequencers: Mapping[str, SequencerStatus]) -> Iterator[Metric]:
     yield _gauge("log_bytes", "Bytes of the log.", label, ((key, log.bytes) for key, log in logs))
     yield _gauge(
         "log_unsettled_bytes",
-        "Bytes appended and not yet synced.",
+        "Bytes appended and not yet durable.",
         label,
         ((key, log.unsettled_bytes) for key, log in logs),
     )

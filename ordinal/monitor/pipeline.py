@@ -158,7 +158,7 @@ class Component(Struct, frozen=True):
     """A partition, replica or process. `name` is that of its health check, and `reason` is empty if it is healthy.
 
     `rate` is per second, and counts records, FIX messages (gateways), transactions (ledger services) or log bytes
-    (sequencers, committers and indexers). `lag` counts what is not yet applied, settled, answered or synced. Either is
+    (sequencers, committers and indexers). `lag` counts what is not yet durable, applied, answered or synced. Either is
     null if it is unknown or does not apply.
     """
 

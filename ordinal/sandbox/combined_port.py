@@ -73,8 +73,8 @@ class _CombinedHandler(SessionHandler):
         self._orders.on_logout(end)
         self._market_data.on_logout(end)
 
-    async def wait_settled(self) -> None:
-        await self._orders.wait_settled()
+    async def wait_until_durable(self) -> None:
+        await self._orders.wait_until_durable()
 
 
 class _CombinedBacklog:

@@ -249,7 +249,7 @@ class _Node:
         failure.add_done_callback(lambda _: self._stop_requested.set())
         # The later services would wait for ever for a log whose process has failed since it was ready.
         needed = {"sequencer", INDEXER}
-        if self._venue.settle_level == self._venue.committer_count:  # nothing settles without every committer
+        if self._venue.settle_level == self._venue.committer_count:  # nothing becomes durable without every committer
             needed.add("committer")
         keepers = [name for name, config in self._configs.items() if needed & set(config.services)]
         try:

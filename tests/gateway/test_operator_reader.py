@@ -196,7 +196,7 @@ async def test_confirmed_reset_is_not_announced_again_after_failover(running: Ve
     assert owned is not None
     await until(
         lambda: (
-            owned.journal.state.settled_inbound_seq_num == 1 and owned.store.writer.settled == owned.journal.position
+            owned.journal.state.settled_inbound_seq_num == 1 and owned.store.writer.durable == owned.journal.position
         )
     )
     await running.fail_over()

@@ -167,18 +167,18 @@ class Venue:
         for client in (*self._clients.values(), *self.gateway_clients):
             await until(lambda client=client: not client.connected)
 
-    def settled(self, partition: str) -> list[Record]:
+    def durable(self, partition: str) -> list[Record]:
         """Return the records of a partition that are on disk."""
         return list(self.sequencer.log.reader.records(partition))
 
     def hold_disk(self, partition: str) -> None:
-        """Block disk syncs from the partition's next record on, so that nothing settles."""
+        """Block disk syncs from the partition's next record on, so that nothing becomes durable."""
         appender = self.sequencer.appenders[partition]
         end = appender.end
         self.disk.hold(lambda: appender.end > end)
 
     async def crash(self) -> None:
-        """Simulate a crash of the sequencer's machine. Unsettled data is lost, except for part of a torn block."""
+        """Simulate a crash of the sequencer's machine. Only durable data and part of a torn block survive."""
         self._server.close()
         synced = self.sequencer.log.synced
         for peer in list(self.sequencer.peers):
@@ -246,7 +246,7 @@ class Venue:
         )
 
     async def command(self, partition: str, stream: str, records: list[bytes]) -> int:
-        """Publish records as the operator, wait for them to settle, and return the stream's end."""
+        """Publish records as the operator, wait until they are durable, and return the stream's end."""
         return (await append(self._clients["operator"], partition, stream, records)).next
 
     # --- the gateway

@@ -16,9 +16,9 @@ from exchange.streams.limits import StreamLimits
 from exchange.streams.local.client import LocalClient
 from exchange.streams.local.memory import MemoryServer
 from exchange.streams.local.replication.committer_link import CommitterLink
+from exchange.streams.local.replication.durable_mark import MARK_FILE, MarkKeeper, load_mark
 from exchange.streams.local.replication.log_follower import LeaderConnection, LogFollower
 from exchange.streams.local.replication.repair import AcceptedLoss, ExpectedLog, repair
-from exchange.streams.local.replication.settled_mark import MARK_FILE, MarkKeeper, load_mark
 from exchange.streams.local.sequencer import Sequencer
 from exchange.streams.local.sequencer_peer import Peer
 from exchange.streams.local.storage.disk import DISK, Disk
@@ -69,7 +69,7 @@ async def sequencer(
         async with asyncio.timeout(30):
             await running.begun
         # The mark stays at the start, so that a test can cut the log as a power failure would.
-        MarkKeeper(disk, data_dir / MARK_FILE, running.log_state.starts[-1], lambda: running.settled)
+        MarkKeeper(disk, data_dir / MARK_FILE, running.log_state.starts[-1], lambda: running.durable)
         path = address(data_dir).unix_path
         assert path is not None
         server = await listen_unix(lambda: Peer(running), Path(path))
@@ -206,17 +206,17 @@ def client(data_dir: Path, process: str) -> AbstractAsyncContextManager[StreamCl
 
 
 async def append(connection: StreamClient, partition: str, stream: str, payloads: Iterable[bytes]) -> Publication:
-    """Publish at the end of a stream, and wait until the records are settled."""
+    """Publish at the end of a stream, and wait until the records are durable."""
     writer = connection.publication(partition, stream, None, from_end=True)
     async with asyncio.timeout(DEADLINE_S):
         await writer.wait_open()
         writer.stage(list(payloads))
-        await writer.wait_settled()
+        await writer.wait_until_durable()
     return writer
 
 
 async def publish(writer: StreamClient, *payloads: bytes) -> Publication:
-    """Publish on the tape and wait until it is settled."""
+    """Publish on the tape and wait until it is durable."""
     return await append(writer, "sym-1", "tape", payloads)
 
 

@@ -33,14 +33,14 @@ REFDATA: Writes = [
 
 
 async def write_log(data_dir: Path, writes: Writes, clearing: bool = False) -> None:
-    """Sequence `writes` in order, waiting for each to settle."""
+    """Sequence `writes` in order, waiting for each to become durable."""
     partitions = tuple(demo_venue(clearing).partitions)
     access = tuple(Access("author", name, ("*",), ("*",)) for name in partitions)
     async with sequencer(data_dir, partitions=partitions, access=access), client(data_dir, "author") as author:
         for partition, stream, tag, payloads in writes:
             writer = author.publication(partition, stream, tag)
             writer.stage(payloads)
-            await until(lambda writer=writer: writer.settled >= writer.next)
+            await until(lambda writer=writer: writer.durable >= writer.next)
 
 
 async def write_derived_log(directory: Path, writes: Writes) -> None:

@@ -61,7 +61,7 @@ _SECOND_DISK = '\n[process.committer-2]\nruns = ["committer"]\ndirectory = "../s
 
 
 def write_venue(folder: Path, disks: int = 1, settle_level: int = 0, has_id: bool = True) -> Path:
-    """Write a new venue's config and credentials. By default, a record must be on every disk to be settled."""
+    """Write a new venue's config and credentials. By default, a record must be on every disk to be durable."""
     folder.mkdir(parents=True, exist_ok=True)
     text = _CONFIG.format(venue_id=secrets.token_hex(16) if has_id else "", settle_level=settle_level or disks)
     (folder / "venue.toml").write_text(text + (_SECOND_DISK if disks > 1 else ""))

@@ -1,4 +1,4 @@
-"""Extra committer processes: catch-up after a kill, and recovery from a lost disk at each settle level."""
+"""Extra committer processes: catch-up after a kill, and recovery from a lost disk at each `settle_level`."""
 
 import os
 import shutil
@@ -73,13 +73,13 @@ async def test_lost_log_is_restored_at_settle_level_2(scratch: Path) -> None:
     config, data = config_with_committer(scratch, settle_level=2), scratch / "data"
     with running_venue(data, config) as venue:
         await trade(venue)
-        settled = await ends(venue, "committed:2")
+        durable = await ends(venue, "committed:2")
         await crash(venue)
-    before = records(data, settled)
+    before = records(data, durable)
     (data / "log").rename(scratch / "burnt")
     with running_venue(data, config) as venue:
         await trade(venue)
-    assert records(data, settled) == before
+    assert records(data, durable) == before
     assert sum(map(len, before.values())) > RATE
     assert_audit_passes(config, data)
 
@@ -92,9 +92,9 @@ async def test_second_disk_is_filled_while_trading_and_then_required(scratch: Pa
         await trade(venue)
         venue.wait_until_healthy()
     with running_venue(data, config_with_committer(scratch, settle_level=2)) as venue:
-        settled = await ends(venue, "committed:2")
+        durable = await ends(venue, "committed:2")
         assert [event["log_offset"] > 0 for event in venue.wait_for_events("replication started", 2)] == [False, True]
-    assert records(data / OTHER_DISK, settled) == records(data, settled)
+    assert records(data / OTHER_DISK, durable) == records(data, durable)
 
 
 async def test_venue_opens_without_an_optional_committer(scratch: Path) -> None:
@@ -122,7 +122,7 @@ async def test_lost_log_at_settle_level_1_requires_accept_loss(scratch: Path) ->
             f"{data}: has a log, and the venue is running; stop it first\n",
         )
     (data / "log").rename(scratch / "burnt")
-    for level in (1, 2):  # raising the settle level does not protect earlier records
+    for level in (1, 2):  # raising `settle_level` does not protect earlier records
         config = config_with_committer(scratch, settle_level=level)
         with (
             pytest.raises(

@@ -167,7 +167,7 @@ async def test_newest_segment_can_be_put_back_after_a_refusal(scratch: Path) -> 
     assert read_refusal(folder) == (
         1,
         f"{FAILED_START}{folder}/data/log: the log has lost its end, or has been replaced, and no other committer is "
-        "guaranteed to have all settled records; restore the log, or accept the loss: "
+        "guaranteed to have all durable records; restore the log, or accept the loss: "
         f"ordinal admin {folder}/venue.toml accept-loss --why TEXT --data {folder}/data",
     )
     (scratch / "not copied").rename(newest)

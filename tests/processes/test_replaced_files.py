@@ -16,7 +16,7 @@ pytestmark = pytest.mark.long
 REMOVED, SAME_RUN, EARLIER_RUN, OTHER_VENUE = CHANGES = "removed", "same run", "earlier run", "other venue"
 """A path is removed, or replaced with that of the copy with this name."""
 DURABILITIES = ((1, 1), (2, 2), (2, 1))
-"""Pairs of the number of disks and the settle level."""
+"""Pairs of the number of disks and `settle_level`."""
 UNDETECTABLE = {(1, SAME_RUN, "data"), (1, EARLIER_RUN, "data")}
 """The cases that docs/venue/troubleshooting.md lists, as (disks, change, path): the only disk goes back as a whole."""
 NOT_READ = ("data/run/", "data/messages/")

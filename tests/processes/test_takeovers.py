@@ -87,7 +87,7 @@ async def test_failover_keeps_seq_nums_and_reports(scratch: Path) -> None:
         received = [int(number) for number in re.findall(rb"\x0134=(\d+)", before + acme.received)]
         assert received == list(range(1, len(received) + 1))
         if missed[0].endswith("|7=2|16=0|"):
-            # The journal does not show the order as settled yet. Resending it must not create a second order.
+            # The journal does not show the order as durable yet. Resending it must not create a second order.
             order, logon = acme.order_frame("A1", "buy 100 ALFA 9.90"), acme.frame("A", "98=0|108=30|")
             await acme.send(as_poss_dup(order, 2) + as_poss_dup(logon, 3))
             acme.number = 4

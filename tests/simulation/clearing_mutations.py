@@ -225,7 +225,7 @@ def max_position_ignored(_: World) -> Iterator[Replacement]:
 
 
 def read_live_edge(kind: str) -> Iterator[Replacement]:
-    """Make the decoders of one kind read unsettled records."""
+    """Make the decoders of one kind read records before they are durable."""
     original = DecoderDriver.__init__
 
     def init(self: DecoderDriver, make: Any, partition: str, tag: str, level: int, *others: Any, **keys: Any) -> None:
@@ -241,8 +241,8 @@ _FAILURES = {
     maker_fee_for_buyer: "balance of",
     taker_fee_in_auction: "balance of",
     view_without_function_state: "the view has",
-    live_risk_decoder: "before its cause was settled",
-    live_clearer: "before its cause was settled",
+    live_risk_decoder: "before its cause was durable",
+    live_clearer: "before its cause was durable",
     no_credit_check: "beyond its budget",
     fee_not_reserved: "beyond its budget",
     uncovered_orders_stay: "uncovered orders of",

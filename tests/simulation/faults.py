@@ -317,7 +317,7 @@ class Faults:
         self._world.later(duration * MILLISECOND, lambda: setattr(storage, "sync_range_ns", SYNC_RANGE_NS))
 
     def lose_disk(self) -> None:
-        """Replace the disk under one log, at most once per run and only if another log has all settled records.
+        """Replace the disk under one log, at most once per run and only if another log has all durable records.
 
         Just after the first start, the committers are still filling their copies. A sequencer that loses its disk then
         cannot trust them, and rightly waits for the operator to accept a loss.
@@ -337,7 +337,7 @@ class Faults:
         machine.storage.replace()
 
     def roll_back_disk(self) -> None:
-        """Put the sequencer's disk back to a snapshot of the same run, if every committer has all settled records."""
+        """Put the sequencer's disk back to a snapshot of the same run, if every committer has all durable records."""
         venue, storage = self._venue, self._storage()
         process, snapshot = venue.processes[self._sequencer], storage.take_snapshot()
         is_fully_replicated = venue.settle_level == 1 + len(venue.find("committer")) > 1

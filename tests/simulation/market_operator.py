@@ -186,9 +186,9 @@ def _draw_lines(rng: random.Random, symbols: Sequence[str]) -> dict[str, Any]:
     return {"credit_lines": lines | {QUOTE: rng.choice(("0", "150.55", "1000"))}}
 
 
-def draw_commands(rng: random.Random, symbol: str, settled: Sequence[ObservedRecord]) -> list[Payload]:
-    """Draw commands for an instrument's partition, given its settled records. The matcher rejects some of them."""
-    tape = [trade_tape.decode_tape(payload) for stream, _, _, payload in settled if stream == trade_tape.STREAM]
+def draw_commands(rng: random.Random, symbol: str, durable: Sequence[ObservedRecord]) -> list[Payload]:
+    """Draw commands for an instrument's partition, given its durable records. The matcher rejects some of them."""
+    tape = [trade_tape.decode_tape(payload) for stream, _, _, payload in durable if stream == trade_tape.STREAM]
     trades = [each for each in tape if isinstance(each, trade_tape.Trade)]
     trades = [each for each in trades if each.symbol == symbol] or trades
     phases = {each.symbol: each.phase for each in tape if isinstance(each, trade_tape.InstrumentStateChanged)}

@@ -84,14 +84,14 @@ def iterated_set(world: World) -> Iterator[Replacement]:
     yield Market, "live_orders", live_orders
 
 
-def unsettled_checkpoint(_: World) -> Iterator[Replacement]:
-    """Let a checkpoint refer to unsettled output."""
+def checkpoint_before_durable(_: World) -> Iterator[Replacement]:
+    """Let a checkpoint refer to output that is not yet durable."""
 
     async def without_waiting(self: Checkpointer, partition: str, least: End, ends: Mapping[Any, Any]) -> End:
         state = await self._clients[partition].state(partition, ())
         return max(state.end, least)
 
-    yield Checkpointer, "_settled_end", without_waiting
+    yield Checkpointer, "_durable_end", without_waiting
 
 
 def torn_tail_kept(_: World) -> Iterator[Replacement]:
@@ -126,13 +126,13 @@ def snapshot_after_cut(_: World) -> Iterator[Replacement]:
     yield DecoderDriver, "on_records", late
 
 
-def unsynced_settled(_: World) -> Iterator[Replacement]:
-    """Report records as settled before they are synced."""
+def durable_before_sync(_: World) -> Iterator[Replacement]:
+    """Report records as durable before they are synced."""
     original = Sequencer._seal
 
     def seal(self: Sequencer, appender: Any) -> None:
         original(self, appender)
-        asyncio.get_running_loop().call_soon(_settle, self, appender)
+        asyncio.get_running_loop().call_soon(_mark_durable, self, appender)
 
     yield Sequencer, "_seal", seal
 
@@ -142,12 +142,12 @@ def no_replica_comparison(_: World) -> Iterator[Replacement]:
     yield appender, "_compare", lambda *_: None
 
 
-def _settle(sequencer: Sequencer, settled: Any) -> None:
-    settled.levels = [settled.sequenced for _ in settled.levels]
+def _mark_durable(sequencer: Sequencer, appender: Any) -> None:
+    appender.levels = [appender.sequenced for _ in appender.levels]
     sequencer.subscriptions.serve_committed()
 
 
-def unsettled_market_data(_: World) -> Iterator[Replacement]:
+def undurable_market_data(_: World) -> Iterator[Replacement]:
     """Show subscribers market data of orders that can still be lost."""
     yield from read_live_edge("marketdata")
 
@@ -182,9 +182,9 @@ Mutation = Callable[[World], Iterator[Replacement]]
 MUTATIONS: Mapping[str, Mutation] = SESSION_MUTATIONS | CLEARING_MUTATIONS | {
     mutation.__name__: mutation
     for mutation in (
-        live_partitioner, no_republish, stale_epoch, wall_clock_in_matcher, iterated_set, unsettled_checkpoint,
-        torn_tail_kept, failed_sync_trusted, snapshot_after_cut, unsynced_settled, no_replica_comparison,
-        unsettled_market_data, crossing_orders_displayed, schedule_not_restored, public_bust_ignored,
+        live_partitioner, no_republish, stale_epoch, wall_clock_in_matcher, iterated_set, checkpoint_before_durable,
+        torn_tail_kept, failed_sync_trusted, snapshot_after_cut, durable_before_sync, no_replica_comparison,
+        undurable_market_data, crossing_orders_displayed, schedule_not_restored, public_bust_ignored,
     )
 }  # fmt: skip
 """All mutations, by name."""
@@ -199,7 +199,7 @@ EXPOSING_FAULTS = {
     "late_bust_not_converted": ("flip_bit",),
     "withdrawal_takes_budget": ("flip_bit",),
     "transfer_takes_budget": ("flip_bit",),
-    "unsettled_market_data": ("lose_tail",),
+    "undurable_market_data": ("lose_tail",),
     "live_partitioner": ("lose_tail",),
     "failed_sync_trusted": ("fail_sync", "crash"),
     "schedule_not_restored": ("kill_pair",),
@@ -208,7 +208,7 @@ EXPOSING_FAULTS = {
     "fenced_owner_reclaims": ("isolate", "cut"),
     "no_seq_num_jump": ("lose_tail", "kill"),
     "jump_without_poss_resend": ("lose_tail", "kill"),
-    "unsettled_logon": ("lose_tail", "cut", "kill"),
+    "logon_before_durable": ("lose_tail", "cut", "kill"),
     "no_journal_republish": ("lose_tail", "cut"),
     "logout_during_resend": ("lose_reports", "cut"),
     "gap_filled_report": ("lose_reports",),

@@ -1,6 +1,6 @@
-"""An observer process that reads every partition at the settled level, from position 0 after each restart.
+"""An observer process that reads every partition at the durable level, from position 0 after each restart.
 
-It asserts that a settled record never changes, whichever processes have failed in between.
+It asserts that a durable record never changes, whichever processes have failed in between.
 """
 
 from exchange.hosting.process_config import ProcessConfig
@@ -9,7 +9,7 @@ from exchange.records.positions import End, Position, StreamEnd
 from exchange.streams.api import ReadRun
 from tests.simulation.checkers.evidence import ObservedRecord
 
-Settled = dict[str, dict[int, ObservedRecord]]
+Durable = dict[str, dict[int, ObservedRecord]]
 
 
 class Observation:
@@ -23,25 +23,25 @@ class Observation:
         """Nothing to prepare."""
 
     def on_truncated(self, cut: Position) -> Position:
-        raise AssertionError(f"{self._partition}: settled records truncated at {cut}")
+        raise AssertionError(f"{self._partition}: durable records truncated at {cut}")
 
     def on_records(self, run: ReadRun) -> None:
         for offset, payload in enumerate(run.payloads):
             position = run.position + offset
             found = (run.stream, run.first + offset, run.sequencing_time, payload)
             observed = self._observed.setdefault(position, found)
-            assert observed == found, f"{self._partition} {position}: was settled as {observed}, is {found}"
+            assert observed == found, f"{self._partition} {position}: was durable as {observed}, is {found}"
 
     def on_level(self, end: End) -> None:
         """Ignore level updates."""
 
 
-async def observe(config: ProcessConfig, service: Service, settled: Settled) -> int:
+async def observe(config: ProcessConfig, service: Service, durable: Durable) -> int:
     """Read all partitions until the process is stopped."""
     clients = service.connect()
     for partition, client in clients.items():
         client.subscribe(
-            partition, Observation(partition, settled.setdefault(partition, {})), config.settle_level, Position(0)
+            partition, Observation(partition, durable.setdefault(partition, {})), config.settle_level, Position(0)
         )
     distinct = list(dict.fromkeys(clients.values()))
     for client in distinct:

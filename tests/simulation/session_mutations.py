@@ -32,12 +32,12 @@ def fencing_tokens_lost(_: World) -> Iterator[Replacement]:
         for stream in self.streams:
             stream.fencing_token = 0
 
-    def resume_from_end(self: OwnedWriter, number: int, end: StreamEnd, settled: StreamEnd) -> None:
+    def resume_from_end(self: OwnedWriter, number: int, end: StreamEnd, durable: StreamEnd) -> None:
         if not self.starts_at_end and end > self.next:
             payloads = [payload for _, _, run in self._retained for payload in run.payloads]
             self.restart(StreamPosition(end))
             self.stage(payloads, LogTimeNs(0))
-        opened(self, number, end, settled)
+        opened(self, number, end, durable)
 
     yield Appender, "__init__", init_without_tokens
     yield OwnedWriter, "opened", resume_from_end
@@ -121,13 +121,13 @@ def jump_without_poss_resend(_: World) -> Iterator[Replacement]:
     yield SessionAcquirer, "_recover_state", recover_state
 
 
-def unsettled_logon(_: World) -> Iterator[Replacement]:
-    """Answer a Logon before the journal is settled up to it."""
+def logon_before_durable(_: World) -> Iterator[Replacement]:
+    """Answer a Logon before the journal is durable up to it."""
 
     async def without_waiting(*_: Any) -> None:
         """Return immediately."""
 
-    yield OwnedWriter, "wait_settled", without_waiting
+    yield OwnedWriter, "wait_until_durable", without_waiting
 
 
 def reset_drops_unacked(_: World) -> Iterator[Replacement]:
@@ -159,10 +159,10 @@ def no_journal_republish(_: World) -> Iterator[Replacement]:
     """Make the journal writer continue from the surviving end in a new epoch, without republishing lost records."""
     original = OwnedWriter.opened
 
-    def opened(self: OwnedWriter, number: int, end: StreamEnd, settled: StreamEnd) -> None:
+    def opened(self: OwnedWriter, number: int, end: StreamEnd, durable: StreamEnd) -> None:
         if self.partition == SESSION and end < self.next and not self.starts_at_end:
             self.restart(StreamPosition(end))
-        original(self, number, end, settled)
+        original(self, number, end, durable)
 
     yield OwnedWriter, "opened", opened
 
@@ -200,7 +200,7 @@ SESSION_MUTATIONS: dict[str, Callable[[World], Iterator[Replacement]]] = {
     mutation.__name__: mutation
     for mutation in (
         fencing_tokens_lost, fenced_owner_reclaims, stale_session_state, reports_by_partition, no_seq_num_jump,
-        jump_without_poss_resend, no_journal_republish, unsettled_logon, reset_drops_unacked, sequenced_twice,
+        jump_without_poss_resend, no_journal_republish, logon_before_durable, reset_drops_unacked, sequenced_twice,
         gap_filled_report, partial_mass_cancel, partial_cancel_on_disconnect, logout_during_resend,
     )
 }  # fmt: skip

@@ -264,7 +264,7 @@ def _collect_evidence(venue: SimulatedVenue) -> Evidence:
     log = LogReader(load_log(log_directory(DATA), venue.log_disk()))
     return read_evidence(
         log,
-        settled=venue.settled,
+        durable=venue.durable,
         decoders=[(driver.partition, driver.status().position, driver.decoder) for driver in drivers],
         ledger_users=venue.ledger_users,
         view=ledger._view.state,

@@ -53,7 +53,7 @@ def send_orders(layout: str, count: int, spacing_ms: int) -> Times:
         for client in (*venue.clients, *venue.ledger_users):
             client.quiet = True
         venue.open()
-        venue.processes[OBSERVER].die()  # it reads everything once settled, and so has every block synced at once
+        venue.processes[OBSERVER].die()  # it reads everything once it is durable, and so has every block synced at once
         world.run(3 * SECOND + 5 * MILLISECOND)
         (member,) = (each for each in venue.members if each.name == "ACME-1")
         on_records = DecoderDriver.on_records

@@ -34,7 +34,7 @@ CI_MUTATIONS = (
 )
 """Each is detected within a few seeds. The others run in `make soak`."""
 IN_MEMORY_MUTATIONS = (
-    "maker_fee_for_buyer", "no_credit_check", "no_recall", "live_partitioner", "unsynced_settled",
+    "maker_fee_for_buyer", "no_credit_check", "no_recall", "live_partitioner", "durable_before_sync",
     "sequenced_twice",
 )  # fmt: skip
 """These also run in one process. Many others need a process that outlives the sequencer."""

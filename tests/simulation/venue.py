@@ -64,7 +64,7 @@ from tests.simulation.market_operator import (
 )
 from tests.simulation.members import Member
 from tests.simulation.network import Network
-from tests.simulation.observer import Settled, observe
+from tests.simulation.observer import Durable, observe
 from tests.simulation.results import Payer, ResultDesk
 from tests.simulation.subscriber import Subscriber
 from tests.simulation.world import MILLISECOND, SimulatedProcess, World, start
@@ -83,7 +83,7 @@ PLACEMENTS = (
 GATEWAYS = (1, 2)
 """Alternative numbers of gateways. The layouts `separate` and `parallel` always have two."""
 DURABILITIES = ((0, 1), (0, 1), (1, 1), (1, 2), (2, 2), (2, 3))
-"""Alternative pairs of (extra committers, settle level)."""
+"""Alternative pairs of (extra committers, `settle_level`)."""
 COLLUSION_PROBABILITY = 0.4
 """The share of runs in which two participants collude. In half of those, the operator only changes phases."""
 _FAR_FUTURE = 2**62
@@ -100,7 +100,7 @@ class SimulatedVenue:
         for machine in self.machines:
             machine.clock_error_ns = rng.randrange(-20, 21) * MILLISECOND
         self._placement = rng.choice(PLACEMENTS)
-        self.settled: Settled = {}
+        self.durable: Durable = {}
         committers, self.settle_level = rng.choice(DURABILITIES)
         self.subscriber = Subscriber()
         self._venue = simulated_venue(layout, committers, 2 if layout == SEPARATE else rng.choice(GATEWAYS))
@@ -212,7 +212,7 @@ class SimulatedVenue:
         """Queue operator commands that change phases and amend trades in one symbol partition."""
         symbol = symbol or self.world.rng.choice(self._weighted_symbols)
         partition = self.symbols[symbol]
-        commands = draw_commands(self.world.rng, symbol, [*self.settled.get(partition, {}).values()])
+        commands = draw_commands(self.world.rng, symbol, [*self.durable.get(partition, {}).values()])
         if commands := [each for each in commands if self.intervenes or not isinstance(each, AmendTrade)]:
             self.queue(partial(_send_commands, self._venue, partition, commands))
 
@@ -304,7 +304,7 @@ class SimulatedVenue:
         if self._is_ending or (name in self.processes and self.processes[name].alive):
             return
         process = self.processes[name] = self.machine(name).process(name)
-        body = partial(run_host, self._plan[name], partial(observe, settled=self.settled), self.subscriber.run)
+        body = partial(run_host, self._plan[name], partial(observe, durable=self.durable), self.subscriber.run)
         start(process, body, lambda task: self._on_exit(process, task))
 
     def _on_exit(self, process: SimulatedProcess, task: asyncio.Task[Any]) -> None:
@@ -340,7 +340,7 @@ class SimulatedVenue:
         return [driver for process in self.processes.values() if process.alive for driver in process.drivers]
 
     def is_caught_up(self) -> bool:
-        """Return whether all records are settled and all decoders, gateways and clients have read them."""
+        """Return whether all records are durable and all decoders, gateways and clients have read them."""
         sequencer = read_sequencer_status(self.processes[self.sequencer])
         gateways = [process.gateway for process in self.processes.values() if process.alive and process.gateway]
         if sequencer is None or len(gateways) < len(self.find("gateway")):

@@ -1,7 +1,7 @@
 """Writes the checkpoints of one decoder replica and loads them at start-up.
 
 A candidate cut is taken at an input boundary. A child process encodes the snapshot, which is published to the state
-partition. The checkpoint record goes to the command partition only when everything it references is settled
+partition. The checkpoint record goes to the command partition only when everything it references is durable
 (architecture, rule 6), so it never references data that a failure could lose. Only one checkpoint is in progress at a
 time; a cut that falls due meanwhile is skipped.
 
@@ -53,8 +53,8 @@ from exchange.telemetry.failure_streak import FailureStreak
 from exchange.telemetry.log import logger
 from exchange.telemetry.status import CheckpointStatus
 
-_MAX_UNSETTLED_BYTES = 512 * 1024
-"""Publishing waits when more snapshot bytes than this are unsettled, because orders share the disk."""
+_MAX_BYTES_NOT_DURABLE = 512 * 1024
+"""Publishing waits when more snapshot bytes than this are not yet durable, because orders share the disk."""
 _POLL_INTERVAL_S = 0.02
 _RETRY_S = 0.25
 _MAX_REUSE = 64
@@ -128,7 +128,7 @@ class Checkpointer:
         self._snapshots = clients[STATE].publication(STATE, snapshot_stream(kind, partition, tag), None, from_end=True)
         self._stored: dict[str, StoredPart] = {}
         self._partition_ends: dict[str, int] = {}
-        """A settled end of each output partition, which covers the output of `latest`."""
+        """A durable end of each output partition, which covers the output of `latest`."""
         self._started_at: MonotonicSeconds = 0.0
         self._task: asyncio.Task[None] | None = None
         self._abandoned = 0
@@ -157,7 +157,7 @@ class Checkpointer:
                 await self._resume_from_best(version, since, resume)
                 return
             except ConnectionError as error:
-                # A checkpoint references only settled records, so the next epoch has them too.
+                # A checkpoint references only durable records, so the next epoch has them too.
                 self._log.warning("checkpoint read failed, retrying", reason=reason_of(error))
                 # On JetStream, the streams stay open and a read fails at once, so nothing else would let the loop run.
                 await asyncio.sleep(_RETRY_S)
@@ -286,8 +286,8 @@ class Checkpointer:
         contents = contents_records(list(stored.values()))
         contents_position = self._snapshots.next
         self._snapshots.stage(contents)
-        await self._snapshots.wait_settled()
-        await self._wait_until_settled(cut)
+        await self._snapshots.wait_until_durable()
+        await self._wait_until_durable(cut)
         outputs = [
             OutputEnd(partition, stream, end, self._partition_ends[partition])
             for (partition, stream), end in islice(cut.emitted.items(), LISTED_OUTPUTS)
@@ -312,13 +312,13 @@ class Checkpointer:
         self._record_digest(cut.end, digest)
 
     async def _store(self, part: EncodedPart, reusable: Reusable) -> tuple[StoredPart, Compressed]:
-        """Publish what the stream lacks of a part. Wait if too many bytes are unsettled."""
+        """Publish what the stream lacks of a part. Wait if too many bytes are not yet durable."""
         if part.data is None:
             return reusable.stored[part.name], reusable.data[part.name]
         at, records = self._snapshots.next, split_into_records(part.name, part.data)
         self._snapshots.stage(records)
-        if self._snapshots.retained_bytes > _MAX_UNSETTLED_BYTES:
-            await self._snapshots.wait_settled()
+        if self._snapshots.retained_bytes > _MAX_BYTES_NOT_DURABLE:
+            await self._snapshots.wait_until_durable()
         if not part.is_changes:
             return StoredPart(part.name, part.digest, at, len(records)), Compressed(part.data)
         base = reusable.stored[part.name]
@@ -326,10 +326,10 @@ class Checkpointer:
         stored = StoredPart(part.name, part.digest, base.at, base.pieces, at, len(records), changes_bytes)
         return stored, Compressed(reusable.data[part.name].base, part.data)
 
-    async def _wait_until_settled(self, cut: Cut) -> None:
-        """Wait until the cut's input and outputs are settled, and note the ends of the output partitions."""
-        await self._settled_end(self._partition, cut.end, {})
-        # An output that has not grown since `latest` is settled, and a config change may have revoked access to it.
+    async def _wait_until_durable(self, cut: Cut) -> None:
+        """Wait until the cut's input and outputs are durable, and note the ends of the output partitions."""
+        await self._durable_end(self._partition, cut.end, {})
+        # An output that has not grown since `latest` is durable, and a config change may have revoked access to it.
         grown: dict[str, list[tuple[str, int]]] = {}
         for (partition, stream), end in cut.emitted.items():
             if end != self.latest.cut.emitted.get((partition, stream)):
@@ -337,16 +337,16 @@ class Checkpointer:
         for partition, ends in grown.items():
             for first in range(0, len(ends), _STREAMS_PER_REQUEST):
                 some = dict(ends[first : first + _STREAMS_PER_REQUEST])
-                self._partition_ends[partition] = await self._settled_end(partition, End(0), some)
+                self._partition_ends[partition] = await self._durable_end(partition, End(0), some)
 
-    async def _settled_end(self, partition: str, minimum: End, ends: Mapping[str, int]) -> End:
-        """Wait for a settled partition end that is at least `minimum` and covers all the stream `ends`. Return it."""
+    async def _durable_end(self, partition: str, minimum: End, ends: Mapping[str, int]) -> End:
+        """Wait for a durable partition end that is at least `minimum` and covers all the stream `ends`. Return it."""
         while True:
             # A checkpoint for many members makes dozens of requests, and one timeout must not discard its snapshot.
             state = await retry_until_connected(partial(self._clients[partition].state, partition, tuple(ends)))
-            reached = state.settled_stream_ends
-            if state.settled >= minimum and all(reached.get(name, 0) >= end for name, end in ends.items()):
-                return state.settled
+            reached = state.durable_stream_ends
+            if state.durable >= minimum and all(reached.get(name, 0) >= end for name, end in ends.items()):
+                return state.durable
             await asyncio.sleep(_POLL_INTERVAL_S)
 
     def _record_digest(self, end: int, digest: bytes) -> None:

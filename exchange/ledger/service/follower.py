@@ -1,4 +1,4 @@
-"""Follows the `transactions` stream at the live edge and at the settled level, and tracks the pipeline's indexes."""
+"""Follows the `transactions` stream at the live edge and at the durable level, and tracks the pipeline's indexes."""
 
 from collections import Counter
 from collections.abc import Callable, Sequence
@@ -73,7 +73,7 @@ class ComputeFollower:
 
 
 class CommitFollower:
-    """Handles the subscription to settled transactions. Calls `on_progress` after each delivery."""
+    """Handles the subscription to durable transactions. Calls `on_progress` after each delivery."""
 
     def __init__(self, view: LedgerView, pipeline: SubmissionPipeline, on_progress: Callable[[], None]) -> None:
         self._view = view
@@ -90,8 +90,8 @@ class CommitFollower:
         self.required_index = ends.get(TRANSACTIONS, 0)
 
     def on_truncated(self, cut: Position) -> Position:
-        """Fail the process, so that it restores again. Only a loss that the operator accepted cuts settled records."""
-        raise ReadGapError(f"{TRANSACTIONS}: settled records from position {cut} on were lost")
+        """Fail the process, so that it restores again. Only a loss that the operator accepted cuts durable records."""
+        raise ReadGapError(f"{TRANSACTIONS}: durable records from position {cut} on were lost")
 
     def on_records(self, run: ReadRun) -> None:
         """Append transactions to the view, and answer their requests."""

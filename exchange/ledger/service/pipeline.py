@@ -29,7 +29,7 @@ class WaitLevel(StrEnum):
     COMPUTED = "computed"
     """Executed, but not durable. After a machine crash, the id and the outcome may differ."""
     COMMITTED = "committed"
-    """Settled, and therefore final."""
+    """Durable, and therefore final."""
     READABLE = "readable"
     """Also visible to the queries of the same service."""
 
@@ -117,7 +117,7 @@ class SubmissionPipeline:
         self._awaiting_compute.clear()
 
     def on_committed(self, transactions: Sequence[Transaction]) -> None:
-        """Answer requests from settled transactions. Raises ReadGapError if an operation was left without one."""
+        """Answer requests from durable transactions. Raises ReadGapError if an operation was left without one."""
         if not self._batches:
             return
         for batch, transaction in self._match(transactions):

@@ -31,7 +31,7 @@ _MAX_CHARGE_NS = 20_000_000
 """The most that one read counts against `ledger_read_percent`. Any longer time is mostly spent in a queue."""
 
 ReadPayloads = Callable[[StreamPosition], Awaitable[list[bytes]]]
-"""Returns the payload at a settled position of `transactions`, and any number of those after it. Raises LogError."""
+"""Returns the payload at a durable position of `transactions`, and any number of those after it. Raises LogError."""
 
 PAGE_BYTES = 1024 * 1024
 PAGE_S = 2.0

@@ -39,7 +39,7 @@ from exchange.records.trading.rules import Rules
 from exchange.runtime.fair_queue import FairQueue
 from exchange.runtime.reasons import reason_of
 from exchange.runtime.times import SECOND_NS, MonotonicSeconds
-from exchange.streams.api import SEQUENCED, SETTLED, StreamClient, Subscription, retry_until_connected
+from exchange.streams.api import DURABLE, SEQUENCED, StreamClient, Subscription, retry_until_connected
 from exchange.telemetry.status import LedgerIndexes, LedgerStatus
 
 _SOLE_HOLDER = "the caller"
@@ -92,10 +92,10 @@ class LedgerService:
         first = await retry_until_connected(lambda: restore_view(self._view, self._clients))
         streams = (TRANSACTIONS,)
         state = await retry_until_connected(lambda: self._client.state(CLEARING, streams))
-        self._committed.initial_index = state.settled_stream_ends.get(TRANSACTIONS, 0)
+        self._committed.initial_index = state.durable_stream_ends.get(TRANSACTIONS, 0)
         self._client.subscribe(CLEARING, self._computed, SEQUENCED, None, streams, TRANSACTIONS.__eq__)
         self._subscription = self._client.subscribe(
-            CLEARING, self._committed, SETTLED, first, streams, TRANSACTIONS.__eq__
+            CLEARING, self._committed, DURABLE, first, streams, TRANSACTIONS.__eq__
         )
 
     async def drain(self) -> None:

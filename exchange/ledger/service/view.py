@@ -53,7 +53,7 @@ class LedgerView:
         return self._state.rules
 
     def append(self, first: int, payloads: Sequence[bytes], waiting_stream: str | None = None) -> list[Transaction]:
-        """Take settled records that begin at stream position `first`, and return their transactions.
+        """Take durable records that begin at stream position `first`, and return their transactions.
 
         `waiting_stream` is the operations stream of the submitters that wait for an answer. If all the transactions
         come from it and change only balances, they are put aside until `catch_up` or a read of `state`.

@@ -31,7 +31,7 @@ class OutputEnd(msgspec.Struct, array_like=True, frozen=True, gc=False):
 
 
 class Checkpoint(Payload, frozen=True, tag=Kind.CHECKPOINT.value):
-    """A settled cut with its snapshot: the decoder had applied `partition` up to `input_end` and written `outputs`.
+    """A durable cut with its snapshot: the decoder had applied `partition` up to `input_end` and written `outputs`.
 
     The snapshot's table of contents occupies `contents_pieces` records of the state stream, from `contents_position`.
     Its parts precede it, from `first_part_position`. `digest` is the SHA-256 of the parts' names and digests, so equal

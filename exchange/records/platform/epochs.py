@@ -41,7 +41,7 @@ class EpochBegan(Payload, frozen=True, tag=Kind.EPOCH_BEGAN.value):
 
 
 class LossAccepted(Payload, frozen=True, tag=Kind.LOSS_ACCEPTED.value):
-    """The operator's decision to continue although settled records may have been lost."""
+    """The operator's decision to continue although durable records may have been lost."""
 
     who: str
     why: str

@@ -1,6 +1,6 @@
 """Records of the session partition, which has one journal stream per FIX session, named by its CompID.
 
-The journal records the use of each outbound sequence number and how much inbound traffic is settled. That is enough for
+The journal records the use of each outbound sequence number and how much inbound traffic is durable. That is enough for
 any gateway to resume the session (architecture, sessions: journal).
 """
 
@@ -47,7 +47,7 @@ class SessionState(Payload, frozen=True, tag=Kind.SESSION_STATE.value):
 
     `partition_epoch`: the epoch of the session partition in which the sequence numbers were valid.
     `last_application`: the MsgSeqNum of the last outbound application message.
-    `settled_inbound_seq_num`: all inbound messages up to this MsgSeqNum are settled in their partitions.
+    `settled_inbound_seq_num`: all inbound messages up to this MsgSeqNum are durable in their partitions.
     `acked_seq_num`: the last outbound MsgSeqNum that the member has acknowledged.
     `read`: the first unread position of each user stream.
     `acked_read`: the value of `read` when `acked_seq_num` was sent.

@@ -43,12 +43,12 @@ from exchange.streams.limits import StreamLimits
 from exchange.telemetry.log import logger
 
 _LINGER_S = 2.0
-"""How long `close` waits for staged records to settle."""
+"""How long `close` waits for staged records to become durable."""
 _PROBE_TIMEOUT_S = 0.5
 _SAMPLE_TIMEOUT_S, _SAMPLE_SENDS = 3.0, 12
 """A direct get goes to a random server, which may have failed."""
 _DRAIN_TIMEOUT_S = 0.25
-"""How long an owner that has released a stream delays its answer while its last records settle."""
+"""How long an owner that has released a stream delays its answer while its last records become durable."""
 _SILENCE_GAP_S = 5.0
 """Unanswered probes that are further apart than this do not add up to one silence."""
 _HELD, _FREE = b"held", b"free"
@@ -78,7 +78,7 @@ class _Partition:
         return [stream for subscription in self.subscriptions for stream in subscription.followed]
 
     def list_written_streams(self) -> list[str]:
-        """Leave out the streams that are released and settled, or a gateway would follow every session it ever had."""
+        """Leave out the streams that are released and durable, or a gateway would follow every session it ever had."""
         publications = self.outbox.publications.values()
         return [it.name for it in publications if not it.lost and (it.retained_bytes or not it.is_released)]
 
@@ -170,7 +170,7 @@ class JetStreamClient:
         self._connection.start()
 
     async def close(self) -> None:
-        """Wait briefly for the staged records to settle, release all streams and disconnect."""
+        """Wait briefly for the staged records to become durable, release all streams and disconnect."""
         if self._connection.connected:
             with suppress(TimeoutError):
                 async with asyncio.timeout(_LINGER_S):

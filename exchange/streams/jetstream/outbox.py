@@ -56,15 +56,15 @@ class _Round(NamedTuple):
 
     ends: dict[JetStreamPublication, int]
 
-    def drop_settled(self) -> bool:
-        """Drop the publications whose messages have settled, and return whether there were any.
+    def drop_durable(self) -> bool:
+        """Drop the publications whose messages are durable, and return whether there were any.
 
         Each counts as progress, because resending the rest of a round to a slow server would make it slower still.
         """
-        settled = [publication for publication, end in self.ends.items() if publication.is_settled_below(end)]
-        for publication in settled:
+        durable = [publication for publication, end in self.ends.items() if publication.is_durable_below(end)]
+        for publication in durable:
             del self.ends[publication]
-        return bool(settled)
+        return bool(durable)
 
 
 class Outbox:
@@ -92,7 +92,7 @@ class Outbox:
 
     @property
     def reason(self) -> str:
-        """The reason that records do not settle, or ""."""
+        """The reason that records do not become durable, or ""."""
         is_overdue = self._rounds and time.monotonic() > self._progressed_at + _RESENDS_UNTIL_UNAVAILABLE * RESEND_S
         if self._resends < _RESENDS_UNTIL_UNAVAILABLE and not is_overdue:
             return ""
@@ -150,12 +150,12 @@ class Outbox:
                 publication.on_lost()
 
     def on_batch_end(self) -> None:
-        """Notify the writers of the records that have settled, and send what has waited for them."""
+        """Notify the writers of the records that have become durable, and send what has waited for them."""
         progressed, self._progressed = self._progressed, {}
         for publication in progressed:
             if publication.on_appended is not None and not publication.lost:
                 publication.on_appended()
-        while self._rounds and self._rounds[0].drop_settled():
+        while self._rounds and self._rounds[0].drop_durable():
             if not self._rounds[0].ends:
                 self._rounds.popleft()
             self._progressed_at, self._resends = time.monotonic(), 0

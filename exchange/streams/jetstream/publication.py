@@ -53,7 +53,7 @@ class Sender(Protocol):
 
 
 class JetStreamPublication(Publication):
-    """The JetStream engine's `Publication` and `ExclusivePublication`. `end`, `appended` and `settled` are equal.
+    """The JetStream engine's `Publication` and `ExclusivePublication`. `end`, `appended` and `durable` are equal.
 
     An untagged publication always owns its stream, and `fencing_token` is that of its claim.
     """
@@ -63,7 +63,7 @@ class JetStreamPublication(Publication):
         self.name = name
         self.tag = tag
         self.next = StreamPosition(0)
-        self.end = self.appended = self.settled = StreamEnd(0)
+        self.end = self.appended = self.durable = StreamEnd(0)
         self.retained_bytes = 0
         self.fencing_token = 0
         self.is_open = False
@@ -146,7 +146,7 @@ class JetStreamPublication(Publication):
 
     def advance(self, state: StreamFold, appended: Sequence[ReadRun]) -> None:
         """Discard the retained records that the stream now has. `appended` are the stream's newest records."""
-        self.end = self.appended = self.settled = end = state.end
+        self.end = self.appended = self.durable = end = state.end
         self.is_standby = state.lead_tag not in (None, self.tag)
         if self.is_standby:
             for run in appended:
@@ -187,7 +187,7 @@ class JetStreamPublication(Publication):
             size += run.size
         return Append(self.partition, self.name, StreamPosition(first), self.fencing_token, self.tag, runs)
 
-    def is_settled_below(self, end: int) -> bool:
+    def is_durable_below(self, end: int) -> bool:
         """Return whether no record below `end` is retained."""
         return not self._retained or self._retained[0].first >= end
 

@@ -44,7 +44,7 @@ class Writer(Protocol):
     """The connection that writes a stream, compared by identity."""
 
     def mark_progress(self, appender: "Appender", streams: "dict[Stream, None]") -> None:
-        """Note that the ends or settled ends of these streams have advanced."""
+        """Note that the ends or durable ends of these streams have advanced."""
 
     def notify_wanted(self, appender: "Appender", stream: "Stream") -> None:
         """Tell the owner that another process wants the stream, so that it can yield it if unused."""
@@ -66,7 +66,7 @@ class Stream:
     """A stream of a live partition. `writers` maps each replica tag (None if untagged) to its writer.
 
     `fencing_token` is the owner's, or 0 if the stream was never owned. The owner's claim is confirmed once everything
-    below `owned_from` is settled. An owner that has `yielded` may keep writing until the stream is claimed again.
+    below `owned_from` is durable. An owner that has `yielded` may keep writing until the stream is claimed again.
 
     `appended` and `absorbed` count records by replica tag, together with those of the stream's group (StreamCounts).
 
@@ -78,7 +78,7 @@ class Stream:
     name: str
     number: int
     end: StreamEnd
-    settled: StreamEnd
+    durable: StreamEnd
     fencing_token: int = 0
     owned_from: End = End(0)
     yielded: bool = False
@@ -121,7 +121,7 @@ _EVICTED = DeliveryBlock(b"", End(0), frozenset())
 class RecentBlocks:
     """An in-memory cache of a partition's latest blocks, for readers near the live edge.
 
-    Settled blocks are evicted above `limit` bytes. Unsettled blocks never are, because they may not be on disk yet.
+    Durable blocks are evicted above `limit` bytes. The others never are, because they may not be on disk yet.
     Blocks are indexed by partition position and by stream position (architecture, rule 14).
     """
 
@@ -152,11 +152,11 @@ class RecentBlocks:
                     firsts.append(run.first)
                     serials.append(serial)
 
-    def release(self, settled: End) -> None:
-        """Evict the oldest settled blocks while the cache is over its limit."""
+    def release(self, durable: End) -> None:
+        """Evict the oldest durable blocks while the cache is over its limit."""
         while self._size > self._limit and self._head + 1 < len(self._firsts):
             following = self._firsts[self._head + 1]
-            if following > settled:
+            if following > durable:
                 break
             self._size -= len(self._blocks[self._head].data)
             self._blocks[self._head] = _EVICTED
@@ -204,7 +204,7 @@ class Appender:
         self.number = table.number
         self.epoch: Epoch = table.epochs[-1][0]
         self.end = table.end
-        self.settled = table.end
+        self.durable = table.end
         self.levels = [table.end, table.end, *[End(0)] * (committers - 1)]
         """The end at each level: at SEQUENCED that of the last sealed block, and at k that synced by k committers."""
         self.recent = RecentBlocks(recent_bytes, table.end)
@@ -218,7 +218,7 @@ class Appender:
         ]
         self._by_name = {stream.name: stream for stream in self.streams}
         self.progressed: dict[Stream, None] = {}
-        """The streams whose end or settled end has advanced since their writers were last notified."""
+        """The streams whose end or durable end has advanced since their writers were last notified."""
         self.sequencing_time = table.sequencing_time
         self._runs: list[Run] = []
         self.open_size = 0
@@ -319,13 +319,13 @@ class Appender:
         for level, end in enumerate(sorted(others, reverse=True), COMMITTED_1 + 1):
             self.levels[level] = max(self.levels[level], min(own, end))
 
-    def settle(self, sealed: SealedBlock) -> None:
-        """Advance the settled ends of the partition and its streams past a block that has reached the settle level."""
-        self.settled = sealed.end
+    def mark_durable(self, sealed: SealedBlock) -> None:
+        """Advance the durable ends of the partition and its streams past a block that has reached `settle_level`."""
+        self.durable = sealed.end
         streams, progressed = self.streams, self.progressed
         for run in sealed.runs:
             stream = streams[run.stream]
-            stream.settled = StreamEnd(run.first + len(run.payloads))
+            stream.durable = StreamEnd(run.first + len(run.payloads))
             progressed[stream] = None
 
     def report_progress(self) -> None:
@@ -339,8 +339,8 @@ class Appender:
             writer.mark_progress(self, streams)
 
     def release_blocks(self) -> None:
-        """Evict settled blocks above the cache limit. Serve the readers first, or they would need the log."""
-        self.recent.release(self.settled)
+        """Evict durable blocks above the cache limit. Serve the readers first, or they would need the log."""
+        self.recent.release(self.durable)
         self.latest_blocks.clear()
 
 

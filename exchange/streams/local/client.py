@@ -2,8 +2,8 @@
 
 Every connection starts with GREETING and HELLO. Each reader then subscribes from its current position and learns
 whether it has read past the end of its epoch. Only then do writers open their streams, receive the surviving ends and
-republish unsettled records (architecture, rule 4). Records are batched, usually into one write per event loop
-iteration and one PUBLISH frame per partition.
+republish records that are not yet durable (architecture, rule 4). Records are batched, usually into one write per event
+loop iteration and one PUBLISH frame per partition.
 """
 
 import asyncio
@@ -318,8 +318,8 @@ class LocalClient(asyncio.Protocol):
         return _expect(await self._call(FrameType.STATE, partition, streams), replies.StateReply).state
 
     async def poll_ends(self, partition: str, streams: tuple[str, ...]) -> Mapping[str, StreamEnd]:
-        """Request the settled ends of some streams."""
-        return (await self.state(partition, streams)).settled_stream_ends
+        """Request the durable ends of some streams."""
+        return (await self.state(partition, streams)).durable_stream_ends
 
     async def _call(self, kind: FrameType, *fields: object) -> replies.Reply:
         if self._transport is None or not self._partitions:
@@ -570,7 +570,7 @@ class LocalClient(asyncio.Protocol):
         writer.fencing_token = opened.fencing_token
         self._writers[writer.partition, writer.name] = writer
         self._open_writers[self._partitions[writer.partition].number, opened.stream] = writer
-        writer.opened(opened.stream, opened.end, opened.settled)
+        writer.opened(opened.stream, opened.end, opened.durable)
         self.schedule_flush(writer, writer.retained_bytes)
         if writer.yielded or (outcome is not None and outcome.cancelled()):
             writer.release()
@@ -638,11 +638,11 @@ class LocalClient(asyncio.Protocol):
             self._loop.call_later(_REOPEN_S, self._open, writer)
             return
         opened = _expect(reply, replies.Opened)
-        if writer.starts_at_end and opened.settled < opened.end:
-            # The previous writer's unsettled records may still be lost, which would leave a gap before ours.
+        if writer.starts_at_end and opened.durable < opened.end:
+            # The previous writer's last records are not durable and may be lost, which would leave a gap before ours.
             self._loop.call_later(_REOPEN_S, self._open, writer)
             return
-        writer.opened(opened.stream, opened.end, opened.settled)
+        writer.opened(opened.stream, opened.end, opened.durable)
         self._open_writers[self._partitions[writer.partition].number, opened.stream] = writer
         self.schedule_flush(writer, writer.retained_bytes)
         self._wake_waiters()
@@ -683,10 +683,10 @@ class LocalClient(asyncio.Protocol):
 
     def _on_progress(self, body: bytes) -> None:
         progress = decode(body, type=replies.Progress)
-        for number, end, settled in progress.streams:
+        for number, end, durable in progress.streams:
             writer = self._open_writers.get((progress.partition, number))
             if writer is not None:
-                writer.update_ends(end, settled)
+                writer.update_ends(end, durable)
         self._wake_waiters()
 
     def _wake_waiters(self) -> None:

@@ -27,7 +27,7 @@ def claim(
 ) -> ClaimRejectReason | None:
     """Make `claimant` the stream's only writer. Return a reject reason, or None on success.
 
-    The claim is confirmed once `stream.owned_from` is settled. A claim with NEXT_TOKEN is rejected if another process
+    The claim is confirmed once `stream.owned_from` is durable. A claim with NEXT_TOKEN is rejected if another process
     holds the stream, or if the stream is unclaimed since the restart and its owner may still reconnect
     (`owner_may_reconnect`). A claim with a fencing token issued for a journal preempts the holder. Reclaiming with the
     current token appends nothing.
@@ -51,16 +51,16 @@ def claim(
 
 
 class PendingClaim(NamedTuple):
-    """A successful claim. `reply` must not be called before it is settled."""
+    """A successful claim. `reply` must not be called before it is durable."""
 
     appender: Appender
     stream: Stream
     reply: Callable[[], None]
 
     @property
-    def is_settled(self) -> bool:
-        """Whether the claim of the stream's current owner is settled."""
-        return self.appender.settled >= self.stream.owned_from
+    def is_durable(self) -> bool:
+        """Whether the claim of the stream's current owner is durable."""
+        return self.appender.durable >= self.stream.owned_from
 
 
 class ReconnectTracker:

@@ -13,8 +13,8 @@ from typing import Protocol
 from exchange.records.platform import venue_time
 from exchange.records.positions import Position, StreamEnd, StreamPosition
 from exchange.streams.api import (
+    DURABLE,
     NEXT_TOKEN,
-    SETTLED,
     ClaimRejectReason,
     HistoryRemovedError,
     LogError,
@@ -127,7 +127,7 @@ class PeerWriter:
         stream.writers[tag] = self
         self._register_writer(appender, _OpenStream(stream, tag))
         self._connection.send(
-            reply_frame(FrameType.OPENED, replies.Opened(request, stream.number, stream.end, stream.settled))
+            reply_frame(FrameType.OPENED, replies.Opened(request, stream.number, stream.end, stream.durable))
         )
 
     def _bind_for_writing(self, request: int, appender: Appender, stream_name: str) -> Stream:
@@ -154,7 +154,7 @@ class PeerWriter:
             self._connection.set_reading_paused(True)
 
     def own(self, body: bytes) -> None:
-        """Handle an ownership claim. It is confirmed once it is settled."""
+        """Handle an ownership claim. It is confirmed once it is durable."""
         request, name, stream_name, fencing_token, acknowledged, is_wanted, preempts = typed_fields(
             body, int, str, str, int, bool, bool, bool
         )
@@ -181,12 +181,12 @@ class PeerWriter:
         self._sequencer.add_claim(PendingClaim(appender, stream, reply))
 
     def _reply_to_claim(self, request: int, appender: Appender, stream: Stream, fencing_token: int) -> None:
-        """Reply to a settled claim. Only the current owner receives the stream's end."""
+        """Reply to a durable claim. Only the current owner receives the stream's end."""
         if stream.fencing_token > fencing_token:
             reason = f"{appender.name} {stream.name} has been claimed by another owner"
             self._connection.reject_request(RequestFailedError(request, ClaimRejectReason.FENCED, reason))
             return
-        opened = replies.Opened(request, stream.number, stream.end, stream.settled, fencing_token)
+        opened = replies.Opened(request, stream.number, stream.end, stream.durable, fencing_token)
         self._connection.send(reply_frame(FrameType.OPENED, opened))
 
     def notify_wanted(self, appender: Appender, stream: Stream) -> None:
@@ -265,10 +265,10 @@ class PeerWriter:
         self._progressed[appender] |= streams
 
     def take_progress(self) -> list[bytes]:
-        """Return frames with the ends and the settled ends of the streams that have advanced."""
+        """Return frames with the ends and the durable ends of the streams that have advanced."""
         frames = []
         for appender, streams in self._progressed.items():
-            rows = [(stream.number, stream.end, stream.settled) for stream in streams]
+            rows = [(stream.number, stream.end, stream.durable) for stream in streams]
             frames.append(reply_frame(FrameType.PROGRESS, replies.Progress(appender.number, rows)))
         self._progressed.clear()
         return frames
@@ -312,7 +312,7 @@ class PeerReader:
             raise ProtocolError(f"subscription {request} is above {_MAX_SUBSCRIPTION}")
         if request in numbers_in_use:
             raise ProtocolError(f"subscription {request} already exists")
-        if level == SETTLED:
+        if level == DURABLE:
             level = self._sequencer.settle_level
         if level >= len(appender.levels):
             raise ProtocolError(f"level {level} exceeds the number of committers")
@@ -444,8 +444,8 @@ class PeerReader:
             if access.may_see_ends(self._process, name, (stream.name,))
         ]
         ends = {stream.name: stream.end for stream in streams}
-        settled_ends = {stream.name: stream.settled for stream in streams}
-        state = PartitionState(appender.epoch, appender.sequenced, appender.settled, ends, settled_ends)
+        durable_ends = {stream.name: stream.durable for stream in streams}
+        state = PartitionState(appender.epoch, appender.sequenced, appender.durable, ends, durable_ends)
         self._connection.send(reply_frame(FrameType.STATE_REPLY, replies.StateReply(request, state)))
 
 

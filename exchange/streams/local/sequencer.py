@@ -2,7 +2,7 @@
 
 Each event loop iteration processes input from all peers, seals a few blocks, sends them to readers at the live edge and
 has them written and synced, inline or on the committer thread (decision 10). Once a group is on enough disks, its
-records are settled and delivered to readers at COMMITTED levels.
+records are durable and delivered to readers at COMMITTED levels.
 """
 
 import asyncio
@@ -119,8 +119,8 @@ class Sequencer:
         self.failed: str | None = None
         self.stopped: asyncio.Future[int] = self._loop.create_future()
         self._unsynced: deque[tuple[int, Appender, SealedBlock]] = deque()
-        self._unsettled: deque[tuple[int, Appender, SealedBlock]] = deque()
-        self._settled = self.log.end
+        self._blocks_not_durable: deque[tuple[int, Appender, SealedBlock]] = deque()
+        self._durable = self.log.end
         self._start: int | None = None
         self.begun: asyncio.Future[None] = self._loop.create_future()
         self.appenders: dict[str, Appender] = {}
@@ -201,7 +201,7 @@ class Sequencer:
     def _check_begun(self) -> None:
         """Complete `begun` once `settle_level` committers have synced the start-up records."""
         start = self._start
-        if start is None or self._settled < start:
+        if start is None or self._durable < start:
             return
         if 1 + sum(committer.end >= start for committer in self._committers) >= self.settle_level:
             self.begun.set_result(None)
@@ -212,9 +212,9 @@ class Sequencer:
         return LogState(tuple(self.log.reader.table.starts), self.log.end)
 
     @property
-    def settled(self) -> int:
-        """The log offset up to which every record is settled."""
-        return self._settled
+    def durable(self) -> int:
+        """The log offset up to which every record is durable."""
+        return self._durable
 
     @property
     def committed(self) -> int:
@@ -327,8 +327,8 @@ class Sequencer:
             self._awaited = True
         if not self._progress_due:
             self._schedule_progress()
-        if self.log.end - self._settled > self.limits.unsettled_tail_bytes and not self._full:
-            log.warning("publishers paused", limit="unsettled_tail_bytes", unsettled=self._unsettled_bytes)
+        if self.log.end - self._durable > self.limits.unsettled_tail_bytes and not self._full:
+            log.warning("publishers paused", limit="unsettled_tail_bytes", bytes_not_durable=self._bytes_not_durable)
             self._set_full(is_full=True)
 
     def mark_reconnected(self, process: str) -> None:
@@ -340,7 +340,7 @@ class Sequencer:
         return self._reconnects.is_waiting_for(self.access.writers(partition, stream) - {process}, self._loop.time())
 
     def add_claim(self, claim: PendingClaim) -> None:
-        """Queue a claim and reply once it is settled, which is immediately if it was already recorded."""
+        """Queue a claim and reply once it is durable, which is immediately if it was already recorded."""
         self._claims.append(claim)
         self._awaited = True
         self._reply_to_claims()
@@ -348,7 +348,7 @@ class Sequencer:
     def _reply_to_claims(self) -> None:
         claims, self._claims = self._claims, []
         for claim in claims:
-            if claim.is_settled:
+            if claim.is_durable:
                 claim.reply()
             else:
                 self._claims.append(claim)
@@ -363,7 +363,7 @@ class Sequencer:
         synced: dict[Appender, None] = {}
         while self._unsynced and self._unsynced[0][0] <= self.log.synced:
             _, appender, sealed = block = self._unsynced.popleft()
-            self._unsettled.append(block)
+            self._blocks_not_durable.append(block)
             appender.levels[COMMITTED_1] = sealed.end
             synced[appender] = None
         if not self._progress_due:  # the last update came before this sync ended, and writers wait for its result
@@ -376,11 +376,11 @@ class Sequencer:
         self._advance_levels([self.by_number[number] for number in partitions if number in self.by_number])
 
     def _advance_levels(self, synced: Iterable[Appender]) -> None:
-        """Settle and deliver what a committer's sync of these partitions allows."""
+        """Advance the durable ends after a committer's sync of these partitions, and deliver the records."""
         if self._committers:
             for appender in synced:
                 appender.raise_levels([committer.ends.get(appender.number, End(0)) for committer in self._committers])
-        self._settle()
+        self._advance_durable_end()
         if self._claims:
             self._reply_to_claims()
         if not self.begun.done():
@@ -388,26 +388,26 @@ class Sequencer:
         self.subscriptions.serve_committed()
         if not self._progress_due:
             self._schedule_progress()
-        if self._full and self._unsettled_bytes <= self.limits.unsettled_tail_bytes // 2:
-            log.info("publishers resumed", unsettled=self._unsettled_bytes)
+        if self._full and self._bytes_not_durable <= self.limits.unsettled_tail_bytes // 2:
+            log.info("publishers resumed", bytes_not_durable=self._bytes_not_durable)
             self._set_full(is_full=False)
 
-    def _settle(self) -> None:
-        """Settle blocks in log order, the order in which every committer writes them."""
-        while self._unsettled:
-            log_end, appender, sealed = self._unsettled[0]
+    def _advance_durable_end(self) -> None:
+        """Mark blocks as durable in log order, the order in which every committer writes them."""
+        while self._blocks_not_durable:
+            log_end, appender, sealed = self._blocks_not_durable[0]
             if sealed.end > appender.levels[self.settle_level]:
                 break
-            self._unsettled.popleft()
-            self._settled = log_end
-            appender.settle(sealed)
+            self._blocks_not_durable.popleft()
+            self._durable = log_end
+            appender.mark_durable(sealed)
 
     @property
-    def _unsettled_bytes(self) -> int:
-        return self.log.end - self._settled
+    def _bytes_not_durable(self) -> int:
+        return self.log.end - self._durable
 
     def _set_full(self, is_full: bool) -> None:
-        """Pause or resume the publishers, to keep the unsettled tail within its limit."""
+        """Pause or resume the publishers, to keep the bytes that are not yet durable within their limit."""
         self._full = is_full
         for peer in self.peers:
             peer.set_reading_paused(is_full)
@@ -441,7 +441,7 @@ class Sequencer:
     def _fail(self, error: OSError) -> None:
         """Stop appending after a log failure. Keep serving readers and status until disk space is available."""
         self.failed = _reason(error)
-        log.error("log failed, appending stopped", reason=self.failed, unsettled=self._unsettled_bytes)
+        log.error("log failed, appending stopped", reason=self.failed, bytes_not_durable=self._bytes_not_durable)
         for peer in self.peers:
             peer.set_reading_paused(True)
         self._exit_when_space_is_free()
@@ -514,7 +514,7 @@ class Sequencer:
             log=LogStatus(
                 segments=len(self.log.reader.segments),
                 bytes=self.log.end,
-                unsettled_bytes=self._unsettled_bytes,
+                unsettled_bytes=self._bytes_not_durable,
                 free_bytes=free_bytes,
                 free_bytes_low=disk_error is None and free_bytes < self.limits.log_free_bytes,
                 sync_us_p50=int(statistics.median(syncs)) // MICROSECOND_NS if syncs else 0,

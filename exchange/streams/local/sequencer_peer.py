@@ -320,7 +320,7 @@ class Peer(asyncio.Protocol):
             for each in self._subscriptions.values()
             if each.sent_position < each.appender.levels[SEQUENCED] and not each.is_resting
         ]
-        # Blocks come first: a replica does not publish output that it knows to be settled, so it would not be compared.
+        # Blocks come first: a replica does not publish output that it knows to be durable, so it would not be compared.
         for subscription in behind:
             # After a failed write, the last sequenced blocks are not in the log. Their reader would have to rewind.
             if subscription.level != SEQUENCED or self._sequencer.failed is None:

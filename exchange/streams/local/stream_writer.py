@@ -1,4 +1,4 @@
-"""The writer's side of a stream: retains published records until they are settled. Sans-I/O.
+"""The writer's side of a stream: retains published records until they are durable. Sans-I/O.
 
 In a new epoch it republishes from the surviving end (architecture, rule 4), so an appender failure loses nothing as
 long as the writers survive.
@@ -22,7 +22,7 @@ _RUN_RECORDS = 4096
 
 
 class LostRecordsError(AssertionError):
-    """A stream ends below the settled end reported to this writer: the log has lost settled records."""
+    """A stream ends below the durable end reported to this writer: the log has lost durable records."""
 
 
 class WriterConnection(Protocol):
@@ -56,6 +56,7 @@ class StreamWriter(Publication):
         "_retained",
         "_sole_writer",
         "_unsent",
+        "durable",
         "end",
         "is_open",
         "lost",
@@ -64,7 +65,6 @@ class StreamWriter(Publication):
         "number",
         "partition",
         "retained_bytes",
-        "settled",
         "tag",
     )
 
@@ -82,10 +82,10 @@ class StreamWriter(Publication):
         self.is_open = self.lost = False
         self.next = StreamPosition(0)
         self.end = StreamEnd(0)
-        self.settled = StreamEnd(0)
+        self.durable = StreamEnd(0)
         self.retained_bytes = 0
         self._retained: deque[tuple[int, int, Run]] = deque()
-        """Each unsettled run, after its end and its size."""
+        """Each run that is not yet durable, after its end and its size."""
         self._unsent: list[Run] = []
 
     @property
@@ -107,7 +107,7 @@ class StreamWriter(Publication):
         self.retained_bytes = 0
 
     def stage(self, payloads: Sequence[bytes], event_time: LogTimeNs | None = None) -> None:
-        """Stage the next records, unless the stream is lost. A batch below the settled end is not sent."""
+        """Stage the next records, unless the stream is lost. A batch below the durable end is not sent."""
         if self.lost or not payloads:
             return
         assert not self._from_end, "staged before the end was known"
@@ -120,7 +120,7 @@ class StreamWriter(Publication):
             self.stage(payloads[count // 2 :], event_time)
             return
         end = self.next = StreamPosition(first + count)
-        if end > self.settled:
+        if end > self.durable:
             run = Run(self.number or 0, first, event_time, [*payloads])
             self._retained.append((end, size, run))
             self._unsent.append(run)
@@ -138,14 +138,14 @@ class StreamWriter(Publication):
         unsent, self._unsent = self._unsent, []
         return unsent
 
-    def opened(self, number: int, end: StreamEnd, settled: StreamEnd) -> None:
+    def opened(self, number: int, end: StreamEnd, durable: StreamEnd) -> None:
         """Mark the stream open and queue all retained records from `end` for sending.
 
-        Raises LostRecordsError if `end` is below the settled end, and ForeignRecordsError if it is beyond the position
+        Raises LostRecordsError if `end` is below the durable end, and ForeignRecordsError if it is beyond the position
         of the stream's only writer.
         """
-        if end < self.settled:
-            raise LostRecordsError(f"{self.partition} {self.name} ends at {end}, below the settled end {self.settled}")
+        if end < self.durable:
+            raise LostRecordsError(f"{self.partition} {self.name} ends at {end}, below the durable end {self.durable}")
         if self._sole_writer and end > self.next:
             raise ForeignRecordsError(
                 f"{self.partition} {self.name} ends at {end}, beyond its only writer's position {self.next}"
@@ -158,24 +158,24 @@ class StreamWriter(Publication):
             self._from_end = False
             self._sole_writer = self.tag is None
             self.next = StreamPosition(end)
-        self.update_ends(end, settled)
+        self.update_ends(end, durable)
         self._unsent = [_republish(run, number, end) for run_end, _, run in self._retained if run_end > end]
 
     def closed(self) -> None:
         """Mark the stream closed after a disconnect. Staged records are kept for the next connection."""
         self.number, self.is_open = None, False
 
-    def update_ends(self, end: StreamEnd, settled: StreamEnd) -> None:
-        """Update the stream's ends and release the settled runs."""
+    def update_ends(self, end: StreamEnd, durable: StreamEnd) -> None:
+        """Update the stream's ends and release the durable runs."""
         self.end = end
-        self.settled = settled
+        self.durable = durable
         retained = self._retained
-        while retained and retained[0][0] <= settled:
+        while retained and retained[0][0] <= durable:
             self.retained_bytes -= retained.popleft()[1]
 
 
 class OwnedWriter(StreamWriter):
-    """The local engine's `ExclusivePublication`. Once it is lost, the new owner must recover unsettled records."""
+    """The local engine's `ExclusivePublication`. Once it is lost, the new owner must recover what is not durable."""
 
     __slots__ = (
         "acknowledged",
@@ -199,10 +199,10 @@ class OwnedWriter(StreamWriter):
         self.on_resumed: Callable[[ExclusivePublication], None] | None = None
         self.on_wanted: Callable[[], None] | None = None
 
-    def opened(self, number: int, end: StreamEnd, settled: StreamEnd) -> None:
+    def opened(self, number: int, end: StreamEnd, durable: StreamEnd) -> None:
         """Mark the stream open, or lost if an end beyond this writer's position shows that it had another owner."""
         try:
-            super().opened(number, end, settled)
+            super().opened(number, end, durable)
         except ForeignRecordsError:
             self.mark_lost()
         self.appended = end

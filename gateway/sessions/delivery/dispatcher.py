@@ -1,6 +1,6 @@
 """Delivers reports from a user partition to live FIX sessions.
 
-User partition records are derived from settled input, so they can be sent from the live edge. A new epoch restores them
+User partition records are derived from durable input, so they can be sent from the live edge. A new epoch restores them
 at the same stream positions, and those already sent are skipped (architecture, rule 3). Sent reports are therefore
 identified by (stream, stream position), never by partition position. Sessions with a backlog are served by
 gateway.sessions.delivery.report_delivery.

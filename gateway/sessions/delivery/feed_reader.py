@@ -55,7 +55,7 @@ class CommitLevels:
 
 
 class FeedReader:
-    """Reads for one session, whose `level` is None unless it is above the venue's settle level.
+    """Reads for one session, whose `level` is None unless it is above the venue's `settle_level`.
 
     `home` is the dispatcher of the session's own participant, and `dispatcher_of` returns that of any participant.
     """

@@ -47,7 +47,7 @@ class FixPort:
         self.hop = HopAcceptor(limits, rejected, partial(create_handler, HopLogonHandler), message_log)
 
     async def stop(self) -> None:
-        """Stop listening, log out all clients and wait for their requests to settle."""
+        """Stop listening, log out all clients and wait for their requests to become durable."""
         self.acceptor.stop_listening()
         self.hop.stop_listening()
         for session in self.registry.sessions.values():

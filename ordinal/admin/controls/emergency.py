@@ -53,8 +53,8 @@ _CONNECTING_S = 0.25
 """How long a command tries to connect before it also checks whether the venue is stopped."""
 _LISTING_S = 1.0
 """How long the reply to a kill switch, which is in effect by then, waits for the list of partitions."""
-_UNCONNECTED_S, _UNSETTLED_S = 1.0, 3.0
-"""When a command becomes pending in a partition that is not connected, and in one that has not settled it.
+_UNCONNECTED_S, _NOT_DURABLE_S = 1.0, 3.0
+"""When a command becomes pending in a partition that is not connected, and in one where it is not yet durable.
 
 It does not wait for its timeouts, because the venue may return before then, with orders that would get ahead of it.
 """
@@ -98,13 +98,13 @@ class _Delivery:
         self.is_name_checked = False
         self.may_be_repeat = False
         """Whether a sequencer may have taken the command from the pending ones first."""
-        self.is_settled: dict[str, Callable[[], bool]] = {}
+        self.is_durable: dict[str, Callable[[], bool]] = {}
 
     def list_unconnected(self) -> list[str]:
         return [name for name in self.partitions if self.peers[name].client(name).epoch(name) is None]
 
-    def list_unsettled(self) -> list[str]:
-        return [name for name in self.partitions if name not in self.is_settled or not self.is_settled[name]()]
+    def list_not_durable(self) -> list[str]:
+        return [name for name in self.partitions if name not in self.is_durable or not self.is_durable[name]()]
 
 
 async def run_emergency_command(
@@ -144,9 +144,9 @@ async def _deliver_or_keep(delivering: asyncio.Future[str], delivery: _Delivery,
         await asyncio.wait((delivering,), timeout=_UNCONNECTED_S)
         if not delivering.done():
             await keep(delivery.list_unconnected())
-            await asyncio.wait((delivering,), timeout=_UNSETTLED_S - _UNCONNECTED_S)
+            await asyncio.wait((delivering,), timeout=_NOT_DURABLE_S - _UNCONNECTED_S)
         if not delivering.done():
-            await keep(delivery.list_unsettled())
+            await keep(delivery.list_not_durable())
         summary = await delivering
     except (UnknownNameError, RejectedError) as error:
         if not keeper.has_kept:
@@ -154,9 +154,9 @@ async def _deliver_or_keep(delivering: asyncio.Future[str], delivery: _Delivery,
         note = f"the command was pending meanwhile, and may have taken effect that way; see {format_command('status')}"
         raise type(error)([*error.lines, note, *await keeper.discard()]) from error
     except (CheckFailedError, UnreachableError) as error:
-        if not (unsettled := delivery.list_unsettled()):
+        if not (not_durable := delivery.list_not_durable()):
             raise type(error)([*error.lines, *await keeper.discard()]) from error
-        await keep(unsettled)
+        await keep(not_durable)
         raise type(error)([*error.lines, *await keeper.explain(delivery.is_name_checked)]) from error
     finally:
         delivering.cancel()
@@ -247,7 +247,7 @@ async def _send(delivery: _Delivery, partition: str, payload: bytes) -> _Outcome
         with peer.convert_errors(partition):
             stream = await peer.open(partition, _STREAM, _SPARE_STREAMS)
             position = peer.end(partition, stream)
-            delivery.is_settled[partition] = lambda: peer.settled_end(partition, stream) > position
+            delivery.is_durable[partition] = lambda: peer.durable_end(partition, stream) > position
             return await peer.publish(partition, stream, [payload], await_matcher=True, repeatable=True)
     except CommandError as error:
         return error

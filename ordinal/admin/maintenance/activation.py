@@ -158,24 +158,24 @@ async def _build_activation(queries: LogQueries, pair: ReplicaPair, who: str, wh
     Raises CheckFailedError if that version does not reproduce the output published since the last checkpoint.
     """
     venue = queries.deployment.venue
-    await _wait_until_settled(venue, queries.deployment.data_dir)
+    await _wait_until_durable(venue, queries.deployment.data_dir)
     position = await queries.run(FindTakeover(*pair, pair.installed_version(venue)))
     return DecoderActivated(*pair, position, pair.installed_version(venue), SOURCE_DIGEST, who, why)
 
 
-async def _wait_until_settled(venue: Venue, data_dir: Path) -> None:
-    """Wait until everything sequenced so far is settled, including the final output of replicas that have exited."""
+async def _wait_until_durable(venue: Venue, data_dir: Path) -> None:
+    """Wait until everything sequenced so far is durable, including the final output of replicas that have exited."""
     if venue.jetstream is not None:
-        return  # JetStream sequences and settles a record in one step
+        return  # on JetStream, a record is durable as soon as it is sequenced
     sequenced: dict[str, End] = {}
     async for _ in repeat_until_timeout():
         status = await fetch_partitions(venue, data_dir)
         if status is not None:
             sequenced = sequenced or _ends(venue, status, SEQUENCED)
-            settled = _ends(venue, status, venue.settle_level)
-            if all(settled[name] >= end for name, end in sequenced.items()):
+            durable = _ends(venue, status, venue.settle_level)
+            if all(durable[name] >= end for name, end in sequenced.items()):
                 return
-    raise CheckFailedError(f"{data_dir}: the log is still not settled after {TIMEOUT_S:g} s; nothing was activated")
+    raise CheckFailedError(f"{data_dir}: the log is still not durable after {TIMEOUT_S:g} s; nothing was activated")
 
 
 def _ends(venue: Venue, status: Sequence[PartitionStatus], level: int) -> dict[str, End]:

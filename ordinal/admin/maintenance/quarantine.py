@@ -27,10 +27,10 @@ from ordinal.admin.controls.budgets import list_affected, suspend_budgets
 from ordinal.admin.maintenance.replicas import fetch_replica_status, poll_replica_status
 from ordinal.admin.operator_peer import TIMEOUT_S, OperatorPeer, repeat_until_timeout
 from ordinal.admin.queries.log_queries import LogQueries
-from ordinal.admin.queries.replays import FindPublishedEnd, ReadSettledRecord
+from ordinal.admin.queries.replays import FindPublishedEnd, ReadDurableRecord
 from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError, UnreachableError, UsageError
-from ordinal.history.venue_log import explain_silence, fetch_settled_ends
+from ordinal.history.venue_log import explain_silence, fetch_durable_ends
 
 
 class QuarantineTarget(NamedTuple):
@@ -126,17 +126,17 @@ async def quarantine(
 
 
 async def _record_at(venue: Venue, data_dir: Path, queries: LogQueries, target: QuarantineTarget) -> Record:
-    """Read the target record. It must be settled, or a new epoch could assign its position to another record."""
+    """Read the target record. It must be durable, or a new epoch could assign its position to another record."""
     read = dict.fromkeys(partition for _, partition in venue.decoder_pairs)
     if target.partition not in read:
         raise UsageError(f"{target.partition} has no decoders; allowed: {', '.join(read)}")
     kinds = [kind for kind, partition in venue.decoder_pairs if partition == target.partition]
     if target.kind not in kinds:
         raise UsageError(f"--decoder: {target.partition} has no {target.kind}; allowed: {', '.join(kinds)}")
-    settled = await fetch_settled_ends(venue, data_dir)
-    if settled is None:
+    durable = await fetch_durable_ends(venue, data_dir)
+    if durable is None:
         raise UnreachableError(f"{await explain_silence(venue, data_dir)}; nothing was published")
-    record = await queries.run(ReadSettledRecord(target.partition, target.position, settled))
+    record = await queries.run(ReadDurableRecord(target.partition, target.position, durable))
     if not venue.decoders[target.kind].factory(target.partition).reads(record.stream):
         raise _usage_error(target, f"belongs to {record.stream}, which no {target.kind} reads")
     return record
@@ -156,7 +156,7 @@ async def _check_replicas_paused(venue: Venue, client: StatusClient, target: Qua
         if replica.status.position != target.position or not replica.status.stopped:
             state = "is paused" if replica.status.stopped else "is running"
             raise _usage_error(target, f"{role} {state} at position {replica.status.position}")
-        # It must not try the record again before the decision has settled, or the replicas could differ.
+        # It must not try the record again before the decision is durable, or the replicas could differ.
         if (replica.status.interrupted_ns or 0) > INTERRUPTION_S * SECOND_NS * 3 // 4:
             raise UsageError(f"{target}: {role} is about to try it again; repeat the command in half a minute")
     return list(running)

@@ -24,7 +24,7 @@ async def carry_instruments(
     target: str,
     has_cl_ord_ids: bool,
 ) -> None:
-    """Publish to `target` what the partitions `sources` remember of some instruments, and wait until it is settled.
+    """Publish to `target` what the partitions `sources` remember of some instruments, and wait until it is durable.
 
     Call this after an instrument is delisted and before it is listed in `target`, which must have all participants.
     Repeating it is harmless. Raises UnreachableError or CheckFailedError if a partition does not respond.

@@ -180,7 +180,7 @@ class VenueWriter:
             plan.changes += (Change(f"instrument[{it.instrument.symbol}]", "halted after a data loss") for it in new)
 
     async def commit(self, peer: OperatorPeer, records: Sequence[RefdataRecord]) -> None:
-        """Record a plan, and wait until it is settled. Raises CheckFailedError if the outcome is unknown."""
+        """Record a plan, and wait until it is durable. Raises CheckFailedError if the outcome is unknown."""
         if records:
             payloads = [*map(encode, records), encode(PlanCommitted(len(records)))]
             await peer.publish(COMMAND, plans.STREAM, payloads, repeatable=True)
@@ -202,7 +202,7 @@ class VenueWriter:
         return True
 
     async def reconcile(self, peer: OperatorPeer) -> Published:
-        """Publish what each partition lacks, and wait until it is settled. Repeat this after any failure."""
+        """Publish what each partition lacks, and wait until it is durable. Repeat this after any failure."""
         published = Published()
         if self._venue.has_ledger:
             find_for_ledger = partial(find_missing_ledger_records, self.log.state)

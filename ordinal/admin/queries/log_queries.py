@@ -9,7 +9,7 @@ from exchange.hosting.process_config import ProcessConfig
 from exchange.runtime.times import MonotonicSeconds
 from exchange.streams.api import LogError
 from ordinal.admin.operator_peer import repeat_until_timeout
-from ordinal.admin.queries.replays import NotSettledError
+from ordinal.admin.queries.replays import NotDurableError
 from ordinal.api.errors import ApiError
 from ordinal.api.time_limits import QUERY_TIMEOUT_S
 from ordinal.config.deployment import Deployment, deployment_path, load_deployment
@@ -49,7 +49,7 @@ class LogQueries:
         async for _ in repeat_until_timeout():
             try:
                 return await self._run_once(query)
-            except NotSettledError as error:
+            except NotDurableError as error:
                 lines = error.lines
         raise UnreachableError(lines)
 

@@ -59,7 +59,7 @@ BalancesByAccount = dict[str, dict[str, Balance]]
 """By account, and then by asset."""
 
 
-class NotSettledError(UnreachableError):
+class NotDurableError(UnreachableError):
     """The stored log does not have all the records that a query needs yet."""
 
 
@@ -68,7 +68,7 @@ def _replay_matchers(deployment: Deployment, ends: dict[str, End]) -> Iterator[t
     log = read_log(deployment.observer)
     for partition, end in ends.items():
         if log.partitions[partition].end < end:
-            raise NotSettledError(f"{partition}: not settled in time; nothing was published")
+            raise NotDurableError(f"{partition}: not durable in time; nothing was published")
     for partition, end in ends.items():
         yield partition, replay_decoder(log, partial(Matcher, partition), partition, end)
 
@@ -299,18 +299,18 @@ def _replay_ledger(deployment: Deployment) -> LedgerQueries:
 # --- repairs
 
 
-class ReadSettledRecord(Struct, frozen=True):
-    """Reads one record. `settled` has the ends that the venue has reported."""
+class ReadDurableRecord(Struct, frozen=True):
+    """Reads one record. `durable` has the ends that the venue has reported."""
 
     partition: str
     position: int
-    settled: dict[str, End]
+    durable: dict[str, End]
 
     def run(self, deployment: Deployment) -> Record:
-        """Return the record. Raise UsageError if it is not settled."""
-        log, settled = read_log_with_ends(deployment.observer, self.settled)
-        if self.position >= (end := settled[self.partition]):
-            raise UsageError(f"{self.partition} position {self.position}: is not settled; allowed: below {end}")
+        """Return the record. Raise UsageError if it is not durable."""
+        log, durable = read_log_with_ends(deployment.observer, self.durable)
+        if self.position >= (end := durable[self.partition]):
+            raise UsageError(f"{self.partition} position {self.position}: is not durable; allowed: below {end}")
         return next(log.records(self.partition, Position(self.position)))
 
 

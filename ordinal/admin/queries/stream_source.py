@@ -1,4 +1,4 @@
-"""Gets records and settled ends for the consumers of the operator API, at little cost to the process's orders.
+"""Gets records and durable ends for the consumers of the operator API, at little cost to the process's orders.
 
 One child process reads and formats all pages, so the event loop only passes bytes on (decision 176). The readers that
 wait for new records share one poll of their partition. The child and the connection to the engine exist only while

@@ -1,6 +1,6 @@
 """The operator's list of trades with both participants. Docstrings appear in the OpenAPI document.
 
-It reads the stream that the clearing partitioner writes for the ledger. That has only settled trades, and the same
+It reads the stream that the clearing partitioner writes for the ledger. That has only durable trades, and the same
 positions after any crash, so a position serves as the cursor. After a data loss the positions are used again, so the
 cursor is then the position plus the loss's `next_id`, which is above every earlier cursor (decision 85).
 """

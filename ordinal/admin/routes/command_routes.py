@@ -1,6 +1,6 @@
 """The routes of the operator API that command the market or repair the venue.
 
-A command completes once it is settled and its recipient has confirmed it: a matcher on the trade tape, a gateway in its
+A command completes once it is durable and its recipient has confirmed it: a matcher on the trade tape, a gateway in its
 status. Docstrings appear in the OpenAPI document.
 """
 
@@ -356,7 +356,7 @@ async def accept_damage(context: Context, parameters: Request, body: AcceptDamag
     async with context.connect() as peer:
         await peer.open(COMMAND, epochs.DAMAGE_STREAM)
         confirmation = await peer.publish(COMMAND, epochs.DAMAGE_STREAM, payloads)
-    segment.accept()  # only once the decision is settled
+    segment.accept()  # only once the decision is durable
     size = sum(lost.end - lost.offset for lost in ranges)
     return Result(f"loss of {size} bytes in {name} accepted: {confirmation.location}")
 

@@ -32,7 +32,7 @@ from ordinal.api.admin_messages import (
 from ordinal.api.errors import ApiError
 from ordinal.api.schemas import Request
 from ordinal.config.venue import Venue
-from ordinal.history.pages import OutlineQuery, Page, PageQuery, SettledEnd
+from ordinal.history.pages import DurableEnd, OutlineQuery, Page, PageQuery
 from ordinal.http.routes import Route
 
 _NEWS_ROLES = ("market_operator", "administrator")
@@ -65,9 +65,9 @@ async def list_streams(context: Context, parameters: Request) -> Streams:
     partitions, projections, since = [], [], time.monotonic()
     for name in _list_served(context.venue):
         state = await context.streams.fetch_state(name)
-        outline = await context.streams.read_outline(context.who, OutlineQuery(_settle(name, state)), since)
+        outline = await context.streams.read_outline(context.who, OutlineQuery(_get_durable_end(name, state)), since)
         lost = [LostRange(*lost_range) for lost_range in outline.lost_ranges]
-        partitions.append(PartitionEntry(name, state.settled, outline.streams, lost))
+        partitions.append(PartitionEntry(name, state.durable, outline.streams, lost))
     for name, entry in context.venue.projections.items():
         stream = projection_stream(entry.partition, name)
         problem = await _explain_end(context, entry.into, stream) or _explain_stall(context, entry.into, stream)
@@ -85,7 +85,7 @@ async def list_streams(context: Context, parameters: Request) -> Streams:
 
 
 async def read_records(context: Context, parameters: _RecordsQuery) -> RecordPage:
-    """Return settled records from a position on, as `ordinal tail --json` prints them.
+    """Return durable records from a position on, as `ordinal tail --json` prints them.
 
     A position whose records were removed or lost gets 410. At the end of a stream, so does a projection that has ended,
     and a stream whose decoder is down gets 503.
@@ -99,27 +99,27 @@ async def read_records(context: Context, parameters: _RecordsQuery) -> RecordPag
     had_ended = bool(await _explain_end(context, partition, stream))
     page = await _read_page(context, parameters, state, deadline)
     while not page.count and page.next < parameters.to and time.monotonic() < deadline:
-        if page.next >= state.settled:
+        if page.next >= state.durable:
             state = await _wait_for_records(context, parameters, state, deadline)
         page = await _read_page(
             context, replace(parameters, first=page.next, last_time=page.last_time or 0), state, deadline
         )
-    if not page.count and state.settled <= page.next < parameters.to:
+    if not page.count and state.durable <= page.next < parameters.to:
         if had_ended and (reason := await _explain_end(context, partition, stream)):
             raise ApiError("projection_ended", reason)
         if reason := _explain_stall(context, partition, stream):
             raise ApiError("not_ready", reason)
     items = cast("list[Any]", page.records)  # already JSON
     records, lines = ([], items) if parameters.as_text else (items, [])
-    return RecordPage(records, page.next, state.settled, page.last_time, lines)
+    return RecordPage(records, page.next, state.durable, page.last_time, lines)
 
 
 def _list_served(venue: Venue) -> list[str]:
     return list(filter(has_consumers, venue.partitions))
 
 
-def _settle(partition: str, state: PartitionState) -> SettledEnd:
-    return SettledEnd(partition, state.epoch, state.settled)
+def _get_durable_end(partition: str, state: PartitionState) -> DurableEnd:
+    return DurableEnd(partition, state.epoch, state.durable)
 
 
 async def _check_request(context: Context, parameters: _RecordsQuery, state: PartitionState) -> None:
@@ -155,7 +155,7 @@ async def _read_page(
 ) -> Page:
     token = context.authorize()
     query = PageQuery(
-        settled=_settle(parameters.partition, state),
+        durable=_get_durable_end(parameters.partition, state),
         stream=parameters.stream or None,
         first=parameters.first,
         end=parameters.to,
@@ -173,10 +173,10 @@ async def _read_page(
 async def _wait_for_records(
     context: Context, parameters: _RecordsQuery, before: PartitionState, deadline: MonotonicSeconds
 ) -> PartitionState:
-    """Return the partition's state once a selected record has been settled, or at the deadline."""
+    """Return the partition's state once a selected record has become durable, or at the deadline."""
 
     def find_end(state: PartitionState) -> int:
-        return state.settled_stream_ends.get(parameters.stream, 0) if parameters.stream else state.settled
+        return state.durable_stream_ends.get(parameters.stream, 0) if parameters.stream else state.durable
 
     while True:
         state = await context.streams.await_poll(parameters.partition, parameters.streams)

@@ -1,6 +1,6 @@
 """Audits a running venue continuously, starting from the latest checkpoints.
 
-Like `ordinal audit`, it reads the stored history, and it takes the settled ends from the sequencers' status. Its
+Like `ordinal audit`, it reads the stored history, and it takes the durable ends from the sequencers' status. Its
 only cost to the order path is reading from the same disk.
 """
 
@@ -43,18 +43,18 @@ from ordinal.history.venue_log import (
 INTERVAL_S = 0.5
 
 
-class SettledEnds(NamedTuple):
-    """The settled end and the epoch of every partition."""
+class DurableEnds(NamedTuple):
+    """The durable end and the epoch of every partition."""
 
     ends: Mapping[str, End]
     input_ends: Mapping[str, End]
-    """Later settled ends, which include the cause of every record below `ends`."""
+    """Later durable ends, which include the cause of every record below `ends`."""
     epochs: Mapping[str, int]
 
 
-def merge_settled_ends(
+def merge_durable_ends(
     first: Sequence[PartitionStatus], second: Sequence[PartitionStatus], settle_level: int
-) -> SettledEnds:
+) -> DurableEnds:
     """Combine two consecutive polls of the sequencers into consistent ends.
 
     Sequencers respond at different times, and the cause of a report may be on another sequencer. Comparing output up
@@ -62,7 +62,7 @@ def merge_settled_ends(
     """
     level = level_name(settle_level)
     earlier, later = ({entry.name: End(entry.levels[level]) for entry in status} for status in (first, second))
-    return SettledEnds(earlier, later, {entry.name: entry.epoch for entry in second})
+    return DurableEnds(earlier, later, {entry.name: entry.epoch for entry in second})
 
 
 class ContinuousAudit:
@@ -86,7 +86,7 @@ class ContinuousAudit:
         self._decoders = decoders
         self._partitions = partitions
         self._history: History | None = None
-        self.settled = SettledEnds({}, {}, {})
+        self.durable = DurableEnds({}, {}, {})
         self.audits: dict[str, PartitionAudit] = {}
         self.differences: dict[str, DifferenceError] = {}
         self.violations: dict[str, Violation] = {}
@@ -96,16 +96,16 @@ class ContinuousAudit:
         """The number of decoder decisions known at the last comparison."""
         self._only_active = only_active
 
-    def advance(self, settled: SettledEnds, progress: Progress) -> None:
-        """Compare all records up to the settled ends. This call blocks.
+    def advance(self, durable: DurableEnds, progress: Progress) -> None:
+        """Compare all records up to the durable ends. This call blocks.
 
         Raises LogError if the log is damaged. `progress` may raise an exception to abort.
         """
-        log = self._refresh_log(settled)
-        self.settled = settled
+        log = self._refresh_log(durable)
+        self.durable = durable
         self._apply_decisions(log)
-        # An indexer may see an effect before its cause. A history of only settled records is newer than its status.
-        input_ends = log_ends(log) if self._engine.stores_only_settled else settled.input_ends
+        # An indexer may see an effect before its cause. A history of only durable records is newer than its status.
+        input_ends = log_ends(log) if self._engine.stores_only_durable else durable.input_ends
         for partition in self._audited:
             if partition in self.differences or partition in self.stopped or partition not in log.partitions:
                 continue
@@ -116,7 +116,7 @@ class ContinuousAudit:
             try:
                 if self._only_active:
                     self.audits[partition].check_active()
-                self.audits[partition].advance(log, settled.ends[partition], input_ends, progress)
+                self.audits[partition].advance(log, durable.ends[partition], input_ends, progress)
             except DifferenceError as difference:
                 self.differences[partition] = difference
             except NotComparableError as error:
@@ -139,9 +139,9 @@ class ContinuousAudit:
             self.audits.clear()
             self.stopped.clear()
 
-    def _refresh_log(self, settled: SettledEnds) -> History:
-        """Extend the history. Reopen it after an epoch change, which may have truncated unsettled records."""
-        if self._history is not None and settled.epochs == self.settled.epochs:
+    def _refresh_log(self, durable: DurableEnds) -> History:
+        """Extend the history. Reopen it after an epoch change, which may have truncated records not yet durable."""
+        if self._history is not None and durable.epochs == self.durable.epochs:
             self._history.refresh()
         else:
             self._history = self._engine.open_history()
@@ -177,7 +177,7 @@ def follow_audit(
         while True:
             status = uvloop.run(_poll_twice(venue, data_dir))
             if status is not None:
-                audit.advance(merge_settled_ends(*status, venue.settle_level), progress)
+                audit.advance(merge_durable_ends(*status, venue.settle_level), progress)
                 last_response = time.monotonic()
             elif time.monotonic() - last_response > select_engine(config).failover_s:
                 raise UnreachableError(f"{uvloop.run(explain_silence(venue, data_dir))}, so there is nothing to follow")

@@ -20,7 +20,7 @@ from exchange.streams.api import History, LogError
 from ordinal.config.venue import Venue
 from ordinal.errors import CheckFailedError, UnreachableError, UsageError
 from ordinal.history.audit.workers import Progress, Task
-from ordinal.history.venue_log import fetch_settled_ends, observer_config, read_log
+from ordinal.history.venue_log import fetch_durable_ends, observer_config, read_log
 
 _RECORD_START = struct.Struct("<32sQQ")
 """The previous digest, the position and the stream position."""
@@ -100,7 +100,7 @@ def load_digests(file: Path | None) -> list[Digest]:
 
 
 class DigestPlan:
-    """Verifies the published digests of one partition or all, and computes each partition's digest at its settled end.
+    """Verifies the published digests of one partition or all, and computes each partition's digest at its durable end.
 
     It loads `log`, whose present ends include every record that its digests cover. It raises UsageError if the request
     does not fit together, and as `read_log` does. It raises CheckFailedError if the published digests omit a partition,
@@ -113,14 +113,14 @@ class DigestPlan:
         self._no_digest = []
         observer = observer_config(venue, data_dir)
         try:
-            is_settled = select_engine(observer).stores_only_settled
-            settled = None if is_settled else uvloop.run(fetch_settled_ends(venue, data_dir))
+            is_durable = select_engine(observer).stores_only_durable
+            durable = None if is_durable else uvloop.run(fetch_durable_ends(venue, data_dir))
         except UnreachableError as error:
-            self._no_digest.append(f"the settled ends are unknown: {error}")
-            settled = {}
+            self._no_digest.append(f"the durable ends are unknown: {error}")
+            durable = {}
         self.log = log = read_log(observer)
-        if settled is None:
-            settled = {name: stored.end for name, stored in log.partitions.items()}
+        if durable is None:
+            durable = {name: stored.end for name, stored in log.partitions.items()}
         named = [digest.partition for digest in (*request.published, *request.trusted)]
         partitions = [name for name in dict.fromkeys([*log.partitions, *named]) if only in (None, name)]
         if unknown := [name for name in partitions if name in named and name not in log.partitions]:
@@ -128,7 +128,7 @@ class DigestPlan:
         if request.published:
             _check_none_omitted(request.published, only, partitions)
         self.tasks: dict[str, Task[DigestReport]] = {
-            f"{name} digest": partial(_digest_partition, log, name, settled.get(name), request) for name in partitions
+            f"{name} digest": partial(_digest_partition, log, name, durable.get(name), request) for name in partitions
         }
 
     def combine(self, parts: Iterable[DigestReport]) -> DigestReport:
@@ -178,10 +178,10 @@ def _read_time(log: History, partition: str, position: int) -> int:
 
 
 def _digest_partition(
-    log: History, partition: str, settled: End | None, request: DigestRequest, progress: Progress
+    log: History, partition: str, durable: End | None, request: DigestRequest, progress: Progress
 ) -> DigestReport:
     try:
-        return _follow_chain(log, partition, settled, request, progress)
+        return _follow_chain(log, partition, durable, request, progress)
     except LogError as error:
         if error.retryable:
             raise
@@ -192,9 +192,9 @@ def _digest_partition(
 
 
 def _follow_chain(
-    log: History, partition: str, settled: End | None, request: DigestRequest, progress: Progress
+    log: History, partition: str, durable: End | None, request: DigestRequest, progress: Progress
 ) -> DigestReport:
-    """Follow one partition's chain through the published digests, and on to `settled` if that is known."""
+    """Follow one partition's chain through the published digests, and on to `durable` if that is known."""
     origin = begin_digest(partition)
     current = max((digest for digest in request.trusted if digest.partition == partition), default=origin)
     trusted = [current] if current.end else []
@@ -215,9 +215,9 @@ def _follow_chain(
             problem = f"{partition}: the records from {first} to {digest.end} are not those of the published digest"
             raise CheckFailedError((problem, f"  published: {digest.value}", f"  computed:  {current.value}"))
     verified = [digest for digest in published if digest not in trusted]
-    if settled is None:
+    if durable is None:
         return DigestReport([], verified, trusted, [])
-    end = End(max(current.end, min(settled, stored.end)))
+    end = End(max(current.end, min(durable, stored.end)))
     return DigestReport([extend_digest(log, current, end, progress)], verified, trusted, [])
 
 

@@ -14,7 +14,7 @@ from exchange.runtime.tasks import start_awaited
 from exchange.streams.api import LogError
 from exchange.telemetry.log import logger
 from exchange.telemetry.status import DecoderHostStatus, DecoderStatus, LinkStatus
-from ordinal.history.audit.continuous_audit import INTERVAL_S, ContinuousAudit, SettledEnds, merge_settled_ends
+from ordinal.history.audit.continuous_audit import INTERVAL_S, ContinuousAudit, DurableEnds, merge_durable_ends
 
 _NICENESS = 10
 """Gives the auditor a lower CPU priority than the trading processes."""
@@ -37,7 +37,7 @@ class Auditor:
         self._audit = ContinuousAudit(config, audited, decoders, partitions, only_active=True)
         self._poller = PartitionPoller(client, config)
         self._must_restart = False
-        self._settled = SettledEnds({}, {}, {})
+        self._durable = DurableEnds({}, {}, {})
         self._compared_ns = time.monotonic_ns()
 
     async def run(self) -> int:
@@ -55,8 +55,8 @@ class Auditor:
                 if self._must_restart or decision_count not in (0, self._audit.decision_count):
                     return EXIT_RESTART
                 decision_count = self._audit.decision_count
-            if comparing is None and self._settled.ends:
-                comparing = start_awaited(self._advance(self._settled))
+            if comparing is None and self._durable.ends:
+                comparing = start_awaited(self._advance(self._durable))
             await asyncio.wait((self._service.stop_requested,), timeout=INTERVAL_S)
         if comparing is not None:
             await comparing
@@ -65,13 +65,13 @@ class Auditor:
     async def _poll_ends(self) -> None:
         first, second = await self._poller.poll(), await self._poller.poll()
         if first is not None and second is not None:
-            self._settled = merge_settled_ends(first, second, self._config.settle_level)
+            self._durable = merge_durable_ends(first, second, self._config.settle_level)
 
-    async def _advance(self, settled: SettledEnds) -> None:
+    async def _advance(self, durable: DurableEnds) -> None:
         known, known_violations = set(self._audit.differences), set(self._audit.violations)
         try:
             # Use a thread, so that status requests are served while the audit catches up.
-            await asyncio.to_thread(self._audit.advance, settled, self._progress)
+            await asyncio.to_thread(self._audit.advance, durable, self._progress)
         except _StoppedError:
             return
         except LogError as error:
@@ -97,7 +97,7 @@ class Auditor:
             raise _StoppedError
 
     def status(self) -> DecoderHostStatus:
-        """Return each partition's verified and settled ends, in the format of a decoder's status."""
+        """Return each partition's verified and durable ends, in the format of a decoder's status."""
         return DecoderHostStatus(
             ready=True,
             sequencers={name: LinkStatus(connected=not why, reason=why) for name, why in self._poller.reasons.items()},
@@ -113,7 +113,7 @@ class Auditor:
             partition=partition,
             start=0 if audit is None else audit.start,
             position=0 if audit is None else audit.proved,
-            input_end=self._settled.ends.get(partition, 0),
+            input_end=self._durable.ends.get(partition, 0),
             version="" if audit is None else audit.version,
             stopped=self._audit.stopped.get(partition, ""),
             difference=self._audit.describe_fault(partition),

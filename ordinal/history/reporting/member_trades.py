@@ -50,7 +50,7 @@ class MemberTrades:
         self._participant = participant
         self._ledger: _LedgerFees | None = None
         self._unknown_fees = 0
-        if end := min(clearing_end(history), tape.settled.get(CLEARING, clearing_end(history))):
+        if end := min(clearing_end(history), tape.durable.get(CLEARING, clearing_end(history))):
             state = _read_ledger_state(history, end)
             if TRADE_FEE in state.functions:  # a removed function keeps its entry
                 self._ledger = _LedgerFees(history, end, participant, state.assets)

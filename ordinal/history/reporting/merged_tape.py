@@ -60,7 +60,7 @@ class Coverage(msgspec.Struct, frozen=True):
     """The range that a report covers. `day` is None if it starts at a cut and is not limited to a day.
 
     `start_cut` and `end_cut` are in the form of `format_cut`. `complete` is set if the day can gain no more records.
-    `held_back` counts the settled tape records of the range that follow `end_cut`. `omits_earlier_days` is set if no
+    `held_back` counts the durable tape records of the range that follow `end_cut`. `omits_earlier_days` is set if no
     day was chosen, and an earlier one than `day` may have rows. `notes` say what is missing and why, for display.
     """
 
@@ -92,7 +92,7 @@ class MergedTape:
 
     With `has_all_days`, it covers the whole log instead.
 
-    `settled` holds the settled ends of a running venue, taken before `history` was opened, and is empty for a stopped
+    `durable` holds the durable ends of a running venue, taken before `history` was opened, and is empty for a stopped
     one. Raises UsageError if `day` or `after` is beyond the log. Construction and reading raise LogError if records are
     removed or damaged, and CheckFailedError if one is malformed.
     """
@@ -100,16 +100,16 @@ class MergedTape:
     def __init__(
         self,
         history: History,
-        settled: Mapping[str, End],
+        durable: Mapping[str, End],
         day: date | None,
         after: Mapping[str, End] | None,
         has_all_days: bool = False,
     ) -> None:
         self.history = history
-        self.settled = settled
-        self._is_running = bool(settled)
+        self.durable = durable
+        self._is_running = bool(durable)
         stored = {name: history.partitions[name].end for name in PartitionKind.SYMBOL.select(history.partitions)}
-        self._ends = {name: min(end, settled.get(name, end)) for name, end in sorted(stored.items())}
+        self._ends = {name: min(end, durable.get(name, end)) for name, end in sorted(stored.items())}
         self._timelines = {name: Timeline(history, name) for name in self._ends}
         if not any(self._ends.values()):
             raise CheckFailedError("the log has no records in any symbol partition; start the venue first")

@@ -58,7 +58,7 @@ class ClientSession:
         self._subscriptions: dict[Field, Frame] = {}
         self._scripted: set[Field] = set()
         """The IDs of the subscriptions that a rule has answered."""
-        self._unsettled: set[Field] = set()
+        self._unconfirmed: set[Field] = set()
         """The IDs of the requests that may yet be rejected."""
 
     def on_received(self, frame: Frame) -> None:
@@ -76,9 +76,9 @@ class ClientSession:
                 self._on_request(request_id, frame)
 
     def _on_request(self, request_id: Field, frame: Frame) -> None:
-        if len(self._unsettled) >= MAX_KEPT_SUBSCRIPTIONS:
-            self._unsettled.clear()
-        self._unsettled.add(request_id)
+        if len(self._unconfirmed) >= MAX_KEPT_SUBSCRIPTIONS:
+            self._unconfirmed.clear()
+        self._unconfirmed.add(request_id)
         kind, subscriptions = frame.find(Tag.SUBSCRIPTION_REQUEST_TYPE), self._subscriptions
         if kind == UNSUBSCRIBE:
             subscriptions.pop(request_id, None)
@@ -91,13 +91,13 @@ class ClientSession:
     def reuses_id(self, frame: Frame) -> bool:
         """Return whether a message subscribes with the ID of a request that may yet be rejected.
 
-        A reject names only the ID, so the earlier request must have its answer first. Call `on_settled` then.
+        A reject names only the ID, so the earlier request must have its answer first. Call `on_confirmed` then.
         """
-        return _find_request_id(frame) in self._unsettled and frame.find(Tag.SUBSCRIPTION_REQUEST_TYPE) == SUBSCRIBE
+        return _find_request_id(frame) in self._unconfirmed and frame.find(Tag.SUBSCRIPTION_REQUEST_TYPE) == SUBSCRIBE
 
-    def on_settled(self) -> None:
+    def on_confirmed(self) -> None:
         """Note that each request so far has had its reject, if it gets one."""
-        self._unsettled.clear()
+        self._unconfirmed.clear()
 
     def on_intercepted(self, frame: Frame) -> None:
         """Note that a rule answers a request in place of the venue."""

@@ -573,7 +573,7 @@ class Relay:
                     is_answered = owned.fix.next_in > self.client.last_seq_num and not owned.is_awaiting_journal
                     quiet_polls = quiet_polls + 1 if is_answered and not _has_input(self._gateway.socket) else 0
                     await asyncio.sleep(_POLL_S)
-        self.client.on_settled()
+        self.client.on_confirmed()
 
     def _note_received(self, data: bytes, frame: Frame | None) -> None:
         if self._logged_ahead:

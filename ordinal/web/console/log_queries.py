@@ -25,7 +25,7 @@ class TraceQuery(Request, frozen=True):
 
 
 class BookQuery(Request, frozen=True):
-    """Asks for the best `depth` levels as of a time or a log position, by default the settled end."""
+    """Asks for the best `depth` levels as of a time or a log position, by default the durable end."""
 
     symbol: str
     position: Annotated[int, Meta(ge=0, le=2**53)] | None = None

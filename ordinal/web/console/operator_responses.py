@@ -178,7 +178,7 @@ class MatchRow(Struct, frozen=True):
 
 
 class Trace(Struct, frozen=True):
-    """The settled records about an order, in sequencing order. `omitted` counts those after the first 1,000.
+    """The durable records about an order, in sequencing order. `omitted` counts those after the first 1,000.
 
     If a search finds several orders, this is the latest, and `matches` has the latest 100, newest first.
     `notes` say what else is missing.
@@ -194,8 +194,8 @@ class Trace(Struct, frozen=True):
 class PastBook(Struct, frozen=True):
     """The book after the records below `position`, the last of which was sequenced at `time`. Best prices first.
 
-    `end` is the settled end of the partition, which is the largest position allowed. `first_time` and `end_time`
-    are those of its first retained record and its last settled one.
+    `end` is the durable end of the partition, which is the largest position allowed. `first_time` and `end_time`
+    are those of its first retained record and its last durable one.
     """
 
     symbol: str

@@ -65,8 +65,8 @@ _SEARCHED_TAPE_RECORDS = 1_000
 
 
 @dataclass(frozen=True, slots=True)
-class _SettledLog:
-    """A venue's log up to its settled ends. Implements VenueLayout, with the venue's name as `file`."""
+class _DurableLog:
+    """A venue's log up to its durable ends. Implements VenueLayout, with the venue's name as `file`."""
 
     file: str
     symbol_partitions: tuple[str, ...]
@@ -220,7 +220,7 @@ def _ignore_progress(_partition: str, _done: int, _total: int) -> None:
     pass
 
 
-async def _fetch_settled_ends(config: ProcessConfig) -> dict[str, End]:
+async def _fetch_durable_ends(config: ProcessConfig) -> dict[str, End]:
     async with open_status_client(config) as client:
         poller = PartitionPoller(client, config)
         partitions = await poller.poll()
@@ -228,13 +228,13 @@ async def _fetch_settled_ends(config: ProcessConfig) -> dict[str, End]:
     ends = {row.name: End(row.levels[level]) for row in partitions or ()}
     for home in config.partitions:
         if poller.reasons[home.sequencer] or (partitions is not None and home.name not in ends):
-            raise UnreachableError(f"{home.sequencer} does not respond, so the settled end of {home.name} is unknown")
+            raise UnreachableError(f"{home.sequencer} does not respond, so the durable end of {home.name} is unknown")
     return ends
 
 
-def _open_log(config: ProcessConfig) -> _SettledLog:
-    log, ends = read_log_with_ends(config, asyncio.run(_fetch_settled_ends(config)))
-    return _SettledLog(config.venue, PartitionKind.SYMBOL.select(ends), log, ends)
+def _open_log(config: ProcessConfig) -> _DurableLog:
+    log, ends = read_log_with_ends(config, asyncio.run(_fetch_durable_ends(config)))
+    return _DurableLog(config.venue, PartitionKind.SYMBOL.select(ends), log, ends)
 
 
 def run_query(

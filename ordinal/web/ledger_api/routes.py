@@ -233,8 +233,8 @@ async def get_statement(context: Context, parameters: _Statement) -> CsvFile:
     token, account = context.token, parameters.account or None
     check_account(token, account)
     assert context.service is not None and context.statements is not None
-    settled = End(context.service.status().position)
-    return await context.statements.build(StatementJob(parameters.day, account, settled, token, parameters.final))
+    durable = End(context.service.status().position)
+    return await context.statements.build(StatementJob(parameters.day, account, durable, token, parameters.final))
 
 
 async def list_assets(context: Context, parameters: Request) -> list[responses.Asset]:

@@ -25,7 +25,7 @@ class StatementJob(NamedTuple):
 
     day: date
     account: str | None
-    settled: End
+    durable: End
     reader: Token
     final: bool
 
@@ -60,7 +60,7 @@ def _write_file(path: Path, config: ProcessConfig, job: StatementJob) -> None:
         history = select_engine(config).open_history()
         with path.open("w", encoding="utf-8", newline="") as out:
             path.unlink()  # the parent has it open, and a crash must leave no statement behind
-            is_final = write_statement(history, job.day, out, job.account, job.settled, job.reader)
+            is_final = write_statement(history, job.day, out, job.account, job.durable, job.reader)
     except LedgerError as error:
         raise ApiError(error.code, str(error)) from error
     if job.final and not is_final:

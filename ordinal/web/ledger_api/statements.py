@@ -59,18 +59,18 @@ def write_statement(
     day: date,
     out: TextIO,
     account: str | None = None,
-    settled: End | None = None,
+    durable: End | None = None,
     reader: Token | None = None,
     has_header: bool = True,
 ) -> bool:
     """Write the statement of one account, or of all, for a trading day. Return whether it is final.
 
-    It is final once the log shows that the transactor has passed the day's end. For a running venue, `settled` is the
-    clearing partition's settled end, taken before `history` was opened. Raises NotFoundError, before any output, if the
+    It is final once the log shows that the transactor has passed the day's end. For a running venue, `durable` is the
+    clearing partition's durable end, taken before `history` was opened. Raises NotFoundError, before any output, if the
     account did not exist by the day's end. Raises HistoryUnavailableError, in which case no closing rows are written.
     If `reader` is given, the references that it may not see are left out.
     """
-    end = clearing_end(history) if settled is None else min(settled, clearing_end(history))
+    end = clearing_end(history) if durable is None else min(durable, clearing_end(history))
     try:
         start_ns, end_ns = read_calendar(history).find_span(day)
         view, records = restore_stored_view(history, _count_records_before(history, start_ns, end))
@@ -96,7 +96,7 @@ def write_statement(
     return is_final
 
 
-def write_statements_until(history: History, last: date, out: TextIO, account: str | None, settled: End | None) -> bool:
+def write_statements_until(history: History, last: date, out: TextIO, account: str | None, durable: End | None) -> bool:
     """Write the statements of all days up to `last` under one header. Returns and raises like `write_statement`.
 
     Raises HistoryRemovedError if the ledger's first record is no longer in the log.
@@ -109,10 +109,10 @@ def write_statements_until(history: History, last: date, out: TextIO, account: s
         )
     while day < last:
         with suppress(NotFoundError):  # the account was opened on a later day
-            write_statement(history, day, out, account, settled, has_header=has_header)
+            write_statement(history, day, out, account, durable, has_header=has_header)
             has_header = False
         day += timedelta(days=1)
-    return write_statement(history, last, out, account, settled, has_header=has_header)
+    return write_statement(history, last, out, account, durable, has_header=has_header)
 
 
 def has_entries_before(history: History, day: date, account: str | None) -> bool:
@@ -132,13 +132,13 @@ def has_entries_before(history: History, day: date, account: str | None) -> bool
 
 
 def find_past_balances(
-    history: History, account: str, settled: End, time_ns: UtcNs | None, transaction: int | None = None
+    history: History, account: str, durable: End, time_ns: UtcNs | None, transaction: int | None = None
 ) -> PastBalances:
     """Return an account's balances before a time, by default the latest. Raises HistoryUnavailableError.
 
     With `transaction`, which is stamped with that time, return those just after it.
     """
-    end = min(settled, clearing_end(history))
+    end = min(durable, clearing_end(history))
     try:
         cut_end = end if time_ns is None else _count_records_before(history, time_ns, end)
         view, cut = restore_nearest(history, LedgerView, CLEARING, cut_end)

@@ -46,16 +46,16 @@ class EchoVenue:
             await append(client, "command", names, [*map(encode, checkpoints)])
 
     async def sequence(self, payload: bytes) -> Publication:
-        """Publish one input record without waiting for it to settle."""
+        """Publish one input record without waiting for it to become durable."""
         writer = self.operator.publication("sym-1", "in", None, from_end=True)
         await writer.wait_open()
         writer.stage([payload])
         return writer
 
     async def publish(self, count: int, payload: bytes = b"x") -> None:
-        """Publish `count` input records, waiting for each to settle."""
+        """Publish `count` input records, waiting for each to become durable."""
         for _ in range(count):
-            await (await self.sequence(payload)).wait_settled()
+            await (await self.sequence(payload)).wait_until_durable()
 
     def payloads(self, partition: str, stream: str) -> list[bytes]:
         """Return a stream's payloads on disk."""

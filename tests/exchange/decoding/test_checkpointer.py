@@ -137,7 +137,7 @@ async def test_replica_replays_from_the_start_if_the_snapshot_format_differs(tmp
         assert outputs(venue) == [b"%d x" % seen for seen in range(1, 32)]
 
 
-async def test_checkpoint_is_published_only_after_its_cut_is_settled(tmp_path: Path) -> None:
+async def test_checkpoint_is_published_only_after_its_cut_is_durable(tmp_path: Path) -> None:
     disk = HeldDisk()
     async with echo_venue(tmp_path, disk) as venue, echo_replica(venue) as driver:
         await venue.publish(8)

@@ -191,7 +191,9 @@ async def test_replica_that_is_disconnected_at_its_start_lets_its_client_reconne
             assert (driver.status().stopped, len(attempts)) == ("", 1)
 
 
-async def test_checkpoint_that_does_not_settle_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_checkpoint_that_does_not_become_durable_is_reported(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(checkpointer, "_OVERDUE_S", 0)
     disk = HeldDisk()
     async with echo_venue(tmp_path, disk) as venue, echo_replica(venue) as driver:

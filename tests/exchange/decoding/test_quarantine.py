@@ -75,7 +75,7 @@ async def test_replica_stops_before_a_poison_record_and_publishes_earlier_output
     async with echo_venue(tmp_path) as venue:
         async with echo_replica(venue) as driver:
             await venue.publish(2)
-            await (await venue.sequence(b"crash")).wait_settled()
+            await (await venue.sequence(b"crash")).wait_until_durable()
             await venue.publish(2)
             await until(lambda: driver.status().input_end == 6)
             assert driver.status().position == 3

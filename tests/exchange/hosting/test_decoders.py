@@ -36,6 +36,6 @@ def test_each_output_stream_is_declared_by_its_decoder_alone(case: Case) -> None
     assert writers == {(case.make().kind,)}
 
 
-def test_unsettled_input_cannot_cause_output_in_another_partition() -> None:
+def test_input_not_yet_durable_cannot_cause_output_in_another_partition() -> None:
     with pytest.raises(ValueError, match="partitioner: read_level is SEQUENCED, but it writes to another partition"):
         replace(SPECS["partitioner"], read_level=ReadLevel.SEQUENCED)

@@ -1,4 +1,4 @@
-"""A sequencer appends the pending commands ahead of later orders, and removes them once they are settled."""
+"""A sequencer appends the pending commands ahead of later orders, and removes them once they are durable."""
 
 import time
 from collections.abc import AsyncIterator
@@ -49,7 +49,7 @@ async def test_sequencer_that_was_only_stalled_takes_a_command_before_the_next_o
     assert count_pending_records(venue) == [1, 0]
 
 
-async def test_command_stays_pending_until_it_is_settled(venue: Venue, tmp_path: Path) -> None:
+async def test_command_stays_pending_until_it_is_durable(venue: Venue, tmp_path: Path) -> None:
     store = PendingCommands(tmp_path)
     await store.add([PendingCommand(KILL, "sym-1", 1)])
     venue.hold_disk("sym-1")

@@ -51,7 +51,7 @@ async def test_a_decoder_shows_its_progress_within_a_delivery(kind: str, tmp_pat
         ("marketdata:sym-1:a", 2),
     ],
 )
-async def test_only_matchers_and_transactors_read_unsettled_input(role: str, level: int, tmp_path: Path) -> None:
+async def test_only_matchers_and_transactors_read_the_live_edge(role: str, level: int, tmp_path: Path) -> None:
     config = replace(next(iter(plan_processes(demo_venue(), tmp_path).values())), settle_level=2)
     client = Mock()
     await _build_driver(config, Role.parse(role), defaultdict(lambda: client)).start()

@@ -1,4 +1,4 @@
-"""The checksum in front of index files, hints, the settled mark and pending commands."""
+"""The checksum in front of index files, hints, the durable mark and pending commands."""
 
 import pytest
 

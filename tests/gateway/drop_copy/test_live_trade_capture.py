@@ -248,12 +248,12 @@ async def test_updates_wait_for_a_lagging_journal() -> None:
         await bolt.send(b"".join(bolt.order_frame(f"B{n}", "sell 1 ALFA 9.90") for n in range(20)))
         await bolt.frames(20)
         await until(lambda: running.is_live("ACME-DC"))
-        store, unsettled = running.session("ACME-DC").owned.store, []
+        store, not_durable = running.session("ACME-DC").owned.store, []
         store_output = store.store_output
-        store.store_output = lambda: unsettled.append(store.count_unsettled()) or store_output()
+        store.store_output = lambda: not_durable.append(store.count_not_durable()) or store_output()
         await acme.order("A1", "buy 20 ALFA 9.90")
         assert len(await read_captures(client, 200)) == 200
-        assert 50 < max(unsettled) <= 100
+        assert 50 < max(not_durable) <= 100
 
 
 async def test_update_that_finds_no_room_is_sent_although_the_session_stays_live(

@@ -38,7 +38,7 @@ async def test_every_report_is_copied_across_two_user_partitions(running: Venue)
 
 def last_state_change(running: Venue) -> int | None:
     """Return the state change reason of the session partition's last record, or None if it is not a state record."""
-    record = decode_journal_record(running.settled(SESSION)[-1].payload)
+    record = decode_journal_record(running.durable(SESSION)[-1].payload)
     return record.reason if isinstance(record, SessionState) else None
 
 
@@ -159,7 +159,7 @@ async def test_status_request_is_answered_once_across_failover(running: Venue) -
     request_seq_num, following = drop_copy.number, drop_copy.number + 2
     await drop_copy.send(drop_copy.frame("AF", "584=M1|585=7|"))
     await until(lambda: running.session("ACME-DC").in_flight == 2)
-    await until(lambda: all(writer.settled for writer in running.session("ACME-DC").owned.handler._writers.values()))
+    await until(lambda: all(writer.durable for writer in running.session("ACME-DC").owned.handler._writers.values()))
     await running.fail_over()
     running.start_partitioner()
     drop_copy = await running.logging_on("ACME-DC", drop_copy.number)

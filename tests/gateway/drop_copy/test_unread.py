@@ -30,12 +30,12 @@ HOURS = TradingHours(opening_auction="08:00", continuous="09:00", close="17:00",
 
 
 async def measure_at(running: Venue, gateway: Gateway) -> UnreadReports | None:
-    """Measure ACME-DC, once its journal is settled."""
+    """Measure ACME-DC, once its journal is durable."""
     session, appender = running.session("ACME-DC"), running.sequencer.appenders["session"]
     if session.releasing is not None:
         await session.releasing
     client = running.gateway_clients[0]
-    while (await client.state("session")).settled < appender.end:
+    while (await client.state("session")).durable < appender.end:
         pass
     await gateway.unread.measure()
     (row,) = (row for row in gateway.status().sessions if row.name == "ACME-DC")
@@ -122,7 +122,7 @@ async def test_other_gateway_measures_a_session_only_while_its_journal_rests(run
     assert (await count_unread(running), await measure_at(running, other)) == (3, None)
     await running.kill_gateway()
     await running.start_gateway()
-    await measure_at(running, other)  # the killed gateway's last writes may have settled only now
+    await measure_at(running, other)  # the killed gateway's last writes may have become durable only now
     assert (await measure_at(running, other)).records == 3
 
 

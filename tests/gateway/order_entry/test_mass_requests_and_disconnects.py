@@ -84,7 +84,7 @@ async def test_answered_mass_request_is_not_reopened_after_failover(running: Ven
     running.sequencer.limits = replace(usual, level_interval_ms=60_000)
     await client.send(client.frame("q", f"11=M1|530=7|60={utc_now()}|"))
     assert values(await client.until("35=r|"), 531) == ["7"]
-    await running.kill_gateway()  # before it learns that the request is settled
+    await running.kill_gateway()  # before it learns that the request is durable
     running.sequencer.limits = usual
     running.sequencer._send_progress()
     await running.start_gateway()
@@ -264,11 +264,11 @@ async def test_partial_mass_cancel_is_completed_before_the_logon_reply(running: 
     request = MassCancel(owned.fix.sequence_index, client.number, b"", "M1", 7, None, None, False, SYMBOL_PARTITIONS)
     writer = running.orders().writers["sym-1"]
     writer.stage([encode(request)])
-    await writer.wait_settled()
+    await writer.wait_until_durable()
     await running.restart_gateway()
     port = running.fix_port()
     await port.registry.acquire(running.session(), FixConnection(port.acceptor, GatewayLimits()), "FIX.4.4")
-    assert {name: (orders.next, orders.settled) for name, orders in running.orders().writers.items()} == {
+    assert {name: (orders.next, orders.durable) for name, orders in running.orders().writers.items()} == {
         "sym-1": (1, 1),
         "sym-2": (1, 1),
     }
@@ -283,8 +283,8 @@ async def test_mass_cancel_completes_despite_a_mid_session_reset_and_failover(ru
     cancel = client.frame("q", f"11=M1|530=7|60={utc_now()}|")
     client.number = 1
     await client.send(cancel + client.frame("A", "98=0|108=30|141=Y|554=demo|"))
-    await until(lambda: running.orders().writers["sym-1"].settled == 2)
-    await owned.store.writer.wait_settled()
+    await until(lambda: running.orders().writers["sym-1"].durable == 2)
+    await owned.store.writer.wait_until_durable()
     await running.restart_gateway()
     client = await running.logging_on(body="98=0|108=30|141=Y|554=demo|")
     frames = await client.until("35=r|")

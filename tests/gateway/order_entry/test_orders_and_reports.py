@@ -129,7 +129,7 @@ async def test_order_read_together_with_a_reset_keeps_the_old_sequence_index(run
     await client.send(order + client.frame("A", "98=0|108=30|141=Y|554=demo|"))
     assert [text[:5] for text in await client.frames(2)] == ["35=A|", "35=8|"]
     assert (running.fix().sequence_index, running.session().in_flight) == (3, 0)
-    (record,) = [found for found in running.settled("sym-1") if found.stream == "orders/ACME/ACME-1"]
+    (record,) = [found for found in running.durable("sym-1") if found.stream == "orders/ACME/ACME-1"]
     request = decode_order_stream(record.payload)
     assert (type(request), request.sequence_index, request.msg_seq_num, request.cl_ord_id) == (NewOrder, 2, 2, "A1")
 

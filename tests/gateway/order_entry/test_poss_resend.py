@@ -24,7 +24,7 @@ async def test_messages_about_events_before_an_unclean_failover_have_poss_resend
     await cancel_all(clients["ACME-1"], "M1")
     await until(lambda: running.session().in_flight == 2)
     await running.orders().writers["sym-1"].drain()
-    await clients["ACME-1"].heartbeat("JOURNALS THE SETTLED REQUESTS")
+    await clients["ACME-1"].heartbeat("JOURNALS THE DURABLE REQUESTS")
     await running.kill_gateway()
     await running.stop_sequencer()
     await running.start_sequencer()

@@ -50,7 +50,7 @@ async def test_sequenced_record_releases_no_later_message(running: Venue) -> Non
 
 
 @pytest.mark.parametrize(("number", "msg_type"), [(3, "A"), (2, "5")], ids=["accepted", "rejected"])
-async def test_answer_to_a_logon_waits_until_it_is_settled(running: Venue, number: int, msg_type: str) -> None:
+async def test_answer_to_a_logon_waits_until_it_is_durable(running: Venue, number: int, msg_type: str) -> None:
     acme, other = await running.logged_on(), await running.logged_on("ACME-2")
     await acme.log_off()
     await running.released()

@@ -20,7 +20,7 @@ async def receive_report(running: Venue, name: str) -> FixClient:
     client = trader if name == "ACME-1" else await running.logged_on(name)
     await trader.order("A1", "buy 10 ALFA 9.90")
     await client.until("|11=A1|")
-    await running.session().owned.handler.wait_settled()  # or the next owner might ask for the order again
+    await running.session().owned.handler.wait_until_durable()  # or the next owner might ask for the order again
     return client
 
 

@@ -36,7 +36,7 @@ async def answer(running: Venue, body: str, comp_id: str = "ACME-1", address: st
 def changes(running: Venue, comp_id: str = "ACME-1") -> list[str]:
     """Return the session of each recorded password change."""
     stream = f"passwords/{comp_id}"
-    found = [decode_password(record.payload) for record in running.settled("session") if record.stream == stream]
+    found = [decode_password(record.payload) for record in running.durable("session") if record.stream == stream]
     assert all(change.password_hash.startswith("$argon2id$") for change in found)
     return [change.session for change in found]
 

@@ -88,7 +88,7 @@ async def test_replies_of_the_gateway_itself_do_not_stop_a_basket_below_outbound
 async def test_basket_continues_after_the_journal_has_lagged() -> None:
     async with venue(unsettled_seq_nums=100) as running:
         client = await log_on_and_fill_output(running)
-        await until(lambda: not running.session().owned.store.count_unsettled())
+        await until(lambda: not running.session().owned.store.count_not_durable())
         running.hold_disk("session")
         await write(running, client, ping, 90, "B")
         await until(lambda: running.connection().is_paused_for(PauseReason.UNSETTLED_SEQ_NUMS))

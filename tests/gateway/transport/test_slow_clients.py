@@ -196,12 +196,12 @@ async def test_replies_respect_unsettled_seq_nums() -> None:
 
 
 async def cancel_all_on_a_held_disk(running: Venue, client: FixClient, open_orders: int) -> None:
-    """Send a mass cancel, and block the disk once its tape is settled, but before the gateway has a report."""
+    """Send a mass cancel, and block the disk once its tape is durable, but before the gateway has a report."""
     await running.stop_client("partitioner")
     orders = running.sequencer.appenders["sym-1"]
     end = orders.end + open_orders + 2  # with the request and the response
     await client.send(client.frame("q", f"11=M1|530=1|55=ALFA|60={utc_now()}|"))
-    await until(lambda: orders.settled >= end)
+    await until(lambda: orders.durable >= end)
     running.disk.hold()
     running.start_partitioner()
 
@@ -221,11 +221,11 @@ async def test_mass_cancel_reports_respect_unsettled_seq_nums(
             await client.frames(3_000)
         owned = running.session().owned
         assert owned is not None
-        await until(lambda: owned.store.count_unsettled() == 0 and running.is_live())
+        await until(lambda: owned.store.count_not_durable() == 0 and running.is_live())
         await cancel_all_on_a_held_disk(running, client, 9_000)
         canceled = await client.frames(4_000)
         await until(lambda: running.sequencer.appenders["user-1"].end > 18_000 and not owned.live)
-        assert owned.store.count_unsettled() <= 8_200
+        assert owned.store.count_not_durable() <= 8_200
         running.disk.release()
         canceled += await client.until("35=r|")
         assert (len(set(values(canceled, 11))), values(canceled[-1:], 533)) == (9_001, ["9000"])
@@ -243,12 +243,12 @@ async def test_live_reports_respect_a_small_unsettled_seq_nums(
         await client.frames(90)
         owned = running.session().owned
         assert owned is not None
-        await until(lambda: owned.store.count_unsettled() == 0 and running.is_live())
+        await until(lambda: owned.store.count_not_durable() == 0 and running.is_live())
         await cancel_all_on_a_held_disk(running, client, 90)
         canceled = await client.frames(20)
-        unsettled = owned.store.count_unsettled()
+        not_durable = owned.store.count_not_durable()
         running.disk.release()
-        assert unsettled <= 40
+        assert not_durable <= 40
         assert values(canceled + await client.frames(71), 11) == [*ids, "M1"]
 
 

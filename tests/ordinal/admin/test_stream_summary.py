@@ -26,8 +26,8 @@ async def test_only_new_records_are_read_until_the_epoch_changes() -> None:
     log: Any = Log(2)
     copy = Copy("sym-1", "refdata", list)
     await copy.update(log)
-    log.payloads.append(b"unsettled")
-    assert await copy.update(log) == [b"0", b"1", b"unsettled"]
+    log.payloads.append(b"not durable")
+    assert await copy.update(log) == [b"0", b"1", b"not durable"]
     log.epoch, log.payloads[2] = 2, b"other"
     assert await copy.update(log) == [b"0", b"1", b"other"]
     assert log.reads == [0, 2, 3, 0]

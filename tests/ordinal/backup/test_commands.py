@@ -139,7 +139,7 @@ def test_backup_that_fails_its_audit_is_removed(ordinal: Command) -> None:
         ([(1, 4), (2, 5)], "data: a sequencer restarted during the backup; try again"),
     ],
 )
-def test_backup_waits_until_its_records_are_settled(
+def test_backup_waits_until_its_records_are_durable(
     ordinal: Command, monkeypatch: pytest.MonkeyPatch, replies: list[tuple[int, int] | None], error: str
 ) -> None:
     first_epoch, end, *_ = open_local_history(Path("data")).partitions["sym-1"]

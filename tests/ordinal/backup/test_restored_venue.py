@@ -68,8 +68,8 @@ async def test_restored_venue_issues_no_id_again_and_its_members_notice(
         (tmp_path / "kept").write_text(venue.output("audit"))
         assert f"{backup}: backup of demo up to" in venue.output("backup", str(backup))
         with venue.paused(*venue.find_all("sequencer"), "sequencer-2"):
-            unsettled = venue.report("audit", "sym-1")
-        assert (unsettled["digests"], "no sequencer responds" in unsettled["no_digest"][0]) == ([], True)
+            report = venue.report("audit", "sym-1")
+        assert (report["digests"], "no sequencer responds" in report["no_digest"][0]) == ([], True)
         first_sent = utc_now()
         lost = await trade(acme, bolt, "lost", 20)
         crux = await venue.logged_on("CRUX-2")  # the backup has no journal for it

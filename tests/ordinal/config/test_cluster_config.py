@@ -141,7 +141,7 @@ def test_servers_sync_every_write() -> None:
             "session[ACME-1].committed: unused on JetStream, which has one durability level; remove it",
         ]),
         ([], '[durability]\nsettle_level = 1\nhistory = "archive"', [
-            "durability.settle_level: unused on JetStream, where a record is settled once a quorum of NATS servers "
+            "durability.settle_level: unused on JetStream, where a record is durable once a quorum of NATS servers "
             "has stored it; remove it",
             'durability.history: "archive" is not allowed on JetStream; allowed: "keep" or "remove"',
         ]),

@@ -19,7 +19,7 @@ KEY = ("settle_level = 1", 'second_disk = "/second/venue"')
 
 
 @pytest.mark.parametrize("layout", ["standard", "parallel", "low-latency", "single"])
-def test_key_adds_a_disk_that_settles_every_record(tmp_path: Path, layout: str) -> None:
+def test_key_adds_a_disk_that_must_sync_every_record(tmp_path: Path, layout: str) -> None:
     venue = load_venue(write_demo(tmp_path, KEY, layout=layout))
     (sequencer,) = venue.processes_running("sequencer")
     config = plan_processes(venue, tmp_path)[sequencer.name]

@@ -53,12 +53,12 @@ async def write_orders(directory: Path) -> None:
 
 
 def view(
-    directory: Path, symbol: str = "ALFA", as_of: int | None = None, settled: dict[str, End] | None = None
+    directory: Path, symbol: str = "ALFA", as_of: int | None = None, durable: dict[str, End] | None = None
 ) -> BookView:
     return view_book(
         demo_venue(),
         read_log(observer_config(demo_venue(), directory)),
-        settled or {},
+        durable or {},
         symbol,
         as_of,
         lambda name, done, total: None,
@@ -80,11 +80,11 @@ async def test_a_book_is_shown_as_of_any_position(tmp_path: Path) -> None:
     }
 
 
-async def test_the_default_is_the_settled_end(tmp_path: Path) -> None:
+async def test_the_default_is_the_durable_end(tmp_path: Path) -> None:
     await write_orders(tmp_path)
     assert view(tmp_path).position == FIRST + 7
     assert view(tmp_path).halted
-    assert view(tmp_path, settled={"sym-1": End(FIRST + 1)}) == view(tmp_path, as_of=FIRST + 1)
+    assert view(tmp_path, durable={"sym-1": End(FIRST + 1)}) == view(tmp_path, as_of=FIRST + 1)
 
 
 async def test_json_has_decimal_text_with_best_prices_first(tmp_path: Path) -> None:

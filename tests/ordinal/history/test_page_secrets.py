@@ -30,7 +30,7 @@ from exchange.records.trading.order_entry import HeldRequest
 from exchange.records.trading.reference_data import JoiningOpened, TokenSet
 from exchange.records.trading.scripts import SendMessage
 from exchange.records.trading.trade_tape import ScriptedMessage
-from ordinal.history.pages import PageQuery, PageReader, SettledEnd
+from ordinal.history.pages import DurableEnd, PageQuery, PageReader
 from tests.kit.logs import write_log
 from tests.kit.records import new_order, session_set
 
@@ -134,7 +134,7 @@ async def test_secrets_are_hidden_also_in_projections_and_unknown_records(tmp_pa
     reader = PageReader(partial(open_local_history, tmp_path))
 
     def find_leaks(**rights: bool) -> list[bool]:
-        query = PageQuery(SettledEnd("sym-1", Epoch(1), End(27)), "refdata", 0, 27, 99, None, as_text, **rights)
+        query = PageQuery(DurableEnd("sym-1", Epoch(1), End(27)), "refdata", 0, 27, 99, None, as_text, **rights)
         texts = map(str, json.loads(bytes(reader.answer(query).records)))
         return [SECRET in text or SECRET.encode().hex() in text for text in texts]
 

@@ -1,4 +1,4 @@
-"""Pages have each settled record once, and a position that has lost its meaning is an error."""
+"""Pages have each durable record once, and a position that has lost its meaning is an error."""
 
 import json
 import shutil
@@ -39,8 +39,8 @@ async def test_pages_are_bounded_and_advance_through_a_sparse_stream(
         end = history.partitions["sym-1"].end
         assert Consumer(reader, 1, end).read_all(first, "tape", 2) == [[first, first + 1], [first + 2], []]
         tape.stage([b"", b""])
-        await tape.wait_settled()
-        assert Consumer(reader, 1, end + 1).read_all(end, "tape") == [[end]], "the last record is not settled"
+        await tape.wait_until_durable()
+        assert Consumer(reader, 1, end + 1).read_all(end, "tape") == [[end]], "the last record is not durable"
         assert Consumer(reader, 1, end + 1).read_all(first + 3, "tape") == [[], [end]]
         monkeypatch.setattr(pages, "PAGE_BYTES", 1)
         assert Consumer(reader, 1, end + 2).read_all(0) == [[position] for position in range(end + 2)]
@@ -51,7 +51,7 @@ async def test_records_that_an_epoch_has_lost_are_not_served_from_an_old_view(tm
     reader = PageReader(local.history)
     async with local.running(), local.client("writer") as writer:
         tape = await publish(writer, b"")
-        local.suspend_settling()
+        local.suspend_syncs()
         tape.stage([b"lost"])
         await until(lambda: local.history().partitions["sym-1"].end == 3)
         assert Consumer(reader, 1, 2).read_all(0, "tape") == [[1]]
@@ -86,7 +86,7 @@ async def test_position_stays_lost_when_an_older_log_has_grown_past_it(tmp_path:
 
 async def test_page_keeps_a_time_that_cannot_be_verified_yet(tmp_path: Path) -> None:
     await write_tape(tmp_path, 2)
-    page = Consumer.of(tmp_path).read(50, last_time=7)  # the log's files do not reach this unsettled position
+    page = Consumer.of(tmp_path).read(50, last_time=7)  # the log's files do not reach this position yet
     assert (page["next"], page["last_time"]) == (50, 7)
 
 

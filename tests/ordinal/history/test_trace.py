@@ -80,11 +80,11 @@ ORDERS: Writes = [
 ]
 
 
-def trace(directory: Path, order_id: str, settled: dict[str, End] | None = None) -> list[TraceEntry]:
+def trace(directory: Path, order_id: str, durable: dict[str, End] | None = None) -> list[TraceEntry]:
     return trace_order(
         demo_venue(),
         read_log(observer_config(demo_venue(), directory)),
-        settled or {},
+        durable or {},
         order_id,
         lambda name, done, total: None,
     )[0]
@@ -313,10 +313,10 @@ async def test_order_is_traced_although_older_reports_are_gone(
     assert outline(trace(tmp_path, "sym-1-7"))[2:] == ["user-1 sym-1/ACME order_accepted sym-1-7-0 ACME-1 1 2"]
 
 
-async def test_unsettled_records_are_omitted(tmp_path: Path) -> None:
+async def test_records_not_yet_durable_are_omitted(tmp_path: Path) -> None:
     await write_derived_log(tmp_path, ORDERS)
-    settled = {"sym-1": End(10), "user-1": End(0)}
-    assert outline(trace(tmp_path, "sym-1-6", settled)) == [f"sym-1 {ACME} new_order - ACME-1 1 1"]
+    durable = {"sym-1": End(10), "user-1": End(0)}
+    assert outline(trace(tmp_path, "sym-1-6", durable)) == [f"sym-1 {ACME} new_order - ACME-1 1 1"]
 
 
 async def test_malformed_and_unknown_order_ids_raise_different_errors(tmp_path: Path) -> None:

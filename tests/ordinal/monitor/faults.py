@@ -196,7 +196,7 @@ def failed(causes: str, *steps: Inject) -> Fault:
 
 
 STOP_APPENDING = stop_log("sequenced", "committed:1", "committed:2")
-STOP_SETTLING = stop_log("committed:2")
+STOP_SECOND_SYNC = stop_log("committed:2")
 _FULL = {"free_bytes": 0, "free_bytes_low": True}
 _SUSPENDED = documents.TradingStatus(0, 0, {}, {}, {}, {}, ["ACME"])
 _BLOCKED = documents.TradingStatus(0, 0, {}, {}, {}, {}, blocked_by_band={"ALFA": 2})
@@ -249,13 +249,13 @@ ON_ONE_HOST = (
     failed("sequencer DISK_STALLED", stop_log("committed:1", "committed:2"), _ON_DISK),
     failed("sequencer DISK_STALLED", stall_orders, stop("sequencer"), _ON_DISK),
     failed("sequencer NOT_SETTLING", stop_log("committed:1", "committed:2")),
-    failed("committer-2 PROCESS_DOWN", stop("committer-2"), STOP_SETTLING),
-    failed("committer-2 PROCESS_DOWN", stop("committer-2"), STOP_SETTLING, _ON_DISK),  # seen in a normal sync
-    failed("committer-2 COMMITTER_FAILING", _COMMITTER_BEHIND, STOP_SETTLING),
+    failed("committer-2 PROCESS_DOWN", stop("committer-2"), STOP_SECOND_SYNC),
+    failed("committer-2 PROCESS_DOWN", stop("committer-2"), STOP_SECOND_SYNC, _ON_DISK),  # seen in a normal sync
+    failed("committer-2 COMMITTER_FAILING", _COMMITTER_BEHIND, STOP_SECOND_SYNC),
     failed(
         "committer-2 DISK_STALLED",
         _COMMITTER_BEHIND,
-        STOP_SETTLING,
+        STOP_SECOND_SYNC,
         change(lambda it: it.hosts["node"], disk_waits=["committer-2", "sequencer"]),
     ),
     degraded(

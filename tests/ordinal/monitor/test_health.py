@@ -236,7 +236,7 @@ def with_committer(settle_level: int, stalled_from: float, damaged: str = "") ->
     return health
 
 
-def test_a_committer_that_falls_behind_is_degraded_while_others_settle() -> None:
+def test_a_committer_that_falls_behind_is_degraded_while_others_sync() -> None:
     assert (with_committer(1, 99.0).status, unhealthy(with_committer(1, 99.0))) == ("ok", [])
     health = with_committer(1, 4.0)
     assert health.status == "degraded"
@@ -285,12 +285,12 @@ def test_failing_retention_and_checkpoints_are_degraded() -> None:
     ]
 
 
-def test_stalled_committer_required_for_settling_is_failed() -> None:
+def test_stalled_committer_required_for_durability_is_failed() -> None:
     assert with_committer(2, 99.0).status == "ok"
     health = with_committer(2, 4.0)
     assert health.status == "failed"
     assert unhealthy(health)[0] == Check(
-        "sym-1", True, False, False, 0.0, "nothing was settled for 5.5 s; committed:2 40 of 95"
+        "sym-1", True, False, False, 0.0, "nothing became durable for 5.5 s; committed:2 40 of 95"
     )
 
 
@@ -499,13 +499,13 @@ def test_disk_is_named_only_if_a_sequencer_that_waits_for_it_makes_no_progress()
     assert (health.status, health.checks[0].name, health.checks[0].reason) == ("failed", "sequencer disk", reason)
 
 
-@pytest.mark.parametrize(("settled", "first_check"), [(30, "sym-1"), (29, "sequencer disk")])
-def test_disk_of_a_silent_partition_is_named_only_if_records_wait_for_it(settled: int, first_check: str) -> None:
+@pytest.mark.parametrize(("durable", "first_check"), [(30, "sym-1"), (29, "sequencer disk")])
+def test_disk_of_a_silent_partition_is_named_only_if_records_wait_for_it(durable: int, first_check: str) -> None:
     """An activation stops the clocks, and the supervisor may then see the sequencer in a normal sync."""
 
     def stop_ticks(results: Round, now: float) -> None:
         results[NODE] = PollResult(NodeStatus([], disk_waits=["sequencer"], ready=True), "", now)
-        results["sequencer"].status.partitions[0].levels = {"sequenced": 30, "committed:1": settled}
+        results["sequencer"].status.partitions[0].levels = {"sequenced": 30, "committed:1": durable}
 
     health = evaluate_with(stop_ticks)
     assert (health.status, unhealthy(health)[0].name) == ("failed", first_check)

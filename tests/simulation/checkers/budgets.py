@@ -79,5 +79,5 @@ def _find_instructions(evidence: Evidence, partition: str) -> Iterator[_Event]:
 def _check_order(what: str, causes: list[_Event], effects: list[_Event]) -> None:
     for (cause, (block_end, _)), (effect, (_, synced)) in zip(causes, effects, strict=False):
         assert cause == effect, f"{what}: received {effect}, expected {cause}"
-        assert block_end <= synced, f"{what}: received {effect} before its cause was settled"
+        assert block_end <= synced, f"{what}: received {effect} before its cause was durable"
     assert len(causes) == len(effects), f"{what}: received {len(effects)}, expected {len(causes)}"

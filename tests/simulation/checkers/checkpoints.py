@@ -1,4 +1,4 @@
-"""Checks that a checkpoint refers only to positions that were settled when it was published.
+"""Checks that a checkpoint refers only to positions that were durable when it was published.
 
 All partitions share one log, and each block header records how much of the log was synced when the block was sealed.
 Every position in a checkpoint must lie below that offset.
@@ -12,7 +12,7 @@ from tests.simulation.checkers.evidence import Evidence
 
 
 def check(evidence: Evidence) -> None:
-    """Raise AssertionError for the first checkpoint that refers to an unsettled position."""
+    """Raise AssertionError for the first checkpoint that refers to a position that was not durable."""
     state = {(record.stream, record.stream_position): record.position for record in evidence.records[STATE]}
     for record in evidence.records[COMMAND]:
         if not record.stream.startswith(STREAMS):
@@ -24,5 +24,5 @@ def check(evidence: Evidence) -> None:
         for partition, end in [(checkpoint.partition, checkpoint.input_end), *outputs, (STATE, contents + 1)]:
             block_end, _ = evidence.extents[partition][end - 1] if end else (0, 0)
             assert block_end <= synced, (
-                f"{record.stream} {record.stream_position} refers to unsettled {partition} {end}"
+                f"{record.stream} {record.stream_position} refers to {partition} {end}, which was not durable"
             )

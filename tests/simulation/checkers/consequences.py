@@ -1,4 +1,4 @@
-"""Checks that every settled request is answered exactly once, and every trade is reported once to each side.
+"""Checks that every durable request is answered exactly once, and every trade is reported once to each side.
 
 Requests are identified by session, sequence index and MsgSeqNum, and trades by cause and number. Each is looked up in
 the user streams of the participants involved. A request must appear in the log once, however often it was republished

@@ -39,14 +39,14 @@ class Evidence:
     """The data of a finished run.
 
     `records` holds every partition in full. `extents` gives, for each position, the log offset at which its block ends
-    and the synced offset when that block was sealed. `settled` holds the records that the observer received, by
+    and the synced offset when that block was sealed. `durable` holds the records that the observer received, by
     partition and position. `decoders` lists the replicas running at the end as (partition, position, decoder).
     `view` is the final state of the ledger service. `held_from` is that of the ResultDesk.
     """
 
     records: Mapping[str, Sequence[Record]]
     extents: Mapping[str, Sequence[tuple[int, int]]]
-    settled: Mapping[str, Mapping[int, ObservedRecord]]
+    durable: Mapping[str, Mapping[int, ObservedRecord]]
     decoders: Sequence[tuple[str, int, Decoder]]
     members: Sequence[Member]
     drop_copies: Sequence[DropCopyClient]

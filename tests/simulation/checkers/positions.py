@@ -1,9 +1,9 @@
-"""Checks that positions are dense, settled records never change and sequencing time never decreases.
+"""Checks that positions are dense, durable records never change and sequencing time never decreases.
 
-Compares the final log with every settled record that the observer received, across all crashes: stream, stream
+Compares the final log with every durable record that the observer received, across all crashes: stream, stream
 position, time and payload must match.
 
-Unsettled records are not checked: they may be lost and their positions reused.
+Records that are not yet durable are not checked: they may be lost and their positions reused.
 """
 
 from collections import Counter
@@ -25,8 +25,8 @@ def check(evidence: Evidence) -> None:
             assert record.sequencing_time >= latest, f"{location}: time went back"
             ends[record.stream] += 1
             latest = record.sequencing_time
-        for position, observed in evidence.settled[partition].items():
-            assert position < len(records), f"{partition} {position}: settled record lost: {observed}"
+        for position, observed in evidence.durable[partition].items():
+            assert position < len(records), f"{partition} {position}: durable record lost: {observed}"
             record = records[position]
             found = (record.stream, record.stream_position, record.sequencing_time, record.payload)
-            assert found == observed, f"{partition} {position}: was settled as {observed}, is {found}"
+            assert found == observed, f"{partition} {position}: was durable as {observed}, is {found}"

@@ -40,7 +40,7 @@ class Rejected(Body):
 
 
 class Progress(Body):
-    """PROGRESS: (stream, end, settled end) of streams that the client writes."""
+    """PROGRESS: (stream, end, durable end) of streams that the client writes."""
 
     partition: int
     streams: list[tuple[int, StreamEnd, StreamEnd]]
@@ -103,7 +103,7 @@ class Opened(Reply):
 
     stream: int
     end: StreamEnd
-    settled: StreamEnd
+    durable: StreamEnd
     fencing_token: int = 0
 
 

@@ -182,7 +182,7 @@ class CommitterLink(asyncio.Protocol):
             self._follow(sequencer, self.log_state)
 
     def _follow(self, sequencer: LogSource, log_state: LogState) -> None:
-        """Resume at the last common offset, unless the committer may have the only copy of settled records."""
+        """Resume at the last common offset, unless the committer may have the only copy of durable records."""
         own = sequencer.log_state
         if conflict := explain_conflict(own, log_state):
             self._reject(f"its log {conflict}; keep it, and act now, or the next start refuses ({DISAGREEING_LOGS})")

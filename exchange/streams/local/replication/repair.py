@@ -1,7 +1,7 @@
-"""Start-up repair: makes sure that the local log has every settled record of this venue, or refuses to start.
+"""Start-up repair: makes sure that the local log has every durable record of this venue, or refuses to start.
 
-The sequencer's own committer takes part in settling every record, so its log has them all, unless it was lost or
-replaced. A start therefore looks for evidence of that, in the log's own files, in the settled mark and in the logs of
+The sequencer's own committer syncs every durable record, so its log has them all, unless it was lost or
+replaced. A start therefore looks for evidence of that, in the log's own files, in the durable mark and in the logs of
 the other committers (decision 13):
 
 - A committer has the same starts, and more blocks. A crash can cause that, so the blocks are copied. But if their
@@ -11,7 +11,7 @@ the other committers (decision 13):
 - The local log is missing, or has lost its end. A quorum of the others is then needed: any n - k + 1 of n committers
   together hold every record that k had synced.
 
-The operator may decide to continue although settled records are lost. No sequencer is running then, so the decision is
+The operator may decide to continue although durable records are lost. No sequencer is running then, so the decision is
 stored as a file in the data directory until it can be appended as a record (architecture, epochs).
 """
 
@@ -30,7 +30,7 @@ from exchange.streams.api import LogError
 from exchange.streams.limits import StreamLimits
 from exchange.streams.local.protocol.block import split_blocks
 from exchange.streams.local.replication.committer_link import CommitterLink, report_copy
-from exchange.streams.local.replication.settled_mark import MARK_FILE, SettledMark
+from exchange.streams.local.replication.durable_mark import MARK_FILE, DurableMark
 from exchange.streams.local.storage.committer import write_file
 from exchange.streams.local.storage.disk import DISK, Disk
 from exchange.streams.local.storage.log import (
@@ -64,7 +64,7 @@ class ExpectedLog:
     """What a start knows of its log, from outside it."""
 
     venue_id: str = ""
-    mark: SettledMark | None = None
+    mark: DurableMark | None = None
     """None if there is no sign that the sequencer has run."""
     may_be_new: bool = True
     """Whether a sequencer that has not run may begin an empty log."""
@@ -94,7 +94,7 @@ class ExpectedLog:
 
 
 class LogLostError(LogError):
-    """The log is missing or has lost its end, and no reachable committer is guaranteed to hold every settled record."""
+    """The log is missing or has lost its end, and no reachable committer is guaranteed to hold every durable record."""
 
 
 class ConflictingLogError(LogError):
@@ -138,7 +138,7 @@ def choose_source(
     if own.starts and own.starts[-1] not in kept.starts:
         raise ConflictingLogError(longest, "lacks an epoch of the sequencer's log")
     if len(replies) < settle_level - 1:
-        return None  # nothing could be settled without them
+        return None  # nothing could become durable without them
     if is_intact or (_has_quorum(replies, len(others), settle_level) and expected.is_met_by(kept)):
         return longest
     if len(replies) < len(others):
@@ -146,7 +146,7 @@ def choose_source(
     is_new = not kept.starts and own.complete and expected.mark is None and expected.may_be_new
     if accepted or is_new:
         return longest
-    raise LogLostError(f"the log {loss}, and no other committer is guaranteed to have all settled records")
+    raise LogLostError(f"the log {loss}, and no other committer is guaranteed to have all durable records")
 
 
 def explain_rollback(own: LogState, replies: Mapping[str, LogState]) -> str:
@@ -167,7 +167,7 @@ def _check_same_venue(name: str, replica: LogState, own: LogState, expected: Exp
 
 
 def _has_quorum(replies: Mapping[str, LogState], committers: int, settle_level: int) -> bool:
-    """Return whether the replies of some of the extra committers together hold every settled record."""
+    """Return whether the replies of some of the extra committers together hold every durable record."""
     replicas = {name: replica for name, replica in replies.items() if replica.starts and replica.complete}
     if not replicas:
         return False
@@ -185,7 +185,7 @@ async def repair(
     *,
     expected: ExpectedLog,
 ) -> Log:
-    """Open the local log, restoring settled records if needed. Raises a one-line LogError if that is impossible.
+    """Open the local log, restoring durable records if needed. Raises a one-line LogError if that is impossible.
 
     A refusal only cuts off an incomplete block, as every start does. The operator can still put back what is missing.
     """
@@ -233,7 +233,7 @@ async def _wait_for_source(
     def choose() -> str | None:
         return choose_source(own, dict.fromkeys(by_name) | collect_replies(), settle_level, accepted, expected)
 
-    # Any committer may have the evidence that the local log has gone back, even one that settling does not need.
+    # Any committer may have the evidence that the local log has gone back, even one that durability does not need.
     first_wait_s = min(limits.optional_committer_wait_s, limits.committer_wait_s)
     await _wait_until(lambda: len(collect_replies()) == len(by_name), committers, first_wait_s)
     await _wait_until(lambda: choose() is not None, committers, limits.committer_wait_s - first_wait_s)
@@ -344,6 +344,6 @@ def load_accepted_loss(data_dir: Path, disk: Disk = DISK) -> AcceptedLoss | None
 
 
 def delete_accepted_loss(data_dir: Path, disk: Disk = DISK) -> None:
-    """Delete a decision once its record is settled, so that it cannot apply to a later loss."""
+    """Delete a decision once its record is durable, so that it cannot apply to a later loss."""
     disk.remove(data_dir / _ACCEPTED_LOSS)
     disk.sync_directory(data_dir)

@@ -134,8 +134,8 @@ class Log:
     ) -> None:
         """Durably start the next epoch, numbered `min_epoch` or higher, in every partition.
 
-        Each epoch records its settle level, from which repair later determines what a replica may lack. An epoch number
-        is never reused, because it is durable before the epoch's first record (architecture, epochs). Partitions
+        Each epoch records its `settle_level`, from which repair later determines what a replica may lack. An epoch
+        number is never reused, because it is durable before the epoch's first record (architecture, epochs). Partitions
         with consumers skip to `min_position` if they end below it.
         """
         table = self.reader.table

@@ -39,7 +39,7 @@ StreamKey = tuple[int, int]
 class SequencerStart(NamedTuple):
     """A sequencer start, uniquely identified by its epoch, log offset and time.
 
-    `settle_level` is the number of committers required to settle a record in that epoch.
+    `settle_level` is the number of committers that must sync a record of that epoch before it is durable.
     """
 
     epoch: Epoch
@@ -92,7 +92,7 @@ def explain_conflict(own: LogState, other: LogState) -> str:
     """Return why a committer's log, `other`, must not be cut to match the sequencer's, or "" if it may be.
 
     A crash can leave a committer with blocks that the sequencer has lost, but only with blocks that the sequencer had
-    not synced. Those were never settled. A start is synced before any committer gets it.
+    not synced. Those were never durable. A start is synced before any committer gets it.
     """
     if other.starts and other.starts[-1] not in own.starts:
         return "has an epoch that the sequencer's log lacks"

@@ -64,7 +64,7 @@ def _pinned_offsets(reader: LogReader, name: str) -> Iterator[int]:
         return
     state = reader.partitions[STATE]
     stream = state.stream(snapshots)
-    assert stream is not None, "a checkpoint names a snapshot that is settled"
+    assert stream is not None, "a checkpoint names a snapshot that is durable"
     pin = find_pin(record.payload for record in reader.stream_records(COMMAND, name, StreamPosition(first)))
     yield reader.position_offset(source.number, pin.input)
     yield reader.stream_offset(state.number, stream.number, pin.snapshot)

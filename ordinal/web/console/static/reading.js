@@ -16,7 +16,7 @@ export function guardRowButtons(root) {
   let pressed = null;
   let timer;
   /** By button: since when it is disabled, and whether it has another action or subject than before. */
-  const unsettled = new Map();
+  const disabled = new Map();
 
   function check() {
     const now = performance.now();
@@ -27,30 +27,30 @@ export function guardRowButtons(root) {
       if (!before.has(button)) continue;
       const isChanged = place.subject !== before.get(button).subject;
       if (!isChanged && !hasMoved(before.get(button), place, before.size !== places.size)) continue;
-      unsettled.set(button, { since: now, isChanged: isChanged || unsettled.get(button)?.isChanged });
+      disabled.set(button, { since: now, isChanged: isChanged || disabled.get(button)?.isChanged });
       disturbedAt = now;
     }
     for (const button of places.keys()) {
-      if (!before.has(button) && now - disturbedAt < READ_MS) unsettled.set(button, { since: now, isChanged: false });
+      if (!before.has(button) && now - disturbedAt < READ_MS) disabled.set(button, { since: now, isChanged: false });
     }
-    for (const [button, { since }] of unsettled) {
-      if (now - since >= READ_MS || !places.has(button)) settle(button);
+    for (const [button, { since }] of disabled) {
+      if (now - since >= READ_MS || !places.has(button)) enable(button);
       else if (button.ariaDisabled !== "true") button.ariaDisabled = "true"; // `patch` removes the attribute
     }
     clearTimeout(timer);
-    if (unsettled.size) timer = setTimeout(check, READ_MS / 10);
+    if (disabled.size) timer = setTimeout(check, READ_MS / 10);
   }
 
-  function settle(button) {
-    unsettled.delete(button);
+  function enable(button) {
+    disabled.delete(button);
     button.ariaDisabled = null;
   }
 
   function onClick(event) {
     const button = event.target.closest(ROW_BUTTONS);
-    if (!unsettled.has(button)) return;
+    if (!disabled.has(button)) return;
     // The keyboard's focus has moved with the button.
-    if (event.detail === 0 && !unsettled.get(button).isChanged) return settle(button);
+    if (event.detail === 0 && !disabled.get(button).isChanged) return enable(button);
     event.stopPropagation();
     if (event.detail < 2) explainMove();
   }
@@ -62,7 +62,7 @@ export function guardRowButtons(root) {
   root.addEventListener("pointerdown", ({ target }) => (pressed = target.closest(ROW_BUTTONS)));
   root.addEventListener("pointerup", ({ target }) => {
     // If a button moves away while it is pressed, it gets no click.
-    if (pressed && !pressed.contains(target) && (unsettled.has(pressed) || !pressed.isConnected)) explainMove();
+    if (pressed && !pressed.contains(target) && (disabled.has(pressed) || !pressed.isConnected)) explainMove();
     pressed = null;
   });
   addEventListener("hashchange", () => (disturbedAt = -Infinity)); // the user has asked for another view

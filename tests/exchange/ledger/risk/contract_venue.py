@@ -83,7 +83,7 @@ class ContractVenue(CreditVenue):
         self.put(target, "refdata", InstrumentSet(self.listings[symbol].instrument, halted=True))
         self.put(target, "operator", InstrumentResumed(symbol, "ada", ""))
         for log in self.logs.values():
-            log.settled = len(log.records)
+            log.durable = len(log.records)
 
     def carry_positions(self, symbol: str, source: str) -> None:
         matcher = self.stages[f"matcher:{source}"]

@@ -41,12 +41,12 @@ ASSETS = {"USD": 2, "ALFA": 0, "BETA": 0, "DUST": 2}
 
 
 class Log:
-    """One partition. A crash may lose the records from `settled` on."""
+    """One partition. A crash may lose the records from `durable` on."""
 
     def __init__(self) -> None:
         self.records: list[Record] = []
         self.streams: dict[str, list[bytes]] = defaultdict(list)
-        self.settled = 0
+        self.durable = 0
 
     def append(self, stream: str, payload: bytes, now: int) -> None:
         self.records.append(Record(len(self.records), stream, len(self.streams[stream]), now, now, payload))
@@ -69,7 +69,7 @@ class Stage:
         self.checkpoint()
 
     def read(self, count: int | None = None) -> None:
-        end = self.log.settled if self.level is ReadLevel.SETTLED else len(self.log.records)
+        end = self.log.durable if self.level is ReadLevel.DURABLE else len(self.log.records)
         for record in self.log.records[self.position : end][:count]:
             self.position += 1
             if self.decoder.reads(record.stream):
@@ -81,8 +81,8 @@ class Stage:
         self._checkpoints.append((self.position, parts, {to: len(each) for to, each in self.outputs.items()}))
 
     def restart(self) -> None:
-        """Go back to the last settled checkpoint."""
-        while self._checkpoints[-1][0] > self.log.settled:
+        """Go back to the last durable checkpoint."""
+        while self._checkpoints[-1][0] > self.log.durable:
             self._checkpoints.pop()
         self.position, parts, counts = self._checkpoints[-1]
         self.decoder = self.spec.factory(self.partition)
@@ -156,12 +156,12 @@ class CreditVenue:
         """Run all decoders except those with a `stopped` role until they produce nothing more."""
         for _ in range(100):
             for log in self.logs.values():
-                log.settled = len(log.records)
+                log.durable = len(log.records)
             for stage in (stage for role, stage in self.stages.items() if role not in stopped):
                 stage.read()
                 for destination in stage.outputs:
                     self.publish(stage, destination)
-            if all(log.settled == len(log.records) for log in self.logs.values()):
+            if all(log.durable == len(log.records) for log in self.logs.values()):
                 return
         raise AssertionError("the decoders never become idle")
 

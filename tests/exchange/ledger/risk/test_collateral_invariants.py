@@ -35,13 +35,13 @@ def take_random_step(venue: ContractVenue, choice: random.Random) -> None:
         for destination in stage.outputs:
             venue.publish(stage, destination, choice.choice((0, 1, None, None, None)))
     elif draw < 0.96:
-        log.settled = len(log.records)
+        log.durable = len(log.records)
     elif draw < 0.98:
         stage.checkpoint()
     elif draw < 0.99:
         stage.restart()
     elif draw < 0.998:
-        log.truncate(choice.randint(log.settled, len(log.records)))
+        log.truncate(choice.randint(log.durable, len(log.records)))
         for reader in venue.stages.values():
             if reader.log is log and reader.position > len(log.records):
                 reader.restart()

@@ -1,4 +1,4 @@
-"""The invariants of docs/internals/credit.md, under arbitrary delays, restarts and lost unsettled tails."""
+"""The invariants of docs/internals/credit.md, under arbitrary delays, restarts and lost ends of logs."""
 
 import random
 from collections import Counter
@@ -23,7 +23,7 @@ from tests.kit.symbol_partition import BUY, IOC, SELL
 
 
 class Trial:
-    """One seeded run. Observers compute the state at both ends of each log's unsettled tail, and publish nothing."""
+    """One seeded run. Observers compute the state at each log's durable end and live edge, and publish nothing."""
 
     def __init__(self, seed: int) -> None:
         self.choice, self.venue = random.Random(seed), CreditVenue()
@@ -44,14 +44,14 @@ class Trial:
             for destination in choice.sample(list(stage.outputs), len(stage.outputs)):
                 venue.publish(stage, destination, choice.choice((0, 1, None, None)))
         elif draw < 0.93:
-            log.settled = choice.randint(log.settled, len(log.records))
+            log.durable = choice.randint(log.durable, len(log.records))
         elif draw < 0.97:
             stage.checkpoint()
             choice.choice(self.matchers + self.ledgers).checkpoint()
         elif draw < 0.98:
             stage.restart()
         else:
-            end = choice.randint(log.settled, len(log.records))
+            end = choice.randint(log.durable, len(log.records))
             self.coverage.update(f"lost {record.stream}" for record in log.records[end:])
             log.truncate(end)
             for reader in (*venue.stages.values(), *self.matchers, *self.ledgers):

@@ -408,7 +408,7 @@ def quarantine_next(venue: CreditVenue, role: str, stream: str) -> None:
     """Quarantine the next record of a stream that a decoder has yet to read."""
     stage = venue.stages[role]
     position = next(it.position for it in stage.log.records[stage.position :] if it.stream == stream)
-    stage.log.settled = len(stage.log.records)
+    stage.log.durable = len(stage.log.records)
     stage.read(position - stage.position)
     stage.position += 1
     for destination, payload in stage.decoder.reject_quarantined(*stage.log.records[position]):

@@ -83,19 +83,19 @@ class LedgerVenue:
         await self._stacks["sequencer"].enter_async_context(running)
 
     async def stop_sequencer(self) -> None:
-        """Stop the sequencer. If settling is suspended, the records since then are lost."""
+        """Stop the sequencer. If syncs are suspended, the records since then are lost."""
         loses_tail = self._disk.is_held()
-        self.resume_settling()
+        self.resume_syncs()
         await self._stacks["sequencer"].aclose()
         if loses_tail:
-            os.truncate(self._segment, self._settled_size)
+            os.truncate(self._segment, self._durable_size)
 
-    def suspend_settling(self) -> None:
+    def suspend_syncs(self) -> None:
         self._disk.hold()
         self._segment = max(self.directory.glob("log/segment-*.log"))
-        self._settled_size = written_size(self._segment)
+        self._durable_size = written_size(self._segment)
 
-    def resume_settling(self) -> None:
+    def resume_syncs(self) -> None:
         self._disk.release()
 
     async def start_transactor(self) -> None:
@@ -126,7 +126,7 @@ class LedgerVenue:
         return (await self.service.submit([Submission(operation) for operation in operations])).transactions
 
     async def publish(self, stream: str, *records: Payload) -> None:
-        """Write to a stream of another process, and wait until the records are settled."""
+        """Write to a stream of another process, and wait until the records are durable."""
         await append(
             (await self._connect("other"))["clearing"], "clearing", stream, [encode(record) for record in records]
         )
@@ -142,7 +142,7 @@ class LedgerVenue:
             retain(DISK, segment, Retention(policy), {})
 
     async def close(self) -> None:
-        self.resume_settling()
+        self.resume_syncs()
         for stack in self._stacks.values():
             await stack.aclose()
 

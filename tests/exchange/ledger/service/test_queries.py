@@ -101,7 +101,7 @@ async def test_invalid_page_arguments_are_rejected(venue: LedgerVenue) -> None:
 async def test_a_restarted_service_answers_only_once_it_has_caught_up(venue: LedgerVenue) -> None:
     await venue.checkpoint()
     await venue.service.submit(transfers(1))
-    venue.suspend_settling()
+    venue.suspend_syncs()
     await venue.service.submit(transfers(2), WaitLevel.COMPUTED)
     service = await venue.create_service()
     await service.start()
@@ -109,7 +109,7 @@ async def test_a_restarted_service_answers_only_once_it_has_caught_up(venue: Led
     await until(lambda: service.indexes.snapshot == 5)
     with pytest.raises(UnavailableError, match="catching up: transaction 5 of 6"):
         totals(service.open_queries("test"), "bob")
-    venue.resume_settling()
+    venue.resume_syncs()
     await until(lambda: not service.not_ready_reason)
     assert (totals(service.open_queries("test"), "bob"), service.status().transactions["ok"]) == ({"USD": (3, 0)}, 1)
 

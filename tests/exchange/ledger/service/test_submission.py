@@ -112,7 +112,7 @@ async def test_freeze_does_not_wait_for_room(venue: LedgerVenue) -> None:
 
 async def test_only_a_provisional_answer_precedes_the_sync(venue: LedgerVenue) -> None:
     service = venue.service
-    venue.suspend_settling()
+    venue.suspend_syncs()
     committed = asyncio.create_task(service.submit(transfers(1), WaitLevel.COMMITTED))
     await until(lambda: service.indexes.compute == 5)
     assert outcomes(await service.submit(transfers(2), WaitLevel.COMPUTED)) == [(6, "2", "OK")]
@@ -120,14 +120,14 @@ async def test_only_a_provisional_answer_precedes_the_sync(venue: LedgerVenue) -
     assert totals(service.open_queries("test"), "bob") == {}
     with pytest.raises(LedgerError, match="transaction 5 does not exist"):
         await service.open_queries("test").transaction(5)
-    venue.resume_settling()
+    venue.resume_syncs()
     await asyncio.gather(committed, service.submit(transfers(4)))
     assert (totals(service.open_queries("test"), "bob"), service.indexes) == ({"USD": (7, 0)}, LedgerIndexes(7, 7, 7))
 
 
 async def test_operations_lost_with_an_epoch_are_executed_once(venue: LedgerVenue) -> None:
     service = venue.service
-    venue.suspend_settling()
+    venue.suspend_syncs()
     await service.submit(transfers(1), WaitLevel.COMPUTED)
     pending = asyncio.create_task(service.submit(transfers(2)))
     await until(lambda: service.indexes.compute == 6)
@@ -244,11 +244,11 @@ async def test_reversals_get_their_legs_from_the_log(venue: LedgerVenue) -> None
 
 
 async def test_a_reversal_waits_for_its_original_to_commit(venue: LedgerVenue) -> None:
-    venue.suspend_settling()
+    venue.suspend_syncs()
     await venue.service.submit(transfers(1), WaitLevel.COMPUTED)
     reversal = asyncio.create_task(venue.submit(Reversal(5)))
     await asyncio.sleep(0)
-    venue.resume_settling()
+    venue.resume_syncs()
     assert (await reversal)[0].status is Status.OK
 
 
@@ -257,10 +257,10 @@ async def test_each_link_of_a_chain_counts_as_an_operation(venue: LedgerVenue) -
     chain = Submission(Chain((Deposit("bob", "USD", 1),) * 64))
     with pytest.raises(LedgerError, match="128 in one request; allowed: 1 to 100"):
         await service.submit([chain, chain])
-    venue.suspend_settling()
+    venue.suspend_syncs()
     await service.submit([chain], WaitLevel.COMPUTED)
     assert service.status().in_flight == 64
-    venue.resume_settling()
+    venue.resume_syncs()
     await until(lambda: service.status().in_flight == 0)
 
 

@@ -32,7 +32,7 @@ STREAM = "orders/ACME/ACME-1"
 class Engine(Protocol):
     """An engine that hosts partition sym-1, with the permissions of `local_streams.ACCESS`."""
 
-    delivers_unsettled: bool
+    delivers_before_durable: bool
     """Whether readers can receive records that a crash may still lose."""
 
     def running(self) -> AbstractAsyncContextManager[None]:
@@ -44,15 +44,15 @@ class Engine(Protocol):
     def history(self) -> History:
         """Open the stored records."""
 
-    def suspend_settling(self) -> None:
-        """Stop settling new records. They are lost if the run ends before `resume_settling`."""
+    def suspend_syncs(self) -> None:
+        """Keep new records from becoming durable. They are lost if the run ends before `resume_syncs`."""
 
-    def resume_settling(self) -> None:
-        """Settle records again."""
+    def resume_syncs(self) -> None:
+        """Let records become durable again."""
 
 
 class LocalEngine:
-    delivers_unsettled = True
+    delivers_before_durable = True
 
     def __init__(self, directory: Path, is_in_memory: bool = False) -> None:
         self._directory = directory
@@ -70,9 +70,9 @@ class LocalEngine:
                 yield
             finally:
                 loses_tail = self._disk.is_held()
-                self.resume_settling()
+                self.resume_syncs()
         if loses_tail:
-            os.truncate(self._segment, self._settled_size)
+            os.truncate(self._segment, self._durable_size)
 
     def client(self, process: str) -> AbstractAsyncContextManager[StreamClient]:
         return started(LocalClient(address(self._directory), process, StreamLimits(), memory=self._memory))
@@ -80,19 +80,19 @@ class LocalEngine:
     def history(self) -> History:
         return open_local_history(self._directory)
 
-    def suspend_settling(self) -> None:
+    def suspend_syncs(self) -> None:
         self._disk.hold()
         self._segment = max(self._directory.glob("log/segment-*.log"))
-        self._settled_size = written_size(self._segment)
+        self._durable_size = written_size(self._segment)
 
-    def resume_settling(self) -> None:
+    def resume_syncs(self) -> None:
         self._disk.release()
 
 
 class JetStreamEngine:
     """One server, which restarts quickly. `tests/exchange/streams/jetstream` covers a cluster."""
 
-    delivers_unsettled = False
+    delivers_before_durable = False
 
     def __init__(self, directory: Path) -> None:
         self._cluster = NatsCluster(directory, 1, (entry.process for entry in ACCESS))
@@ -109,10 +109,10 @@ class JetStreamEngine:
     def history(self) -> History:
         return JetStreamHistory(self._cluster.address(), "observer", ("sym-1",))
 
-    def suspend_settling(self) -> None:
+    def suspend_syncs(self) -> None:
         self._cluster.pause("n0")
 
-    def resume_settling(self) -> None:
+    def resume_syncs(self) -> None:
         self._cluster.resume("n0")
 
 

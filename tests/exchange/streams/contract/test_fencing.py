@@ -67,13 +67,13 @@ async def test_ownership_survives_a_restart(engine: Engine) -> None:
             first = await own(one)
             second = await own(other, 5)
             second.stage([b"order 1"])
-            await second.wait_settled()
+            await second.wait_until_durable()
         await until(lambda: not other.connected)
         async with engine.running():
             assert await reject_reason(one, 4) == ClaimRejectReason.FENCED
             assert first.lost
             second.stage([b"order 2"])
-            await second.wait_settled()
+            await second.wait_until_durable()
             assert (second.fencing_token, second.lost, second.next) == (5, False, 2)
             assert await read_payloads(other, 2) == [b"order 1", b"order 2"]
 
@@ -100,7 +100,7 @@ async def test_owner_is_notified_of_a_wanted_and_of_a_lost_stream(engine: Engine
         assert events == ["wanted", "lost"]
         await first.drain()
         with pytest.raises(ClaimRejectedError):
-            await first.wait_settled()
+            await first.wait_until_durable()
 
 
 async def test_stream_of_replicas_cannot_be_claimed(engine: Engine) -> None:

@@ -4,7 +4,7 @@ import pytest
 
 from exchange.records.positions import End, Position, StreamPosition
 from exchange.runtime.times import LogTimeNs
-from exchange.streams.api import SETTLED, StreamClient
+from exchange.streams.api import DURABLE, StreamClient
 from tests.exchange.streams.contract.engines import Engine
 from tests.kit.local_streams import Recorder
 
@@ -12,14 +12,14 @@ from tests.kit.local_streams import Recorder
 async def publish(writer: StreamClient, stream: str, *payloads: bytes) -> None:
     publication = writer.publication("sym-1", stream, None)
     publication.stage(payloads, LogTimeNs(7))
-    await publication.wait_settled()
+    await publication.wait_until_durable()
 
 
 async def publish_sample(writer: StreamClient) -> Recorder:
     await publish(writer, "tape", b"t0", b"t1")
     await publish(writer, "orders/A/1", b"o0")
     await publish(writer, "tape", b"t2", b"t3")
-    recorder = Recorder(SETTLED, Position(0)).subscribe(writer)
+    recorder = Recorder(DURABLE, Position(0)).subscribe(writer)
     await recorder.wait_for("tape", 4)
     return recorder
 

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from exchange.records.positions import Position, StreamPosition
-from exchange.streams.api import COMMITTED_1, SEQUENCED, SETTLED, StreamClientError
+from exchange.streams.api import COMMITTED_1, DURABLE, SEQUENCED, StreamClientError
 from tests.exchange.streams.contract.engines import Engine
 from tests.kit.local_streams import Recorder
 from tests.kit.waiting import until
@@ -30,12 +30,12 @@ async def test_records_are_absorbed_by_position_and_not_by_content(engine: Engin
     async with engine.running(), engine.client("writer") as writer:
         tape = writer.publication("sym-1", "tape", "a")
         tape.stage([b"a0", b"a1"])
-        await tape.wait_settled()
+        await tape.wait_until_durable()
         async with engine.client("replica") as replica:
             overlapping = replica.publication("sym-1", "tape", "b")
             await overlapping.wait_open()
             overlapping.stage([b"b0", b"b1", b"a1"])
-            await overlapping.wait_settled()
+            await overlapping.wait_until_durable()
         await until(lambda: tape.end == 3)
         assert (tape.next, tape.retained_bytes) == (2, 0)
         assert await writer.read_stream("sym-1", "tape", StreamPosition(0)) == ([b"a0", b"a1", b"a1"], True)
@@ -56,7 +56,7 @@ async def test_batch_may_exceed_the_engines_message_size(engine: Engine) -> None
     payloads = [bytes([index]) * 200_000 for index in range(100)]
     async with engine.running(), engine.client("writer") as writer:
         tape = writer.publication("sym-1", "tape", "a")
-        recorder = Recorder(SETTLED, Position(0)).subscribe(writer)
+        recorder = Recorder(DURABLE, Position(0)).subscribe(writer)
         tape.stage(payloads)
         await until(lambda: len(recorder.of("tape")) == 100 or writer.failed.done())
         assert not writer.failed.done()
@@ -73,7 +73,7 @@ async def test_an_untagged_stream_has_one_live_writer(engine: Engine) -> None:
         await recorder.wait_for("orders/A/1", 1)
         async with engine.client("gateway") as second:
             waiting = second.publication("sym-1", "orders/A/1", None, from_end=True)
-            await writer.wait_settled()
+            await writer.wait_until_durable()
             await until(lambda: second.connected)
             await second.state("sym-1")  # a round trip after the attempt to open
             assert not waiting.is_open

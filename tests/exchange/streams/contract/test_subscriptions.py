@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from exchange.records.positions import Position, StreamPosition
-from exchange.streams.api import SEQUENCED, SETTLED, StreamClientError
+from exchange.streams.api import DURABLE, SEQUENCED, StreamClientError
 from tests.exchange.streams.contract.engines import Engine
 from tests.kit.local_streams import Recorder
 from tests.kit.waiting import until
@@ -16,7 +16,7 @@ async def test_polled_ends_follow_the_streams_that_have_records(engine: Engine) 
         tape = writer.publication("sym-1", "tape", None)
         for end in (1, 2):
             tape.stage([b"record"])
-            await tape.wait_settled()
+            await tape.wait_until_durable()
             assert await writer.poll_ends("sym-1", ("tape", "unused")) == {"tape": end}
 
 
@@ -56,13 +56,13 @@ async def test_a_reader_of_named_streams_gets_those_and_no_others(engine: Engine
 async def test_subscription_advances_over_unwanted_streams(engine: Engine, interval_ms: int) -> None:
     async with engine.running(), engine.client("writer") as writer:
         tape = writer.publication("sym-1", "tape", "a")
-        recorder = Recorder(SETTLED, Position(0))
+        recorder = Recorder(DURABLE, Position(0))
         recorder.wants = lambda stream: stream.startswith("orders/")
         recorder.subscribe(writer, interval_ms=interval_ms)
         writer.publication("sym-1", "orders/A/1", None).stage([b"order"])
         await recorder.until(1)
         tape.stage([b"trade"])
-        await tape.wait_settled()
+        await tape.wait_until_durable()
         state = await writer.state("sym-1")
         await until(lambda: recorder.subscription.end == state.end)
         assert [payload for *_, payload in recorder.records] == [b"order"]
@@ -73,13 +73,13 @@ async def test_delivery_interval_batches_the_backlog_and_delays_new_records(engi
         tape = writer.publication("sym-1", "tape", "a")
         for payload in (b"0", b"1", b"2"):
             tape.stage([payload])
-            await tape.wait_settled()
+            await tape.wait_until_durable()
         hourly, frequent = (
-            Recorder(SETTLED, Position(0)).subscribe(writer, interval_ms=interval_ms) for interval_ms in (3_600_000, 5)
+            Recorder(DURABLE, Position(0)).subscribe(writer, interval_ms=interval_ms) for interval_ms in (3_600_000, 5)
         )
         await hourly.wait_for("tape", 3)
         tape.stage([b"3"])
-        await tape.wait_settled()
+        await tape.wait_until_durable()
         assert await frequent.wait_for("tape", 4) == [(0, b"0"), (1, b"1"), (2, b"2"), (3, b"3")]
         assert hourly.of("tape") == [(0, b"0"), (1, b"1"), (2, b"2")]
         assert hourly.batch_ends == {len(hourly.records)}
@@ -89,40 +89,40 @@ async def test_first_record_of_a_delivery_interval_does_not_wait(engine: Engine)
     async with engine.running(), engine.client("writer") as writer:
         tape = writer.publication("sym-1", "tape", "a")
         tape.stage([b"0"])
-        await tape.wait_settled()
-        hourly = Recorder(SETTLED, None, ("tape",)).subscribe(writer, interval_ms=3_600_000)
+        await tape.wait_until_durable()
+        hourly = Recorder(DURABLE, None, ("tape",)).subscribe(writer, interval_ms=3_600_000)
         await until(lambda: hourly.ends)
         tape.stage([b"1"])
         assert await hourly.wait_for("tape", 1) == [(1, b"1")]
 
 
 @pytest.mark.parametrize("interval_ms", [0, 5])
-async def test_settled_reader_receives_a_record_only_once_it_is_settled(engine: Engine, interval_ms: int) -> None:
+async def test_durable_reader_receives_a_record_only_once_it_is_durable(engine: Engine, interval_ms: int) -> None:
     async with engine.running(), engine.client("writer") as writer:
         tape = writer.publication("sym-1", "tape", "a")
-        live, settled = (
-            Recorder(level, Position(0)).subscribe(writer, interval_ms=interval_ms) for level in (SEQUENCED, SETTLED)
+        live, durable = (
+            Recorder(level, Position(0)).subscribe(writer, interval_ms=interval_ms) for level in (SEQUENCED, DURABLE)
         )
         tape.stage([b"0"])
-        await tape.wait_settled()
-        await settled.wait_for("tape", 1)
-        engine.suspend_settling()
+        await tape.wait_until_durable()
+        await durable.wait_for("tape", 1)
+        engine.suspend_syncs()
         tape.stage([b"1"])
-        if engine.delivers_unsettled:
+        if engine.delivers_before_durable:
             await live.wait_for("tape", 2)
             state = await writer.state("sym-1", ("tape",))
-            assert (state.stream_ends, state.settled_stream_ends) == ({"tape": 2}, {"tape": 1})
-            assert state.end - state.settled == 1
-        assert (tape.settled, settled.of("tape")) == (1, [(0, b"0")])
-        engine.resume_settling()
-        assert await settled.wait_for("tape", 2) == [(0, b"0"), (1, b"1")]
+            assert (state.stream_ends, state.durable_stream_ends) == ({"tape": 2}, {"tape": 1})
+            assert state.end - state.durable == 1
+        assert (tape.durable, durable.of("tape")) == (1, [(0, b"0")])
+        engine.resume_syncs()
+        assert await durable.wait_for("tape", 2) == [(0, b"0"), (1, b"1")]
 
 
 async def test_stream_is_read_from_any_position(engine: Engine) -> None:
     async with engine.running(), engine.client("writer") as writer:
         tape = writer.publication("sym-1", "tape", "a")
         tape.stage([b"0", b"1", b"2"])
-        await tape.wait_settled()
+        await tape.wait_until_durable()
         assert await writer.read_stream("sym-1", "tape", StreamPosition(1)) == ([b"1", b"2"], True)
         assert await writer.read_stream("sym-1", "tape", StreamPosition(3)) == ([], True)
         assert await writer.read_stream("sym-1", "unknown", StreamPosition(0)) == ([], True)
@@ -133,7 +133,7 @@ async def test_a_sample_is_the_latest_record_and_its_denial_is_not_fatal(engine:
         tape = writer.publication("sym-1", "tape", "a")
         for payloads in ([b"0"], [b"1", b"2"]):
             tape.stage(payloads)
-            await tape.wait_settled()
+            await tape.wait_until_durable()
         assert await writer.sample_stream("sym-1", "tape") == (3, b"2")
         assert await writer.sample_stream("sym-1", "unknown") is None
         await until(lambda: gateway.connected)
@@ -165,7 +165,7 @@ async def test_stream_ends_require_permission(engine: Engine) -> None:
         tape = writer.publication("sym-1", "tape", "a")
         for publication in (tape, writer.publication("sym-1", "orders/A/1", None)):
             publication.stage([b"record"])
-            await publication.wait_settled()
+            await publication.wait_until_durable()
         async with engine.client("gateway") as gateway, engine.client("elsewhere") as elsewhere:
             recorder = Recorder(SEQUENCED, None, ("refdata",)).subscribe(gateway)
             await until(lambda: gateway.connected and elsewhere.connected)

@@ -14,8 +14,8 @@ from exchange.records.positions import End, Position, Record, StreamEnd, StreamP
 from exchange.runtime.times import SECOND_NS, LogTimeNs
 from exchange.streams.access import Access
 from exchange.streams.api import (
+    DURABLE,
     NEXT_TOKEN,
-    SETTLED,
     ClaimRejectedError,
     Detail,
     ExclusivePublication,
@@ -57,7 +57,7 @@ class Reader:
         self._streams = streams
         self._committed_end = server.fold.end
         self._first = None if streams is None else Position(0)
-        self._subscription = client.subscribe(PARTITION, self, SETTLED, self._first, streams, detail=Detail.POSITIONS)
+        self._subscription = client.subscribe(PARTITION, self, DURABLE, self._first, streams, detail=Detail.POSITIONS)
 
     def list_expected(self, end: int) -> list[Record]:
         assert self._first is not None
@@ -87,7 +87,7 @@ class PayloadReader:
         self._server = server
         self._stream = stream
         self._first: int | None = None
-        client.subscribe(PARTITION, self, SETTLED, None, (stream,), detail=Detail.PAYLOADS)
+        client.subscribe(PARTITION, self, DURABLE, None, (stream,), detail=Detail.PAYLOADS)
 
     def list_expected(self) -> list[bytes]:
         assert self._first is not None
@@ -108,14 +108,14 @@ class PayloadReader:
 
 
 class Writer:
-    """Owns a stream, and checks that the log has every record that its publication calls settled."""
+    """Owns a stream, and checks that the log has every record that its publication calls durable."""
 
     def __init__(self, server: MemoryServer, publication: ExclusivePublication) -> None:
         self.publication = publication
         self._server = server
         self._first = publication.next
         self._staged: list[bytes] = []
-        publication.on_appended = self.check_settled
+        publication.on_appended = self.check_durable
 
     def stage(self, count: int) -> None:
         publication = self.publication
@@ -123,17 +123,17 @@ class Writer:
         self._staged += payloads
         publication.stage(payloads)
 
-    def check_settled(self) -> None:
+    def check_durable(self) -> None:
         publication = self.publication
         stored = [record.payload for record in self._server.records if record.stream == publication.name]
-        assert stored[self._first : publication.settled] == self._staged[: publication.settled - self._first]
+        assert stored[self._first : publication.durable] == self._staged[: publication.durable - self._first]
 
     def check_final(self) -> None:
-        self.check_settled()
+        self.check_durable()
         publication, state = self.publication, self._server.fold.streams[self.publication.name]
         assert publication.lost == (publication.fencing_token != state.fencing_token)
-        assert publication.settled == self._server.final_ends[publication.name, publication.fencing_token]
-        assert publication.lost or publication.settled == publication.next
+        assert publication.durable == self._server.final_ends[publication.name, publication.fencing_token]
+        assert publication.lost or publication.durable == publication.next
 
 
 class Trial:
@@ -359,7 +359,7 @@ def test_client_receives_only_the_streams_that_it_writes_or_names() -> None:
             trial.server.index()
             await asyncio.sleep(0.5)
         assert count_received(connection) == {"data.orders.A": 60, "data.reports.A": 60, "data.prices": 60}
-        assert (writer.publication.settled, replica.settled, len(prices.payloads)) == (60, 60, 60)
+        assert (writer.publication.durable, replica.durable, len(prices.payloads)) == (60, 60, 60)
 
         trial.server.index()
         await asyncio.sleep(5)
@@ -396,7 +396,7 @@ def test_released_stream_that_has_been_dropped_can_still_be_written() -> None:
         await asyncio.sleep(35)
         writer.stage(2)
         await asyncio.sleep(0.1)
-        assert writer.publication.settled == 2
+        assert writer.publication.durable == 2
 
     simulate(scenario)
 
@@ -409,7 +409,7 @@ def test_writer_of_too_many_streams_reads_the_whole_log(monkeypatch: pytest.Monk
             for writer in writers:
                 writer.stage(1)
         await asyncio.sleep(3)
-        assert [writer.publication.settled for writer in writers] == [3, 2, 1]
+        assert [writer.publication.durable for writer in writers] == [3, 2, 1]
         count_received(trial.server.connections[0])
         trial.append("tape")
         await asyncio.sleep(1)
@@ -451,7 +451,7 @@ def test_lost_last_message_of_any_followed_stream_is_found_without_an_index_entr
     simulate(scenario)
 
 
-def test_lost_last_command_arrives_while_the_readers_own_records_keep_settling() -> None:
+def test_lost_last_command_arrives_while_the_readers_own_records_become_durable() -> None:
     async def scenario(trial: Trial) -> None:
         reader, connection = Reader(trial.server, trial.clients[0], PERMANENT), trial.server.connections[0]
         writer = await trial.claim(trial.clients[0], "orders/A")
@@ -485,12 +485,12 @@ def test_command_does_not_wait_for_a_long_log_that_has_no_index_entries(monkeypa
 
 
 @pytest.mark.parametrize("is_purged", [False, True])
-def test_owner_that_has_missed_a_takeover_settles_nothing_more(is_purged: bool) -> None:
+def test_owner_that_has_missed_a_takeover_makes_nothing_more_durable(is_purged: bool) -> None:
     async def scenario(trial: Trial) -> None:
         client, connection = trial.clients[0], trial.server.connections[0]
         writer = await trial.claim(client, "orders/A")
         writer.stage(1)
-        await writer.publication.wait_settled()
+        await writer.publication.wait_until_durable()
         connection.is_deaf = True
         trial.server.write(Claim(PARTITION, "orders/A", 2, "other", "1"))
         trial.append("tape")
@@ -501,7 +501,7 @@ def test_owner_that_has_missed_a_takeover_settles_nothing_more(is_purged: bool) 
         connection.is_deaf = False
         writer.stage(1)
         await asyncio.sleep(5)
-        assert writer.publication.settled == 1
+        assert writer.publication.durable == 1
         if is_purged:
             assert isinstance(client.failed.exception(), HistoryRemovedError)
         else:
@@ -517,14 +517,14 @@ def test_every_client_stops_if_the_log_goes_back_to_before_its_records(seed: int
         backup = trial.server.index()
         for writer in writers:
             writer.stage(1)
-            await writer.publication.wait_settled()
+            await writer.publication.wait_until_durable()
         trial.server.restore(backup)
         trial.append("tape", trial.chance.choice((10, 300)))
         trial.server.index()
         for writer in writers:
             writer.stage(1)
         await asyncio.sleep(5)
-        assert [writer.publication.settled for writer in writers] == [1, 1, 1]
+        assert [writer.publication.durable for writer in writers] == [1, 1, 1]
         assert [type(client.failed.exception()) for client in trial.clients] == [LogError] * 3
 
     simulate(scenario, seed)

@@ -16,7 +16,7 @@ from nats.aio.msg import Msg
 
 from exchange.records.positions import Position, StreamPosition
 from exchange.streams.access import Access
-from exchange.streams.api import SETTLED, ClaimRejectedError, ClaimRejectReason, LogError, StreamClientError
+from exchange.streams.api import DURABLE, ClaimRejectedError, ClaimRejectReason, LogError, StreamClientError
 from exchange.streams.jetstream import client as client_module
 from exchange.streams.jetstream import client as jetstream_client
 from exchange.streams.jetstream import connection, outbox, servers, subscription
@@ -97,14 +97,14 @@ async def test_every_reader_gets_each_record_once_although_messages_are_lost(
     for module in (outbox, client_module):
         monkeypatch.setattr(module, "RESEND_S", 0.02)
     async with venue.client("one") as one, venue.client("two") as two, venue.client("three") as three:
-        readers = [Recorder(SETTLED, Position(0)).subscribe(client) for client in (one, two)]
+        readers = [Recorder(DURABLE, Position(0)).subscribe(client) for client in (one, two)]
         writers = [one.publication("sym-1", "tape", "a"), two.publication("sym-1", "tape", "b")]
         writers.append(await three.claim("sym-1", "orders"))
         while any(writer.next < 1000 for writer in writers):
             writer = chance.choice(writers)
             writer.stage(numbered(writer.next, min(1000, writer.next + chance.randint(1, 9))))
             if chance.random() < 0.02:
-                readers.append(Recorder(SETTLED, Position(0)).subscribe(three))
+                readers.append(Recorder(DURABLE, Position(0)).subscribe(three))
             await asyncio.sleep(0.002)
         for reader in readers:
             assert await reader.until(2000) == await readers[0].until(2000)
@@ -123,10 +123,10 @@ async def test_backlog_is_read_from_the_log_when_too_many_live_records_wait(
         whole, permanent = [], []
         for index in range(200):
             writers[index % 2].stage([b"%d" % index])
-            await writers[index % 2].wait_settled()
+            await writers[index % 2].wait_until_durable()
             if index % 20 == 5:
-                whole.append(Recorder(SETTLED, Position(3)).subscribe(two))
-                permanent.append(Recorder(SETTLED, Position(3), ("refdata",)).subscribe(two))
+                whole.append(Recorder(DURABLE, Position(3)).subscribe(two))
+                permanent.append(Recorder(DURABLE, Position(3), ("refdata",)).subscribe(two))
         expected = [(index, ("tape", "refdata")[index % 2], index // 2, b"%d" % index) for index in range(3, 200)]
         assert [await reader.until(197) for reader in whole] == [expected] * 10
         assert [await reader.until(99) for reader in permanent] == [expected[::2]] * 10
@@ -144,7 +144,7 @@ async def test_standby_replica_does_not_send_what_the_lead_appends(
         standby.stage([b"0", b"1"])
         await two.state("sym-1")
         lead.stage([b"1"])
-        await standby.wait_settled()
+        await standby.wait_until_durable()
     assert {(each.tag, each.first) for each in await venue.attempts() if isinstance(each, Append)} == {
         ("a", 0),
         ("a", 1),
@@ -185,11 +185,11 @@ async def test_standby_replica_challenges_a_late_lead_until_it_loses(
             patch.setattr(two._connection, "publish", lambda *_: None)  # this challenge never arrives
             standby.stage([b"0", b"1"])
             lead.stage([b"1"])
-            await standby.wait_settled()
+            await standby.wait_until_durable()
         standby.stage([b"2"])
-        await (await two.claim("sym-1", "later")).wait_settled()
+        await (await two.claim("sym-1", "later")).wait_until_durable()
         lead.stage([b"2"])
-        await standby.wait_settled()
+        await standby.wait_until_durable()
     appends = [each for each in await venue.attempts() if isinstance(each, Append)]
     assert [each.stream for each in appends if each.tag == "b"] == ["first", "second"]
 
@@ -212,7 +212,7 @@ async def test_standby_replica_reports_a_difference(
         if not standby_is_first:
             standby.stage([b"0", b"1"])
             standby.stage([b"other", b"another"])
-        await (await two.claim("sym-1", "later")).wait_settled()
+        await (await two.claim("sym-1", "later")).wait_until_durable()
     assert [each for each in await venue.attempts() if isinstance(each, Difference)] == [Difference("sym-1", "tape", 2)]
 
 
@@ -234,7 +234,7 @@ async def test_only_a_wanted_claim_takes_a_stream_from_a_silent_owner(venue: Ven
     async with venue.client("one") as one, venue.client("two", owner_grace_ms=200) as two:
         first = await one.claim("sym-1", "session")
         first.stage([b"0"])
-        await first.wait_settled()
+        await first.wait_until_durable()
         crash(one)
         await one.close()
         with pytest.raises(ClaimRejectedError, match="sym-1 session is owned by one") as rejected:
@@ -260,10 +260,10 @@ async def test_fenced_owner_does_not_count_the_records_of_its_successor(venue: V
         second = await two.claim("sym-1", "session", 2)
         first.stage([b"old"])
         second.stage([b"new"])
-        await second.wait_settled()
+        await second.wait_until_durable()
         assert (await one.state("sym-1")).stream_ends == {"session": 1}
         await until(lambda: events)
-        assert (events, first.appended, first.settled) == (["lost"], 0, 0)
+        assert (events, first.appended, first.durable) == (["lost"], 0, 0)
 
 
 async def test_owner_is_notified_of_a_loss_only_if_another_client_claims_the_stream(venue: Venue) -> None:
@@ -284,12 +284,12 @@ async def test_closing_client_does_not_pass_records_that_it_no_longer_delivers(
 ) -> None:
     monkeypatch.setattr(jetstream_client, "_LINGER_S", 0.5)
     async with venue.client("one") as one, venue.client("two") as two:
-        reader = Recorder(SETTLED, Position(0)).subscribe(two, interval_ms=200)
+        reader = Recorder(DURABLE, Position(0)).subscribe(two, interval_ms=200)
         writer = await one.claim("sym-1", "orders")
         two.publication("sym-1", "orders", None).stage([b"0", b"1", b"2"])  # never opens, so `close` waits
         await until(lambda: two.connected)
         writer.stage([b"0"])
-        await writer.wait_settled()
+        await writer.wait_until_durable()
         await two.state("sym-1")
         writer.stage([b"1"])
         await two.close()
@@ -306,7 +306,7 @@ async def test_single_writer_fails_when_its_stream_is_taken_over(venue: Venue) -
 
 async def test_messages_that_disagree_with_their_subject_are_ignored(venue: Venue) -> None:
     async with venue.client("one") as one, venue.cluster.connection(venue.name) as admin:
-        reader = Recorder(SETTLED, Position(0)).subscribe(one)
+        reader = Recorder(DURABLE, Position(0)).subscribe(one)
         for stream, payload in (
             ("orders", encode_attempt(Append("sym-1", "tape", 0, 0, "a", [(0, [b"other stream"])]))),
             ("tape", encode_attempt(Append("sym-2", "tape", 0, 0, "a", [(0, [b"other partition"])]))),
@@ -334,7 +334,7 @@ async def test_full_log_gives_its_reason_and_loses_nothing(venue: Venue, monkeyp
         writer.stage([bytes(2000)])
         await until(lambda: one.reason == "sym-1 does not accept records: maximum bytes exceeded")
         await admin.request(f"$JS.API.STREAM.UPDATE.{name}", json.dumps(config).encode(), 30)
-        await until(lambda: writer.settled == 1 and one.connected)
+        await until(lambda: writer.durable == 1 and one.connected)
 
 
 async def test_replaced_log_stops_a_running_client(venue: Venue) -> None:
@@ -345,7 +345,7 @@ async def test_replaced_log_stops_a_running_client(venue: Venue) -> None:
         writer.stage([b"order"])
         with pytest.raises(LogError, match="has been replaced: message 1 has changed"):
             await asyncio.wait_for(one.failed, 30)
-        assert writer.settled == 0
+        assert writer.durable == 0
 
 
 async def test_connection_closes_while_it_tries_to_fail_back(venue: Venue, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -381,14 +381,14 @@ async def test_leader_election_loses_no_record_and_no_claim(tmp_path: Path, faul
         leader = await cluster.find_leader("sym-1", venue.name)
         follower = next(name for name in cluster.names if name != leader)
         async with venue.client("one", leader) as one, venue.client("two", follower) as two:
-            writer, reader = await one.claim("sym-1", "session"), Recorder(SETTLED, Position(0)).subscribe(two)
+            writer, reader = await one.claim("sym-1", "session"), Recorder(DURABLE, Position(0)).subscribe(two)
             for index in range(300):
                 writer.stage([b"%d" % index])
                 if index == 100:
                     getattr(cluster, fault)(leader)
                 await asyncio.sleep(0.002)
             await until(lambda: not two.connected)
-            await asyncio.wait_for(writer.wait_settled(), 60)
+            await asyncio.wait_for(writer.wait_until_durable(), 60)
             assert await reader.wait_for("session", 300) == list(enumerate(numbered(0, 300)))
             with pytest.raises(ClaimRejectedError):
                 await two.claim("sym-1", "session", is_wanted=True)
@@ -405,7 +405,7 @@ async def test_reads_avoid_a_paused_server_and_its_clients_return_to_it(tmp_path
         async with venue.client("one", follower) as one:
             writer = await one.claim("sym-1", "session")
             writer.stage([b"0"])
-            await writer.wait_settled()
+            await writer.wait_until_durable()
             cluster.pause(follower)
             await until(lambda: one._connection.generation == 2)
             for _ in range(12):  # a third of the requests go to the paused server
@@ -413,7 +413,7 @@ async def test_reads_avoid_a_paused_server_and_its_clients_return_to_it(tmp_path
             cluster.resume(follower)
             await until(lambda: one._connection.generation == 3)
             writer.stage([b"1"])
-            await asyncio.wait_for(writer.wait_settled(), 60)
+            await asyncio.wait_for(writer.wait_until_durable(), 60)
             cluster.kill(follower)
             await until(lambda: one._connection.generation == 4)
 
@@ -437,7 +437,7 @@ async def test_writer_does_not_resend_to_a_leader_without_a_quorum(
             assert one._partitions["sym-1"].outbox._resends == 0
             for name in followers:
                 cluster.resume(name)
-            await asyncio.wait_for(writer.wait_settled(), 60)
+            await asyncio.wait_for(writer.wait_until_durable(), 60)
 
 
 async def test_news_for_all_members_is_sent_in_bounded_rounds(venue: Venue, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -446,7 +446,7 @@ async def test_news_for_all_members_is_sent_in_bounded_rounds(venue: Venue, monk
     def count_in_flight(self: Connection, subject: str, payload: bytes, *options: Any) -> None:
         if ".log." in subject:
             sent.add(payload)
-            in_flight.append(len(sent) - sum(each.is_open + each.settled for each in publications))
+            in_flight.append(len(sent) - sum(each.is_open + each.durable for each in publications))
         publish(self, subject, payload, *options)
 
     async with venue.client("one") as one:
@@ -455,7 +455,7 @@ async def test_news_for_all_members_is_sent_in_bounded_rounds(venue: Venue, monk
         for end in (1, 2):  # the first item also opens the streams
             for publication in publications:
                 publication.stage([b"Hello"])
-            await until(lambda end=end: all(publication.settled == end for publication in publications), 0.05)
+            await until(lambda end=end: all(publication.durable == end for publication in publications), 0.05)
     assert len(sent) == 750
     assert max(in_flight) <= 192
 
@@ -465,16 +465,16 @@ async def test_later_record_does_not_wait_behind_news_for_all_members(venue: Ven
     async with venue.client("one") as one:
         publications = [one.publication("sym-1", f"news/{number}", "a") for number in range(400)]
         await until(lambda: all(publication.is_open for publication in publications), 0.05)
-        settled: list[int] = []
+        durable: list[int] = []
         for number, publication in enumerate(publications):
-            publication.on_appended = partial(settled.append, number)
+            publication.on_appended = partial(durable.append, number)
         await asyncio.sleep(0)  # opening has queued the streams too
         for publication in publications[1:]:
             publication.stage([b"Hello"])
         await asyncio.sleep(0)  # the first rounds are sent
         publications[stream].stage([b"a report"])
-        await until(lambda: len(settled) == 399 + (stream == 0), 0.05)
-    assert settled.index(stream) < 384  # before the last round, even after a resend
+        await until(lambda: len(durable) == 399 + (stream == 0), 0.05)
+    assert durable.index(stream) < 384  # before the last round, even after a resend
 
 
 async def test_heartbeat_does_not_overtake_the_reports_of_many_members(venue: Venue) -> None:
@@ -485,5 +485,5 @@ async def test_heartbeat_does_not_overtake_the_reports_of_many_members(venue: Ve
             member.stage([b"report %d" % number])
         await asyncio.sleep(0)  # the first rounds are sent
         heartbeats.stage([b"tick"])
-        await asyncio.wait_for(heartbeats.wait_settled(), 60)
-        assert {member.settled for member in members} == {1}
+        await asyncio.wait_for(heartbeats.wait_until_durable(), 60)
+        assert {member.durable for member in members} == {1}

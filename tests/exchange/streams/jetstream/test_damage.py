@@ -11,7 +11,7 @@ from structlog.testing import capture_logs
 
 from exchange.records.positions import Position, StreamPosition
 from exchange.runtime.times import LogTimeNs
-from exchange.streams.api import SETTLED, LogError, retry_until_connected
+from exchange.streams.api import DURABLE, LogError, retry_until_connected
 from exchange.streams.jetstream.history import JetStreamHistory
 from exchange.streams.jetstream.indexer import Indexer
 from exchange.streams.jetstream.log_admin import call_api
@@ -82,7 +82,7 @@ async def check_reads(cluster: NatsCluster, writer: LogWriter) -> None:
     assert await asyncio.to_thread(read_history, cluster) == writer.records
     for _ in range(5):
         async with cluster.connection() as admin, reading_client(admin, "sym-1") as client:
-            permanent = Recorder(SETTLED, Position(0), ("refdata",)).subscribe(client)
+            permanent = Recorder(DURABLE, Position(0), ("refdata",)).subscribe(client)
             expected = [(record.stream_position, record.payload) for record in writer.of("refdata")]
             assert await permanent.wait_for("refdata", len(expected)) == expected
             for stream in (*STREAMS, "markers", "claimed"):

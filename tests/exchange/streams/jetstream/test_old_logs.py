@@ -18,7 +18,7 @@ from exchange.hosting.engine import open_saved_history
 from exchange.records.positions import Position, Record, StreamEnd, StreamPosition
 from exchange.records.trading import plans
 from exchange.runtime.times import LogTimeNs
-from exchange.streams.api import SETTLED, ReadRun, StreamClient
+from exchange.streams.api import DURABLE, ReadRun, StreamClient
 from exchange.streams.jetstream import fold, log_reader
 from exchange.streams.jetstream.connection import Connection
 from exchange.streams.jetstream.fold import PartitionFold
@@ -134,7 +134,7 @@ async def let_index(venue: Venue, writer: LogWriter) -> PartitionFold:
 
 async def subscribe(client: StreamClient, writer: LogWriter, *streams: str, first: int = 0) -> list[Record]:
     collector = Collector()
-    client.subscribe(writer.fold.partition, collector, SETTLED, Position(first), streams)
+    client.subscribe(writer.fold.partition, collector, DURABLE, Position(first), streams)
     await until(lambda: collector.end >= writer.fold.end or client.failed.done())
     assert not client.failed.done(), client.failed.exception()
     return collector.records

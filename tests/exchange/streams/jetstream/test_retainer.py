@@ -9,7 +9,7 @@ import pytest
 
 from exchange.records.positions import Position, StreamPosition
 from exchange.runtime.times import LogTimeNs
-from exchange.streams.api import SETTLED, HistoryRemovedError, LogError
+from exchange.streams.api import DURABLE, HistoryRemovedError, LogError
 from exchange.streams.jetstream.history import JetStreamHistory
 from exchange.streams.jetstream.log_admin import call_api, prepare_logs
 from exchange.streams.jetstream.messages import Append, Claim
@@ -142,12 +142,12 @@ async def test_purged_log_opens_and_accepts_records(venue: Venue) -> None:
     await venue.retain()
     await prepare_logs(venue.admin, PARTITIONS)
     async with reading_client(venue.admin, "sym-1") as client:
-        permanent = Recorder(SETTLED, Position(0), ("refdata",)).subscribe(client)
-        from_floor = Recorder(SETTLED, Position(31)).subscribe(client)
+        permanent = Recorder(DURABLE, Position(0), ("refdata",)).subscribe(client)
+        from_floor = Recorder(DURABLE, Position(31)).subscribe(client)
         (await client.claim("sym-1", "tape")).stage([b"new"])
         assert await permanent.wait_for("refdata", 1) == [(0, b"0")]
         assert await from_floor.wait_for("tape", 1) == [(30, b"new")]
-        Recorder(SETTLED, Position(30)).subscribe(client)
+        Recorder(DURABLE, Position(30)).subscribe(client)
         with pytest.raises(HistoryRemovedError, match=r"^sym-1: retention has removed the records before 31$"):
             await client.failed
     await call_api(venue.admin, f"STREAM.PURGE.{venue.writers['sym-1'].log.name}", {"seq": 2}, 30)

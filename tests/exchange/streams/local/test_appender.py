@@ -66,7 +66,7 @@ def test_a_gap_writes_nothing() -> None:
     assert (appender.end, tape.end) == (1, 0)
 
 
-def test_a_stream_is_settled_when_its_block_is() -> None:
+def test_a_stream_is_durable_when_its_block_is() -> None:
     appender = appender_at()
     tape = appender.bind("tape", LogTimeNs(1))
     assert tape is not None
@@ -76,19 +76,19 @@ def test_a_stream_is_settled_when_its_block_is() -> None:
     second = appender.seal(LogTimeNs(2), 0)
     assert first is not None
     assert second is not None
-    assert (appender.settled, tape.settled) == (0, 0)
-    appender.settle(first)
-    assert (appender.settled, tape.settled) == (3, 2)
-    appender.settle(second)
-    assert (appender.settled, tape.settled) == (4, 3)
+    assert (appender.durable, tape.durable) == (0, 0)
+    appender.mark_durable(first)
+    assert (appender.durable, tape.durable) == (3, 2)
+    appender.mark_durable(second)
+    assert (appender.durable, tape.durable) == (4, 3)
 
 
-def test_a_writer_is_notified_when_its_stream_grows_and_when_it_settles() -> None:
+def test_a_writer_is_notified_when_its_stream_grows_and_when_it_becomes_durable() -> None:
     notified = []
 
     class Writer:
         def mark_progress(self, appender: Appender, streams: dict) -> None:
-            notified.extend((stream.name, stream.end, stream.settled) for stream in streams)
+            notified.extend((stream.name, stream.end, stream.durable) for stream in streams)
 
     appender = appender_at()
     tape = appender.bind("tape", LogTimeNs(1))
@@ -97,7 +97,7 @@ def test_a_writer_is_notified_when_its_stream_grows_and_when_it_settles() -> Non
     sealed = appender.seal(LogTimeNs(1), 0)
     assert appender.latest_blocks == {2: sealed}
     appender.report_progress()
-    appender.settle(sealed)
+    appender.mark_durable(sealed)
     appender.report_progress()
     appender.report_progress()
     appender.release_blocks()
@@ -127,7 +127,7 @@ def test_stream_limit_is_enforced() -> None:
     assert [stream and stream.number for stream in names] == [1, 2, 3, None, 1]
 
 
-def test_recent_blocks_are_evicted_only_when_settled() -> None:
+def test_recent_blocks_are_evicted_only_when_durable() -> None:
     appender = appender_at(recent_bytes=1)
     tape = appender.bind("tape", LogTimeNs(1))
     assert tape is not None
@@ -138,7 +138,7 @@ def test_recent_blocks_are_evicted_only_when_settled() -> None:
         appender.release_blocks()
     assert appender.recent.first == 0
     assert sealed[1] is not None
-    appender.settle(sealed[1])
+    appender.mark_durable(sealed[1])
     appender.release_blocks()
     assert appender.recent.first == 3
     assert [len(appender.recent.blocks_from(Position(p))) for p in (3, 4)] == [2, 1]
@@ -155,7 +155,7 @@ def test_the_cache_finds_the_latest_blocks_of_a_stream_across_compactions(monkey
         appender.publish(tape, None, run(first + 1, bytes(500)))
         sealed = appender.seal(LogTimeNs(1), 0)
         blocks.append(sealed.block)
-        appender.settle(sealed)
+        appender.mark_durable(sealed)
         appender.release_blocks()
         assert recent.all_of_stream(tape.number) == blocks[-3:]
         for position in range(first + 2):
@@ -184,7 +184,7 @@ def test_appender_resumes_at_the_log_end() -> None:
     table.epoch_starts(Epoch(2))
     table.streams[0].end, table.sequencing_time = StreamEnd(1), LogTimeNs(77)
     appender = Appender(table, 1000, 10)
-    assert (appender.epoch, appender.sequenced, appender.settled) == (2, 40, 40)
+    assert (appender.epoch, appender.sequenced, appender.durable) == (2, 40, 40)
     assert appender.sequencing_time == 77
     assert table.cut_after(Epoch(1)) == 40
     assert table.cut_after(Epoch(2)) is None

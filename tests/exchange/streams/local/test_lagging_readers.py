@@ -65,11 +65,11 @@ async def test_lagging_reader_is_served_while_sealed_segments_are_unsynced(tmp_p
                 tape.stage([b"y" * 9_000])
                 await until(lambda: running.appenders["sym-1"].streams[1].end == end)  # noqa: B023 (awaited in the same turn)
             assert len(running.log.reader.segments) == 20
-            settled = running.appenders["sym-1"].settled
+            durable = running.appenders["sym-1"].durable
             readers = [Recorder(COMMITTED_1, Position(0)) for _ in range(3)]
             for reader in readers:
                 reader.subscribe(observer)
-            await until(lambda: all(reader.subscription.end == settled for reader in readers))
+            await until(lambda: all(reader.subscription.end == durable for reader in readers))
             assert running.rejected_peers == 0
         finally:
             disk.release()
@@ -82,7 +82,7 @@ async def publish(writer: StreamClient, stream: Publication, count: int) -> None
     for _ in range(count):
         end = stream.next + 1
         stream.stage([b"y" * 9_000])
-        await until(lambda: stream.settled == end)  # noqa: B023 (awaited in the same turn)
+        await until(lambda: stream.durable == end)  # noqa: B023 (awaited in the same turn)
 
 
 async def test_reader_of_an_idle_stream_does_not_rewind_if_nothing_was_lost(tmp_path: Path) -> None:
@@ -90,10 +90,10 @@ async def test_reader_of_an_idle_stream_does_not_rewind_if_nothing_was_lost(tmp_
     async with sequencer(tmp_path), client(tmp_path, "writer") as writer:
         tape = writer.publication("sym-1", TAPE, None)
         tape.stage([b"trade"])
-        await until(lambda: tape.settled == 1)
+        await until(lambda: tape.durable == 1)
         orders = writer.publication("sym-1", "orders/A/1", None)
         orders.stage([b"order"])
-        await until(lambda: orders.settled == 1)
+        await until(lambda: orders.durable == 1)
     async with client(tmp_path, "writer") as writer, client(tmp_path, "observer") as observer:
         reader = Recorder(COMMITTED_1, Position(0), streams=("orders/A/1",))
         async with sequencer(tmp_path):
@@ -181,4 +181,4 @@ async def test_blocked_peer_is_sent_nothing_until_it_resumes(tmp_path: Path) -> 
         assert peer._transport.get_write_buffer_size() == buffered  # type: ignore[union-attr]
         replica._transport.resume_reading()  # type: ignore[union-attr]
         await until(lambda: reader.subscription.end == tape.next + 1)
-        await until(lambda: replica_tape.settled == tape.next)
+        await until(lambda: replica_tape.durable == tape.next)

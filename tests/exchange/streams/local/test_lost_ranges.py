@@ -8,7 +8,7 @@ import pytest
 from exchange.hosting.engine import open_local_history
 from exchange.records.positions import End, Position
 from exchange.runtime.times import LogTimeNs
-from exchange.streams.api import SETTLED
+from exchange.streams.api import DURABLE
 from exchange.streams.limits import StreamLimits
 from exchange.streams.local.replication.repair import AcceptedLoss
 from tests.kit.local_streams import Recorder, client, publish, sequencer
@@ -41,7 +41,7 @@ async def test_readers_continue_after_a_lost_range(data: Path, first: int) -> No
     assert [(record.position, record.payload) for record in records] == expected
     async with sequencer(data), client(data, "observer") as observer:
         for streams in (None, ("tape",)):
-            received = await Recorder(SETTLED, Position(first), streams).subscribe(observer).until(len(expected))
+            received = await Recorder(DURABLE, Position(first), streams).subscribe(observer).until(len(expected))
             assert [(position, payload) for position, _, _, payload in received] == expected
 
 

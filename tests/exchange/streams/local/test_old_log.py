@@ -10,7 +10,7 @@ import pytest
 
 from exchange.hosting.local_storage import find_misleading_file
 from exchange.records.positions import Position, StreamPosition
-from exchange.streams.api import SETTLED, LogError
+from exchange.streams.api import DURABLE, LogError
 from exchange.streams.limits import StreamLimits
 from exchange.streams.local.appender import Appender
 from exchange.streams.local.history import LocalHistory
@@ -117,7 +117,7 @@ async def test_a_start_loads_a_few_indexes_although_every_day_has_commands(tmp_p
         pass  # a log of an earlier release has no catalog
     disk = WatchedDisk()
     async with start(tmp_path, disk), client(tmp_path, "observer") as observer:
-        reader = Recorder(SETTLED, Position(0), ("refdata",)).subscribe(observer)
+        reader = Recorder(DURABLE, Position(0), ("refdata",)).subscribe(observer)
         assert await reader.wait_for("refdata", DAYS) == DAILY
         assert await observer.read_stream("sym-1", "refdata", StreamPosition(58)) == ([b"day 58", b"day 59"], True)
     assert disk.count(".index") < 15
@@ -131,8 +131,8 @@ async def test_a_start_loads_a_few_indexes_although_every_day_has_commands(tmp_p
 async def test_a_reader_that_has_skipped_old_bindings_continues_after_a_restart(tmp_path: Path) -> None:
     write_days(tmp_path)
     async with client(tmp_path, "writer") as writer:
-        reader = Recorder(SETTLED, Position(0), ("refdata", "orders/C/1")).subscribe(writer)
-        bindings = Recorder(SETTLED, Position(0), ("streams",)).subscribe(writer)
+        reader = Recorder(DURABLE, Position(0), ("refdata", "orders/C/1")).subscribe(writer)
+        bindings = Recorder(DURABLE, Position(0), ("streams",)).subscribe(writer)
         async with start(tmp_path, WatchedDisk()):
             await append(writer, "sym-1", "orders/C/1", [b"new"])
             assert await reader.wait_for("orders/C/1", 1) == [(0, b"new")]
@@ -157,7 +157,7 @@ async def test_a_subscription_from_the_start_reads_the_log_in_turns(
         client(tmp_path, "observer") as observer,
         count_reads_per_iteration(disk) as counts,
     ):
-        assert await Recorder(SETTLED, Position(0), streams).subscribe(observer).wait_for("orders/A/1", DAYS) == DAILY
+        assert await Recorder(DURABLE, Position(0), streams).subscribe(observer).wait_for("orders/A/1", DAYS) == DAILY
     assert max(counts) < 50 < sum(counts)
 
 

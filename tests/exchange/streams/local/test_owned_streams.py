@@ -55,17 +55,17 @@ async def test_new_owner_is_logged_unless_the_stream_was_released(
         assert [entry["event"] for entry in logged if entry["log_level"] == "warning"] == events
 
 
-async def test_waiting_for_settled_raises_when_fenced(tmp_path: Path) -> None:
+async def test_waiting_until_durable_raises_when_fenced(tmp_path: Path) -> None:
     async with sequencer(tmp_path), client(tmp_path, "gateway") as one, client(tmp_path, "writer") as other:
         first = await own(one, 7)
         assert one._transport is not None
         one._transport.pause_reading()  # delays the notification of the new owner
         await own(other, 9)
         first.stage([b"too late"])
-        waiting = asyncio.ensure_future(first.wait_settled())
+        waiting = asyncio.ensure_future(first.wait_until_durable())
         await asyncio.sleep(0)
         one._transport.resume_reading()
-        for waits in (waiting, first.wait_settled()):
+        for waits in (waiting, first.wait_until_durable()):
             with pytest.raises(ClaimRejectedError, match="sym-1 orders/ACME/ACME-1 has been claimed by another owner"):
                 await asyncio.wait_for(waits, 10)
 
@@ -82,7 +82,7 @@ async def test_live_owner_keeps_its_stream_if_a_rival_reconnects_first(tmp_path:
             await until(lambda: first.number is not None)
             assert await reject_reason(other) == ClaimRejectReason.HELD
             first.stage([b"order"])
-            await first.wait_settled()
+            await first.wait_until_durable()
             assert not first.lost
 
 
@@ -127,11 +127,11 @@ async def test_late_reply_to_a_cancelled_claim_does_not_yield_a_newer_claim(tmp_
         await until(lambda: running.appenders["sym-1"].stream(STREAM) is not None)
         stream = running.appenders["sym-1"].stream(STREAM)
         assert stream is not None
-        await until(lambda: running.appenders["sym-1"].settled >= stream.owned_from)
+        await until(lambda: running.appenders["sym-1"].durable >= stream.owned_from)
         again = asyncio.ensure_future(own(one))
         await until(lambda: stream.fencing_token == 2)
         one._transport.resume_reading()
         assert (await again).fencing_token == 2
         (await again).stage([b"order"])
-        await (await again).wait_settled()  # any YIELD has been processed by now
+        await (await again).wait_until_durable()  # any YIELD has been processed by now
         assert await reject_reason(other) == ClaimRejectReason.HELD

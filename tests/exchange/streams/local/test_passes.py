@@ -180,4 +180,4 @@ async def test_a_writer_hears_of_a_sync_that_a_progress_update_started_without_w
         orders.stage([b"x"])
         await until(lambda: running.appenders["sym-1"].sequenced == 2)
         running._send_progress()
-        await until(lambda: orders.settled == 1)
+        await until(lambda: orders.durable == 1)

@@ -82,7 +82,7 @@ class KilledDisk(Disk):
 
 
 @pytest.mark.parametrize("limits", [StreamLimits(), THREADED], ids=["inline", "threaded"])
-async def test_settled_record_is_on_both_disks(tmp_path: Path, read_tape: ReadTape, limits: StreamLimits) -> None:
+async def test_durable_record_is_on_both_disks(tmp_path: Path, read_tape: ReadTape, limits: StreamLimits) -> None:
     data = tmp_path / "data"
     with watched_drive(tmp_path) as drive:
         async with (
@@ -95,7 +95,7 @@ async def test_settled_record_is_on_both_disks(tmp_path: Path, read_tape: ReadTa
     assert read_tape(remains, "data") == read_tape(remains, "two") == [b"A", b"B"]
 
 
-async def test_log_keeps_its_settled_records_at_any_step_of_a_seal(tmp_path: Path, read_tape: ReadTape) -> None:
+async def test_log_keeps_its_durable_records_at_any_step_of_a_seal(tmp_path: Path, read_tape: ReadTape) -> None:
     data, partitions = tmp_path / "data", ("sym-1", "sym-2")
     access = tuple(Access("writer", name, ("*",), ("tape",)) for name in partitions)
     async with (
@@ -106,7 +106,7 @@ async def test_log_keeps_its_settled_records_at_any_step_of_a_seal(tmp_path: Pat
         with watched_drive(tmp_path) as drive:
             for tape in tapes:  # one group commit has both blocks, and a seal between them
                 tape.stage([b"B"])
-            await until(lambda: [tape.settled for tape in tapes] == [2, 2])
+            await until(lambda: [tape.durable for tape in tapes] == [2, 2])
             *during, after = drive.fail_at_each_sync()
     assert [read_tape(files, "data") for files in after] == [[b"A", b"B"], [b"A", b"B"]]
     for remains in during:
@@ -148,7 +148,7 @@ def test_start_rewrites_what_a_failed_sync_has_left_in_the_page_cache() -> None:
     assert [start.epoch for start in open_log().log_state.starts] == [1]
 
 
-async def test_sequencer_serves_nobody_before_its_new_epoch_is_settled(tmp_path: Path) -> None:
+async def test_sequencer_serves_nobody_before_its_new_epoch_is_durable(tmp_path: Path) -> None:
     data = tmp_path / "data"
     async with (
         committer(data, "two", limits=THREADED) as follower,
@@ -173,11 +173,11 @@ async def test_sync_does_not_cover_a_block_that_arrives_during_it(tmp_path: Path
             after_b = running.log.end
             tape.stage([b"C"])
             await until(lambda: fast_log.synced == follower.log.end > after_b)
-            assert (appender.settled, tape.settled) == (2, 1)  # position 0 binds the stream's name
+            assert (appender.durable, tape.durable) == (2, 1)  # position 0 binds the stream's name
             finish_sync()
-            await until(lambda: tape.settled > 1)
-            assert (appender.settled, tape.settled, running.committed) == (3, 2, after_b)
-        await until(lambda: tape.settled == 3)
+            await until(lambda: tape.durable > 1)
+            assert (appender.durable, tape.durable, running.committed) == (3, 2, after_b)
+        await until(lambda: tape.durable == 3)
 
 
 @pytest.mark.parametrize("history", [ARCHIVE, REMOVE])

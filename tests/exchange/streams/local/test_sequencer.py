@@ -121,7 +121,7 @@ async def test_overlong_stream_name_is_rejected_and_not_stored(tmp_path: Path) -
     ]  # fmt: skip
 
 
-async def test_new_writer_waits_for_the_stream_end_to_settle(tmp_path: Path) -> None:
+async def test_new_writer_waits_for_the_stream_end_to_be_durable(tmp_path: Path) -> None:
     """A sequencer crash would leave a gap between the surviving end and the new writer's first record."""
     disk = HeldDisk()
     async with sequencer(tmp_path, StreamLimits(inline_sync_bytes=1), disk) as running:
@@ -129,7 +129,7 @@ async def test_new_writer_waits_for_the_stream_end_to_settle(tmp_path: Path) -> 
             writer = first.publication("sym-1", "orders/A/1", None, from_end=True)
             await until(lambda: writer.number is not None)
             disk.hold()
-            writer.stage([b"unsettled"])
+            writer.stage([b"not durable"])
             await until(lambda: running.appenders["sym-1"].end == 2)
         async with client(tmp_path, "gateway") as second:
             following = second.publication("sym-1", "orders/A/1", None, from_end=True)
@@ -138,7 +138,7 @@ async def test_new_writer_waits_for_the_stream_end_to_settle(tmp_path: Path) -> 
             assert following.number is None
             disk.release()
             await until(lambda: following.number is not None)
-            assert (following.next, following.settled) == (1, 1)
+            assert (following.next, following.durable) == (1, 1)
 
 
 async def test_a_reader_far_behind_is_served_from_the_log(tmp_path: Path) -> None:
@@ -149,7 +149,7 @@ async def test_a_reader_far_behind_is_served_from_the_log(tmp_path: Path) -> Non
             tape.stage([b"%d" % index])
             await asyncio.sleep(0)
             await asyncio.sleep(0)
-        await until(lambda: tape.settled >= 200)
+        await until(lambda: tape.durable >= 200)
         assert running.appenders["sym-1"].recent.first > 0
         recorder = Recorder(COMMITTED_1, Position(0))
         recorder.subscribe(writer)
@@ -232,7 +232,7 @@ async def test_damaged_history_rejects_only_its_reader_and_gives_the_location(tm
             tape.stage([b"%d" % index])
             await asyncio.sleep(0)
             await asyncio.sleep(0)
-        await until(lambda: tape.settled == 200)
+        await until(lambda: tape.durable == 200)
         damage(tmp_path / "log" / "segment-00000002.log")
         async with client(tmp_path, "observer") as observer:
             Recorder(COMMITTED_1, Position(0)).subscribe(observer)
@@ -259,7 +259,7 @@ async def test_cached_read_scans_only_the_streams_blocks(tmp_path: Path) -> None
         for index in range(50):
             (tape if index % 10 == 0 else other).stage([b"%d" % index])
             await asyncio.sleep(0.001)
-        await until(lambda: tape.settled == 5)
+        await until(lambda: tape.durable == 5)
         number = running.appenders["sym-1"].stream("tape")
         assert number is not None
         found = running.appenders["sym-1"].recent.of_stream(number.number, StreamPosition(3))

@@ -158,7 +158,7 @@ async def write_history(running: Sequencer, writer: StreamClient, count: int) ->
     order = writer.publication("sym-1", "orders/A/1", None)
     order.stage([b"order"])
     tape.stage([b"last"])
-    await until(lambda: tape.settled == count + 1)
+    await until(lambda: tape.durable == count + 1)
     assert running.appenders["sym-1"].recent.first > 0
 
 
@@ -174,7 +174,7 @@ async def test_filtered_reader_is_not_delayed_by_other_streams(tmp_path: Path) -
         (peer,) = (peer for peer in running.peers if peer.process == "observer")
         (subscription,) = peer._subscriptions.values()
         assert not subscription.deferred
-        assert subscription.next == running.appenders["sym-1"].settled
+        assert subscription.next == running.appenders["sym-1"].durable
         raw.writer.close()
 
 
@@ -206,14 +206,14 @@ async def test_deferred_block_is_synced_with_the_next_awaited_block(
         orders.stage([b"order"])
         await until(lambda: ordered.end == 1)
         await writer.state("sym-1")
-        assert ordered.settled == 0
+        assert ordered.durable == 0
         tape.stage([b"trade"])
         await until(lambda: b"trade" in [payload for *_, payload in reader.records])
-        assert ordered.settled == 1
+        assert ordered.durable == 1
 
 
 async def test_deferred_block_is_eventually_synced(tmp_path: Path) -> None:
     async with sequencer(tmp_path), client(tmp_path, "writer") as writer:
         tape = writer.publication("sym-1", "tape", None)
         tape.stage([b"trade"])
-        await until(lambda: tape.settled == 1)
+        await until(lambda: tape.durable == 1)

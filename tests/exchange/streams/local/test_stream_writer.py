@@ -1,4 +1,4 @@
-"""StreamWriter retains records until they are settled and does not send settled duplicates."""
+"""StreamWriter retains records until they are durable and does not send durable duplicates."""
 
 from pathlib import Path
 
@@ -14,9 +14,9 @@ from tests.kit.local_streams import IdleConnection, client, sequencer
 NOW = LogTimeNs(1)
 
 
-def opened_writer(end: int = 0, settled: int = 0) -> StreamWriter:
+def opened_writer(end: int = 0, durable: int = 0) -> StreamWriter:
     writer = StreamWriter(IdleConnection(), "sym-1", "tape", "a")
-    writer.opened(4, StreamEnd(end), StreamEnd(settled))
+    writer.opened(4, StreamEnd(end), StreamEnd(durable))
     return writer
 
 
@@ -45,7 +45,7 @@ def test_new_epoch_republishes_from_the_surviving_end() -> None:
     assert sent(writer.take_unsent()) == [(3, [b"d"]), (4, [b"e"])]
 
 
-def test_settled_records_are_released_run_by_run() -> None:
+def test_durable_records_are_released_run_by_run() -> None:
     writer = opened_writer()
     writer.stage([b"a", b"b"], NOW)
     writer.stage([b"c"], NOW)
@@ -57,8 +57,8 @@ def test_settled_records_are_released_run_by_run() -> None:
     assert writer.retained_bytes == 0
 
 
-def test_rewound_decoder_sends_only_unsettled_runs() -> None:
-    writer = opened_writer(end=5, settled=3)
+def test_rewound_decoder_sends_only_runs_not_yet_durable() -> None:
+    writer = opened_writer(end=5, durable=3)
     writer.stage([b"0", b"1"], NOW)
     writer.stage([b"2", b"3"], NOW)
     writer.stage([b"4", b"5"], NOW)
@@ -78,15 +78,15 @@ def test_sole_writer_starts_at_the_stream_end() -> None:
     assert sent(writer.take_unsent()) == [(7, [b"x"])]
 
 
-def test_open_fails_if_settled_records_were_lost() -> None:
-    writer = opened_writer(end=5, settled=5)
+def test_open_fails_if_durable_records_were_lost() -> None:
+    writer = opened_writer(end=5, durable=5)
     writer.closed()
-    with pytest.raises(LostRecordsError, match="sym-1 tape ends at 4, below the settled end 5"):
+    with pytest.raises(LostRecordsError, match="sym-1 tape ends at 4, below the durable end 5"):
         writer.opened(4, StreamEnd(4), StreamEnd(4))
 
 
 def test_clock_continues_from_any_position_without_retaining_ticks() -> None:
-    writer = opened_writer(end=3, settled=3)
+    writer = opened_writer(end=3, durable=3)
     writer.continue_from(StreamPosition(3))
     writer.stage([b""], NOW)
     writer.continue_from(StreamPosition(4))
@@ -95,7 +95,7 @@ def test_clock_continues_from_any_position_without_retaining_ticks() -> None:
 
 
 def test_clock_resumes_at_the_surviving_end_after_a_lost_tick() -> None:
-    writer = opened_writer(end=3, settled=3)
+    writer = opened_writer(end=3, durable=3)
     for position in (3, 4):
         writer.continue_from(StreamPosition(position))
         writer.stage([b""], NOW)

@@ -85,9 +85,9 @@ async def test_raising_one_sequence_number_keeps_the_reports(
     assert values(await client.frames(1), 11) == ["A0"]
 
 
-async def test_last_settled_record_frees_its_sequence_numbers(running: Venue) -> None:
-    """Otherwise a backlog could wait for a journal that has nothing left to settle."""
+async def test_last_durable_record_frees_its_sequence_numbers(running: Venue) -> None:
+    """Otherwise a backlog could wait for a journal that has nothing left to sync."""
     await enter_orders(running, 1)
     store = running.session().owned.store
-    await until(lambda: store.writer.settled == store.writer.next)
-    assert store.count_unsettled() == 0
+    await until(lambda: store.writer.durable == store.writer.next)
+    assert store.count_not_durable() == 0

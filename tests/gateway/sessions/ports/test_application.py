@@ -49,8 +49,8 @@ class Recorder(SessionHandler):
     def on_logout(self, end: ConnectionEnd) -> None:
         self.calls.append(end)
 
-    async def wait_settled(self) -> None:
-        self.calls.append("wait_settled")
+    async def wait_until_durable(self) -> None:
+        self.calls.append("wait_until_durable")
 
 
 async def test_application_without_reports_gets_its_callbacks_and_gap_fills(running: Venue) -> None:
@@ -70,7 +70,7 @@ async def test_application_without_reports_gets_its_callbacks_and_gap_fills(runn
         "on_logon",
         b"A1",
         ConnectionEnd.LOST,
-        "wait_settled",
+        "wait_until_durable",
     ]
 
 

@@ -244,20 +244,20 @@ def test_workers_compute_the_same_digests(ordinal: Command, monkeypatch: pytest.
     assert ordinal("audit --jobs 2") == (0, alone)
 
 
-def test_digests_end_at_the_settled_end(ordinal: Command, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_digests_end_at_the_durable_end(ordinal: Command, monkeypatch: pytest.MonkeyPatch) -> None:
     async def fetch_ends(*_: object) -> dict[str, int]:
         return {"sym-1": 7}
 
     async def fail(*_: object) -> None:
         raise UnreachableError("sequencer does not respond")
 
-    monkeypatch.setattr("ordinal.history.audit.digests.fetch_settled_ends", fetch_ends)
+    monkeypatch.setattr("ordinal.history.audit.digests.fetch_durable_ends", fetch_ends)
     expected = f"digest sym-1 7 {digest_export('sym-1', ordinal('tail sym-1 --raw --to 7')[1])}"
     assert select_lines(ordinal("audit sym-1")[1], "digest") == [expected]
-    monkeypatch.setattr("ordinal.history.audit.digests.fetch_settled_ends", fail)
+    monkeypatch.setattr("ordinal.history.audit.digests.fetch_durable_ends", fail)
     report = json.loads(ordinal("audit sym-1 --verify monday --json")[1])
     assert (report["digests"], len(report["verified"]), report["no_digest"]) == (
-        [], 1, ["the settled ends are unknown: sequencer does not respond"],
+        [], 1, ["the durable ends are unknown: sequencer does not respond"],
     )  # fmt: skip
 
 
@@ -268,7 +268,7 @@ async def fill_segments() -> None:
         await publication.wait_open()
         for _ in range(90):
             publication.stage([bytes(40_000)] * 2)
-            await publication.wait_settled()
+            await publication.wait_until_durable()
 
 
 def digest_sym_1(request: DigestRequest) -> DigestReport:

@@ -25,7 +25,7 @@ from exchange.records.registry import decode_record
 from exchange.records.trading.order_entry import OrderType, Side, TimeInForce
 from exchange.records.trading.trade_tape import Trade, decode_tape
 from exchange.streams.api import History
-from ordinal.history.audit.continuous_audit import ContinuousAudit, merge_settled_ends
+from ordinal.history.audit.continuous_audit import ContinuousAudit, merge_durable_ends
 from ordinal.history.audit.replay import AuditedStream, DifferenceError, audit_venue
 from ordinal.history.venue_log import observer_config
 from ordinal.monitor.health import ReplicaStates, StateDifference
@@ -180,9 +180,9 @@ async def test_clock_reading_replica_passes_state_comparison_but_fails_replay(tm
 
 
 def advance(audit: ContinuousAudit, venue: EchoVenue) -> tuple[int, int, list[str]]:
-    """Audit all settled records. Return the start and end of sym-1's verified range, and the differences."""
+    """Audit all durable records. Return the start and end of sym-1's verified range, and the differences."""
     audit.advance(
-        merge_settled_ends(venue.sequencer.status().partitions, venue.sequencer.status().partitions, 1),
+        merge_durable_ends(venue.sequencer.status().partitions, venue.sequencer.status().partitions, 1),
         lambda name, done, total: None,
     )
     proof = audit.audits["sym-1"]

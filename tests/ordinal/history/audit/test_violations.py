@@ -13,7 +13,7 @@ from exchange.matching.matcher import Matcher
 from exchange.matching.order_book import BookSide, Order
 from exchange.records.codec import encode
 from ordinal.cli.app import run_command
-from ordinal.history.audit.continuous_audit import ContinuousAudit, SettledEnds
+from ordinal.history.audit.continuous_audit import ContinuousAudit, DurableEnds
 from ordinal.history.audit.matcher_replay import replay_matcher
 from ordinal.history.audit.replay import log_ends, published_input_end
 from ordinal.history.venue_log import observer_config
@@ -72,7 +72,7 @@ def test_audit_checks_the_state_after_the_last_checkpoint(
 def follow(audit: ContinuousAudit) -> str | None:
     """Let a continuous audit catch up, and return its finding."""
     ends = log_ends(open_local_history(DATA))
-    audit.advance(SettledEnds(ends, ends, {"sym-1": ends["sym-1"]}), lambda *_: None)  # each day is an epoch
+    audit.advance(DurableEnds(ends, ends, {"sym-1": ends["sym-1"]}), lambda *_: None)  # each day is an epoch
     assert audit.audits["sym-1"].proved == ends["sym-1"]
     return audit.describe_fault("sym-1")
 
@@ -116,12 +116,12 @@ def test_follow_ends_with_a_violation_and_prints_it(
         await asyncio.to_thread(run_day)
         return None, None
 
-    def read_ends(*_: object) -> SettledEnds:
+    def read_ends(*_: object) -> DurableEnds:
         ends = log_ends(open_local_history(DATA))
-        return SettledEnds(ends, ends, {"sym-1": ends["sym-1"]})
+        return DurableEnds(ends, ends, {"sym-1": ends["sym-1"]})
 
     monkeypatch.setattr("ordinal.history.audit.continuous_audit._poll_twice", trade_and_poll)
-    monkeypatch.setattr("ordinal.history.audit.continuous_audit.merge_settled_ends", read_ends)
+    monkeypatch.setattr("ordinal.history.audit.continuous_audit.merge_durable_ends", read_ends)
     assert run_command([*AUDIT, "--follow", "--json"]) == 1
     assert [it["reason"] for it in json.loads(capsys.readouterr().out.splitlines()[-1])["violations"]] == [REASON]
 

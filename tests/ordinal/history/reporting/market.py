@@ -78,7 +78,7 @@ class Market:
         writer = await self.open_writer(partition, stream)
         async with asyncio.timeout(60):
             writer.stage(payloads)
-            await writer.wait_settled()
+            await writer.wait_until_durable()
 
     async def send(self, partition: str, stream: str, *records: Payload | bytes) -> None:
         """Sequence input records, and then their tape records."""

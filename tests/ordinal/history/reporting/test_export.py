@@ -254,7 +254,7 @@ async def test_increments_concatenate_across_restarts_and_a_new_partition(market
         assert body + b"".join(read_body(part, file) for part in parts[1:]) == read_body(full, file)
 
 
-async def test_a_running_venue_yields_only_settled_records_that_all_partitions_have_passed(market: Market) -> None:
+async def test_a_running_venue_yields_only_durable_records_that_all_partitions_have_passed(market: Market) -> None:
     async with market.running():
         await market.order("ACME-1", "A1", "BUY 1 ALFA 990")
         market.set_time("2030-01-01T10:00:01")
@@ -263,8 +263,8 @@ async def test_a_running_venue_yields_only_settled_records_that_all_partitions_h
         await market.tick("2030-01-01T10:00:02")
     history = open_local_history(market.data)
 
-    def read(settled: str) -> tuple[list[str], int, str, list[str]]:
-        tape = MergedTape(history, parse_cut(settled), None, None)
+    def read(durable: str) -> tuple[list[str], int, str, list[str]]:
+        tape = MergedTape(history, parse_cut(durable), None, None)
         cl_ord_ids = [event.record.cl_ord_id for event in tape.read(lambda *_: None)]
         return cl_ord_ids, tape.describe().held_back, tape.describe().end_cut, tape.describe().notes[1:]
 

@@ -237,12 +237,12 @@ async def test_concurrent_repeats_execute_once(api: Api) -> None:
 
 async def interrupt_batch(api: Api) -> asyncio.Task[list[Outcome]]:
     """Stop the service after two deposits are executed and before they are acknowledged."""
-    api.venue.suspend_settling()
+    api.venue.suspend_syncs()
     pending = asyncio.create_task((await api.connect()).submit_batch([DEPOSIT, DEPOSIT]))
     await until(lambda: api.venue.service.indexes.compute == 6)
     api.venue.service.close()
     await api.server.close()
-    api.venue.resume_settling()
+    api.venue.resume_syncs()
     await api.venue.start_service()
     return pending
 

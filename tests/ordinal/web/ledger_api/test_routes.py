@@ -180,7 +180,7 @@ async def test_reject_is_final_for_its_reference(api: Api) -> None:
 
 async def test_computed_outcome_is_provisional_and_not_readable(api: Api) -> None:
     ledger = await api.connect()
-    api.venue.suspend_settling()
+    api.venue.suspend_syncs()
     assert await ledger.submit(op.Deposit("bob", "1", "USD"), wait="computed") == Outcome(5, "ok", provisional=True)
     status = await ledger.get_status()
     assert (status.compute_index, status.commit_index, status.snapshot_index) == (5, 4, 4)

@@ -30,11 +30,11 @@ def set_day(venue: LedgerVenue, day: int, offset_ns: int = 0) -> None:
 
 
 def read_statement(
-    venue: LedgerVenue, day: int, account: str | None, settled: int | None = None
+    venue: LedgerVenue, day: int, account: str | None, durable: int | None = None
 ) -> tuple[list[str], bool]:
     """Return the rows without their date, and whether the statement is final."""
     out = io.StringIO()
-    is_final = write_statement(open_local_history(venue.directory), date(2100, 1, day), out, account, settled)
+    is_final = write_statement(open_local_history(venue.directory), date(2100, 1, day), out, account, durable)
     header, *rows = csv.reader(io.StringIO(out.getvalue()))
     assert ",".join(header) == "date,account,asset,type,amount,total,held,transaction,time,operation,reference,memo"
     return [",".join(row[1:]).rstrip(",") for row in rows], is_final
@@ -130,10 +130,10 @@ async def test_a_bust_has_the_id_of_its_trade(venue: LedgerVenue) -> None:
     ]
 
 
-async def test_unsettled_transactions_are_left_out(venue: LedgerVenue) -> None:
-    settled = open_local_history(venue.directory).partitions["clearing"].end
+async def test_transactions_not_yet_durable_are_left_out(venue: LedgerVenue) -> None:
+    durable = open_local_history(venue.directory).partitions["clearing"].end
     await venue.service.submit(transfers(1))
-    assert read_statement(venue, 2, "bob", settled) == ([], False)
+    assert read_statement(venue, 2, "bob", durable) == ([], False)
 
 
 async def test_references_and_memos_cannot_become_formulas(venue: LedgerVenue) -> None:

@@ -106,7 +106,7 @@ function describe({ symbol, status, partition, position, time, first_time, end_t
     ]),
     facts([
       ["The log begins", first_time && dateAndTime(first_time)],
-      ["Settled until", end_time && dateAndTime(end_time)],
+      ["Durable until", end_time && dateAndTime(end_time)],
     ]),
   ];
 }

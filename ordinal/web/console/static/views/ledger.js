@@ -22,7 +22,7 @@ import {
 } from "../widgets.js";
 
 const EXPLANATION =
-  "Totals include held amounts and collateral. Every settled trade is booked, even if it overdraws an account. " +
+  "Totals include held amounts and collateral. Every trade is booked, even if it overdraws an account. " +
   "Accounts whose names start with @ belong to the venue.";
 const OVERDRAWN_EXPLANATION = "They can neither trade nor take funds out until these amounts are paid.";
 const REFRESH_MS = 2000;

@@ -12,7 +12,7 @@ import pytest
 
 from exchange.records.positions import Position
 from exchange.runtime.times import LogTimeNs
-from exchange.streams.api import COMMITTED_1, SETTLED, LogError
+from exchange.streams.api import COMMITTED_1, DURABLE, LogError
 from exchange.streams.limits import StreamLimits
 from exchange.streams.local.protocol.wire import PROTOCOL_VERSION, FrameType, control_frame
 from exchange.streams.local.replication.committer_link import CommitterLink
@@ -26,7 +26,7 @@ IMPATIENT = StreamLimits(optional_committer_wait_s=0)
 LIMITS = StreamLimits(segment_bytes=1000, block_bytes=300, record_bytes=200)
 
 
-async def test_record_settles_once_settle_level_committers_have_synced(tmp_path: Path) -> None:
+async def test_record_is_durable_once_settle_level_committers_have_synced(tmp_path: Path) -> None:
     data, disk = tmp_path / "data", HeldDisk()
     async with (
         committer(data, "two", disk, StreamLimits(inline_sync_bytes=0)),
@@ -35,20 +35,20 @@ async def test_record_settles_once_settle_level_committers_have_synced(tmp_path:
         client(data, "observer") as observer,
     ):
         await publish(writer, b"A")
-        readers = {level: Recorder(level, Position(0)) for level in (COMMITTED_1, 2, SETTLED)}
+        readers = {level: Recorder(level, Position(0)) for level in (COMMITTED_1, 2, DURABLE)}
         for reader in readers.values():
             reader.subscribe(observer)
-        await readers[SETTLED].until(2)
+        await readers[DURABLE].until(2)
         disk.hold()
         tape = writer.publication("sym-1", "tape", None)
         tape.stage([b"B"])
         await readers[COMMITTED_1].until(3)
         appender = running.appenders["sym-1"]
-        assert (appender.sequenced, appender.levels[1:], appender.settled, tape.settled) == (3, [3, 2], 2, 1)
-        assert [len(readers[level].records) for level in (2, SETTLED)] == [2, 2]
+        assert (appender.sequenced, appender.levels[1:], appender.durable, tape.durable) == (3, [3, 2], 2, 1)
+        assert [len(readers[level].records) for level in (2, DURABLE)] == [2, 2]
         disk.release()
-        await until(lambda: tape.settled == 2)
-        assert await readers[SETTLED].until(3) == await readers[2].until(3) == readers[COMMITTED_1].records
+        await until(lambda: tape.durable == 2)
+        assert await readers[DURABLE].until(3) == await readers[2].until(3) == readers[COMMITTED_1].records
         assert appender.levels[1:] == [3, 3]
 
 
@@ -103,7 +103,7 @@ async def test_lost_log_is_restored_from_a_committer_at_level_2(tmp_path: Path) 
         shutil.rmtree(data)
         async with sequencer(data, committers=("two",), settle_level=2) as running, client(data, "writer") as writer:
             tape = await publish(writer, b"C")
-            assert (running.appenders["sym-1"].epoch, tape.settled) == (2, 3)
+            assert (running.appenders["sym-1"].epoch, tape.durable) == (2, 3)
     assert tape_of(data) == tape_of(tmp_path / "two") == [b"A", b"B", b"C"]
 
 
@@ -145,7 +145,7 @@ async def test_a_lost_disk_at_level_1_is_rejected_until_the_loss_is_accepted(tmp
     assert tape_of(data) == [b"A", b"B"]
 
 
-async def test_accepted_loss_needs_only_the_committers_that_settle(tmp_path: Path) -> None:
+async def test_accepted_loss_needs_only_the_committers_that_durability_needs(tmp_path: Path) -> None:
     loss = AcceptedLoss(LogTimeNs(1_700_000_000_500_000_000), "ada", "both disks burnt")
     no_wait = StreamLimits(committer_wait_s=0)
     async with sequencer(tmp_path, no_wait, committers=("two",), loss=loss, wall_clock=lambda: loss.at) as running:
@@ -214,7 +214,7 @@ async def test_snapshot_is_not_repaired_from_a_committer_that_may_have_lagged(tm
             pass
 
 
-async def test_start_waits_for_a_committer_that_settling_does_not_need(tmp_path: Path) -> None:
+async def test_start_waits_for_a_committer_that_durability_does_not_need(tmp_path: Path) -> None:
     data, patient = tmp_path / "data", StreamLimits(optional_committer_wait_s=30)
     await lose_last_blocks(data, b"B")
 
@@ -338,17 +338,17 @@ async def test_damaged_history_stops_only_the_committer_that_needs_it(tmp_path: 
     ):
         await until(lambda: "segment-00000002.log: damaged at" in running.status().committers["two"].reason)
         tape = await publish(writer, b"still trading")
-        assert tape.settled == 21
+        assert tape.durable == 21
 
 
 @pytest.mark.parametrize("seed", range(6))
-async def test_settled_records_survive_losing_any_one_of_three_disks(seed: int, tmp_path: Path) -> None:
+async def test_durable_records_survive_losing_any_one_of_three_disks(seed: int, tmp_path: Path) -> None:
     """Each sequencer run has one or two extra committers, and at most one disk is lost after it."""
     choice = random.Random(seed)
     data, names = tmp_path / "data", ("two", "three")
     async with committer(data, "two"), committer(data, "three"), sequencer(data, committers=names, settle_level=2):
         pass
-    settled: list[bytes] = []
+    durable: list[bytes] = []
     lost: str | None = None
     for attempt in range(8):
         async with AsyncExitStack() as running:
@@ -360,12 +360,12 @@ async def test_settled_records_survive_losing_any_one_of_three_disks(seed: int, 
             leader = await running.enter_async_context(sequencer(data, limits, committers=names, settle_level=2))
             writer = await running.enter_async_context(client(data, "writer"))
             for number in range(choice.randrange(1, 5)):
-                settled.append(b"%d of run %d" % (number, attempt))
-                await publish(writer, settled[-1])
+                durable.append(b"%d of run %d" % (number, attempt))
+                await publish(writer, durable[-1])
             await until(lambda: all(follower.log.synced == leader.log.end for follower in followers))  # noqa: B023
         lost = choice.choice(("data", *names, None))
         if lost is not None:
             shutil.rmtree(tmp_path / lost / "log")
     async with committer(data, "two"), committer(data, "three"), sequencer(data, committers=names, settle_level=2):
         pass
-    assert tape_of(data) == settled
+    assert tape_of(data) == durable

@@ -1,16 +1,16 @@
-"""Repair never chooses a log replica that may lack settled records, unless the operator has accepted the loss."""
+"""Repair never chooses a log replica that may lack durable records, unless the operator has accepted the loss."""
 
 import pytest
 
 from exchange.records.positions import Epoch
 from exchange.runtime.times import LogTimeNs
+from exchange.streams.local.replication.durable_mark import DurableMark
 from exchange.streams.local.replication.repair import (
     ConflictingLogError,
     ExpectedLog,
     LogLostError,
     choose_source,
 )
-from exchange.streams.local.replication.settled_mark import SettledMark
 from exchange.streams.local.storage.log_table import LogState, SequencerStart, latest, shared_end
 from exchange.streams.venue_id import derive_venue_id
 
@@ -23,7 +23,7 @@ FORKED = LogState((FIRST, SECOND._replace(time=LogTimeNs(9))), 150)
 """A copy of the venue has begun its own second epoch."""
 FOREIGN = LogState((SequencerStart(Epoch(1), 0, LogTimeNs(9), 3), THIRD), 900)
 LEVEL_1 = LogState((FIRST, SECOND._replace(settle_level=1)), 250)
-"""A replica whose last epoch had settle level 1."""
+"""A replica whose last epoch had `settle_level` 1."""
 PARTIAL = LogState((FIRST, SECOND, THIRD), 230, complete=False)
 
 
@@ -50,7 +50,7 @@ def test_later_epoch_outranks_longer_tail() -> None:
 @pytest.mark.parametrize(
     ("level", "own", "others", "chosen"),
     [
-        # The local log is complete, but enough committers to settle must be reachable.
+        # The local log is complete, but enough committers for `settle_level` must be reachable.
         (2, LONG, {"b": OLD}, ""),
         (2, NEW, {"b": EMPTY}, ""),
         (2, NEW, {"b": None}, None),
@@ -76,7 +76,7 @@ def test_later_epoch_outranks_longer_tail() -> None:
         (2, EMPTY, {"b": EMPTY, "c": EMPTY}, ""),
     ],
 )
-def test_repair_chooses_a_log_with_all_settled_records(
+def test_repair_chooses_a_log_with_all_durable_records(
     level: int, own: LogState, others: dict[str, LogState | None], chosen: str | None
 ) -> None:
     assert choose_source(own, others, level, accepted=False) == chosen
@@ -89,7 +89,7 @@ def test_repair_chooses_a_log_with_all_settled_records(
         (1, PARTIAL, {}, ""),
         (2, EMPTY, {"b": OLD, "c": EMPTY}, "b"),
         (2, EMPTY, {"b": OLD, "c": PARTIAL}, "c"),
-        # The settle level of the lost epoch applies, not the newly configured one.
+        # The `settle_level` of the lost epoch applies, not the newly configured one.
         (2, EMPTY, {"b": LEVEL_1}, "b"),
     ],
 )
@@ -127,8 +127,8 @@ def test_log_has_gone_back_only_if_it_lacks_a_byte_that_it_had_synced() -> None:
         choose_source(LEVEL_1, {"b": LEVEL_1._replace(end=280, sequencer_synced=251)}, 1, accepted=False)
 
 
-def test_log_must_reach_the_settled_mark() -> None:
-    expected = ExpectedLog(mark=SettledMark(SECOND, 280))
+def test_log_must_reach_the_durable_mark() -> None:
+    expected = ExpectedLog(mark=DurableMark(SECOND, 280))
     assert choose_source(LONG, {}, 1, False, expected) == ""
     assert choose_source(OLD, {"b": LONG}, 2, False, expected) == "b"
     short, replaced = LONG._replace(end=279), FOREIGN

@@ -8,8 +8,8 @@ import pytest
 
 from exchange.streams.api import LogError
 from exchange.streams.limits import StreamLimits
+from exchange.streams.local.replication.durable_mark import MARK_FILE, DurableMark, MarkKeeper, load_mark
 from exchange.streams.local.replication.repair import LogLostError
-from exchange.streams.local.replication.settled_mark import MARK_FILE, MarkKeeper, SettledMark, load_mark
 from exchange.streams.local.storage.disk import DISK
 from tests.kit.local_streams import client, committer, open_log, publish, sequencer, tape_of
 from tests.kit.waiting import until
@@ -100,9 +100,9 @@ async def test_index_of_another_log_is_not_used(tmp_path: Path) -> None:
 
 async def test_torn_mark_only_shows_that_there_has_been_a_log(tmp_path: Path) -> None:
     await write_log(tmp_path)
-    path, start, settled = tmp_path / MARK_FILE, open_log(tmp_path).table.starts[0], [100, 200]
-    MarkKeeper(DISK, path, start, lambda: settled.pop(0)).update()
-    assert load_mark(DISK, path) == SettledMark(start, 200)
+    path, start, durable = tmp_path / MARK_FILE, open_log(tmp_path).table.starts[0], [100, 200]
+    MarkKeeper(DISK, path, start, lambda: durable.pop(0)).update()
+    assert load_mark(DISK, path) == DurableMark(start, 200)
     path.write_bytes(path.read_bytes()[:-1] + b"\x01")
-    assert load_mark(DISK, path) == SettledMark(None, 0)
+    assert load_mark(DISK, path) == DurableMark(None, 0)
     await write_log(tmp_path, [])

@@ -29,7 +29,7 @@ async def write(data: Path) -> list[Record]:
             orders.stage([rng.randbytes(CHUNK_BYTES // 150) for _ in range(12)])
             if turn % 40 == 20:
                 rare.stage([b"%d" % turn])
-            await orders.wait_settled()
+            await orders.wait_until_durable()
     return read_all(data)
 
 

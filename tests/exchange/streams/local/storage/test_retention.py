@@ -190,7 +190,7 @@ async def test_a_read_of_named_streams_does_not_touch_earlier_blocks_of_the_segm
         tape = writer.publication("sym-1", "tape", "a")
         for _ in range(32):
             tape.stage([bytes(CHUNK_BYTES // 10)])
-            await tape.wait_settled()
+            await tape.wait_until_durable()
     log = open_log(tmp_path)
     segment, partition = log.segments[0], log.partitions["sym-1"]
     kept = [(0, SEGMENT_HEADER_SIZE), (2 * CHUNK_BYTES, 4 * CHUNK_BYTES)]
@@ -213,7 +213,7 @@ async def test_segments_of_a_false_future_expire_with_the_next_one(tmp_path: Pat
             now = 5 * day if stream == "tape" else day
             for _ in range(6):
                 publication.stage([b"x"])
-                await publication.wait_settled()
+                await publication.wait_until_durable()
         now = 2 * day
         retainer = Retainer(running.log, Retention(ARCHIVE, 3600), lambda: running.committed, running.now)
         running_retainer = asyncio.ensure_future(retainer.run())

@@ -1,4 +1,4 @@
-"""A file outside the log that says how far the log was settled, so that a start notices a log that has lost its end.
+"""A file outside the log that says how far the log was durable, so that a start notices a log that has lost its end.
 
 A log cannot show that by itself: without its last blocks, it is a valid log of an earlier moment.
 
@@ -24,8 +24,8 @@ _INTERVAL_S = 0.25
 _FIELDS = struct.Struct("<IQqIQ")
 
 
-class SettledMark(NamedTuple):
-    """The log was settled up to the log offset `end` after a sequencer's start. `start` is None if that is unknown."""
+class DurableMark(NamedTuple):
+    """The log was durable up to the log offset `end` after a sequencer's start. `start` is None if that is unknown."""
 
     start: SequencerStart | None = None
     end: int = 0
@@ -37,7 +37,7 @@ class SettledMark(NamedTuple):
         return self.start in replica.starts and replica.end >= self.end
 
 
-def load_mark(disk: Disk, path: Path) -> SettledMark | None:
+def load_mark(disk: Disk, path: Path) -> DurableMark | None:
     """Return the mark, or None if no sequencer has left one. Raises OSError."""
     try:
         data = disk.read(path)
@@ -45,9 +45,9 @@ def load_mark(disk: Disk, path: Path) -> SettledMark | None:
         return None
     body = strip_checksum(data)
     if body is None or len(body) != _FIELDS.size:
-        return SettledMark()
+        return DurableMark()
     *start, end = _FIELDS.unpack(body)
-    return SettledMark(SequencerStart(*start), end)
+    return DurableMark(SequencerStart(*start), end)
 
 
 def save_empty_mark(disk: Disk, path: Path) -> None:
@@ -57,15 +57,15 @@ def save_empty_mark(disk: Disk, path: Path) -> None:
 
 
 class MarkKeeper:
-    """Keeps the mark of a running sequencer. `read_settled` returns the log offset up to which its log is settled."""
+    """Keeps the mark of a running sequencer. `read_durable` returns the log offset up to which its log is durable."""
 
-    def __init__(self, disk: Disk, path: Path, start: SequencerStart, read_settled: Callable[[], int]) -> None:
-        """Write the first mark durably. The start's own records must be settled. Raises OSError."""
+    def __init__(self, disk: Disk, path: Path, start: SequencerStart, read_durable: Callable[[], int]) -> None:
+        """Write the first mark durably. The start's own records must be durable. Raises OSError."""
         self._disk = disk
         self._path = path
         self._start = start
-        self._read_settled = read_settled
-        self._end = read_settled()
+        self._read_durable = read_durable
+        self._end = read_durable()
         write_file(disk, path, self._encode())
         disk.sync_directory(path.parent)
 
@@ -76,9 +76,9 @@ class MarkKeeper:
             self.update()
 
     def update(self) -> None:
-        """Move the mark to the settled end."""
-        if (settled := self._read_settled()) > self._end:
-            self._end = settled
+        """Move the mark to the durable end."""
+        if (durable := self._read_durable()) > self._end:
+            self._end = durable
             with suppress(OSError):  # the earlier mark remains true, and the log reports a broken disk
                 self._disk.overwrite(self._path, 0, self._encode())
 
