@@ -145,7 +145,7 @@ class ServerChooser:
                 return False
             return not needs_survey or bool(await self._survey(link, enough=1))
 
-        chosen = await _choose(links, is_usable, settles_for_any=True)
+        chosen = await _choose(links, is_usable, accepts_any=True)
         if chosen is None:
             reasons = ", ".join(f"{link.url} ({failures.get(link.url, 'connection lost')})" for link in links)
             raise rejections[0] if rejections else ConnectionError(f"no NATS server is reachable: {reasons}")
@@ -280,12 +280,12 @@ def _shows_leader(reply: bytes) -> bool:
 
 
 async def _choose(
-    links: Sequence[ServerLink], passes: Callable[[ServerLink], Awaitable[bool]], settles_for_any: bool = False
+    links: Sequence[ServerLink], passes: Callable[[ServerLink], Awaitable[bool]], accepts_any: bool = False
 ) -> ServerLink | None:
-    """Return the first link to pass a test, or with `settles_for_any` one that is connected. Close all others."""
+    """Return the first link to pass a test, or with `accepts_any` one that is connected. Close all others."""
     try:
         chosen = await _find_first(links, passes)
-        if chosen is None and settles_for_any:
+        if chosen is None and accepts_any:
             chosen = next((link for link in links if link.client.is_connected), None)
         await _discard(link for link in links if link is not chosen)
     except BaseException:
