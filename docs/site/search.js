@@ -12,29 +12,20 @@ const STOP_WORDS = new Set(
   "a an and are at be by can do does for from how i in is it me my of on or the to what where why with".split(" "),
 );
 
-// What a newcomer may type, and the term that the pages use. Both are searched for. The entries apply in turn.
+// An everyday word that a newcomer may type, and the term that the pages use. Both are searched for. The entries apply
+// in turn. A term of the field belongs in the pages instead (tests/tidy/test_search_terms.py).
 const TERMS = [
-  [/\b(api|access) keys?\b/, "token"],
   [/\b(user|customer)s?\b(?! (partition|stream))/, "member"],
   [/\b(stock|share|ticker|coin|product)s?\b/, "instrument"],
   [/\b(place|submit|send|create)\b(?=.* order)/, "enter"],
   [/\b(create|register)\b/, "add"],
   [/\badd (an? )?instrument/, "list an instrument"],
   [/\badd (an? )?account|\bsign.?up\b/, "add a member"],
-  [/\b(amend|modify|edit)\b(?=.* order)/, "replace"],
   [/\blog ?in\b/, "logon"],
   [/\b(forgot|forgotten|lost|reset)\b(?=.* password)/, "change"],
-  [/\bstop.loss\b/, "stop orders"],
-  [/\bhigh availability\b|\bredundancy\b/, "run a cluster"],
-  [/\brate.limit\w*/, "throttling"],
-  [/\b(market|opening) hours\b/, "trading hours"],
-  [/\bprofit( and loss)?\b|\bp&l\b/, "pnl"],
-  [/\bcommissions?\b/, "fees"],
   [/\b(pause|suspend)\b/, "halt"],
   [/\b(undo|reverse|cancel)\b(?=.* trade\b)/, "bust"],
-  [/\bhistorical( data)?/, "download history"],
   [/\bquickfix (for )?java\b/, "quickfix/j"],
-  [/\bssl\b/, "tls"],
 ];
 
 // These pages are for maintainers and auditors, or only point to other pages.
