@@ -63,7 +63,7 @@ SEARCHES = {
     "cancelled orders": "bots/python.html#enter-replace-and-cancel-an-order",
     "add a user": "venue/members.html#add-a-member",
     "api key": "venue/operator-api.html#tokens",
-    "amend an order": "reference/rules.html#replacing",
+    "amend an order": "reference/rules.html#cancelreplace",
     "circuit breaker": "reference/rules.html#volatility-auctions",
     "high availability": "venue/cluster.html",
     "https": "venue/https-address.html",
