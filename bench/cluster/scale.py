@@ -1,8 +1,11 @@
 """Part `scale`: gives the same orders to clusters of three and six nodes, and counts the work of each node.
 
 Members take turns to send a burst. With a steady flow, batches would shrink until all nodes together fill the machine,
-and twice the nodes would seem to need half the CPU time each, whatever they read. The work of an idle
-cluster grows with its nodes too, so it is measured first, and subtracted from that of the orders.
+and twice the nodes would seem to need half the CPU time each, whatever they read.
+
+A figure per order includes the cluster's idle work, such as heartbeats and status polls, and that work also has a table
+of its own. Do not subtract it: the same polls take another amount of CPU time on a busy machine than on an idle one, so
+the difference is not the cost of the orders. For a process that handles no orders, it is as likely to be negative.
 """
 
 import asyncio
@@ -153,13 +156,8 @@ def measure(options: Options, scratch: Path) -> list[Table]:
 
 
 def _compare(title: str, few: _Column, many: _Column) -> Table:
-    rows: list[list[Cell]] = [[key, few[key], many[key], _find_ratio(few[key], many[key])] for key in few]
+    rows: list[list[Cell]] = [[key, few[key], many[key], many[key] / few[key] if few[key] else None] for key in few]
     return Table(title, ["Measure", f"{FEW} nodes", f"{MANY} nodes", "Ratio"], rows)
-
-
-def _find_ratio(few: float, many: float) -> float | None:
-    """Return None if a figure is within the noise of the idle work that was subtracted from it."""
-    return many / few if few > 0 and many > 0 else None
 
 
 async def _measure(
@@ -187,10 +185,10 @@ async def _measure(
             work, elapsed_s = await meter.read() - work, time.monotonic() - start
             stored = await _count_stored_bytes(cluster) - stored
             _check_reports(client, program)
-            net = {key: work[key] - idle.get(key, 0) * elapsed_s for key in work}
-            totals = _sum_nodes(cluster.nodes, net) | _average_processes(net)
+            totals = _sum_nodes(cluster.nodes, work) | _average_processes(work)
             totals |= {f"Bytes stored in {label}": stored[it] for it, label in _PARTITION_KINDS.items() if stored[it]}
-            columns[f"Per order, if {flow.name}"] = _divide(totals, len(program))
+            title = f"Per order, if {flow.name}, at up to {flow.rate:,} orders/s"
+            columns[title] = _divide(totals, len(program)) | {"Orders/s": len(program) / elapsed_s}
     return columns | {layout.idle_title: _sum_nodes(cluster.nodes, idle) | _average_processes(idle)}
 
 

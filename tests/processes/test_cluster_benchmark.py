@@ -28,5 +28,7 @@ def test_trading_resumes_after_a_leader_is_killed(tmp_path: Path) -> None:
 @pytest.mark.soak
 def test_small_run_counts_the_work_of_three_and_six_nodes(tmp_path: Path) -> None:
     tables = scale.measure(SMALL, tmp_path)
-    assert [len(table.rows) for table in tables] == [28, 28, 28, 25, 35, 31]
+    assert [len(table.rows) for table in tables] == [29, 29, 29, 25, 36, 31]
     assert all(few > 0 and many > 0 for _, few, many, _ in tables[-1].rows[:7])
+    cpu_times = [row for table in tables for row in table.rows if row[0].endswith("CPU µs")]
+    assert [label for label, few, many, _ in cpu_times if few <= 0 or many <= 0] == []
