@@ -232,12 +232,12 @@ mutate: $(INSTALLED_MUTATION)
 	for area in $(or $(ONLY),positional matcher ledger booking storage fix-session sessions); do \
 		$(BIN)/python -m tests.mutation $$area $(OPTIONS) || exit; done
 
-# Measure every figure of docs/performance.md, or some: make bench ONLY=codec,book
+# Measure every published figure, or some parts (docs/internals/benchmarking.md): make bench ONLY=codec,book
 # Compare with another commit in alternating rounds: make bench ONLY=latency BASELINE=HEAD~1
 bench: $(INSTALLED_BENCH) postgresql libfaketime bytecode
 	$(BIN)/python -m bench measure $(if $(ONLY),--only $(ONLY)) $(if $(BASELINE),--baseline $(BASELINE)) $(OPTIONS)
 
-# Publish the results of a complete `make bench` in docs/figures.json, docs/performance.md and README.md.
+# Publish the results of a complete `make bench` in docs/figures.json, and in the pages that show them.
 # Replace only some parts: make figures ONLY=latency,sessions
 figures: $(INSTALLED_BENCH)
 	$(BIN)/python -m bench publish $(if $(ONLY),--only $(ONLY))

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import uvloop
 
-from bench import floods, offender, runaway, waits
+from bench import offender
 from bench.log_cursor import LogCursor
 from bench.options import STANDARD, Options
 from bench.rounds import percentile_ms
@@ -35,16 +35,7 @@ _INSTRUMENTS = "".join(
 )
 
 
-def measure(options: Options, scratch: Path) -> list[Table]:
-    """Return the tables of the FIX offender, the HTTP floods, the runaway bot and the waits under load.
-
-    Only the last can be compared with a baseline.
-    """
-    others = () if options.baseline else (measure_offender, floods.measure, runaway.measure)
-    return [table for part in (*others, waits.measure) for table in part(options, scratch)]
-
-
-def measure_offender(options: Options, scratch: Path, behaviours: Iterable[str] = offender.BEHAVIOURS) -> list[Table]:
+def measure(options: Options, scratch: Path, behaviours: Iterable[str] = offender.BEHAVIOURS) -> list[Table]:
     """Return a row for each behaviour. Raise LoadError if the venue stalls, or disconnects another member."""
     seconds = options.resize(SECONDS)
     rows = [uvloop.run(_measure(scratch / str(number), name, seconds)) for number, name in enumerate(behaviours)]

@@ -1,4 +1,4 @@
-"""The middle of part `fairness`: how long a halt, a cancel and a FIX order take while the HTTP port is flooded.
+"""Part `floods`: how long a halt, a cancel and a FIX order take while the HTTP port is flooded.
 
 This is the worst case: the flood has the same address and port as the operator and the member, and each of their
 requests opens a new connection. If the flood evicts such a connection, the table says so, and has a further row for

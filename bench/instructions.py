@@ -16,9 +16,9 @@ from bench.machine import ROOT
 from bench.options import LAYOUTS, STANDARD, Options
 from bench.venues import REAL_INSTRUMENT, REAL_PARTICIPANT, check_out
 from docs.generators.figures import Table
-from tests.kit.releases import RELEASE_1_1_0, RELEASE_1_4_0
+from tests.kit.releases import RELEASE_1_1_0, RELEASE_1_5_0
 
-RELEASES = {"1.1.0": RELEASE_1_1_0, "1.4.0": RELEASE_1_4_0}
+RELEASES = {"1.1.0": RELEASE_1_1_0, "1.5.0": RELEASE_1_5_0}
 """The commits that are compared with this tree, unless the run has a baseline: the earliest possible and the last."""
 _PROGRAM = Path(__file__).with_name("simulated_orders.py")
 _VALGRIND = ("valgrind", "--quiet", "--tool=callgrind", "--instr-atstart=no", "--toggle-collect=ffi_call")

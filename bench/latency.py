@@ -23,7 +23,8 @@ from bench.targets import Target, start_ordinal, start_quickfix, start_synced_qu
 from bench.venues import check_out, plan_members
 from docs.generators.figures import Cell, Point, Table
 
-SESSIONS, RATES, SUMMARY_RATE = 8, (200, 1_000, 2_000, 5_000, 10_000), 2_000
+SESSIONS, RATES, SUMMARY_RATE = 8, (200, 1_000, 2_000, 5_000, 7_500, 10_000, 15_000), 2_000
+"""The rates must lie on both sides of 40 % of the saturated rate, where latency climbs (docs/performance.md)."""
 MANY_SESSIONS, MANY_SESSIONS_RATES = 100, (2_000, 5_000)
 
 _Column = dict[str, Cell]

@@ -17,32 +17,38 @@ from bench.machine import git, read_steal_ticks
 from bench.options import Options
 from docs.generators.figures import Part, Run, Table, format_cell
 
-PARTS = {
+PUBLISHED_PARTS = {
     "latency": "bench.latency:measure",
     "sessions": "bench.latency:measure_many_sessions",
     "booking": "bench.booking:measure",
     "cores": "bench.cores:measure",
-    "instructions": "bench.instructions:measure",
     "recovery": "bench.recovery:measure",
     "fairness": "bench.fairness:measure",
     "overload": "bench.overload.scenarios:measure",
-    "consumers": "bench.consumers:measure",
     "market_data": "bench.market_data:measure",
-    "quiet_market": "bench.quiet_market:measure",
     "member_api": "bench.member_api:measure",
     "game": "bench.game:measure",
     "cluster": "bench.cluster.comparison:measure",
     "failover": "bench.cluster.failover:measure",
     "scale": "bench.cluster.scale:measure",
     "ledger": "bench.ledger.throughput:measure",
-    "payouts": "bench.ledger.payouts:measure",
     "contracts": "bench.contracts:measure",
-    "age": "bench.age.comparison:measure",
     "move": "bench.move:measure",
     "ingestion": "bench.ingestion:measure",
     "sandbox": "bench.sandbox:measure",
     "codec": "bench.codec:measure",
     "book": "bench.book:measure",
+}
+"""The parts whose figures the documentation shows. `make bench` runs these unless it is given others."""
+PARTS = PUBLISHED_PARTS | {
+    "instructions": "bench.instructions:measure",
+    "consumers": "bench.consumers:measure",
+    "quiet_market": "bench.quiet_market:measure",
+    "payouts": "bench.ledger.payouts:measure",
+    "age": "bench.age.comparison:measure",
+    "floods": "bench.floods:measure",
+    "runaway": "bench.runaway:measure",
+    "waits": "bench.waits:measure",
 }
 """Each function takes the options and a scratch directory, and returns tables. It raises if a result is wrong."""
 BASELINE_PARTS = (
@@ -51,7 +57,7 @@ BASELINE_PARTS = (
     "booking",
     "cores",
     "instructions",
-    "fairness",
+    "waits",
     "overload",
     "market_data",
     "quiet_market",
@@ -112,7 +118,7 @@ def print_table(table: Table) -> None:
     Console(width=max(130, Console().width)).print(printed)
 
 
-def collect_results(out: Path, names: Iterable[str] = PARTS) -> dict[str, Part]:
+def collect_results(out: Path, names: Iterable[str] = PUBLISHED_PARTS) -> dict[str, Part]:
     """Return the results of these parts. A part may have been repeated, on the same machine and product code."""
     files = {name: out / f"{name}.json" for name in names}
     if missing := [name for name, file in files.items() if not file.exists()]:
@@ -128,7 +134,7 @@ def collect_results(out: Path, names: Iterable[str] = PARTS) -> dict[str, Part]:
 def replace_published(published: bytes, parts: dict[str, Part]) -> bytes:
     """Return the text of docs/figures.json with these parts. The others keep their figures and their conditions."""
     merged = msgspec.json.decode(published, type=dict[str, Part]) | parts
-    ordered = {name: merged[name] for name in PARTS if name in merged}
+    ordered = {name: merged[name] for name in PUBLISHED_PARTS if name in merged}
     return msgspec.json.format(msgspec.json.encode(ordered), indent=1) + b"\n"
 
 

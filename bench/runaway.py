@@ -1,4 +1,4 @@
-"""A table of part `fairness`: how long the kill switch of a runaway bot takes.
+"""Part `runaway`: how long the kill switch of a runaway bot takes.
 
 The bot, `python -m bench.runaway URL`, sends valid orders on all the WebSockets that its token may have, and waits for
 no reply. It prints a line once it has begun. When its input ends, it prints the counts of its replies as JSON.

@@ -1,4 +1,4 @@
-"""A table of part `fairness`: how long an operator's lists and a Logon take, without orders and under full order flow.
+"""Part `waits`: how long an operator's lists and a Logon take, without orders and under full order flow.
 
 Each row gets a new venue, so that its first list must start a child process. Each Logon is the first of its session,
 so that its password is hashed. The flow, `python -m bench.waits HOST PORT`, prints a line once it has begun, and

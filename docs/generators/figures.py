@@ -20,7 +20,7 @@ class Point(Struct, frozen=True):
 
 
 class Table(Struct, frozen=True, omit_defaults=True):
-    """A table of results. With `points`, the latency plot precedes it."""
+    """A table of results. Its `points` are drawn in the latency plot."""
 
     title: str
     columns: list[str]
@@ -63,9 +63,9 @@ def format_cell(cell: Cell) -> str:
     """Format a number with three significant digits, or two decimals if it is below one."""
     if cell is None or isinstance(cell, str):
         return cell or ""
-    if cell >= 100 or cell == 0:
+    if abs(cell) >= 100 or cell == 0:
         decimals = 0
-    elif cell >= 10:
+    elif abs(cell) >= 10:
         decimals = 1
     else:
         decimals = 2

@@ -40,13 +40,13 @@ def _draw_panel(points: Sequence[Point], percentile: str, colors: dict[str, str]
     y = _scale(10.0**lowest, 10.0**highest, _BOTTOM, _TOP)
     middle = left + _PANEL_WIDTH // 2
     yield f'<text x="{middle}" y="{_TOP - 16}" text-anchor="middle">Order to first report, {percentile}</text>'
-    yield f'<text x="{middle}" y="{_BOTTOM + 42}" text-anchor="middle">orders per second</text>'
+    yield f'<text x="{middle}" y="{_BOTTOM + 42}" text-anchor="middle">thousand orders per second</text>'
     for ms in (10.0**power for power in range(lowest, highest + 1)):
         yield f'<path d="M{left} {y(ms)}h{_PANEL_WIDTH}" stroke="{_INK}" opacity="0.3"/>'
         yield f'<text x="{left - 6}" y="{y(ms) + 4}" text-anchor="end">{ms:,g} ms</text>'
     for rate in rates:
         yield f'<path d="M{x(rate)} {_TOP}V{_BOTTOM}" stroke="{_INK}" opacity="0.3"/>'
-        yield f'<text x="{x(rate)}" y="{_BOTTOM + 20}" text-anchor="middle">{rate:,}</text>'
+        yield f'<text x="{x(rate)}" y="{_BOTTOM + 20}" text-anchor="middle">{rate / 1000:g}</text>'
     for target, color in colors.items():
         curve = sorted((point for point in points if point.target == target), key=attrgetter("rate"))
         for start, end in pairwise(curve):

@@ -8,10 +8,11 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from bench.parts import PARTS, PublicationError, collect_results, replace_published
+from bench.parts import PARTS, PUBLISHED_PARTS, PublicationError, collect_results, replace_published
 from docs.generators.figures import PUBLISHED, Machine, Part, Point, Run, Table
 from docs.generators.latency_plot import draw_latency
 from docs.generators.performance_pages import insert_figures, performance_pages
+from docs.generators.performance_summaries import SUMMARIES
 
 RUN = Run("0123abcd", False, "2026-01-02T03:04:05Z", Machine("Z80", 2, 8, "3.11.2"), 0.1, 250, 1_900, True)
 TABLE = Table("Title", ["Measure", "a", "b"], [["Rate", 12_791.4, None], ["Time", 1.234, "4.00 (overloaded)"]])
@@ -22,9 +23,25 @@ def test_the_published_figures_are_up_to_date() -> None:
     assert [path for path, text in performance_pages().items() if path.read_text() != text] == [], "run: make docs"
 
 
-def test_the_page_has_a_place_for_every_part() -> None:
-    page = PUBLISHED.with_name("performance.md").read_text()
-    assert [name for name in PARTS if f"<!-- figures: {name} -->" not in page or f"`{name}`" not in page] == []
+def test_the_default_run_measures_exactly_the_parts_that_the_pages_show() -> None:
+    markers = re.findall(r"<!-- figures: (\w+)", "".join(performance_pages().values()))
+    names = set(markers) - {"machine", "conditions"}
+    assert names >= SUMMARIES.keys()
+    shown = {part for name in names for part in (SUMMARIES[name].parts if name in SUMMARIES else [name])}
+    assert shown == PUBLISHED_PARTS.keys()
+
+
+def test_the_guide_names_every_part() -> None:
+    guide = (PUBLISHED.parent / "internals" / "benchmarking.md").read_text()
+    assert [name for name in PARTS if f"`{name}`" not in guide] == []
+
+
+def test_a_marker_selects_tables_by_their_title() -> None:
+    parts = {"book": replace(PART, tables=[TABLE, Table("Leads", ["Measure", "a"], [["Lead", -11.94]])])}
+    page = insert_figures("<!-- figures: book: Lead -->\n<!-- end -->", parts)
+    assert page.splitlines()[1:-1] == ["Leads:", "", "| Measure | a |", "| --- | ---: |", "| Lead | -11.9 |"]
+    with pytest.raises(ValueError, match="no table whose title begins with 'Costs'"):
+        insert_figures("<!-- figures: book: Costs -->\n<!-- end -->", parts)
 
 
 def test_only_the_text_between_markers_is_replaced() -> None:
@@ -43,7 +60,7 @@ def test_only_the_text_between_markers_is_replaced() -> None:
     ]
 
 
-def test_the_summary_leads_with_the_real_venue_and_names_the_run_of_each_row() -> None:
+def test_the_summary_leads_with_the_real_venue() -> None:
     booking = Table("Booking", ["Measure", "Real venue", "Bare venue"], [["Booked orders/s", 400, 600]])
     latency = Table(
         "Latency",
@@ -55,13 +72,9 @@ def test_the_summary_leads_with_the_real_venue_and_names_the_run_of_each_row() -
         ],
     )
     lead = Table("Lead", ["Measure", "standard"], [["500 requests/s, 10 subscribers, FIX", 7.77]])
-
-    def summarize(latency_run: Run) -> list[str]:
-        parts = {"booking": Part(RUN, 60, 0.0, [booking]), "latency": Part(latency_run, 60, 0.0, [latency])}
-        parts["market_data"] = Part(RUN, 60, 0.0, [lead])
-        return insert_figures("<!-- figures: summary -->\n<!-- end -->", parts).splitlines()[1:-1]
-
-    assert summarize(RUN) == [
+    parts = {"booking": booking, "latency": latency, "market_data": lead}
+    results = {name: replace(PART, tables=[table]) for name, table in parts.items()}
+    assert insert_figures("<!-- figures: summary -->\n<!-- end -->", results).splitlines()[1:-1] == [
         "| Measure | Real venue | Bare venue | QuickFIX | QuickFIX, synced |",
         "| --- | ---: | ---: | ---: | ---: |",
         "| Booked orders/s, without drop copies | 400 | 600 |  |  |",
@@ -69,12 +82,19 @@ def test_the_summary_leads_with_the_real_venue_and_names_the_run_of_each_row() -
         "| Median latency of a lone order, ms |  | 1.11 | 2.22 | 3.33 |",
         "| Median latency at 2,000 orders/s, ms |  | 4.44 | 5.55 | 6.66 |",
         "| Median lead of a fill at 500 orders/s, with 10 subscribers, ms |  | 7.77 |  |  |",
-        "",
-        "Commit 0123abcd, measured on 2026-01-02: 2 cores of Z80, 8 GiB, Python 3.11.2,"
-        " disk sync p50 250 µs and p99 1,900 µs.",
     ]
-    runs = [line.partition(",")[0] for line in summarize(replace(RUN, commit="4567cdef"))[-3:]]
-    assert runs == ["First row: Commit 0123abcd", "Middle rows: Commit 4567cdef", "Last row: Commit 0123abcd"]
+
+
+def test_the_description_of_the_machine_says_if_there_were_several_runs() -> None:
+    def describe(other: Run) -> str:
+        parts = {"latency": PART, "book": replace(PART, run=other)}
+        return insert_figures("<!-- figures: machine -->\n<!-- end -->", parts).splitlines()[1]
+
+    assert describe(RUN) == (
+        "Commit 0123abcd, measured on 2026-01-02: 2 cores of Z80, 8 GiB, Python 3.11.2,"
+        " disk sync p50 250 µs and p99 1,900 µs."
+    )
+    assert describe(replace(RUN, commit="4567cdef")).endswith("µs. Some figures are from another run.")
 
 
 def test_parts_that_are_not_replaced_keep_their_conditions(tmp_path: Path) -> None:
@@ -106,9 +126,9 @@ def test_the_plot_has_logarithmic_axes_and_marks_overload() -> None:
     ],
 )
 def test_a_part_that_does_not_belong_to_the_run_is_refused(tmp_path: Path, run: Run | None, fault: str) -> None:
-    for name in PARTS:
+    for name in PUBLISHED_PARTS:
         (tmp_path / f"{name}.json").write_bytes(msgspec.json.encode(PART))
-    assert collect_results(tmp_path) == dict.fromkeys(PARTS, PART)
+    assert collect_results(tmp_path) == dict.fromkeys(PUBLISHED_PARTS, PART)
     (tmp_path / "book.json").unlink()
     if run:
         (tmp_path / "book.json").write_bytes(msgspec.json.encode(replace(PART, run=run)))
