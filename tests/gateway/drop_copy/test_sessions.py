@@ -38,7 +38,7 @@ async def test_every_report_is_copied_across_two_user_partitions(running: Venue)
 
 def last_state_change(running: Venue) -> int | None:
     """Return the state change reason of the session partition's last record, or None if it is not a state record."""
-    record = decode_journal_record(running.settled(SESSION)[-1].payload)
+    record = decode_journal_record(running.durable(SESSION)[-1].payload)
     return record.reason if isinstance(record, SessionState) else None
 
 
@@ -159,7 +159,7 @@ async def test_status_request_is_answered_once_across_failover(running: Venue) -
     request_seq_num, following = drop_copy.number, drop_copy.number + 2
     await drop_copy.send(drop_copy.frame("AF", "584=M1|585=7|"))
     await until(lambda: running.session("ACME-DC").in_flight == 2)
-    await until(lambda: all(writer.settled for writer in running.session("ACME-DC").owned.handler._writers.values()))
+    await until(lambda: all(writer.durable for writer in running.session("ACME-DC").owned.handler._writers.values()))
     await running.fail_over()
     running.start_partitioner()
     drop_copy = await running.logging_on("ACME-DC", drop_copy.number)
@@ -249,7 +249,7 @@ async def test_scope_change_affects_only_later_events(running: Venue) -> None:
     copied = await drop_copy.frames(len(first))
     assert sorted(map(original, copied)) == sorted(first)
     await running.configure("ACME-DC", scope_participants=("BOLT",))
-    await until(lambda: running.session("ACME-DC").owned.handler.reports.feeds()[-1].drop_copies)
+    await until(lambda: running.session("ACME-DC").owned.handler.reports.streams()[-1].drop_copies)
     second = [pair for pair in await trade(running, acme, bolt, 2, start=3) if pair[0] == "BOLT-1"]
     later = await drop_copy.frames(len(second))
     assert sorted(map(original, later)) == sorted(second)
