@@ -1,7 +1,10 @@
-"""The market data that waits for a subscriber, and the rules that tell when it is late or slow. Sans-I/O.
+"""The market data that waits to be sent to a subscriber, and the rules for late and slow subscribers. Sans-I/O.
 
-An update is encoded once, and each backlog only refers to it. A burst therefore takes the same memory however many
-subscribers wait for it, and its size need not count against any of them (decision 260).
+An update is encoded once, and each subscriber's backlog only refers to it. A burst therefore takes the same memory
+however many subscribers wait for it, so a large backlog alone is no reason to drop a subscriber (decision 260).
+
+Two things count instead. A subscriber is *late* if its updates have waited for some seconds. It is *slow* if its
+backlog keeps growing because it does not read.
 """
 
 from collections import deque
@@ -10,13 +13,13 @@ from dataclasses import dataclass
 from typing import Generic, TypeVar
 
 MARKET_DATA_BACKLOG_BYTES = 256 * 1024 * 1024
-"""Updates that a port may encode for all subscribers while one of them has yet to be sent an earlier update."""
+"""How far a subscriber may fall behind: the bytes that its port has encoded since its oldest unsent update."""
 MARKET_DATA_LATE_S = 2
-"""Whole seconds for which an update may wait for a subscriber, which then gets a notice that its books are stale."""
+"""The whole seconds that an update may wait. After that, the subscriber gets a notice that its books are stale."""
 TRADES_PER_MESSAGE = 500
-"""An update with more trades has further messages, each of which is encoded when the first subscriber needs it."""
+"""The most trades that an update encodes at once. More go into further messages, which are encoded on demand."""
 TRADE_BYTES = 128
-"""What a trade counts as until it is encoded."""
+"""The estimated size of a trade that has not been encoded yet."""
 _ENTRY_BYTES = 512
 """The memory for one subscriber's reference to an update."""
 
@@ -25,7 +28,7 @@ _Message = TypeVar("_Message")
 
 @dataclass(slots=True)
 class SharedOutput:
-    """Counts the bytes that a port has encoded. Its backlogs hold only the latest MARKET_DATA_BACKLOG_BYTES of them."""
+    """Counts the bytes of all the updates that a port has encoded. Backlogs measure their lag against this count."""
 
     end: int = 0
 
@@ -35,17 +38,17 @@ class _Entry(Generic[_Message]):
     messages: Iterator[_Message]
     unsent_bytes: int
     position: int
-    """The end of the shared output when this was added."""
+    """The value of `SharedOutput.end` when this entry was added."""
 
 
 class _QueueAge:
-    """Measures how long the head of a queue has waited, from the positions of its ends in each second."""
+    """Measures how long the oldest item of a queue has waited, by noting the queue's end once a second."""
 
     def __init__(self) -> None:
         self._ends: deque[int] = deque(maxlen=MARKET_DATA_LATE_S)
 
     def count_second(self, start: int, end: int) -> int:
-        """Return the wait in whole seconds, up to MARKET_DATA_LATE_S."""
+        """Note the queue's current range. Return the oldest item's wait in whole seconds, up to MARKET_DATA_LATE_S."""
         age_s = sum(earlier_end > start for earlier_end in self._ends)
         self._ends.append(end)
         return age_s
@@ -57,13 +60,17 @@ class Backlog(Generic[_Message]):
     def __init__(self, output: SharedOutput, measure: Callable[[_Message], int]) -> None:
         self.unsent_bytes = 0
         self.lost_s = 0
-        """The seconds in which the subscriber has lost ground by its own fault, less those in which it has gained."""
+        """Rises in each second in which the backlog grows because the subscriber does not read, and falls otherwise."""
         self.is_late = False
-        """Set once data has waited for MARKET_DATA_LATE_S, here and in the socket, until none waits for a second."""
+        """Whether the subscriber's data is late.
+
+        It is set once data has waited for MARKET_DATA_LATE_S, in the backlog and the socket together. It is cleared
+        once the wait is under a second.
+        """
         self.taken_bytes = 0
-        """What the subscriber had taken from its socket at the latest `count_second`."""
+        """The total bytes that the subscriber had read from its socket at the latest `count_second`."""
         self.bytes_per_s = 0
-        """The part of that which it took in the last second."""
+        """The bytes that the subscriber read during the second before the latest `count_second`."""
         self.end = 0
         """The number of updates that have ever been added."""
         self._age, self._socket_age = _QueueAge(), _QueueAge()
@@ -82,12 +89,14 @@ class Backlog(Generic[_Message]):
 
     @property
     def is_overrun(self) -> bool:
-        """Whether the backlog holds more of the shared output than it may. The caller must then clear it."""
+        """Whether the subscriber is over MARKET_DATA_BACKLOG_BYTES behind. The caller must then clear the backlog."""
         return bool(self._entries) and self._output.end - self._entries[0].position > MARKET_DATA_BACKLOG_BYTES
 
     def add(self, messages: Iterator[_Message], size: int) -> None:
-        """Append the messages of an update, which have about `size` bytes. Count them in the shared output first."""
-        if self._entries:  # or the many subscribers that keep up would push out one that is still reading a burst
+        """Append an update's messages, of about `size` bytes. The caller has added that size to `SharedOutput.end`."""
+        # Count only entries that have to wait. If those of the many subscribers that keep up counted too, they would
+        # overrun the backlog of a subscriber that is still reading a burst.
+        if self._entries:
             self._output.end += _ENTRY_BYTES
         self._entries.append(_Entry(messages, size, self._output.end))
         self.unsent_bytes += size
@@ -112,12 +121,12 @@ class Backlog(Generic[_Message]):
         self.unsent_bytes = self.lost_s = self._checked_bytes = 0
 
     def count_second(self, is_blocked: bool, written_bytes: int, taken_bytes: int) -> None:
-        """Update `lost_s` and `is_late`. `is_blocked` says that the subscriber has not read what it was sent.
+        """Update `lost_s` and `is_late`. Call this once a second.
 
-        The byte counts are the totals of its socket. Call this from a timer, so that a pause of the process counts as
-        one second. A burst also costs only one.
+        `is_blocked` says that the subscriber has not read what it was sent. The byte counts are the totals of its
+        socket. Seconds are counted by calls and not by the clock, so a long pause of this process counts as only one.
         """
-        # With the socket's bytes, because a slow link takes several seconds for one long message.
+        # Include the bytes that wait in the socket, because a slow link takes several seconds for one long message.
         unsent_bytes = self.unsent_bytes + written_bytes - taken_bytes
         if is_blocked and unsent_bytes >= self._checked_bytes:
             self.lost_s += 1

@@ -40,14 +40,15 @@ class ConflatingQueue:
 
     @property
     def is_empty(self) -> bool:
-        """Whether its subscriptions have had all earlier updates."""
+        """Whether the queue has sent all the updates that it was given."""
         return not self._pending
 
     def add(self, updates: Mapping[str, InstrumentUpdate]) -> None:
-        """Collect the feed's updates. Unless the queue is empty, it must get all of them."""
+        """Queue the feed's latest updates. While the queue is not empty, the caller must pass it every update."""
         for symbol, update in updates.items():
             self._pending.setdefault(symbol, []).append(update)
-        # One turn later, so that the feed's own subscribers go first, and its timer does not count this queue's work.
+        # Wait for the next loop iteration. The feed's direct subscribers then go first, and the feed's timer does not
+        # count this queue's work as its own.
         asyncio.get_running_loop().call_soon(self._timer.request)
 
     def clear(self) -> None:

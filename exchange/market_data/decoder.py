@@ -90,13 +90,13 @@ VERSION = 9
 _INPUT_STREAMS = (trade_tape.STREAM, clock.HEARTBEAT_STREAM, reference_data.STREAM, venue_time.STREAM)
 _HEARTBEAT_INTERVAL_MS = 1_000
 _MIDNIGHT = "00:00"
-"""The day end of a venue that has none. Its orders do not expire, but its trade date and statistics change."""
+"""The day end for market data if the venue has none. The trade date and the statistics still change daily."""
 _PRIVATE_PART = "orders"
 _MAX_NEW_TRADES = 500
-"""The number of an instrument's trades that may wait to be added to its summary."""
+"""The most trades of one instrument that are buffered before they are added to its summary."""
 
 HALT_REASON_CHARACTERS = 200
-"""A longer reason for a halt is published only up to here."""
+"""The length to which the reason for a halt is cut when it is published."""
 _LOSS_REASON = "The venue has lost data, and has canceled all orders"
 
 _RestingOrder = tuple[str, Side, int, int]
@@ -117,10 +117,10 @@ class _PrivateState(msgspec.Struct, Generic[_Order], array_like=True):
     tick_interval_ms: int = BASE_TICK_MS
     rules: int = Rules.RELEASE_1_0
     halt_reasons: dict[int, str] = {}
-    """By the position of each command to halt whose outcome the tape may not have shown yet."""
+    """The reasons for halts that the tape may not have reported yet, by the position of the operator's command."""
 
 
-# Orders are decoded one at a time. The temporary objects of a whole book would leave its memory fragmented.
+# Decode the orders one at a time. Decoding a whole book at once would fragment memory with temporary objects.
 _decode_saved_state = msgspec.msgpack.Decoder(_PrivateState[msgspec.Raw]).decode
 _decode_resting_order = msgspec.msgpack.Decoder(_RestingOrder).decode
 
@@ -135,7 +135,7 @@ class MarketDataDecoder:
         self._destination = (partition, market_data.STREAM)
         self._state = MarketState(partition)
         self._new_trades: dict[str, list[PublicTrade]] = defaultdict(list)
-        """The trades that the summaries of `_state` lack. Adding many at once is cheaper."""
+        """By symbol: the trades not yet added to the summaries in `_state`. Adding many at once is cheaper."""
         self._private: _PrivateState[_RestingOrder] = _PrivateState()
         self._share: Callable[[_RestingOrder], _RestingOrder] = create_sharer()
         self._trades = StandingTrades()
@@ -147,7 +147,7 @@ class MarketDataDecoder:
 
     @property
     def state(self) -> MarketState:
-        """The state that a reader of all the output has."""
+        """The public state, as a reader has it after applying all output so far."""
         self._summarize_trades()
         return self._state
 
@@ -177,7 +177,7 @@ class MarketDataDecoder:
             except DECODE_ERRORS:
                 self._emit(InputSkipped(position))
             else:
-                # The exact types come first, because a test for a base class of a schema is slower.
+                # Test for exact types first, because `isinstance` with a base class is slower.
                 if type(record) is Trade:
                     self._on_trade(record)
                 elif type(record) is OrderAccepted or isinstance(record, OrderChange):
@@ -195,7 +195,8 @@ class MarketDataDecoder:
             self._on_reference_data(payload, position, sequencing_time)
         elif stream == venue_time.STREAM and venue_time.measure_step_back_ns(payload, sequencing_time):
             self._set_back(sequencing_time)
-        elif is_command_stream(stream) and self._private.rules >= _RELEASE_1_1:  # earlier reasons were internal notes
+        # under earlier rules, a halt's reason was not public
+        elif is_command_stream(stream) and self._private.rules >= _RELEASE_1_1:
             self._on_command(payload, position)
         return self._outputs
 
@@ -208,13 +209,16 @@ class MarketDataDecoder:
         sequencing_time: UtcNs,
         payload: bytes,
     ) -> Outputs:
-        """Warn readers that the skipped record may have changed a book. A command does so only through the tape."""
+        """Warn readers that a skipped record may have changed a book.
+
+        A skipped command needs no warning, because its effects arrive on the tape.
+        """
         if is_command_stream(stream):
             return ()
         return ((self._destination, encode(InputSkipped(position))),)
 
     def snapshot(self) -> Iterator[Part]:
-        """Yield the public state, which readers also restore, the resting orders, the trades and the marks."""
+        """Yield the parts: the public state (which readers restore too), resting orders, trades and marks."""
         yield from snapshot_state(self.state)
         yield Part(_PRIVATE_PART, immutable=False, encode=lambda: msgspec.msgpack.encode(self._private))
         yield from self._trades.snapshot()
@@ -251,7 +255,8 @@ class MarketDataDecoder:
             if self._private.rules < _RELEASE_1_1 <= record.value:
                 self._start_marks()
             self._private.rules = record.value
-        elif isinstance(record, InstrumentSet) and not record.halted:  # the tape announces one that starts halted
+        # an instrument that starts halted is announced by the tape
+        elif isinstance(record, InstrumentSet) and not record.halted:
             listing = record.instrument
             if listing.symbol not in self._state.instruments:
                 self._emit(_define(listing, listing.min_value))
@@ -266,7 +271,7 @@ class MarketDataDecoder:
             self._private.halt_reasons[position] = reason
 
     def _explain_halt(self, record: TapeRecord) -> None:
-        """Publish the reason if a record is the outcome of a halt, and forget the commands that precede its cause."""
+        """If a record reports a halt, publish the operator's reason. Forget the reasons of earlier commands."""
         reasons = {position: it for position, it in self._private.halt_reasons.items() if position >= record.cause}
         self._private.halt_reasons = reasons
         if not isinstance(record, InstrumentStateChanged) or record.phase is not TradingPhase.HALTED:
@@ -275,7 +280,7 @@ class MarketDataDecoder:
             self._emit(HaltExplained(record.symbol, reasons[record.cause]))
 
     def _publish_first_terms(self, listing: Instrument, now: UtcNs) -> None:
-        """Publish the terms together with the definition, so that no reader has a contract without them."""
+        """Publish a new instrument's terms with its definition, so that no reader sees a contract without terms."""
         if (terms := read_terms(listing)) != NO_TERMS:
             self._emit(TermsChanged(listing.symbol, now, terms))
         if terms.cash_settled:
@@ -325,8 +330,11 @@ class MarketDataDecoder:
         if isinstance(record, InstrumentStateChanged) and record.symbol in self._state.instruments:
             # The phase is part of the event, so that an uncross is published together with its new phase.
             self._emit(PhaseChanged(record.symbol, record.cause, record.transact_time, record.phase))
-        self._end_event(record.transact_time)  # such as at the response that follows the cancels of a mass cancel
-        if isinstance(record, ListingChanged):  # its `refdata` record precedes the cancels in the old units
+        # for example, the response to a mass cancel ends the event of its cancels
+        self._end_event(record.transact_time)
+        # Redefine the instrument here, and not at its `refdata` record. That record comes before the cancels of the old
+        # orders, which are still in the old units.
+        if isinstance(record, ListingChanged):
             if (known := self._state.instruments.get(record.symbol)) and known.phase is TradingPhase.DELISTED:
                 self._marks.relist(record.symbol)
                 self._publish_marks()
@@ -390,14 +398,18 @@ class MarketDataDecoder:
         self._emit_book_change(instrument, trade, public, trade.ends_event)
         if maker.participant != taker.participant and self._private.rules >= _RELEASE_1_1:
             self._marks.new_trades[symbol].append(public)
-            if instrument.mark is None or instrument.mark.price is None:  # otherwise the next heartbeat is soon enough
+            # a first mark is published at once, later ones with a heartbeat
+            if instrument.mark is None or instrument.mark.price is None:
                 self._publish_marks()
         # When a matcher catches up, the heartbeat that ends a day can overtake that day's last trades.
         if time < self._private.last_day_end:
             self._start_day(self._private.last_day_end)
 
     def _display(self, instrument: InstrumentState, position: int, side: Side, display: Display | None) -> None:
-        """Set what an order displays. If that is unchanged nothing is published, which keeps hidden quantity hidden."""
+        """Set the price and quantity that an order displays.
+
+        If they are unchanged, nothing is published. That is how an iceberg's hidden quantity stays hidden.
+        """
         resting = self._private.resting
         old = resting.get(position)
         if old is None and display is None:
@@ -423,7 +435,7 @@ class MarketDataDecoder:
     def _emit_book_change(
         self, instrument: InstrumentState, cause: TapeRecord, trade: PublicTrade | None, ends_event: bool
     ) -> None:
-        """Emit the changed levels and the trade. Unlike `_emit`, this does not apply them, as the caller has."""
+        """Emit the changed levels and the trade. The caller has already applied them to the state."""
         if not self._changed_levels and trade is None:
             self._end_event(cause.transact_time)
             return
@@ -435,7 +447,7 @@ class MarketDataDecoder:
         self._outputs.append((self._destination, encode(record)))
 
     def _emit(self, record: MarketDataRecord) -> None:
-        # A heartbeat can end every event, and needs no summary.
+        # `self.state` first updates the trade summaries. Heartbeats are frequent and do not need that, so they skip it.
         (self._state if type(record) is MarketHeartbeat else self.state).apply(record)
         self._outputs.append((self._destination, encode(record)))
 

@@ -40,15 +40,15 @@ Listener = Callable[[Mapping[str, InstrumentUpdate]], None]
 """Receives the updates by symbol. It must use them before it returns, and must not block."""
 
 _MAX_PENDING_RECORDS = 10_000
-"""A backlog of this size is published without waiting for the conflation interval."""
+"""The number of pending records at which the feed publishes at once, without waiting for its timer."""
 
 
 @dataclass(frozen=True, slots=True)
 class MarketDataLimits:
-    """Each name gives its unit."""
+    """The limits of the market data feed. Each field's name ends with its unit."""
 
     conflation_ms: int = 0
-    """Minimum interval between updates. With 0, changes to a price level are netted only if the load demands it."""
+    """The least interval between updates. With 0, updates are conflated only as far as the load demands."""
     market_data_stale_ms: int = 5_000
     """Age of a partition's latest market data record at which subscribers are notified that its books are stale."""
 
@@ -66,13 +66,13 @@ class MarketDataFeed:
         self._timer = UpdateTimer(self._publish, limits.conflation_ms)
         self.markets: dict[str, MarketState] = {}
         self.instruments: dict[str, InstrumentState] = {}
-        """By symbol, in the order of loading. An instrument that has moved has the state of its latest partition."""
+        """By symbol, in the order of loading. If an instrument has moved, this is its state in the new partition."""
         self.listeners: list[Listener] = []
 
     async def follow(self, partitions: Iterable[str]) -> None:
         """Load the partitions, and return once each has caught up with its stream.
 
-        Waits while a sequencer is unreachable. Their instruments are announced to the listeners as new.
+        This waits while a sequencer is unreachable. The listeners receive the partitions' instruments as new ones.
         """
         for partition in partitions:
             restore = partial(restore_latest_parts, self._clients, DECODER, partition, STATE_PARTS, restore_state)
@@ -107,7 +107,7 @@ class MarketDataFeed:
             self._timer.request()
 
     def _publish(self) -> MonotonicSeconds | None:
-        """Apply the pending records and call the listeners. Return when the first was called, if any was."""
+        """Apply the pending records and call the listeners. Return the time of the first call, or None if none."""
         began_s = None
         readers = [self._readers[partition] for partition in self.markets]
         while readers := [reader for reader in readers if reader.has_events]:
@@ -125,10 +125,11 @@ class MarketDataFeed:
 def select_updates(
     served: dict[str, InstrumentState], markets: Collection[MarketState], changes: Iterable[InstrumentUpdate]
 ) -> dict[str, InstrumentUpdate]:
-    """Set `served` to the state of each changed symbol in its latest partition, and return the updates of those states.
+    """Return the updates to publish, and set `served` to each changed symbol's current state.
 
-    The two halves of a move arrive in either order. A listed instrument ranks above a delisted one, and then the one
-    that changed last.
+    An instrument that moves between partitions has a state in both. Its delisting from the old partition and its
+    listing in the new one can arrive in either order. The current state is the one that is listed, or else the one that
+    changed last.
     """
     updates: dict[str, InstrumentUpdate] = {}
     for update in changes:
@@ -144,7 +145,7 @@ def select_updates(
 
 
 class _PartitionReader:
-    """Handles one partition's subscription, from stream position `first`. Holds records until their event has ended."""
+    """Reads one partition's market data from stream position `first`, and buffers each event until it is complete."""
 
     def __init__(self, state: MarketState, first: int) -> None:
         self.state = state
@@ -158,11 +159,14 @@ class _PartitionReader:
         """The number of pending records that belong to complete events."""
         self._is_mid_event = state.is_mid_event
         self._time_offset = state.time - time.monotonic_ns()
-        """Venue time minus monotonic time, as of the last records applied. Later ones would make the state seem old."""
+        """Venue time minus monotonic time, measured with the last records that were applied.
+
+        Records that are only pending do not count, because the state would then seem older than it is.
+        """
         self._received = Instant(MonotonicNs(0), 0)
         """When the last record was received, and its sequencing time."""
         self._first_time: UtcNs = 0
-        """The sequencing time of the first records applied. A new partition's state has no time until a heartbeat."""
+        """The sequencing time of the first applied records. It stands in for `state.time` until a first heartbeat."""
         self._latest_time = state.time
         """The latest time in any record so far. A heartbeat can be earlier than the records before it."""
         self._has_rewound = False
@@ -170,7 +174,8 @@ class _PartitionReader:
     def measure_age_ns(self, wall_ns: UtcNs, monotonic_ns: MonotonicNs) -> int:
         """Return the nanoseconds by which the state is behind venue time, which may differ from the wall clock."""
         now = monotonic_ns + self._time_offset
-        # The records may have waited for this process. Only the wall clock shows that, if venue time follows it.
+        # If this process was slow to read the records, the offset makes `now` too early. The wall clock corrects that,
+        # provided that it is close to venue time.
         if 0 < wall_ns - now <= MAX_CLOCK_STEP_NS:
             now = wall_ns
         return now - (self.state.time or self._first_time)
@@ -192,7 +197,8 @@ class _PartitionReader:
         if self._has_rewound:
             self._check_repeated(run.payloads[: self._next_position - run.first])
         self._received = Instant(MonotonicNs(time.monotonic_ns()), run.sequencing_time)
-        # Output follows its input in the partition, so the first runs can hold records that the checkpoint includes.
+        # The decoder's output comes after its input in the partition. The first runs after a checkpoint's input
+        # position can therefore repeat records that the checkpoint already includes. Skip those.
         for record in map(decode_market_data, run.payloads[self._next_position - run.first :]):
             self._pending.append(record)
             self._latest_time = max(self._latest_time, _get_time(record))
@@ -207,9 +213,10 @@ class _PartitionReader:
         self._next_position = max(self._next_position, run.first + len(run.payloads))
 
     def _check_repeated(self, payloads: Iterable[bytes]) -> None:
-        """Raise ReadGapError, so that the feed restarts, if records at known positions describe new events.
+        """Check that records which are read a second time are old ones. Otherwise raise ReadGapError to restart.
 
-        The decoder has then lost its input too, which happens only if the operator has accepted a loss.
+        After a crash, the decoder writes the same records again. It writes newer events at those positions only if it
+        has lost its input too, which means that the operator has accepted a data loss.
         """
         if any(_get_time(decode_market_data(payload)) > self._latest_time for payload in payloads):
             raise ReadGapError(f"{self.state.partition} {STREAM}: records that were published have been lost")

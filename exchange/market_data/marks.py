@@ -1,6 +1,8 @@
 """The mark of each instrument: the volume-weighted median price of its recent trades between two participants.
 
-Neither the passage of time nor a number of trades pushes a trade out, only later volume (docs/teaching/valuation.md).
+A trade stops counting only when enough later volume has traded. Waiting, or making many tiny trades, therefore does not
+move the mark (docs/teaching/valuation.md).
+
 Prices and quantities are decimals, and not ticks and lots, because an instrument's units can change.
 """
 
@@ -20,11 +22,11 @@ from exchange.records.trading.trade_tape import TradeAmended
 from exchange.runtime.times import SECOND_NS, UtcNs
 
 MINUTES_KEPT = 60
-"""The minutes with trades that are kept per instrument."""
+"""The number of minutes that are kept per instrument. Only minutes with trades count."""
 BUSIEST_MINUTES = 3
-"""The mark covers at least as much volume as this many of the busiest kept minutes have together."""
+"""The mark is taken over at least the combined volume of this many of the busiest kept minutes."""
 PRICES_PER_MINUTE = 100
-"""Beyond this many prices in one minute, the one with the least volume is left out."""
+"""The most prices that one minute keeps. Beyond that, the price with the least volume is dropped."""
 
 _MINUTE_NS = 60 * SECOND_NS
 _PART = "marks"
@@ -46,7 +48,8 @@ class _Minute(msgspec.Struct, array_like=True):
 class _RecentTrades(msgspec.Struct, array_like=True):
     """An instrument's minutes, oldest first. See MarkChanged for `time` and `traded`.
 
-    `last_inherited` is the last trade from before the marks began. Up to that one, self-trades are included.
+    `last_inherited` is the last trade from before the venue had marks. Trades up to that one count even if they are
+    self-trades, because their parties are no longer known.
     """
 
     minutes: list[_Minute] = []
@@ -55,7 +58,7 @@ class _RecentTrades(msgspec.Struct, array_like=True):
     last_inherited: TradeKey = (0, 0)
 
     def add(self, trades: Iterable[PublicTrade]) -> None:
-        """Include the next trades. The loop calls no function for most of them, because it runs for every trade."""
+        """Add the next trades. This runs for every trade, so the loop avoids function calls."""
         minutes = self.minutes
         with localcontext(EXACT):
             for trade in trades:
@@ -72,7 +75,11 @@ class _RecentTrades(msgspec.Struct, array_like=True):
                 self.traded += quantity
 
     def _start_minute(self, trade: PublicTrade) -> None:
-        """Start a minute. The last one continues instead, if that would drop more volume than has followed it."""
+        """Start a new minute, and drop the oldest if the list is full.
+
+        If the oldest minute has more volume than all later ones together, it must stay. The latest minute is then
+        extended instead.
+        """
         minutes = self.minutes
         if len(minutes) == MINUTES_KEPT:
             if minutes[0].volume > sum(minute.volume for minute in minutes[1:]):
@@ -95,7 +102,7 @@ class _RecentTrades(msgspec.Struct, array_like=True):
         minute.volumes = {price: volume for price, volume in minute.volumes.items() if volume > 0}
 
     def find_mark(self, symbol: str) -> MarkChanged:
-        """Return the mark of the latest minutes that have as much volume as the busiest ones."""
+        """Return the median of the latest minutes, going back until they have the volume of the BUSIEST_MINUTES."""
         with localcontext(EXACT):
             sizes = [sum(minute.volumes.values(), _ZERO) for minute in self.minutes]
             needed = sum(nlargest(BUSIEST_MINUTES, sizes))
@@ -106,7 +113,7 @@ class _RecentTrades(msgspec.Struct, array_like=True):
 
 
 def _find_median(minutes: Sequence[_Minute], total: Decimal) -> Decimal:
-    """Return the price that has at most half of the volume on each side. Of two, return the one that traded first."""
+    """Return the volume-weighted median price. If two prices qualify, return the one that traded first."""
     volumes: dict[Decimal, Decimal] = {}
     for minute in minutes:
         for price, volume in minute.volumes.items():
@@ -120,20 +127,20 @@ def _find_median(minutes: Sequence[_Minute], total: Decimal) -> Decimal:
 
 
 class Marks:
-    """The marks of a partition. The decoder appends each trade that counts to `new_trades` itself, to save a call."""
+    """The marks of a partition. To save a call per trade, the decoder appends to `new_trades` directly."""
 
     def __init__(self) -> None:
         self.new_trades: defaultdict[str, list[PublicTrade]] = defaultdict(list)
-        """The trades that `_recent` lacks, by symbol. A symbol is here if its mark has yet to be published."""
+        """By symbol: the trades not yet added to `_recent`. Each key is a symbol whose mark must be published."""
         self._recent: dict[str, _RecentTrades] = {}
 
     def inherit(self, symbol: str, trades: Sequence[PublicTrade]) -> None:
-        """Begin with the public trades of an instrument that has traded under the rules of release 1.0."""
+        """Start an instrument's mark from its trades under the rules of release 1.0, which had no marks."""
         self._recent[symbol] = _RecentTrades(last_inherited=trades[-1].key)
         self.new_trades[symbol] += trades
 
     def amend(self, record: TradeAmended) -> None:
-        """Follow a bust or correction."""
+        """Apply a bust or a correction."""
         self.summarize()
         if (recent := self._recent.get(record.symbol)) is None:
             return
@@ -164,7 +171,7 @@ class Marks:
         return changes
 
     def snapshot(self) -> Iterator[Part]:
-        """Yield the part of a snapshot."""
+        """Yield the marks as one part of the decoder's snapshot."""
         yield Part(_PART, immutable=False, encode=self._encode)
 
     def _encode(self) -> bytes:

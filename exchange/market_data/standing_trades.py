@@ -1,4 +1,8 @@
-"""The trades from which the market data decoder recomputes a TradeSummary after a bust or correction (decision 96)."""
+"""Keeps the trades that are needed to recompute statistics and candles after a bust or correction (decision 96).
+
+A trade *stands* unless it has been busted. The operator can amend only the latest trades, so those are kept one by one,
+in a window. A trade that leaves the window is *final*, and is kept only as a part of a summary.
+"""
 
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
@@ -51,7 +55,7 @@ class _State(msgspec.Struct, array_like=True):
 
 
 class _Day(msgspec.Struct, array_like=True):
-    """An instrument's final trades of one trading day: their candle, its units, and the last of them."""
+    """Summarizes an instrument's final trades of one trading day: a candle, its units, and the last trade."""
 
     statistics: PackedCandle
     units: Units
@@ -59,7 +63,7 @@ class _Day(msgspec.Struct, array_like=True):
 
 
 class _Final(msgspec.Struct, array_like=True):
-    """An instrument's final trades. The statistics of `summary` cover their last day, and `days` the ones before."""
+    """Summarizes an instrument's final trades. `summary.statistics` covers their last day, and `days` earlier days."""
 
     summary: TradeSummary = msgspec.field(default_factory=TradeSummary)
     days: list[_Day] = []
@@ -73,7 +77,7 @@ class _Final(msgspec.Struct, array_like=True):
 
 
 class StandingTrades:
-    """A window with every trade that the matcher can still amend, and a summary of the earlier, final ones."""
+    """The trades that the matcher can still amend, and a summary of the final trades before them."""
 
     def __init__(self) -> None:
         self._window = TradeWindow(_WINDOW_PART, lambda entry: _decode_trade(entry).key, self._on_drop)
@@ -83,11 +87,12 @@ class StandingTrades:
     def set_limit(self, limit: int, position: int) -> None:
         """Set `remembered_trades` at a position of the partition."""
         self._state.limit, self._state.limit_position = limit, position
-        # The tape lags behind reference data, and may still amend a trade under the old limit; `add` lowers it.
+        # Do not shrink the window yet. The tape lags behind the reference data, and may still amend a trade that the
+        # old limit allowed. `add` shrinks it once the tape has passed this position.
         self._window.set_limit(max(limit, self._window.limit))
 
     def start_day(self, previous_end: UtcNs) -> None:
-        """Start a trading day after the latest trade. A repeated `previous_end` moves that day end."""
+        """Start a trading day after the latest trade. If `previous_end` is already known, move it to that trade."""
         state = self._state
         earlier = [day_end for day_end in state.day_ends if day_end[0] < previous_end]
         state.day_ends = [*earlier, (previous_end, state.last_key)][-_DAYS_KEPT:]
@@ -115,7 +120,7 @@ class StandingTrades:
         self._window.add(symbol, _encode_trade(trade))
 
     def has_other_units(self, symbol: str, amended: PublicTrade) -> bool:
-        """Return whether an amendment contradicts its trade, which only a malformed record does."""
+        """Return whether an amendment has other units than its trade. Only a malformed record does."""
         trades = map(_decode_trade, self._window.select(symbol))
         return any(trade.key == amended.key and trade.units != amended.units for trade in trades)
 
@@ -165,7 +170,7 @@ class StandingTrades:
         return final
 
     def _list_standing(self, newest_first: Iterable[bytes]) -> list[PublicTrade]:
-        """Return the trades that stand among entries of the window, oldest first."""
+        """Return the given entries of the window with corrections applied and without busts, oldest first."""
         amended = self._state.amended
         return [trade for it in map(_decode_trade, newest_first) if (trade := amended.get(it.key, it)).quantity][::-1]
 
@@ -211,9 +216,9 @@ def _count_until(trades: Sequence[PublicTrade], last: TradeKey) -> int:
 def _extend(
     first: Sequence[Candle], trades: Sequence[PublicTrade], final: TradeSummary, start: int | None = None
 ) -> PackedCandle | None:
-    """Return the candle of `first` and the trades after it, in the units of `final`, or None if it has no trade.
+    """Merge the candles `first` and the later `trades` into one candle, in the units of `final`.
 
-    Without `first` and `start`, the candle starts at its first trade.
+    Return None if both are empty. The candle begins at `start`, or by default where its first part begins.
     """
     parts = list(first)
     for units, group in groupby(trades, attrgetter("units")):

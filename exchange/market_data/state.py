@@ -42,7 +42,10 @@ from exchange.runtime.times import UtcNs
 FULL_DEPTH = 0
 """The depth that selects every price level, as in MarketDepth(264)."""
 MARKET_PART, _TIME_PART = STATE_PARTS = "market", "time"
-"""The snapshot parts that hold a MarketState. Its time is apart, so that an idle market is not written again."""
+"""The names of the snapshot parts of a MarketState.
+
+The time is a part of its own, so that a checkpoint need not write an idle market again.
+"""
 
 _BUY = Side.BUY  # looking up an enum member is slow
 
@@ -65,7 +68,8 @@ class DisplayedSide(msgspec.Struct, array_like=True):
     def set(self, level: DisplayedLevel) -> None:
         """Add or replace a level, or delete it if it has no orders."""
         price, runs = level.price, self.prices.runs
-        # Most books fit in one run, and changing that directly saves a call for each new or empty level.
+        # The prices of most books fit in one run of the ladder. Changing that list directly saves a call for each level
+        # that is added or deleted.
         if level.orders:
             if price not in self.levels:
                 if len(runs) == 1 and len(runs[0]) < MAX_RUN_LENGTH:
@@ -100,7 +104,7 @@ class InstrumentState(msgspec.Struct):
     - `indication`: set while an auction would trade.
     - `open_interest`: the sum of a contract's long positions as decimal text, or None if it is not known.
     - `halt_reason`: the reason that was given with the current halt, if any.
-    - `band_record`: the source of `band` and `auction_end`. While it is unset, a snapshot is that of release 1.5.
+    - `band_record`: the source of `band` and `auction_end`. While unset, it is left out of a snapshot, as in 1.5.
     """
 
     partition: str
@@ -129,12 +133,12 @@ class InstrumentState(msgspec.Struct):
     @property
     def auction_end(self) -> AuctionEnd | None:
         """When the current auction is due to end, if it has a time limit."""
-        # The record that withdraws it follows the change of phase, and can be in the next update.
+        # Check the phase too, because the record that clears the auction's end can arrive one update after the phase.
         return None if self.band_record is msgspec.UNSET or not self.phase.is_auction else self.band_record.auction_end
 
     @property
     def status_reason(self) -> str | None:
-        """Why trading has stopped, for people. None while it goes on or follows the schedule."""
+        """Why trading has stopped, as text for people. None if it has not, or if the schedule has stopped it."""
         if self.phase is TradingPhase.HALTED:
             return self.halt_reason or "Halted by the operator"
         if self.phase is TradingPhase.VOLATILITY_AUCTION:
@@ -144,7 +148,7 @@ class InstrumentState(msgspec.Struct):
         return None
 
     def change_book(self, records: Sequence[BookChanged]) -> tuple[PreviousLevels, list[PublicTrade]]:
-        """Apply consecutive records of this instrument, setting each level once. Return what they replace and trade."""
+        """Apply consecutive records of this instrument. Return the levels that they replace, and their trades."""
         previous: PreviousLevels = {}
         latest = {level[:2]: level for record in records for level in record.levels}
         for side, price, quantity, orders in latest.values():
@@ -173,7 +177,7 @@ class InstrumentState(msgspec.Struct):
             self.summary.is_closed = phase is TradingPhase.CLOSED
 
     def set_back(self, record: TimeSetBack) -> None:
-        """Return to the trading day and the candles of the time to which venue time was set back."""
+        """Rewind the statistics and candles to the time to which venue time was set back."""
         self.sequence += 1
         self.time = record.time
         summary = self.summary
@@ -194,8 +198,8 @@ class InstrumentState(msgspec.Struct):
 class MarketState(msgspec.Struct):
     """The instruments of one partition, in creation order, including the delisted ones.
 
-    Between events, every book equals the matcher's book after all of its input below `position`. The last of that input
-    may have further events, such as the stops that it triggered.
+    Between events, each book is the matcher's book after all input below `position`. One exception: the last of those
+    inputs may still have further events to come, such as the stops that it has triggered.
     `time` is the sequencing time up to which the state is known to be complete.
     """
 
@@ -242,7 +246,7 @@ class MarketState(msgspec.Struct):
             self.instruments[record.symbol].set_back(record)
 
     def advance_to(self, record: BookChanged) -> None:
-        """Note a record that has been applied to its instrument."""
+        """Advance the partition's position and time, after a record has been applied to its instrument."""
         self.position = record.cause + 1
         if record.time > self.time:
             self.time = record.time
@@ -256,7 +260,7 @@ class MarketState(msgspec.Struct):
             instrument.summary.start_day()
 
     def _note_change(self, record: TermsChanged | BandChanged | OpenInterestChanged) -> InstrumentState:
-        """Note a record that says nothing of how far the books are complete."""
+        """Count a change of an instrument without advancing the partition's position or time. Return the instrument."""
         instrument = self.instruments[record.symbol]
         instrument.sequence += 1
         instrument.time = record.time

@@ -1,6 +1,7 @@
 """What market data derives from one instrument's trades: statistics, closing prices, candles and the latest trades.
 
-A trade has its own units, and a candle those of its TradeSummary.
+An instrument's tick and lot size can change. Each trade therefore carries its own units, and candles are in the units
+of their TradeSummary.
 """
 
 from bisect import bisect_left
@@ -41,7 +42,7 @@ class Candle(msgspec.Struct, array_like=True, gc=False):
 
     @classmethod
     def of_trades(cls, trades: Sequence[PublicTrade]) -> "Candle":
-        """Return the candle that starts at the first of one or more trades, in the units that they share."""
+        """Return the candle of one or more trades, which must have the same units. It starts at the first trade."""
         prices, volume = [trade.price for trade in trades], sum([trade.quantity for trade in trades])
         return cls(trades[0].time, prices[0], max(prices), min(prices), prices[-1], volume, len(trades))
 
@@ -54,16 +55,16 @@ class Candle(msgspec.Struct, array_like=True, gc=False):
 
     @classmethod
     def unpack(cls, packed: PackedCandle) -> "Candle":
-        """Return the candle that a record holds."""
+        """Return a candle from its packed form in a record."""
         return cls(*map(int, packed))
 
     def pack(self) -> PackedCandle:
-        """Return the form that a record holds."""
+        """Return the candle in the packed form that records use."""
         first, high, low, last, volume = map(pack_notional, (self.open, self.high, self.low, self.close, self.volume))
         return self.start, first, high, low, last, volume, self.trades
 
     def add(self, later: "Candle") -> None:
-        """Include the period's next trades."""
+        """Extend the candle by the later trades of the same period, given as a candle."""
         self.high, self.low, self.close = max(self.high, later.high), min(self.low, later.low), later.close
         self.volume += later.volume
         self.trades += later.trades
@@ -78,7 +79,7 @@ class Candle(msgspec.Struct, array_like=True, gc=False):
 
 
 class TradeSummary(msgspec.Struct):
-    """A summary of the trades that stand.
+    """A summary of an instrument's trades, with busts and corrections applied.
 
     - `units`: those of `statistics` and `candles`. They are powers of ten, with the most decimals of any trade so far.
     - `statistics`: the current trading day as one candle that starts at its first trade, or None before that trade.
@@ -98,7 +99,7 @@ class TradeSummary(msgspec.Struct):
 
     @property
     def close(self) -> PublicTrade | None:
-        """The trade that has set the closing price of the current trading day, if any."""
+        """The trade whose price is the current trading day's closing price, or None if there is none yet."""
         return self.trades[-1] if self.is_closed and self.statistics is not None else None
 
     def start_day(self) -> None:
@@ -114,8 +115,8 @@ class TradeSummary(msgspec.Struct):
         self.last_dropped = {interval_s: min(start, now) for interval_s, start in self.last_dropped.items()}
 
     def add(self, trades: Sequence[PublicTrade], set_back_to: UtcNs | None = None) -> None:
-        """Include the instrument's next trades, except in candles that begin after `set_back_to`."""
-        # The trades of one second share all their candles.
+        """Add the instrument's next trades. If `set_back_to` is given, leave out the candles that begin after it."""
+        # Trades of the same second fall into the same candle of every interval, so add them as one.
         for (units, _), group in groupby(trades, lambda trade: (trade.units, trade.time // SECOND_NS)):
             self.refine_units(units)
             added = Candle.of_trades(list(group))
@@ -131,7 +132,7 @@ class TradeSummary(msgspec.Struct):
         del self.trades[:-RECENT_TRADES]
 
     def amend(self, record: PublicTradeAmended) -> None:
-        """Take the values that follow from a bust or correction."""
+        """Apply a bust or correction. The record has the recomputed statistics and candles."""
         amended = record.trade
         trades = chain([record.earlier_trade], (amended if it.key == amended.key else it for it in self.trades))
         self.trades = [it for it in trades if it is not None and it.quantity]
@@ -151,13 +152,16 @@ class TradeSummary(msgspec.Struct):
         return candles[index] if index < len(candles) and candles[index].start == start else None
 
     def find_factors(self, other: Units) -> tuple[int, int]:
-        """Return the size in `units` of a tick and of a lot of other units, which must not have more decimals."""
+        """Return the factors that convert a price and a quantity from `other` units to the summary's.
+
+        `other` must not have more decimals than `units`; see `refine_units`.
+        """
         tick, tick_decimals, lot, lot_decimals = other
         _, price_decimals, _, quantity_decimals = self.units
         return tick * 10 ** (price_decimals - tick_decimals), lot * 10 ** (quantity_decimals - lot_decimals)
 
     def refine_units(self, other: Units) -> None:
-        """Give `units` at least the decimals of other units."""
+        """Add decimals to `units` until it can represent `other` exactly, and rescale the candles."""
         _, price_decimals, _, quantity_decimals = self.units
         _, tick_decimals, _, lot_decimals = other
         if tick_decimals > price_decimals or lot_decimals > quantity_decimals:
@@ -170,7 +174,8 @@ class TradeSummary(msgspec.Struct):
     def _open_candle(self, interval_s: int, start: UtcNs, price: int) -> Candle:
         candles, candle = self.candles[interval_s], Candle.opened_at(start, price)
         if len(candles) == CANDLES_KEPT[interval_s]:
-            if candles[-1].start > start:  # venue time was set back, and the candles ahead of it must not fill the list
+            # Venue time was set back. Drop a candle from the future, so that those do not crowd out current ones.
+            if candles[-1].start > start:
                 candles.pop()
             else:
                 self.last_dropped[interval_s] = candles.pop(0).start
@@ -179,7 +184,7 @@ class TradeSummary(msgspec.Struct):
 
 
 def find_period(time: UtcNs, interval_s: int) -> range:
-    """Return the times that share a candle of an interval with `time`."""
+    """Return the range of times of the candle that contains `time`."""
     length = interval_s * SECOND_NS
     start = time - time % length
     return range(start, start + length)

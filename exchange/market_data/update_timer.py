@@ -18,18 +18,18 @@ from collections.abc import Callable
 from exchange.runtime.times import MonotonicSeconds
 
 UPDATE_PERCENT = 20
-"""The share of the time for sending updates. Beyond it, they are conflated, so that orders and commands get by."""
+"""The share of time that sending updates may take. Conflation keeps the rest free for orders and commands."""
 _SAVED_S = 0.1
-"""The longest past period whose unused share can still be spent."""
+"""The seconds for which an unused share of time is saved up, to be spent on a burst of updates."""
 _LONGEST_PAUSE_S = 1.0
-"""The longest pause that the share can cause."""
+"""The longest pause before an update, however long the earlier ones took."""
 
 
 class UpdateTimer:
     """Calls `publish` after each request, at most once per `interval_ms`.
 
-    `publish` returns the time at which it began to send, or None if there was nothing to send. What it does before that
-    does not count as the update's cost, because a pause would not make it any cheaper.
+    `publish` returns the time at which it began to send, or None if there was nothing to send. Its work before that
+    time does not count as the update's cost, because conflation would not reduce that work.
     """
 
     def __init__(self, publish: Callable[[], MonotonicSeconds | None], interval_ms: int) -> None:
@@ -39,7 +39,7 @@ class UpdateTimer:
         self._published_s: MonotonicSeconds = -self._interval_s
         self._tasks_began_s: MonotonicSeconds = 0.0
         self._paid_until_s: MonotonicSeconds = 0.0
-        """The time at which the updates so far have taken exactly their share."""
+        """The earliest time for the next update, at which the updates so far average UPDATE_PERCENT of the time."""
 
     def request(self) -> None:
         """Publish as soon as the interval and the share allow, but not before the caller has returned."""
@@ -50,7 +50,8 @@ class UpdateTimer:
     def publish_now(self) -> None:
         """Publish without waiting."""
         self.cancel()
-        # The tasks that `publish` wakes to write to their sockets run between the two callbacks. Their time counts too.
+        # `publish` wakes tasks that write to the sockets, and their time is a part of the update's cost. They run
+        # between `_note_tasks_began` and `_charge`, which measure it.
         loop = asyncio.get_running_loop()
         loop.call_soon(self._note_tasks_began)
         if (began_s := self._publish()) is not None:
@@ -70,6 +71,6 @@ class UpdateTimer:
         cost_s = publish_s + time.monotonic() - self._tasks_began_s
         paid_until_s = max(self._paid_until_s, began_s - _SAVED_S) + cost_s * 100 / UPDATE_PERCENT
         self._paid_until_s = min(paid_until_s, began_s + _LONGEST_PAUSE_S)
-        if self._timer is not None:  # it was set without this cost
+        if self._timer is not None:  # the timer was set before this cost was known
             self.cancel()
             self.request()

@@ -117,20 +117,20 @@ class InstrumentUpdate:
         return self.instrument.open_interest != self._old_open_interest
 
     def change_book(self, records: Sequence[BookChanged]) -> None:
-        """Apply the instrument's next records to it, and include them."""
+        """Apply the next records to the instrument's state, and add their changes to this update."""
         previous, trades = self.instrument.change_book(records)
         for (side, price), level in previous.items():
             self._previous_levels[side].setdefault(price, level)
         self.trades += trades
 
     def merge(self, later: Sequence["InstrumentUpdate"]) -> "InstrumentUpdate":
-        """Return one update in place of this one and all that have followed it. None of them is changed."""
+        """Return one update that combines this one with all `later` ones. The originals are not changed."""
         updates, instrument = [self, *later], later[-1].instrument if later else self.instrument
         if any(each.is_new_instrument for each in updates) or instrument.definition.units != self._old_units:
             restart = InstrumentUpdate(instrument)
             restart.is_new_instrument = True
             return restart
-        merged = copy(self)  # it keeps the values from before the first update
+        merged = copy(self)  # the copy keeps the old values, from before the first update
         merged.trades = [trade for each in updates for trade in each.trades]
         merged.amendments = [amendment for each in updates for amendment in each.amendments]
         merged.is_new_definition = any(each.is_new_definition for each in updates)
@@ -138,7 +138,7 @@ class InstrumentUpdate:
         merged.is_new_phase = any(each.is_new_phase for each in updates)
         merged.is_new_band = any(each.is_new_band for each in updates)
         merged._previous_levels = {Side.BUY: {}, Side.SELL: {}}
-        for each in reversed(updates):  # the earliest previous level of a price must remain
+        for each in reversed(updates):  # newest first, so that each price ends up with its oldest previous level
             for side, levels in each._previous_levels.items():
                 merged._previous_levels[side].update(levels)
         merged._changes, merged._sides, merged._previous_tops = {}, {}, {}
@@ -156,14 +156,15 @@ class InstrumentUpdate:
         return self._changes[depth]
 
     def changed_sides(self, depth: int) -> set[Side]:
-        """Return the sides that `level_changes` has changes for. The result is cached."""
+        """Return the sides of the book that have changed within `depth` levels. The result is cached."""
         if depth not in self._sides:
             self._sides[depth] = {change.side for change in self.level_changes(depth)}
         return self._sides[depth]
 
     def _find_previous_top(self, ladder: DisplayedSide, depth: int) -> list[DisplayedLevel]:
         """Return the previous best `depth` levels, best first. For the full depth, return only those that changed."""
-        # This takes time in proportion to the changes, so similar depths share one result.
+        # The cost grows with the number of changes. Round the depth up to a power of two, so that subscriptions with
+        # similar depths share one cached result.
         shared_depth = FULL_DEPTH if depth == FULL_DEPTH else 1 << depth.bit_length()
         key = ladder.side, shared_depth
         if key not in self._previous_tops:
@@ -215,13 +216,14 @@ class _Updates:
         self.by_symbol: dict[str, InstrumentUpdate] = {}
 
     def change_books(self, records: Sequence[BookChanged]) -> None:
-        """Apply consecutive records. Nearly all records are of this kind, so each instrument takes its own at once."""
+        """Apply consecutive book changes. They are nearly all the records, so they are batched by instrument."""
         own: dict[str, list[BookChanged]] = defaultdict(list)
         for record in records:
             own[record.symbol].append(record)
         for symbol in own:
             self._get(symbol).change_book(own[symbol])
-        self._state.advance_to(max(records, key=attrgetter("time")))  # not the last if venue time was set back
+        # the latest time is not the last record's if venue time was set back
+        self._state.advance_to(max(records, key=attrgetter("time")))
         self._state.advance_to(records[-1])
 
     def apply(self, record: MarketDataRecord) -> None:
@@ -253,10 +255,11 @@ class _Updates:
             self._get(record.symbol).is_new_instrument = True
 
     def _start_day(self, record: TradingDayStarted) -> None:
-        """Start a trading day, without turning back the time of a book.
+        """Start a trading day, without turning back the time of any book.
 
-        The heartbeat that ends a day can follow the next day's first orders. The decoder's own state takes the
-        heartbeat's time even then, because it must equal the checkpoints of earlier releases.
+        The heartbeat that ends a day can arrive after the next day's first orders, so its time can be earlier than a
+        book's. `MarketState.apply` sets the book to that earlier time, because the decoder's checkpoints must equal
+        those of earlier releases. This method restores the later time for subscribers.
         """
         instruments = self._state.instruments
         times = {symbol: it.time for symbol, it in instruments.items() if it.summary.statistics is not None}

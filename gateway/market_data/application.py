@@ -33,14 +33,17 @@ from gateway.sessions.owned_session import OwnedSession
 from gateway.transport.allowance import BYTES_PER_MESSAGE
 
 MARKET_DATA_BEHIND_S = 5
-"""Time for which a session whose socket is full may lose ground. If it is late, it then gets snapshots instead."""
+"""The seconds for which a session's backlog may grow while its socket is full.
+
+If its updates are also late by then, the backlog is discarded, and the session gets new snapshots.
+"""
 _LOAD_WAIT_S = 2.0
-"""How long a gateway waits for a current feed before it opens. Until a partition is loaded, it is reported as stale."""
+"""How long a gateway waits for the feed to load before it opens anyway. Unloaded partitions are reported as stale."""
 _LOAD_POLL_S = 0.01
 _ENVELOPE_BYTES = 512
 """The part of `message_bytes` reserved for the header, the trailer and the fields outside the entries."""
 _BATCH_BYTES = 65_536
-"""Size of the updates or snapshots that one session is sent at a time. The rest are paced like any backlog."""
+"""The most bytes of updates or snapshots that a session is sent at once. The rest follows as its backlog."""
 _MIN_WINDOW_BYTES = 4_096
 
 log = logger()
@@ -69,9 +72,9 @@ class MarketDataApplication:
         self._loading: dict[str, asyncio.Task[None]] = {}
         self._logged_stale: list[str] = []
         self._start_ends_ns = 0
-        """The monotonic time until which stale partitions are a normal part of the start."""
+        """The monotonic time until which stale partitions are not logged, because they are normal during a start."""
         self._refresh_timer = UpdateTimer(self._send_refreshes, interval_ms=0)
-        """Full refreshes cost more than increments. With a share of their own, they do not slow those down."""
+        """Paces the full refreshes. They are costly, and on the feed's timer they would delay incremental updates."""
         self._heavy_queue = ConflatingQueue(self._publish_to_heavy_clients)
         feed.listeners.append(self._publish)
 
@@ -123,7 +126,7 @@ class MarketDataApplication:
             self.market.listed = {symbol: partition for partition, reader in readers for symbol in reader.instruments}
 
     def check_staleness(self, now: Instant) -> None:
-        """Notify the clients of partitions that are stale or current, and conflate slow ones. Call this often."""
+        """Tell clients which partitions have become stale or current, and check for slow clients. Call this often."""
         if now.monotonic >= self._next_count_ns:
             self._next_count_ns = now.monotonic + SECOND_NS
             for handler in self.handlers.values():
@@ -157,7 +160,7 @@ class MarketDataApplication:
                 self._refresh_timer.request()
 
     def _assign_heavy_clients(self) -> bool:
-        """Decide which participants the queue serves from now on. Return whether there are any."""
+        """Assign the subscriptions of heavy clients to their conflating queue. Return whether there are any."""
         counts: dict[str, int] = defaultdict(int)
         for session, handler in self.handlers.items():
             counts[session.entry.participant] += handler.subscriber.subscription_count
@@ -220,9 +223,11 @@ class MarketDataHandler(SessionHandler):
     def on_logon(self, event: LoggedOn, now: Instant) -> None:
         self.subscriber.clear()
         connection = self._owned.connection
-        _, self.subscriber.backlog.taken_bytes = connection.count_output()  # not 0 after a reset in mid-session
+        # a sequence reset keeps the socket, so this need not be 0
+        _, self.subscriber.backlog.taken_bytes = connection.count_output()
         if connection.transport is not None:
-            # As soon as the kernel takes no more, updates must wait in the backlog (decision 263).
+            # Let the transport buffer almost nothing. Once the kernel's buffer is full, updates must wait in the
+            # backlog, where they can still be conflated (decision 263).
             connection.transport.set_write_buffer_limits(high=1)
         self._application.handlers[self._session] = self
 
@@ -271,7 +276,7 @@ class MarketDataHandler(SessionHandler):
         """Notify a late client, and conflate the updates of a slow one. Call this every second."""
         subscriber, backlog, connection = self.subscriber, self.subscriber.backlog, self._owned.connection
         is_full = not connection.writable.is_set()
-        # Updates pile up behind a long snapshot even if the link is fast enough for them.
+        # Blame the client only while an update is next. Behind a long snapshot, updates pile up even on a fast link.
         backlog.count_second(is_full and subscriber.is_update_next, *connection.count_output())
         if backlog.is_overrun:
             self._conflate("market_data_backlog_bytes")
@@ -288,7 +293,7 @@ class MarketDataHandler(SessionHandler):
         self.subscriber.conflate()
 
     def schedule_pending(self) -> None:
-        """Have the session's replay send the pending messages, as fast as the client reads them."""
+        """Have the session send its pending messages as a backlog, as fast as the client reads them."""
         if self.subscriber.has_pending:
             self._owned.catch_up()
 
@@ -303,15 +308,16 @@ class _SnapshotBacklog:
 
     def __init__(self, subscriber: FixSubscriber, owned: OwnedSession) -> None:
         self.is_answering = False
-        """Whether pending snapshots may have been requested. Only those count against the client's allowance."""
+        """Whether pending snapshots may answer a request. Only then do they count against the client's allowance."""
         self._subscriber = subscriber
         self._owned = owned
 
     def _find_backlog_room(self) -> int:
         """Return how many bytes of the backlog may be sent now.
 
-        What has been sent can no longer be conflated, or overtaken by a notice. So only a part of what the client has
-        lately read in a second may wait for the journal. For a fast client, that grows within a burst.
+        A message that has been handed to the session can no longer be conflated, nor overtaken by a notice. So the
+        output that waits for the journal is limited to about half of what the client reads in a second. For a fast
+        client, this limit grows during a burst.
         """
         owned, backlog = self._owned, self._subscriber.backlog
         _, taken_bytes = owned.connection.count_output()
@@ -344,7 +350,7 @@ class _SnapshotBacklog:
     async def go_live(self) -> bool:
         if not self._subscriber.has_pending:
             return True
-        # Only held output keeps `send_backlog` from sending, so this always waits.
+        # Messages are pending, so `send_backlog` was stopped by output that waits for the journal. Wait for that.
         await self._owned.wait_for_release()
         return False
 

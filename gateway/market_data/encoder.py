@@ -1,7 +1,7 @@
-"""Renders market data messages in one wire format, and caches them for all of its sessions. Sans-I/O.
+"""Renders market data messages in one wire format, and caches them for all sessions with that format. Sans-I/O.
 
-Unlike reports, these messages are not translated from FIX 4.4, which would repeat the work for every session. The
-message table decides which optional tags they have.
+Reports are built as FIX 4.4 and then translated for each session. Market data is not, because that would repeat the
+work for every subscriber. It is rendered directly, with the optional tags that the message table lists for the format.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -71,9 +71,10 @@ class MessageSeries:
 
 
 class Increments(NamedTuple):
-    """The messages of one update for one view, and about how many bytes they have.
+    """The messages of one update for one view, and their approximate size in bytes.
 
-    A large update begins with `trades`, which all views share. They have all of its trades but the last.
+    If the update has very many trades, all but the last are in `trades`. Those messages are sent first, and all views
+    share them.
     """
 
     messages: list[Message]
@@ -142,7 +143,7 @@ class MarketDataEncoder:
     def _render_snapshot(
         self, instrument: InstrumentState, view: View, book_time: UtcNs
     ) -> Iterator[tuple[Message, bool]]:
-        """Render the W, and copy the levels for the messages that follow it."""
+        """Render the W at once. The levels that do not fit are copied, and rendered as X messages when needed."""
         texts, symbol = UNIT_TEXTS[instrument.definition.units], f"55={instrument.definition.symbol}\x01"
         head, summary, time = symbol, [], self._format_entry_time(book_time)
         if Tag.LAST_UPDATE_TIME in self._snapshot_tags:
@@ -248,7 +249,7 @@ class MarketDataEncoder:
         return entries
 
     def _format_result(self, terms: Terms) -> str:
-        """Format the values of a settlement price entry. An announced price has its time, unless it is held."""
+        """Format a settlement price entry. An announced price has the time of its payment, unless that is on hold."""
         if terms.settlement_price is not None:
             return f"270={terms.settlement_price}\x01{_FINAL_FLAG}"
         if terms.announced_price is None:
@@ -266,7 +267,7 @@ class MarketDataEncoder:
         return [(instrument.summary.previous_close, self._previous_close_flag), (instrument.summary.close, _CLOSE_FLAG)]
 
     def _format_close(self, trade: PublicTrade | None, symbol: str, flag: str) -> str:
-        """Format a closing price entry, with the price and time of the trade that set it unless there is none."""
+        """Format a closing price entry with the price and time of `trade`, or without them if it is None."""
         if trade is None:
             return f"269=5\x01{symbol}{flag}"
         price = UNIT_TEXTS[trade.units].prices[trade.price]
@@ -284,7 +285,7 @@ class MarketDataEncoder:
         )
 
     def _format_entry_time(self, time_ns: UtcNs) -> str:
-        """Format MDEntryDate(272) and MDEntryTime(273), the only time that W and X have in every stock dictionary."""
+        """Format MDEntryDate(272) and MDEntryTime(273). Every stock dictionary allows these, and no other time tag."""
         date, _, time = self._format_time(time_ns).partition("-")
         return f"272={date}\x01273={time}\x01"
 
@@ -295,7 +296,7 @@ class MarketDataEncoder:
     # --- reference data
 
     def render_status(self, request_id: bytes, instrument: InstrumentState, is_unsolicited: bool) -> list[Message]:
-        """Return a SecurityStatus(f) with the phase and any indication, then an auction's end or a halt's reason."""
+        """Return a SecurityStatus(f), followed by a News with the auction's end or the halt's reason, if any."""
         status = render_security_status(request_id, instrument, is_unsolicited, self._status_tags)
         if (end := instrument.auction_end) is not None:
             return [status, auction_end_news(instrument.definition.symbol, end)]
@@ -403,7 +404,7 @@ def _format_new_levels(
 
 
 def _continue_snapshot(body: bytes, parts: Iterator[list[str]], remaining: int) -> Iterator[tuple[Message, bool]]:
-    """Yield a W, and an X for each part of its `remaining` entries, each with whether another message follows."""
+    """Yield a snapshot's W, and then an X for each of `parts`. Each comes with whether another message follows."""
     yield (SNAPSHOT_FULL_REFRESH, body), remaining > 0
     for part in parts:
         remaining -= len(part)
@@ -411,9 +412,12 @@ def _continue_snapshot(body: bytes, parts: Iterator[list[str]], remaining: int) 
 
 
 def _encode_entries(entries: list[str], is_continued: bool) -> bytes:
-    """Encode the group NoMDEntries(268). FIX has no fragments for W and X, so the last entry's Text(58) marks them."""
+    """Encode the group NoMDEntries(268).
+
+    FIX has no flag for a W or X that continues in the next message. The last entry's Text(58) says so instead.
+    """
     if is_continued:
-        # In the standard field order, only AggressorSide(2446) follows Text.
+        # Insert Text(58) before AggressorSide(2446), the only field that follows it in the standard order.
         before, tag, after = entries[-1][:-1].partition("\x012446=")
         entries = [*entries[:-1], f"{before}{_CONTINUED}{tag}{after}\x01"]
     return f"268={len(entries)}\x01{''.join(entries)}".encode("latin-1")
@@ -473,7 +477,7 @@ _SECURITY_STATUS: Final = {
     TradingPhase.REOPENING_AUCTION: (_PRE_OPEN, 6),
     TradingPhase.VOLATILITY_AUCTION: (_PRE_OPEN, 6),
 }
-"""SecurityTradingStatus(326), and TradingSessionSubID(625) where that alone does not identify the phase."""
+"""By phase: SecurityTradingStatus(326), and a TradingSessionSubID(625) if several phases share that status."""
 _SESSION_STATUS: Final = {
     TradingPhase.CONTINUOUS: TradingSessionStatus.OPEN,
     TradingPhase.OPENING_AUCTION: TradingSessionStatus.PRE_OPEN,
@@ -483,7 +487,7 @@ _SESSION_STATUS: Final = {
     TradingPhase.CLOSED: TradingSessionStatus.CLOSED,
     TradingPhase.HALTED: TradingSessionStatus.HALTED,
 }
-"""The first of these phases that any instrument is in determines the status of the trading session."""
+"""The trading session's status, by phase in order of priority. The first phase that any instrument is in applies."""
 
 
 def render_security_status(

@@ -126,7 +126,8 @@ def parse_book_request(
         raise _invalid(GatewayRejectReason.MD_UNSUPPORTED_UPDATE_TYPE, fields, Tag.MD_UPDATE_TYPE, "0 1")
     if fields.get(Tag.AGGREGATED_BOOK, b"Y") != b"Y":
         raise _invalid(GatewayRejectReason.MD_UNSUPPORTED_AGGREGATION, fields, Tag.AGGREGATED_BOOK, "Y")
-    if fields.get(Tag.MD_BOOK_TYPE, b"2") not in (b"1", b"2"):  # top of book and price depth follow from 264
+    # 1 (top of book) or 2 (price depth); MarketDepth(264) decides
+    if fields.get(Tag.MD_BOOK_TYPE, b"2") not in (b"1", b"2"):
         raise _unsupported(Tag.MD_BOOK_TYPE)
     wanted = set()
     for entry in group_entries(fields, Tag.NO_MD_ENTRY_TYPES) or ({},):
@@ -144,7 +145,7 @@ def parse_book_request(
 
 
 def validate_instrument(fields: Fields) -> None:
-    """Raise RequestRejectedError if a message or group entry qualifies its symbol. Zero counts as absent."""
+    """Raise RequestRejectedError if the fields have one of _QUALIFIER_TAGS. A value of zero counts as absent."""
     for tag in _QUALIFIER_TAGS:
         is_own_session = tag == Tag.TRADING_SESSION_ID and fields.get(tag) == TRADING_SESSION_ID
         if tag in fields and not ZERO.fullmatch(fields[tag]) and not is_own_session:

@@ -68,7 +68,7 @@ _BUSINESS_REJECT_REASONS: Final[Mapping[object, int]] = {
 MARKET_DATA_DEPTH = 100
 """Maximum MarketDepth(264), other than 0 for the full book. A larger one is rejected with 281=5."""
 _BAND_STEPS = 10
-"""A band that trades have moved by a tenth of its width is sent at once, however many were sent just before."""
+"""A band is normally sent at most once a second. It is sent at once if it has moved by its width divided by this."""
 
 
 @dataclass(slots=True)
@@ -129,30 +129,30 @@ class FixSubscriber:
         """The News that explains the next snapshots, if the client did not request them."""
         self.backlog: Backlog[Message] = Backlog(encoder.output, _measure)
         self._waiting: dict[tuple[_Subscription, str], None] = {}
-        """The views that have had updates in the backlog since it was last empty."""
+        """The subscriptions and symbols that need a new snapshot if the backlog is discarded."""
         self._market = market
         self._encoder = encoder
         self._limits = limits
         self._active: dict[tuple[bytes, bytes], _Subscription] = {}
         """By MsgType and request ID."""
         self._pending: dict[tuple[_Subscription, str], int] = {}
-        """The snapshots to send, in order, each with the end of the backlog that precedes it."""
+        """The snapshots to send, in order. Each waits until the backlog has been sent up to the position given here."""
         self.changed_views: dict[tuple[_Subscription, str], None] = {}
         """The views of full refresh subscriptions that have changed since the last `schedule_refreshes`."""
         self.queued_views: set[tuple[_Subscription, str]] = set()
         """The views whose updates come from the queue of heavy clients (conflating_queue.py)."""
         self._staleness_after: int | None = None
-        """The end of the backlog that precedes the next notices about partitions."""
+        """How far the backlog must be sent before the next notice that a partition is stale or current."""
         self._late: set[str] = set()
         """The symbols whose updates reach this client late."""
         self._late_changes: set[str] = set()
         """The symbols that need a notice because they have entered or left `_late`."""
         self._ever_late: set[str] = set()
         self._moving_bands: dict[_Subscription, str] = {}
-        """The symbol of each subscription that has been sent a change of its band in the current second."""
+        """The status subscriptions that were sent a band change in the current second, each with its symbol."""
         self._continuation: _Continuation | None = None
         self._announced_stale: dict[str, bool | None] = {}
-        """By partition: the last staleness sent to the client, or None if a gap fill may have replaced that News."""
+        """By partition: whether the client was last told that it is stale. None if a gap fill may have hidden that."""
 
     @property
     def subscription_count(self) -> int:
@@ -236,7 +236,10 @@ class FixSubscriber:
     # --- updates
 
     def assign_to_queue(self, is_heavy: bool) -> None:
-        """Have the queue serve the incremental subscriptions of a heavy client, or none. The queue must be empty."""
+        """Move all incremental subscriptions to the conflating queue if `is_heavy`, and otherwise back to the feed.
+
+        Call this only while that queue is empty.
+        """
         subscriptions = self._active.values() if is_heavy else ()
         self.queued_views = {
             (subscription, symbol)
@@ -260,7 +263,7 @@ class FixSubscriber:
                     continue
                 if ((subscription, symbol) in self.queued_views) != is_from_queue:
                     continue
-                if sequence is None:  # the feed may not have had the instrument before
+                if sequence is None:  # it still needs a snapshot, perhaps because the instrument is new to the feed
                     self._schedule_snapshot(subscription, symbol)
                 elif not self._is_affected(subscription, symbol, updates):
                     continue
@@ -316,7 +319,7 @@ class FixSubscriber:
         return update.is_new_instrument or update.is_new_phase or is_new_auction or is_redefined
 
     def _is_band_due(self, subscription: _Subscription, update: InstrumentUpdate) -> bool:
-        """Return whether to send the band now. Of the small moves that trades cause, most wait for `send_bands`."""
+        """Return whether to send the band now. After one change in a second, small moves wait for `send_bands`."""
         if not (update.is_new_band or update.trades):
             return False
         band, sent = update.instrument.band, subscription.band
@@ -325,7 +328,7 @@ class FixSubscriber:
         return band != sent and abs(band.lowest - sent.lowest) * _BAND_STEPS >= sent.highest - sent.lowest
 
     def _render_band(self, subscription: _Subscription, symbol: str, is_snapshot: bool = False) -> list[Message]:
-        """Return the News with a band that has changed. A snapshot repeats it, because it may have been lost."""
+        """Return a News with the band if it has changed. A snapshot repeats it, in case the client has missed it."""
         band = self._market.instruments[symbol].band
         if band == subscription.band and not (is_snapshot and subscription.has_had_band):
             return []
@@ -413,7 +416,10 @@ class FixSubscriber:
         self._pending.setdefault((subscription, symbol), self.backlog.end)
 
     def check_lateness(self) -> None:
-        """Schedule notices after `backlog.count_second`. A book stays late until any new snapshot has been sent."""
+        """Update which books are late, and schedule the notices. Call this after `backlog.count_second`.
+
+        A late book that waits for a new snapshot stays late until that has been sent.
+        """
         if self.backlog.is_late:
             subscribed = {symbol for it in self._active.values() if it.has_updates for symbol in it.sequences}
             late = self._late | (subscribed - {_ALL_SYMBOLS})
@@ -433,7 +439,7 @@ class FixSubscriber:
 
     @property
     def is_update_next(self) -> bool:
-        """Whether the backlog is ahead of any snapshot. A snapshot waits only for the updates that were before it."""
+        """Whether the next message is an update from the backlog. A snapshot waits only for earlier updates."""
         snapshot_positions = iter(self._pending.values())  # in the backlog, oldest first
         next_snapshot_at = next(snapshot_positions, self.backlog.end)
         return self._continuation is None and self.backlog.start < next_snapshot_at
@@ -457,9 +463,9 @@ class FixSubscriber:
         subscription, symbol = key = next(iter(self._pending))
         del self._pending[key]
         if symbol != _ALL_SYMBOLS and symbol not in self._market.instruments:
-            return []  # pending again when the feed announces the instrument
+            return []  # it is scheduled again when the feed announces the instrument
         if subscription.msg_type == TRADING_SESSION_STATUS_REQUEST and not self._market.is_loaded:
-            return []  # pending again with the feed's next update
+            return []  # it is scheduled again with the feed's next update
         messages = self._prepare_snapshot(subscription, symbol, self._render_snapshot(subscription, symbol, now_ns))
         if not subscription.has_updates:
             self._remove(subscription, (symbol,))
@@ -477,7 +483,8 @@ class FixSubscriber:
         instruments, encoder = self._market.instruments, self._encoder
         if subscription.book is not None:
             instrument = instruments[symbol]
-            # Not the gateway's clock for a book without events, because the feed may not have its first order yet.
+            # A book without events gets its partition's time. The gateway's clock could claim too much, because the
+            # book's first order may not have reached the feed yet.
             book_time = instrument.time or self._market.partitions[instrument.partition].time
             snapshot = encoder.render_snapshot(instrument, subscription.book.view, book_time)
             message, is_continued = snapshot.render(0)
@@ -505,7 +512,10 @@ class FixSubscriber:
         return sorted(name for name in {*stale, *announced} if announced.get(name, False) != (name in stale))
 
     def _take_due_staleness_changes(self) -> list[str]:
-        """Return those partitions once the updates before the change have been sent, because CURRENT implies that."""
+        """Return the partitions that need a staleness notice, once all earlier updates have been sent.
+
+        The notice must wait, because MARKET_DATA_CURRENT tells the client that it has all updates.
+        """
         if partitions := self._find_staleness_changes():
             if self._staleness_after is None:
                 self._staleness_after = self.backlog.end
@@ -523,7 +533,7 @@ class FixSubscriber:
         return self._render_staleness(sorted(symbols))
 
     def _render_staleness(self, symbols: Iterable[str]) -> list[Message]:
-        """Return the notices for some symbols. One is current only if its partition is, and it is not late either."""
+        """Return the notices for some symbols. A symbol is stale if its partition is stale or its updates are late."""
         stale_partitions = {name for name, is_stale in self._announced_stale.items() if is_stale is not False}
         texts: dict[str, list[str]] = defaultdict(list)
         for symbol in symbols:
