@@ -59,7 +59,8 @@ TERMS_BY_PAGE = {
     "docs/venue/layouts.md": "active-active, hot standby",
     "docs/venue/ledger.md": "double entry, exactly once, idempotency key, journal entry, post-trade, T+0, two-phase",
     "docs/venue/markets.md": (
-        "24/7, EOD, erroneous trade, market hours, trade break, trade bust, trading calendar, trading halt"
+        "24/7, circuit breaker, EOD, erroneous trade, market hours, trade break, trade bust, trading calendar, "
+        "trading halt"
     ),
     "docs/venue/members.md": "onboard, session schedule",
     "docs/venue/monitoring.md": "health check, liveness, observability, p99, readiness, runbook, SLO, tail latency",
