@@ -24,13 +24,16 @@ OLDEST_SERVER = (2, 12)
 
 @dataclass(frozen=True, slots=True)
 class JetStreamAddress:
-    """The NATS servers of a venue, as `nats://HOST:PORT` URLs in order of preference, and one process's password.
+    """How one process connects to the NATS servers of a venue. The NATS user name is the process's name.
 
-    The user name is the process name. With `authorities`, the path of the PEM certificates that sign the servers'
-    certificates, connections require TLS. `replicas` is the number of servers that store each partition.
-    A server counts as working if the leaders of `partitions`, those that the process may use, answer through it.
-    `generation` is 0 unless the venue has been restored or has moved. `venue_id` is "" if its config has none.
-    Only `ordinal move` sets `is_moving`, with which it can read a retired log and an incomplete copy.
+    - `servers`: `nats://HOST:PORT` URLs, in order of preference.
+    - `authorities`: the path of the PEM file with the CAs of the servers' certificates. If set, TLS is required.
+    - `replicas`: the number of servers that store each partition.
+    - `partitions`: the partitions that the process may use. A server counts as working if the leaders of these
+      partitions answer through it.
+    - `generation`: the cluster generation. It is 0 unless the venue has been restored or has moved.
+    - `venue_id`: the venue's ID, or "" if its config has none.
+    - `is_moving`: whether the process may read a retired log or an incomplete copy. Only `ordinal move` sets it.
     """
 
     venue: str

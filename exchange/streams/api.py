@@ -1,11 +1,13 @@
 """The interface between a stream engine and the rest of the venue (decision 43).
 
-An engine merges the streams of a partition into one sequence by the positional rule, and stores it. Processes get a
-`StreamClient`, and tools a `History`, from `select_engine`. `tests/exchange/streams/contract` specifies both.
+An engine merges the streams of a partition into one sequence by the positional rule, and stores that sequence. From
+`select_engine`, a running process gets a `StreamClient`, and a tool gets a `History`. The tests in
+`tests/exchange/streams/contract` specify both interfaces.
 
-Records that are not yet durable can be lost when an epoch ends. An engine that delivers only durable records keeps one
-epoch, even across a leader election, and treats all levels alike. An engine may add streams of its own to a partition,
-so readers must ignore streams that they do not know.
+Records that are not yet durable can be lost when an epoch ends. JetStream delivers only durable records, so it has only
+one epoch, even across a leader election, and it treats all read levels alike.
+
+An engine may add streams of its own to a partition, so readers must ignore streams that they do not know.
 """
 
 import asyncio
@@ -50,18 +52,21 @@ def parse_level(text: str, committers: int) -> int:
 # --- values
 
 UNPLACED = Position(-1)
-"""The position of a run that an engine has not computed, because its reader needs only `Detail.PAYLOADS`."""
+"""A placeholder for a run's unknown partition position. A reader that asks for `Detail.PAYLOADS` may receive it."""
 
 
 class Detail(Enum):
-    """What a subscriber to named streams relies on. With less detail, an engine can leave the other streams unread."""
+    """How much a subscriber to named streams needs to know about the rest of the partition.
+
+    With less detail, the engine can avoid reading the other streams.
+    """
 
     LEVEL = auto()
     """Everything, including an `on_level` as soon as any stream of the partition has grown."""
     POSITIONS = auto()
     """Each record with its partition position. The end that `on_level` gives may lag behind the partition's."""
     PAYLOADS = auto()
-    """Each stream's records in their order. A run may be UNPLACED, and its sequencing time may be off by seconds."""
+    """Only the records of each stream, in order. A run may be UNPLACED, and its sequencing time off by seconds."""
 
 
 class ReadRun(msgspec.Struct, frozen=True, gc=False):
@@ -97,7 +102,7 @@ class StreamBatch(NamedTuple):
 
 
 class StreamSample(NamedTuple):
-    """A recent record of a stream, and the stream's end with that record."""
+    """A recent record of a stream. `end` is the record's stream position plus one."""
 
     end: StreamEnd
     payload: bytes
@@ -116,7 +121,8 @@ class PartitionState(NamedTuple):
 class StoredPartition(NamedTuple):
     """A partition in a `History`: its last epoch, its end, the ends of its streams by name, and its lost ranges.
 
-    `last_time` is the sequencing time of its last record. `fencing_tokens` has the streams that have had an owner.
+    `last_time` is the sequencing time of the partition's last record. `fencing_tokens` has the latest token of each
+    stream that has ever been claimed.
     """
 
     epoch: Epoch
@@ -127,7 +133,7 @@ class StoredPartition(NamedTuple):
     fencing_tokens: Mapping[str, int] = {}
 
     def split(self, first: int, end: int, size: int) -> Iterator[tuple[Position, End]]:
-        """Yield ranges of at most `size` positions that cover the records from `first` to `end`."""
+        """Split the positions from `first` to `end` into ranges of at most `size`, skipping the lost ranges."""
         while (first := skip_lost(self.lost_ranges, first)) < end:
             yield Position(first), End(min(first + size, end))
             first += size
@@ -181,7 +187,7 @@ class LogError(Exception):
 
 
 class LogChangedError(LogError):
-    """The log has another old message than the previous backup."""
+    """The log no longer matches the previous backup: a backed-up message is missing from it, or differs."""
 
 
 class LogNotFoundError(LogError):
@@ -201,7 +207,7 @@ class RecordsLostError(HistoryRemovedError):
 
 
 def is_unexpected(error: Exception) -> bool:
-    """Return whether a client's failure is a fault in the code, which needs a traceback, and not one of the log."""
+    """Return whether an error is a bug, which needs a traceback, rather than an expected failure of the engine."""
     return not isinstance(error, ClaimRejectedError | ForeignRecordsError | LogError | ReadGapError | StreamClientError)
 
 
@@ -211,7 +217,8 @@ def is_unexpected(error: Exception) -> bool:
 class Publication(Protocol):
     """Writes one stream. Keeps records until they are durable, and resends them if needed (architecture, rule 4).
 
-    Only the engine changes the attributes. It inherits the waits, which are built on its `wait_for_progress`.
+    The attributes are read-only for callers. An engine's subclass implements `wait_for_progress`, and inherits the
+    other waiting methods from this class.
     """
 
     __slots__ = ()
@@ -224,7 +231,7 @@ class Publication(Protocol):
     """The stream's last known end, which includes the records of other replicas."""
     durable: StreamEnd
     retained_bytes: int
-    """The size of the staged records that are not durable yet. The caller must bound it."""
+    """The bytes of the staged records that are not durable yet. The engine sets no limit, so the caller must."""
     is_open: bool
     """Whether the engine currently accepts records of this publication."""
     lost: bool
@@ -233,17 +240,20 @@ class Publication(Protocol):
     def stage(self, payloads: Sequence[bytes], event_time: LogTimeNs | None = None) -> None:
         """Queue records at `next`, to be sent by the end of this loop iteration. `event_time` defaults to now.
 
-        Records at positions that the stream already has are absorbed. Staging beyond its end fails the client.
+        Records at positions that the stream already has are absorbed. Records that would leave a gap fail the client.
         """
 
     def restart(self, position: StreamPosition) -> None:
         """Discard the staged records and continue at `position`, after a decoder has resumed from a checkpoint."""
 
     def continue_from(self, position: StreamPosition) -> None:
-        """Restart a stream of identical records, such as clock ticks. A resend that would leave a gap is dropped."""
+        """Like `restart`, for a stream of identical records, such as clock ticks.
+
+        If a new epoch loses the end of the stream, staged records that would leave a gap are dropped, not resent.
+        """
 
     async def wait_for_progress(self) -> None:
-        """Wait until this or another publication is opened or lost, or its ends advance."""
+        """Wait until any publication of the client is opened or lost, or has its ends advanced."""
 
     async def wait_open(self) -> None:
         """Wait until the publication is open."""
@@ -269,7 +279,10 @@ class Publication(Protocol):
 
 
 class ExclusivePublication(Publication, Protocol):
-    """Owns its stream until a claim with a higher `fencing_token`. The owner sets the `on_*` callbacks."""
+    """A publication that is its stream's only writer, until another claims the stream with a higher `fencing_token`.
+
+    The owner sets the `on_*` callbacks.
+    """
 
     fencing_token: int
     appended: StreamEnd
@@ -279,10 +292,10 @@ class ExclusivePublication(Publication, Protocol):
     on_wanted: Callable[[], None] | None
     """Called when another process's claim with `is_wanted` is rejected."""
     on_resumed: "Callable[[ExclusivePublication], None] | None"
-    """Called after a reconnect. Receives the publication, because storing it would create a reference cycle."""
+    """Called after a reconnect. It is passed the publication, because holding a reference would create a cycle."""
 
     def release(self) -> None:
-        """Allow other processes to claim the stream. Staged records are still written until one does."""
+        """Allow other processes to claim the stream. Staged records are still written until it is claimed."""
 
 
 # --- reading
@@ -295,16 +308,16 @@ class SubscriptionHandler(Protocol):
         """Handle a new or renewed subscription. `ends` are the current ends of the subscribed streams."""
 
     def on_truncated(self, cut: Position) -> Position | None:
-        """Handle the loss of the records from `cut` on, which the subscription had passed (architecture, rule 5).
+        """Rewind, because a new epoch has lost the records from `cut` on, and the subscription had read beyond `cut`.
 
-        Return the position to resume at, at most `cut`, or None for the partition's current end.
+        Return the position to resume at, at most `cut`, or None for the partition's current end (architecture, rule 5).
         """
 
     def on_records(self, run: ReadRun) -> None:
         """Handle the next records, in position order."""
 
     def on_level(self, end: End) -> None:
-        """Handle the subscribed level reaching `end`. Also called after each batch of `on_records` calls."""
+        """Note that the partition has reached `end` at the subscribed level. Also called after a batch of records."""
 
 
 class Subscription(Protocol):
@@ -316,20 +329,21 @@ class Subscription(Protocol):
 
 
 Progress = Callable[[str, int, int], None]
-"""Called during long work on a log with the name of a step, such as a partition, the amount done and the total."""
+"""A callback that reports progress: the current step (such as a partition's name), the amount done and the total."""
 
 
 def ignore_progress(step: str, done: int, total: int) -> None:
-    """Do nothing, as the `Progress` of a caller that shows none."""
+    """Do nothing. This is the `Progress` callback of a caller that does not show progress."""
 
 
 class History(Protocol):
     """A fixed view of a venue's stored records, for tools.
 
-    Partitions may be captured at different times, so a record's cause is certain to be included only after `refresh`.
+    The partitions may be captured at slightly different times. The view can therefore have a record, but lack its cause
+    in another partition. `refresh` adds the missing causes. The last records of a running venue may not be durable yet.
 
-    The last records of a running venue may not be durable yet. All calls block. Reads stop at the view's ends, and
-    raise LogError or a subclass for unreadable records. Reading a range of an unknown partition raises KeyError.
+    All calls block. Reads stop at the view's ends, and raise LogError or a subclass for unreadable records. Reading a
+    range of an unknown partition raises KeyError.
     """
 
     @property
@@ -337,7 +351,7 @@ class History(Protocol):
         """The partitions by name."""
 
     def refresh(self) -> None:
-        """Extend the view to the records stored since. After an epoch change, open a new history instead."""
+        """Extend the view to the log's current ends. After an epoch change, open a new history instead."""
 
     def records(self, partition: str, first: Position = Position(0), end: End | None = None) -> Iterator[Record]:
         """Yield a partition's records from `first` to `end`."""
@@ -387,8 +401,10 @@ class StreamClient(Protocol):
         """Return this client's publication of a stream, which opens in the background.
 
         Replicas share a stream by giving a replica `tag`. An untagged publication opens only when the stream has no
-        other live writer. It starts at position 0 or, with `from_end`, at the stream's end; in that case the caller
-        must wait for it to open before staging.
+        other live writer.
+
+        The publication starts at position 0. With `from_end`, it starts at the stream's end, and the caller must wait
+        for it to open before staging records.
         """
 
     async def claim(
@@ -400,10 +416,12 @@ class StreamClient(Protocol):
         is_wanted: bool = False,
         preempts: bool = False,
     ) -> ExclusivePublication:
-        """Take ownership of a stream, at its end. The claim and all earlier records are durable on return.
+        """Take ownership of a stream, to write from its end. The claim and all earlier records are durable on return.
 
-        NEXT_TOKEN is rejected while another live process holds the stream, unless `preempts` is set. An explicit higher
-        token always preempts the holder. Waits while the engine is unreachable. Raises ClaimRejectedError.
+        A claim with NEXT_TOKEN is rejected while another live process holds the stream, unless `preempts` is set. A
+        claim with an explicit, higher token always preempts the holder.
+
+        Waits while the engine is unreachable. Raises ClaimRejectedError.
         """
 
     def subscribe(
@@ -420,19 +438,24 @@ class StreamClient(Protocol):
     ) -> Subscription:
         """Deliver a partition's records as they reach `level`, from `first` or, if it is None, the current end.
 
-        `streams` selects streams by name, and None requires read access to the whole partition. `wants` narrows the
-        selection, for a reader that cannot list the names in advance. `detail` applies only together with `streams`.
+        `streams` selects streams by name. None selects all, and requires read access to the whole partition. `wants`
+        narrows the selection, for a reader that cannot list the names in advance. `detail` applies only together with
+        `streams`.
 
-        With a delivery interval `interval_ms`, new records arrive in at most one batch per interval, so that a busy
-        market does not wake a reader off the order path for each order (decision 53). A record waits only if its
-        interval has had a batch already. A backlog is still delivered at full speed.
+        With `interval_ms`, new records arrive in at most one batch per interval. This is for readers that are not on
+        the order path, which a busy market would otherwise wake for every order (decision 53). The first record in an
+        interval is delivered at once, and later ones wait for the next interval. A backlog is still delivered at full
+        speed.
 
         Subscribers that give the same `replica_group` publish the same output, so only one of them is needed promptly.
         The engine may serve the others in batches (decision 62).
         """
 
     def leave_replica_group(self, handler: SubscriptionHandler) -> None:
-        """Take a handler's subscriptions out of their replica groups, so that no order waits for it. They continue."""
+        """Take a handler's subscriptions out of their replica groups. They still receive records.
+
+        The handler can then never be chosen as the lead replica, so no order waits for it.
+        """
 
     async def read_stream(
         self, partition: str, stream: str, first: StreamPosition, max_records: int | None = None
@@ -444,23 +467,26 @@ class StreamClient(Protocol):
         """
 
     async def sample_stream(self, partition: str, stream: str) -> StreamSample | None:
-        """Return the latest record that has been written to a stream, without following its partition.
+        """Return the latest record that has been written to a stream, without subscribing to its partition.
 
-        This only shows the writer's progress. The record may not be durable yet, or may repeat an older one. None means
-        that there is no sample now. Raises like `read_stream`. A denial does not fail the client.
+        Use this only to measure the writer's progress. The record may not be durable yet, or may be a duplicate of an
+        older one. None means that no sample is available now.
+
+        Raises like `read_stream`. Denied access does not fail the client.
         """
 
     async def state(self, partition: str, streams: tuple[str, ...] | None = None) -> PartitionState:
         """Return the ends of a partition and of those `streams` that exist.
 
-        The process must be allowed to read or write each stream, and None selects all such streams. Raises
-        ConnectionError if the engine is unreachable, and StreamClientError if access is denied.
+        The process must be allowed to read or write each stream. None selects every stream that it may read or write.
+        Raises ConnectionError if the engine is unreachable, and StreamClientError if access is denied.
         """
 
     async def poll_ends(self, partition: str, streams: tuple[str, ...]) -> Mapping[str, StreamEnd]:
-        """Return the durable ends of those `streams` that have records, for a caller that asks every few seconds.
+        """Return the durable ends of those `streams` that have records, for a caller that polls every few seconds.
 
-        Unlike `state`, it need not read the partition's other streams, and the ends may lag. Raises like `state`.
+        This can be cheaper than `state`, because the engine need not read the partition's other streams. In exchange,
+        the ends may lag. Raises like `state`.
         """
 
     def epoch(self, partition: str) -> Epoch | None:
@@ -477,9 +503,10 @@ async def retry_until_connected(call: Callable[[], Awaitable[_Result]]) -> _Resu
 
 
 def find_interval_end(now_s: MonotonicSeconds, interval_ms: int) -> MonotonicSeconds:
-    """Return the time at which the current delivery interval ends, in the seconds of an event loop's clock.
+    """Return the time at which the current delivery interval ends, in seconds of the event loop's clock.
 
-    Intervals end at multiples of their length, so that a process with several subscriptions is woken once for all.
+    Intervals end at multiples of their length, such as 50, 100 and 150 ms. A process with several subscriptions is thus
+    woken once for all of them.
     """
-    now_ms = round(now_s * 1000)  # a timer that is due at a multiple can see a time just before it
+    now_ms = round(now_s * 1000)  # rounded, because a timer can fire just before the end of its interval
     return (now_ms // interval_ms + 1) * interval_ms / 1000

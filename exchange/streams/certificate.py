@@ -25,10 +25,10 @@ BuildContext = Callable[[TlsEntry], ssl.SSLContext]
 
 
 class _RenewableContext(ssl.SSLContext):
-    """Hands each new connection to the latest context.
+    """An SSL context that delegates each new connection to `latest`, which a renewal replaces.
 
-    Loading another certificate into a context that is in use would break it if the key did not match, and would keep
-    an earlier certificate whose key has another type.
+    Loading the new certificate into the context in use would be unsafe. A key that does not match would break the
+    context. And if the new key had another type, OpenSSL would keep the old certificate as well.
     """
 
     latest: ssl.SSLContext
@@ -38,7 +38,7 @@ class _RenewableContext(ssl.SSLContext):
 
 
 class Certificate:
-    """The certificate that a service presents. Without an `entry` it has no contexts and no problems.
+    """The TLS certificate that a service presents. If `entry` is None, TLS is off and the methods do nothing.
 
     Raises OSError if the files cannot be read. `check_renewal` may refuse new files by raising OSError.
     """
@@ -47,7 +47,7 @@ class Certificate:
         self._entry = entry
         self._check_renewal = check_renewal
         self._loaded = self._seen = b"" if entry is None else _hash_files(entry)
-        """Digests of the files that are in use, and of those at the last look."""
+        """Digests of the certificate's files: as they were loaded, and as the last poll saw them."""
         self._validity = read_validity(entry)
         self._contexts: list[tuple[_RenewableContext, BuildContext]] = []
         self._failure = ""
@@ -55,7 +55,7 @@ class Certificate:
             _warn_of_revocation_lists(entry)
 
     def create_context(self, build: BuildContext = server_context) -> ssl.SSLContext | None:
-        """Return the context for a port, which follows renewals, or None without TLS. Raises OSError."""
+        """Return an SSL context for a port, or None without TLS. Renewals update the context. Raises OSError."""
         if self._entry is None:
             return None
         context = _RenewableContext(ssl.PROTOCOL_TLS_SERVER)
@@ -79,13 +79,13 @@ class Certificate:
             await asyncio.to_thread(self.renew, datetime.now(UTC))  # a slow disk must not delay orders
 
     def renew(self, now: datetime) -> None:
-        """Load the files if they are new, valid, and unchanged since the last call. Otherwise keep the certificate."""
+        """Load a renewed certificate, if it is valid and its files have not changed since the previous call."""
         assert self._entry is not None
         try:
             earlier, self._seen = self._seen, _hash_files(self._entry)
             if self._seen == self._loaded:
                 self._failure = ""
-            elif self._seen == earlier:  # a chain that is still being written can look complete
+            elif self._seen == earlier:  # two polls must agree, because a half-written chain can look complete
                 self._load(self._entry, now)
         except (OSError, ValueError) as error:
             if reason_of(error) != self._failure:
@@ -118,7 +118,10 @@ class Certificate:
 
 
 def _warn_of_revocation_lists(entry: TlsEntry) -> None:
-    """A list is not enforced, because OpenSSL rejects every client once it has expired, or if a CA has none."""
+    """Warn that the certificate revocation lists in the CA files are ignored.
+
+    If they were enforced, OpenSSL would reject every client as soon as a list expired, or if a CA had no list.
+    """
     for path in find_revocation_lists(entry):
         log.warning(
             "certificate revocation list ignored",
@@ -129,6 +132,9 @@ def _warn_of_revocation_lists(entry: TlsEntry) -> None:
 
 
 def _hash_files(entry: TlsEntry) -> bytes:
-    """Return a digest of every file that a context reads. Otherwise a half-written list of CAs could stay in use."""
+    """Return a digest of the certificate, the key and the CA files.
+
+    The CA files are included so that one that was loaded half-written is loaded again when it is complete.
+    """
     paths = filter(None, (entry.certificate, entry.key, entry.client_authorities, entry.operator_authorities))
     return hashlib.sha256(b"".join(Path(path).read_bytes() for path in paths)).digest()

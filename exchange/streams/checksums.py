@@ -15,7 +15,7 @@ def add_checksum(body: bytes) -> bytes:
 
 
 def strip_checksum(data: bytes) -> memoryview | None:
-    """Return the body of what `add_checksum` has returned, without a copy, or None if the checksum is wrong."""
+    """Verify the output of `add_checksum`. Return its body, without copying, or None if the checksum is wrong."""
     body = memoryview(data)[CHECKSUM_BYTES:]
     return body if data[:CHECKSUM_BYTES] == _encode_checksum(body) else None
 

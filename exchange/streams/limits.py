@@ -3,12 +3,15 @@
 from dataclasses import dataclass
 
 MEMBER_STREAMS = 95_000
-"""The part of `streams_per_partition` that participants and sessions may need. The rest is for the venue's own."""
+"""The maximum number of streams that participants and sessions may use in one partition.
+
+The rest of `streams_per_partition` is reserved for the venue's own streams.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class StreamLimits:
-    """Each name gives its unit. A violation is logged with the peer's name."""
+    """The configurable limits of streams. Each name ends with its unit. A violation is logged with the peer's name."""
 
     frame_bytes: int = 16 * 1024 * 1024
     """Maximum frame size on an internal socket. A peer that exceeds it is rejected with a reason and disconnected."""
@@ -19,9 +22,9 @@ class StreamLimits:
     streams_per_partition: int = 100_000
     """Maximum number of streams in a partition. Opening another is rejected."""
     stream_name_bytes: int = 128
-    """Maximum stream name length, as readers receive all names in one frame. Opening a longer name is rejected."""
+    """Maximum length of a stream's name. It is limited because a subscriber receives all names in one frame."""
     unsettled_tail_bytes: int = 64 * 1024 * 1024
-    """Bytes appended but not yet durable, over all partitions. At the limit, the sequencer pauses publishers."""
+    """Maximum bytes appended but not yet durable, over all partitions. Above it, the sequencer pauses publishers."""
     segment_bytes: int = 64 * 1024 * 1024
     """A log segment is sealed when it reaches this size."""
     segment_blocks: int = 100_000
@@ -31,19 +34,22 @@ class StreamLimits:
     reader_buffer_bytes: int = 1024 * 1024
     """Send buffer size per reader. At the limit nothing more is queued, and the reader catches up from the log."""
     inline_sync_bytes: int = 64 * 1024
-    """Groups up to this size are synced on the event loop, not a thread, while the disk is fast. 1 disables this."""
+    """The largest group commit that is synced on the event loop instead of a thread, while the disk is fast.
+
+    A value of 1 moves all syncs to the thread.
+    """
     level_interval_ms: int = 20
-    """Interval between progress updates, which also sync any remaining blocks and serve standby replicas."""
+    """Interval between the sequencer's progress updates. Each also syncs pending blocks and serves standby replicas."""
     delivery_interval_ms: int = 50
-    """Interval between batches for readers off the order path. A higher value saves CPU time but delays clearing."""
+    """Interval between batches for readers that no order waits for. A longer one saves CPU time but delays clearing."""
     owner_grace_ms: int = 2_000
     """Time for a gateway to reconnect after a sequencer restart. After that, other gateways may take its sessions."""
     optional_committer_wait_s: int = 3
-    """How long start-up waits for committers that `settle_level` does not require, to compare their logs."""
+    """How long a starting sequencer waits to compare logs with committers that `settle_level` does not require."""
     committer_wait_s: int = 30
     """How long start-up waits for required committers. On timeout the sequencer exits and names them."""
     log_free_bytes: int = 512 * 1024 * 1024
-    """Free disk below which health turns degraded, before a full disk stops the appender."""
+    """Free disk space below which health is degraded, as a warning before a full disk stops all appends."""
     history_s: int = 604_800
     """Minimum age of a sealed segment before the `history` policy of `[durability]` applies to it."""
     scrub_bytes_per_s: int = 256 * 1024

@@ -3,8 +3,9 @@
 The order is (sequencing time, partition name, position). It depends only on the records, and never on the order in
 which the partitions are read.
 
-Event time would not do as the key. Any durable record, such as a clock tick, proves that none with an earlier
-sequencing time can follow, but proves nothing about event times.
+The merge can emit a record only when no partition can still supply an earlier one. Sequencing time makes this easy to
+know, because it never decreases within a partition. A durable clock tick at 10:00:01 proves that no record from before
+10:00:01 will follow. Event times give no such guarantee, so they cannot be the key.
 """
 
 from collections import deque
@@ -18,7 +19,7 @@ from exchange.streams.api import ReadRun
 
 @dataclass(slots=True)
 class _Input:
-    """One partition. Its future records are at or above `end`, and are sequenced at or after `time`."""
+    """One partition to merge. Its future records have positions from `end` on, and sequencing times from `time` on."""
 
     end: End
     time: LogTimeNs = LogTimeNs(0)
@@ -27,10 +28,12 @@ class _Input:
 
 
 class Merge:
-    """Merges partitions from a cut, which holds the first position to read in each. An input may omit records.
+    """Merges partitions, starting at a cut: the first position to read in each. The caller may leave records out.
 
     A run is emitted only when no input can still supply an earlier one. Add only durable records, since output cannot
-    be withdrawn. A caller that adds only to the input `next_partition` keeps at most one run per input in memory.
+    be withdrawn.
+
+    To keep at most one run per input in memory, always add to the partition that `next_partition` names.
     """
 
     def __init__(self, cut: Mapping[str, End]) -> None:
@@ -38,7 +41,7 @@ class Merge:
 
     @property
     def cut(self) -> dict[str, End]:
-        """The positions from which a new merge continues this one's output, by partition."""
+        """The first position not yet emitted in each partition. A new merge from this cut continues the output."""
         return {name: End(it.runs[0].position) if it.runs else it.end for name, it in self._inputs.items()}
 
     @property
@@ -48,8 +51,9 @@ class Merge:
 
     @property
     def next_partition(self) -> str | None:
-        """The input that has the next run, or that the merge waits for. None once all are closed and emitted."""
-        # An idle input at time t can still supply a record at t, so it also holds back later names at exactly t.
+        """The partition that has the next run, or that the merge needs input from. None once the merge is finished."""
+        # Ties are broken by partition name. An empty input at time t can still supply a record at t, so runs at exactly
+        # t must wait for it if their partition's name sorts later.
         keys = [
             (it.runs[0].sequencing_time if it.runs else it.time, name)
             for name, it in self._inputs.items()
@@ -58,7 +62,7 @@ class Merge:
         return min(keys)[1] if keys else None
 
     def add(self, partition: str, run: ReadRun) -> None:
-        """Add a partition's next run. Raises ValueError if it precedes what the partition has passed."""
+        """Add a partition's next run. Raises ValueError if its position or time is out of order."""
         self.advance(partition, End(run.position), run.sequencing_time)
         self._inputs[partition].end = End(run.position + len(run.payloads))
         self._inputs[partition].runs.append(run)

@@ -1,8 +1,10 @@
-"""What an engine offers to a move, which continues a venue's log in another place (decision 275).
+"""The interfaces that an engine implements for a move, which continues a venue's log elsewhere (decision 275).
 
-A move reads the records of a **source** through its history, and appends them to a **copy**. No position, time or
-payload changes. The copy stays closed to every other reader until the move has retired the source, so at most one of
-the two can ever open. Both keep the same `MoveNote`, by which a move that was interrupted finds its own copy again.
+A move reads the records of the old log, the **source**, and appends them to a new log, the **copy**. No position, time
+or payload changes. Only the move can open the copy until it has retired the source, so the venue can never run on both.
+Both logs store the same `MoveNote`, by which an interrupted move recognizes its own copy.
+
+If retention has removed the oldest records of a partition, the position below which it has done so is the **floor**.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -23,14 +25,17 @@ PartitionRun = tuple[str, ReadRun]
 
 
 class CopyTakenError(LogError):
-    """Another command has continued or completed the copy since this one has claimed it."""
+    """Another `ordinal move` has continued or completed the copy since this process claimed it."""
 
 
 class MoveNote(msgspec.Struct, frozen=True):
     """Identifies one move by a random `id`. `destination` tells an operator where the venue has gone.
 
-    In a copy, `verified` has the end up to which each partition was read back. It is None until `begin` has returned.
-    A copy gets a new ID before each attempt to retire its source, so that no earlier snapshot of it has that ID.
+    In a copy's note, `verified` is the end up to which each partition has been read back and compared with the source.
+    It is None until `LogCopy.begin` has returned.
+
+    A copy gets a new ID before each attempt to retire its source. An older snapshot of the copy's disk lacks that ID,
+    so it cannot be completed in the copy's place. `earlier_ids` are the IDs that the copy had before.
     """
 
     id: str
@@ -39,7 +44,10 @@ class MoveNote(msgspec.Struct, frozen=True):
     earlier_ids: tuple[str, ...] = ()
 
     def completes(self, retirement: "MoveNote") -> bool:
-        """Return whether a log was retired for the copy that has this note. Two attempts may have overlapped."""
+        """Return whether `retirement`, the note of a retired source, refers to the copy that has this note.
+
+        An earlier ID counts too, because two attempts to retire the source may have overlapped.
+        """
         return retirement.id in (self.id, *self.earlier_ids)
 
 
@@ -57,25 +65,26 @@ def decode_note(text: str | bytes) -> MoveNote:
 
 
 def explain_retired(note: MoveNote) -> str:
-    """Return the refusal of a retired log, to follow its name."""
+    """Return the error message for a retired log. The caller puts the log's name in front."""
     remedy = f"use that config, and if the move was interrupted, first repeat ordinal move ({MOVE_GUIDE})"
     return f"is retired, because the venue has moved to {note.destination}; {remedy}"
 
 
 class MovableHistory(History, Protocol):
-    """A history that also shows what retention has left of the records that it has removed."""
+    """A `History` that also gives access to what remains of the part of the log that retention has removed."""
 
     def find_floors(self) -> Mapping[str, StoredPartition]:
-        """Return each partition from which records were removed, as it was before its first retained record."""
+        """Return the state at the floor of each partition from which retention has removed records."""
 
     def read_payloads(self, partition: str, stream: str, first: StreamPosition, end: StreamEnd) -> list[bytes]:
         """Return a range of a stream. Unlike `stream_records`, this can read the tail of a journal below the floor."""
 
 
 class RemovedPart(NamedTuple):
-    """The part of a partition that retention has removed: its state at the `floor`, and the runs that were `spared`.
+    """What remains of a partition below its floor: its state at the `floor`, and the runs that retention `spared`.
 
-    Those are the permanent streams in the order of their positions, and then the journals' tails, which are UNPLACED.
+    `spared` first has the runs of the permanent streams, in position order. The tails of the session journals follow,
+    as UNPLACED runs.
     """
 
     floor: StoredPartition
@@ -83,7 +92,7 @@ class RemovedPart(NamedTuple):
 
 
 class LogSource(Protocol):
-    """The logs that a venue leaves. Every method raises LogError or OSError."""
+    """The logs that a venue moves away from. Every method raises LogError or OSError."""
 
     def open_history(self) -> MovableHistory:
         """Open the history, even if it is retired."""
@@ -92,13 +101,13 @@ class LogSource(Protocol):
         """Return the note of the move that has retired the logs, or has begun to."""
 
     def check_logs(self) -> None:
-        """Raise LogNotFoundError if there is no log, and LogError if one could not be copied in full, or retired."""
+        """Raise LogNotFoundError if there is no log, and LogError if a log cannot be fully copied or retired."""
 
     def hold(self) -> AbstractContextManager[None]:
-        """Keep the logs of a stopped venue from growing, if the engine can, and check that they have lost nothing."""
+        """Lock the logs of a stopped venue, if the engine can, and check that they have every durable record."""
 
     def retire(self, note: MoveNote) -> None:
-        """Durably make every release refuse the logs. This cannot be undone, but it can be repeated."""
+        """Durably mark the logs as retired, so that no release starts on them. This is idempotent and irreversible."""
 
 
 class LogCopy(Protocol):
@@ -111,25 +120,29 @@ class LogCopy(Protocol):
         """Return the note of an incomplete copy, or None if there is no such copy."""
 
     def find_log(self) -> str:
-        """Return the name of a log or a directory in this place that has a venue's data, or ""."""
+        """Return the name of a log or directory at the destination that already has a venue's data, or "" if none."""
 
     def save_note(self, note: MoveNote) -> None:
-        """Store the note. The first one closes the place to everything but a move."""
+        """Store the note. Once the destination has a note, only a move can open it."""
 
     def begin(self, partitions: Sequence[str], removed: Mapping[str, RemovedPart], first_time: LogTimeNs) -> None:
-        """Replace whatever has been copied with partitions that end at their floors, or else are empty.
+        """Start the copy over: each partition then ends at its floor, or is empty if it is not in `removed`.
 
-        The command partition, which has no floor, may keep its records. `first_time` is that of its first one.
+        An engine may keep what it has copied of the command partition, because retention never removes from it.
+        `first_time` is the sequencing time of the command partition's first record.
         """
 
     def read(self) -> History:
-        """Return the history of all that is stored. It is valid until the next call of a method."""
+        """Return the history of the copy so far. It is valid only until another method is called."""
 
     def append(self, runs: Sequence[PartitionRun]) -> None:
-        """Append runs. One that begins beyond its partition's end leaves a lost range."""
+        """Append runs. If a run begins beyond its partition's end, the skipped positions become a lost range."""
 
     def complete(self, fencing_tokens: Mapping[str, Mapping[str, int]], last_time: LogTimeNs) -> None:
-        """Store these tokens, by partition and stream, and let the venue open. `last_time` is the last record's."""
+        """Store the fencing tokens, given by partition and stream, and allow the venue to start on the copy.
+
+        `last_time` is the sequencing time of the last record.
+        """
 
     def close(self) -> None:
         """Release the files or connections."""

@@ -10,9 +10,10 @@ _NONE_ABSORBED = Count(0)
 
 
 def absorbed_count(end: StreamEnd, first: StreamPosition, count: Count) -> Count | None:
-    """Return how many leading records of a run of `count` from `first` are absorbed, or None for a gap.
+    """Return how many records at the start of a run are duplicates, or None if the run would leave a gap.
 
-    Any remaining records are appended.
+    The run has `count` records from position `first`, and the stream ends at `end`. For example, if the stream ends at
+    10, a run of 5 from position 8 has 2 records absorbed. The other 3 are appended.
     """
     if first >= end:
         return None if first > end else _NONE_ABSORBED

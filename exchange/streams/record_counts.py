@@ -1,7 +1,8 @@
 """Counts of published records, for the status of a sequencer or an indexer.
 
-A status is built several times a second, on an event loop that may carry orders. It must therefore not list the
-streams that exist once for each member or session. Those share the counts of their group, such as `orders/*`.
+A status is built several times a second, on an event loop that may carry orders, so it must stay small. Streams that
+exist once per member or session are therefore not listed singly. They are counted together as a group, such as
+`orders/*`.
 """
 
 from exchange.records.partitions import SESSION, PartitionKind
@@ -15,7 +16,7 @@ class StreamCounts:
         self._groups: dict[str, dict[str, int]] = {}
 
     def select(self, stream: str) -> dict[str, int]:
-        """Return the counts by tag to which the caller adds the records of a stream."""
+        """Return the mutable counts, by replica tag, of a stream or its group. The caller adds to them."""
         return self._groups.setdefault(self._name_group(stream), {})
 
     def add(self, stream: str, tag: str, records: int) -> None:

@@ -18,9 +18,10 @@ KEEP, ARCHIVE, REMOVE = "keep", "archive", "remove"
 class Retention:
     """The policy for history older than `age_s`: KEEP, ARCHIVE or REMOVE.
 
-    `checkpoints` names the checkpoint streams of all running decoder replicas. A replica with no checkpoint needs its
-    entire partition. Streams that match a pattern in `permanent`, in any partition, and all streams of COMMAND are
-    never removed.
+    `checkpoints` names the checkpoint streams of all running decoder replicas. Retention keeps what these replicas need
+    to restart. A replica with no checkpoint needs its entire input partition.
+
+    `permanent` has patterns of stream names. Matching streams are never removed, and neither is the command partition.
     """
 
     history: str = KEEP
@@ -40,7 +41,7 @@ def matches_any(stream: str, patterns: tuple[str, ...]) -> bool:
 
 @cache
 def _compile(patterns: tuple[str, ...]) -> re.Pattern[str]:
-    """Join the patterns, because every stream of the venue is tested for each segment."""
+    """Compile the patterns into one regular expression, for speed: every stream is tested for each segment."""
     return re.compile("|".join(map(fnmatch.translate, patterns)))
 
 
@@ -52,7 +53,7 @@ class Pin(NamedTuple):
 
 
 def find_pin(checkpoints: Iterable[bytes]) -> Pin:
-    """Return what a replica needs in order to resume from any of these checkpoint records."""
+    """Return the earliest positions that a replica needs in order to resume from any of these checkpoint records."""
     decoded = [decode_checkpoint(payload) for payload in checkpoints]
     return Pin(
         Position(min(each.input_end for each in decoded)),
@@ -61,11 +62,14 @@ def find_pin(checkpoints: Iterable[bytes]) -> Pin:
 
 
 def parse_checkpoint_stream(name: str) -> tuple[str, str]:
-    """Return the input partition and the snapshot stream of the replica that writes a checkpoint stream."""
+    """Return a replica's input partition and snapshot stream, given the name of its checkpoint stream."""
     snapshots = name.removeprefix(STREAMS)
     return snapshots.split("/")[1], snapshots
 
 
 def find_journal_tail(end: int) -> StreamPosition:
-    """Return the first position that a failover needs in a stream of the session partition."""
+    """Return the position from which a gateway must read a session journal of length `end`, to take the session over.
+
+    A journal has a full state record at every multiple of STATE_EVERY. This is the position of the last one.
+    """
     return StreamPosition(max(0, end - 1) // STATE_EVERY * STATE_EVERY)

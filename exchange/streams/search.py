@@ -7,16 +7,17 @@ from exchange.streams.api import History, HistoryRemovedError
 
 
 class LogSearch:
-    """A search for the first position in [first, end) that meets a condition which all later ones meet too. Sans-I/O.
+    """A binary search for the first position in [first, end) that meets a condition. Sans-I/O.
 
-    Iterate over it, read the record at each position, and call `answer` or `skip_removed`. It begins at `guess`.
+    If a position meets the condition, all later ones must too. Iterate over the search, read the record at each
+    position, and call `answer` or `skip_removed`. The first position tried is `guess`, if given.
     """
 
     def __init__(self, first: int, end: int, guess: int | None = None) -> None:
         self.found = first
         """The result: the first retained position that meets the condition, or `end`."""
         self.retained_from = first
-        """The position after the last removed record that the search has met."""
+        """One more than the highest position that the search has found to be removed."""
         self._high = end
         self._position = (first + end) // 2 if guess is None else guess
 
@@ -33,12 +34,15 @@ class LogSearch:
             self.found = self._position + 1
 
     def skip_removed(self) -> None:
-        """Continue after the current position, because retention removes the oldest records."""
+        """State that retention has removed the current record. Earlier ones are gone too, so the search moves up."""
         self.found = self.retained_from = self._position + 1
 
 
 def find_first(end: int, is_reached: Callable[[int], bool]) -> int:
-    """Run a LogSearch from 0 with a blocking condition, which may raise HistoryRemovedError."""
+    """Return the first retained position below `end` for which `is_reached` is true, or `end` if there is none.
+
+    `is_reached` may block, and raises HistoryRemovedError for a removed record.
+    """
     search = LogSearch(0, end)
     for position in search:
         try:
@@ -51,7 +55,7 @@ def find_first(end: int, is_reached: Callable[[int], bool]) -> int:
 def seek_stream(history: History, partition: str, stream: str, first: int) -> Iterator[Record]:
     """Iterate over a stream's records from the partition position `first`, without reading other streams.
 
-    Raises HistoryRemovedError if retention may have removed the first of them.
+    Raises HistoryRemovedError if retention may have removed any of the requested records.
     """
 
     def is_reached(position: int) -> bool:
@@ -59,12 +63,12 @@ def seek_stream(history: History, partition: str, stream: str, first: int) -> It
 
     found = find_first(history.partitions[partition].stream_ends.get(stream, 0), is_reached)
     if found:
-        is_reached(found - 1)  # raises if the search has only skipped it
+        is_reached(found - 1)  # raises if the previous record is removed, because it may have been requested
     return history.stream_records(partition, stream, StreamPosition(found))
 
 
 def read_last(history: History, partition: str, stream: str, count: int) -> list[Record]:
-    """Return the last `count` records of a stream, or those after the last one that retention has removed."""
+    """Return the last `count` records of a stream, or fewer if retention has removed some of them."""
 
     def read_from(position: int) -> list[Record]:
         return list(history.stream_records(partition, stream, StreamPosition(position)))

@@ -10,7 +10,10 @@ from pathlib import Path
 from exchange.runtime.reasons import reason_of
 
 CERTIFICATE_WARNING_DAYS = 14
-"""How long before its expiry a certificate is reported, but at most for the last tenth of its validity."""
+"""How many days before a certificate expires health starts to warn.
+
+For a short-lived certificate, the warning covers only the last tenth of its validity.
+"""
 _EARLIEST, _LATEST = datetime.min.replace(tzinfo=UTC), datetime.max.replace(tzinfo=UTC)
 _VERSION_TAG, _UTC_TIME_TAG, _EXTENSIONS_TAG, _DNS_NAME_TAG = 0xA0, 0x17, 0xA3, 0x82
 _SUBJECT_ALT_NAME = b"\x55\x1d\x11"
@@ -65,7 +68,7 @@ def server_context(entry: TlsEntry) -> ssl.SSLContext:
 
 
 def find_revocation_lists(entry: TlsEntry) -> list[str]:
-    """Return the files of CAs that have a certificate revocation list, which no context checks. Raises OSError."""
+    """Return the CA files that contain a certificate revocation list, which the venue ignores. Raises OSError."""
     paths = dict.fromkeys(filter(None, (entry.client_authorities, entry.operator_authorities)))
     return [path for path in paths if b"-----BEGIN X509 CRL-----" in Path(path).read_bytes()]
 
@@ -126,9 +129,9 @@ def _read_own_certificate(entry: TlsEntry) -> str:
 
 
 def list_certificate_names(entry: TlsEntry) -> list[str]:
-    """Return the DNS names of the venue's certificate (RFC 5280, 4.2.1.6). Raises OSError.
+    """Return the DNS names of the venue's certificate (RFC 5280, 4.2.1.6), or none if it cannot be decoded.
 
-    The ssl module decodes only the certificate of a peer. One that cannot be decoded here has no names.
+    This parses the DER itself, because the ssl module decodes only a peer's certificate. Raises OSError.
     """
     with suppress(ValueError, IndexError, KeyError):
         fields = dict(_read_fields(entry))
@@ -140,9 +143,9 @@ def list_certificate_names(entry: TlsEntry) -> list[str]:
 
 
 def read_validity(entry: TlsEntry | None) -> Validity:
-    """Return the validity of the venue's certificate (RFC 5280, 4.1.2.5). Raises OSError.
+    """Return the validity period of the venue's certificate (RFC 5280, 4.1.2.5). Raises OSError.
 
-    It is unlimited without TLS, and if the certificate cannot be decoded here.
+    Returns an unlimited period if TLS is off or the certificate cannot be decoded.
     """
     if entry is not None:
         with suppress(ValueError, IndexError):
@@ -153,7 +156,7 @@ def read_validity(entry: TlsEntry | None) -> Validity:
 
 
 def _decode_time(tag: int, text: str) -> datetime:
-    if tag == _UTC_TIME_TAG:  # it has no century
+    if tag == _UTC_TIME_TAG:  # a UTCTime has a two-digit year
         text = ("19" if text >= "50" else "20") + text
     return datetime.strptime(text, "%Y%m%d%H%M%S%z")
 
@@ -165,15 +168,15 @@ def _read_fields(entry: TlsEntry) -> list[tuple[int, bytes]]:
 
 
 def _split_der(data: bytes) -> list[tuple[int, bytes]]:
-    """Return the tag and the content of each of consecutive DER values.
+    """Split a sequence of DER values into (tag, content) pairs.
 
-    `cryptography` could decode the certificate. But gateways and sequencers read its validity, and importing that
-    package would slow their start and add to their memory.
+    The `cryptography` package could decode the certificate. But gateways and sequencers read its validity, and
+    importing that package would slow their start and add to their memory.
     """
     values = []
     while data:
         tag, length, start = data[0], data[1], 2
-        if length & 0x80:  # the other bits count the bytes of the length
+        if length & 0x80:  # long form: the low 7 bits give the size of the length field
             start += length & 0x7F
             length = int.from_bytes(data[2:start])
         values.append((tag, data[start : start + length]))

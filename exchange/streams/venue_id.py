@@ -1,9 +1,10 @@
-"""The rule by which a config and a log are of one venue, on either engine (decision 256).
+"""Checks that a config and a log belong to the same venue, on either engine (decision 256).
 
-A config states its venue's ID, and the first start stores it with the log. From then on, the two must agree.
+A config states its venue's ID, and the first start stores the ID with the log. From then on, the two must agree.
 
-A log that was created without an ID needs a way to get one, which must not let any config with an ID take it over. So
-such a log accepts only one ID, which is derived from the time of its creation. The operator adds that to the config.
+A log that was created without an ID can be given one later. If it accepted any ID, the config of another venue could
+take it over by mistake. So it accepts only one ID, which is derived from the time of its creation. The error message
+shows that ID, and the operator adds it to the config.
 """
 
 import hashlib
@@ -12,7 +13,7 @@ _ID_DIGITS = 32
 
 
 def derive_venue_id(created: int | str) -> str:
-    """Return the only ID that a log without one accepts. `created` is the time of its creation, in any format."""
+    """Return the ID that may be given to a log that has none. `created` is the log's creation time, in any format."""
     return hashlib.sha256(f"ordinal {created}".encode()).hexdigest()[:_ID_DIGITS]
 
 

@@ -15,9 +15,12 @@ from exchange.streams.search import find_first
 TOLERANCE_NS = 2 * SECOND_NS
 """The largest difference at which venue time and the system clock agree."""
 MAX_READING_GAP_NS = 10 * SECOND_NS
-"""While the system clock is not followed, a longer gap between its readings counts as a step, not as elapsed time."""
+"""The longest gap between two readings of the system clock that counts as elapsed time, rather than as a clock step.
+
+It matters only while venue time is not following the system clock.
+"""
 _SLEW_DIVISOR = 10
-"""While venue time is ahead, it loses one part in this many, so that the system clock catches up."""
+"""While venue time is ahead of the system clock, it runs slower by 1/10, so that the system clock catches up."""
 
 
 class VenueClock(msgspec.Struct, array_like=True, gc=False):
@@ -27,10 +30,11 @@ class VenueClock(msgspec.Struct, array_like=True, gc=False):
     reading: LogTimeNs = LogTimeNs(0)
 
     def advance(self, reading: UtcNs) -> LogTimeNs:
-        """Return venue time at the next reading of the system clock.
+        """Update venue time from a new reading of the system clock, and return it.
 
-        It is the reading, unless that is in the past or too far ahead. Venue time then continues from its last value,
-        by the time that elapses between readings.
+        Normally, venue time becomes the reading. But if the reading is before venue time, or more than
+        MAX_CLOCK_STEP_NS after it, venue time ignores the step. It then advances only by the time elapsed since the
+        previous reading.
         """
         elapsed, self.reading = reading - self.reading, LogTimeNs(reading)
         if 0 <= reading - self.time <= MAX_CLOCK_STEP_NS or not self.time:
@@ -47,7 +51,7 @@ class VenueClock(msgspec.Struct, array_like=True, gc=False):
 
     @property
     def is_behind(self) -> bool:
-        """Whether venue time has not followed a step forward, in which case the matchers reject new orders."""
+        """Whether the system clock has stepped too far ahead for venue time to follow. Matchers then reject orders."""
         return self.reading - self.time > MAX_CLOCK_STEP_NS
 
     def explain(self) -> str:
@@ -70,9 +74,11 @@ def _format_time(time: UtcNs) -> str:
 
 
 class Timeline:
-    """A partition's times as a sequence that never decreases, which searches and merges need (decision 94).
+    """Corrects a partition's sequencing times so that they never decrease, as searches and merges need (decision 94).
 
-    A record that is stamped later than a following ClockAccepted counts as sequenced at the time of that record.
+    Venue time goes back when the operator repairs a wrong clock with a ClockAccepted record. Earlier records may then
+    have later times than that record. They count as sequenced at the time of the ClockAccepted. For example, the times
+    10, 99, 99, 12 (ClockAccepted), 13 are corrected to 10, 12, 12, 12, 13.
     """
 
     def __init__(self, history: History, partition: str) -> None:
@@ -87,12 +93,15 @@ class Timeline:
         return LogTimeNs(time)
 
     def count_later_steps(self, position: int) -> int:
-        """Return the number of ClockAccepted after a position. Times are comparable where it is equal."""
+        """Return the number of ClockAccepted records after a position.
+
+        The times of two records can be compared only if this number is the same for both.
+        """
         return sum(position < accepted_position for accepted_position, _ in self._accepted)
 
 
 def find_by_time(history: History, partition: str, time_ns: UtcNs, end: End) -> Position:
-    """Return the first retained position whose corrected time is at least `time_ns`, or `end` if none below it is."""
+    """Return the first retained position below `end` with a corrected time of at least `time_ns`, or else `end`."""
     timeline = Timeline(history, partition)
 
     def is_reached(position: int) -> bool:

@@ -1,7 +1,7 @@
 """The appender of one partition: assigns positions and builds blocks. Sans-I/O.
 
-It handles block headers and runs and never decodes a payload (architecture, streams). The sequencing time passed to
-`seal` applies to every record in the block and is the only clock reading on the path from order to fill.
+It handles block headers and runs, and never decodes a payload (architecture, streams). All records of a block get the
+sequencing time that is passed to `seal`. A matcher reads no clock, so this is the time that an order's fills report.
 """
 
 import zlib
@@ -37,7 +37,7 @@ _CHECKSUMS_KEPT = 256
 _COMPACT_FROM = 1024
 _stream_of = attrgetter("stream")
 _ENTRY_BYTES = 16
-"""Maximum encoded size of a stream's entry, excluding its name: two msgpack headers and an integer."""
+"""The most bytes that a stream adds to an EpochBegan record, besides its name: two msgpack headers and an integer."""
 
 
 class Writer(Protocol):
@@ -54,7 +54,7 @@ class Writer(Protocol):
 
 
 class AbsorbedRange(NamedTuple):
-    """Records that a replica published from `first` to `end`, and the running CRC of its payloads at `end`."""
+    """A range of absorbed records that has not been compared yet. `checksum` is the replica's running CRC at `end`."""
 
     first: StreamPosition
     end: StreamEnd
@@ -65,14 +65,20 @@ class AbsorbedRange(NamedTuple):
 class Stream:
     """A stream of a live partition. `writers` maps each replica tag (None if untagged) to its writer.
 
-    `fencing_token` is the owner's, or 0 if the stream was never owned. The owner's claim is confirmed once everything
-    below `owned_from` is durable. An owner that has `yielded` may keep writing until the stream is claimed again.
+    Ownership:
 
-    `appended` and `absorbed` count records by replica tag, together with those of the stream's group (StreamCounts).
+    - `fencing_token` is the owner's token, or 0 if the stream was never owned.
+    - `owned_from` is the partition's end just after the owner's claim. The claim is confirmed once that is durable.
+    - `yielded` means that the owner has released the stream. It may keep writing until the stream is claimed again.
 
-    `checksums` holds the running CRC of the payloads at the end of each of the latest runs that replicas appended.
-    `unverified` holds, by replica tag, absorbed records that end between two such positions. `differing_at` is the
-    start of the first range for which two replicas published different bytes.
+    `appended` and `absorbed` count records by replica tag. All streams of a group share these counts (see
+    StreamCounts).
+
+    Detection of replicas that differ (see `_compare`):
+
+    - `checksums` has the running CRC of the appended payloads, by stream position, at the end of each recent run.
+    - `unverified` has, by replica tag, the absorbed records that could not be compared yet.
+    - `differing_at` is the start of the first range for which two replicas published different bytes.
     """
 
     name: str
@@ -106,7 +112,7 @@ class DeliveryBlock(msgspec.Struct, frozen=True, gc=False):
 
 
 class SealedBlock(msgspec.Struct, frozen=True, gc=False):
-    """A finished block: its bytes, its header, its runs with their offsets assigned, their streams and its end."""
+    """A finished block, both encoded (`block`) and parsed, so that the sequencer need not decode it again."""
 
     block: bytes
     header: BlockHeader
@@ -121,8 +127,8 @@ _EVICTED = DeliveryBlock(b"", End(0), frozenset())
 class RecentBlocks:
     """An in-memory cache of a partition's latest blocks, for readers near the live edge.
 
-    Durable blocks are evicted above `limit` bytes. The others never are, because they may not be on disk yet.
-    Blocks are indexed by partition position and by stream position (architecture, rule 14).
+    Above `limit` bytes, the oldest durable blocks are evicted. Blocks that are not durable always stay, because they
+    may not be on disk yet. Blocks are indexed by partition position and by stream position (architecture, rule 14).
     """
 
     def __init__(self, limit: int, end: End) -> None:
@@ -206,10 +212,10 @@ class Appender:
         self.end = table.end
         self.durable = table.end
         self.levels = [table.end, table.end, *[End(0)] * (committers - 1)]
-        """The end at each level: at SEQUENCED that of the last sealed block, and at k that synced by k committers."""
+        """The partition's end at each commit level. Index 0 is SEQUENCED, and index k is synced by k committers."""
         self.recent = RecentBlocks(recent_bytes, table.end)
         self.latest_blocks: dict[End, SealedBlock] = {}
-        """The blocks since the last progress update, by their end. Readers in this process need not parse them."""
+        """The parsed blocks since the last progress update, by their end. In-process readers get these, not bytes."""
         self._streams_limit = streams_limit
         self.appended, self.absorbed = StreamCounts(self.name), StreamCounts(self.name)
         self.streams = [
@@ -339,7 +345,7 @@ class Appender:
             writer.mark_progress(self, streams)
 
     def release_blocks(self) -> None:
-        """Evict durable blocks above the cache limit. Serve the readers first, or they would need the log."""
+        """Evict durable blocks above the cache limit. Call it after serving the readers, to spare them a disk read."""
         self.recent.release(self.durable)
         self.latest_blocks.clear()
 
@@ -357,9 +363,11 @@ def _record_checksum(stream: Stream, payloads: list[bytes]) -> None:
 
 
 def _compare(stream: Stream, tag: str, run: Run) -> None:
-    """Detect diverging replicas cheaply: absorbed records must have the checksum of those that were appended.
+    """Detect diverging replicas cheaply: absorbed records must have the same checksum as the appended ones.
 
-    Replicas group their output into different runs, so the comparison waits until two runs end at the same position.
+    A checksum is known only where an appended run ends, and the replicas split their output into different runs. So the
+    comparison waits until their runs end at the same position. For example, if replica a has appended records 0-4 as
+    one run, and replica b publishes 0-2 and then 3-4, the checksums are compared after b's second run.
     """
     earlier = stream.unverified.pop(tag, None)
     if earlier is not None and StreamPosition(earlier.end) == run.first:

@@ -1,9 +1,13 @@
 """A process's connection to a sequencer: publishes, subscribes and reconnects automatically.
 
-Every connection starts with GREETING and HELLO. Each reader then subscribes from its current position and learns
-whether it has read past the end of its epoch. Only then do writers open their streams, receive the surviving ends and
-republish records that are not yet durable (architecture, rule 4). Records are batched, usually into one write per event
-loop iteration and one PUBLISH frame per partition.
+Every connection goes through three steps:
+
+- The handshake: GREETING, HELLO and WELCOME.
+- Each reader subscribes from its current position. It learns whether a new epoch has lost records that it had read.
+- Only then does each writer open its stream. It learns where the stream now ends, and republishes its records from
+  there (architecture, rule 4).
+
+Records are batched, usually into one write per event loop iteration and one PUBLISH frame per partition.
 """
 
 import asyncio
@@ -78,15 +82,21 @@ _FIRST_RETRY_S = 0.02
 _MAX_RETRY_S = 0.1
 _REOPEN_S = 0.1
 _MAX_OPENING = 256
-"""Unanswered requests to open a stream. News opens one per member, and ticks and trades must not wait behind all."""
+"""The maximum number of OPEN requests in flight.
+
+A news item opens one stream per member. Without a limit, clock ticks and trades would queue behind all those requests.
+"""
 _LINGER_S = 2.0
 _BATCH_BYTES = 8 * 1024
-"""Input or output, about 100 records, after which output is sent without waiting for the end of the iteration.
+"""The bytes of input or output, about 100 records, after which the client flushes without waiting for the event loop.
 
 Under heavy load, the next process then works in parallel instead of waiting for one large batch.
 """
 _BATCH_BYTES_PER_STREAM = 1024
-"""A client that writes many streams takes longer batches of input, or each run of its output would have one record."""
+"""The minimum bytes in a batch of input, for each stream that the client writes.
+
+If a client with many streams took small batches, each run of its output would have only one record.
+"""
 _BLOCK = int(FrameType.BLOCK)
 _decode_appended = Decoder(replies.Appended).decode
 _Reply = TypeVar("_Reply", bound=replies.Reply)
@@ -97,7 +107,7 @@ log = logger()
 
 @dataclass(slots=True)
 class _Reader:
-    """One subscription. `ignored_sent` counts the ignored streams that the sequencer knows about."""
+    """One subscription. `ignored_sent` is how many of its ignored streams have been reported to the sequencer."""
 
     handler: SubscriptionHandler
     level: int
@@ -194,12 +204,14 @@ class LocalClient(asyncio.Protocol):
         try:
             if self._task is not None:
                 self._task.cancel()
-                await asyncio.wait((self._task,))  # suppressing its CancelledError would also swallow the caller's
+                # not `await task`: catching its CancelledError would hide the caller's too
+                await asyncio.wait((self._task,))
             if self._transport is not None:
                 self._flush()
                 self._is_half_closed = True
-                # Half-close: a write to a fully closed socket would make the sequencer drop our last frames unread.
-                # The peer may have closed before the loop reports it. uvloop then raises the first, macOS the second.
+                # Half-close the socket. After a full close, the sequencer's next write would fail, and it would discard
+                # our last frames unread. If the sequencer has already closed its end, uvloop raises RuntimeError here,
+                # and macOS OSError.
                 with contextlib.suppress(RuntimeError, OSError):
                     if self._transport.can_write_eof():
                         self._transport.write_eof()
@@ -229,10 +241,13 @@ class LocalClient(asyncio.Protocol):
         is_wanted: bool = False,
         preempts: bool = False,
     ) -> OwnedWriter:
-        """Claim a stream and return a writer positioned at its end, even across restarts. Raises ClaimRejectedError."""
+        """Claim a stream and return a writer positioned at its end. Raises ClaimRejectedError.
+
+        If the connection is lost before the reply, the claim is sent again after the reconnect.
+        """
         former = self._writers.get((partition, stream))
         if isinstance(former, OwnedWriter):
-            await former.drain()  # only that writer can republish its records after a sequencer failure
+            await former.drain()  # only the former writer can republish its records if the sequencer fails
         writer = OwnedWriter(self, partition, stream, acknowledged)
         while True:
             if not self.connected:
@@ -280,7 +295,7 @@ class LocalClient(asyncio.Protocol):
         replica_group: str = "",
         detail: Detail = Detail.LEVEL,
     ) -> BlockReader:
-        """Subscribe to a partition now if connected, and again after every reconnect. It always gets every detail."""
+        """Subscribe to a partition now if connected, and again after every reconnect. This engine ignores `detail`."""
         number = self._next_request_id()
         reader = self._readers[number] = _Reader(
             handler, level, streams, BlockReader(partition, first, wants), interval_ms, replica_group
@@ -409,7 +424,8 @@ class LocalClient(asyncio.Protocol):
         """Handle the sequencer's next frames, and send what the readers have published in response."""
         if self._closing:
             return
-        was_flush_due, self._flush_due = self._flush_due, True  # flushing below is cheaper than a callback
+        # Set `_flush_due` so that no flush callback is scheduled. Flushing directly, below, is cheaper.
+        was_flush_due, self._flush_due = self._flush_due, True
         try:
             for kind, body in frames:
                 if kind == _BLOCK:
@@ -428,7 +444,7 @@ class LocalClient(asyncio.Protocol):
         self._flush_due = was_flush_due
 
     def _end_batches(self) -> None:
-        """Call `on_level` once for all consecutive blocks, so that a decoder publishes one run for them."""
+        """Call each reader's `on_level` once for a whole batch of blocks, so that a decoder's output forms one run."""
         batches, self._open_batches, self._batch_bytes = self._open_batches, {}, 0
         for reader in batches.values():
             reader.handler.on_level(reader.block_reader.end)
@@ -520,7 +536,7 @@ class LocalClient(asyncio.Protocol):
             self._send_ignored(number, reader)
 
     def _send_ignored(self, number: int, reader: _Reader) -> None:
-        """Send the ignored streams to the sequencer, so that blocks containing only those do not wake this process."""
+        """Tell the sequencer which streams a reader ignores, so that it can skip blocks that have nothing else."""
         ignored = list(reader.block_reader.ignored)[reader.ignored_sent :]
         reader.ignored_sent += len(ignored)
         if ignored and self._transport is not None:
@@ -581,7 +597,7 @@ class LocalClient(asyncio.Protocol):
         self._wake_waiters()
 
     def _mark_lost(self, writer: OwnedWriter) -> None:
-        if not writer.yielded:  # otherwise a session has only logged on at another gateway
+        if not writer.yielded:  # losing a released stream is routine: its session has logged on at another gateway
             log.warning("stream lost to another owner", partition=writer.partition, stream=writer.name)
         writer.mark_lost()
         self._wake_waiters()
@@ -639,7 +655,8 @@ class LocalClient(asyncio.Protocol):
             return
         opened = _expect(reply, replies.Opened)
         if writer.starts_at_end and opened.durable < opened.end:
-            # The previous writer's last records are not durable and may be lost, which would leave a gap before ours.
+            # Retry until the previous writer's last records are durable. If a crash lost them, there would be a gap
+            # before this writer's first record.
             self._loop.call_later(_REOPEN_S, self._open, writer)
             return
         writer.opened(opened.stream, opened.end, opened.durable)
@@ -648,7 +665,7 @@ class LocalClient(asyncio.Protocol):
         self._wake_waiters()
 
     def _send(self, data: bytes) -> None:
-        """Write frames. Timers may still produce some while `close` waits for the sequencer; those are dropped."""
+        """Write frames, unless `close` has half-closed the socket. Timers can still produce frames after that."""
         assert self._transport is not None
         if not self._is_half_closed:
             self._transport.write(data)

@@ -1,8 +1,10 @@
 """Connections between a sequencer and the clients in its own process (decision 127).
 
 Both ends run the same protocol as on a socket. Runs and blocks are passed as objects, and everything else as encoded
-frames. All connections of the process share one queue, which runs until it is empty. A batch of orders is therefore
-matched and reported before the event loop reads the next one.
+frames.
+
+All in-memory connections of the process share one queue of callbacks, which runs until it is empty. A batch of orders
+is therefore matched and reported before the event loop reads the next batch.
 """
 
 import asyncio
@@ -17,7 +19,7 @@ class FrameReceiver(Protocol):
     """One end of a connection: the client, or the sequencer's peer."""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Take the transport to the other end."""
+        """Receive the transport with which to send to the other end."""
 
     def frames_received(self, frames: Sequence[ReceivedFrame]) -> None:
         """Handle the next frames."""
@@ -35,7 +37,7 @@ class MemoryServer:
         self._is_listening = asyncio.Event()
         self.queue: deque[Callable[[], None]] = deque()
         self.is_due = False
-        """Whether the queue runs or is about to, so that appending to it is enough."""
+        """Whether the queue is running or scheduled to run. If so, a new callback needs no `wake`."""
         self.on_empty: Callable[[], None] | None = None
         """Called once when the queue has run empty, before the event loop continues. Set it from a queued callback."""
 
@@ -60,7 +62,7 @@ class MemoryServer:
         peer.connection_made(far)
 
     def call_soon(self, callback: Callable[[], None]) -> None:
-        """Queue a callback. It never runs before the caller has returned, so neither end is entered twice."""
+        """Queue a callback. It never runs before the caller has returned, so neither end need be reentrant."""
         self.queue.append(callback)
         if not self.is_due:
             self.wake()
@@ -71,7 +73,8 @@ class MemoryServer:
         self._loop.call_soon(self._run_queue)
 
     def _run_queue(self) -> None:
-        # This ends, because new input and the next part of a long replay come only from the event loop.
+        # This loop cannot starve the event loop. The queue runs dry, because new input and the next part of a long
+        # replay arrive only through the event loop.
         queue = self.queue
         try:
             while queue or self.on_empty is not None:
@@ -103,7 +106,7 @@ class MemoryTransport(asyncio.Transport):
         other = self.other
         if other is None:
             return
-        if not other._received:  # `call_soon`, inlined because every pass of an order does this twice
+        if not other._received:  # `call_soon`, inlined because it runs several times for every order
             self._server.queue.append(other._deliver)
             if not self._server.is_due:
                 self._server.wake()
@@ -128,7 +131,7 @@ class MemoryTransport(asyncio.Transport):
             raise
 
     def _finish(self) -> None:
-        """Deliver the frames that were sent before the close, and then the close itself."""
+        """Tell the receiver that the connection is closed, unless it is paused and still has frames to receive."""
         if self._receiver is not None and not (self._is_paused and self._received):
             receiver, self._receiver = self._receiver, None
             receiver.connection_lost(None)
@@ -148,18 +151,18 @@ class MemoryTransport(asyncio.Transport):
         return self.other is None
 
     def can_write_eof(self) -> bool:
-        """There is no half-close, and `close` loses nothing."""
+        """Return False. A half-close is not needed, because `close` delivers all frames that were sent."""
         return False
 
     def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None:
-        """There is no write buffer."""
+        """Do nothing, because there is no write buffer."""
 
     def is_reading(self) -> bool:
         """Whether frames are delivered to this end."""
         return not self._is_paused
 
     def pause_reading(self) -> None:
-        """Hold the frames for this end. The sender's own limits bound them, as they bound a socket's buffer."""
+        """Buffer incoming frames instead of delivering them. Only the sender's own limits bound the buffer."""
         self._is_paused = True
 
     def resume_reading(self) -> None:

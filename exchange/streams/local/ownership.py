@@ -27,10 +27,16 @@ def claim(
 ) -> ClaimRejectReason | None:
     """Make `claimant` the stream's only writer. Return a reject reason, or None on success.
 
-    The claim is confirmed once `stream.owned_from` is durable. A claim with NEXT_TOKEN is rejected if another process
-    holds the stream, or if the stream is unclaimed since the restart and its owner may still reconnect
-    (`owner_may_reconnect`). A claim with a fencing token issued for a journal preempts the holder. Reclaiming with the
-    current token appends nothing.
+    The outcome depends on `fencing_token`:
+
+    - NEXT_TOKEN is rejected if another process holds the stream. It is also rejected if nobody has claimed the stream
+      since the sequencer started, and the previous owner may still reconnect (`owner_may_reconnect`).
+    - A higher token than the stream's preempts the holder. A gateway claims a session's order streams in this way, with
+      the token that it got for the journal.
+    - The current token reclaims the stream, as after a reconnect, and appends no record.
+    - A lower token is rejected.
+
+    The caller must not confirm the claim until the partition is durable up to `stream.owned_from`.
     """
     if stream.writers.keys() - {None}:
         return ClaimRejectReason.TAGGED
@@ -51,7 +57,7 @@ def claim(
 
 
 class PendingClaim(NamedTuple):
-    """A successful claim. `reply` must not be called before it is durable."""
+    """A successful claim that awaits its confirmation. Call `reply` only once `is_durable` is true."""
 
     appender: Appender
     stream: Stream
@@ -66,7 +72,7 @@ class PendingClaim(NamedTuple):
 class ReconnectTracker:
     """Tracks which processes have reconnected and reclaimed their streams since the sequencer started.
 
-    The grace period for the others ends `grace_s` after the first one reconnects.
+    Once the first process has reconnected, the others have a grace period of `grace_s` to do so.
     """
 
     def __init__(self, grace_s: float) -> None:

@@ -46,14 +46,14 @@ _MAX_SUBSCRIPTION = 2**32 - 1
 """Subscription numbers are encoded in four bytes."""
 _READ_BYTES = 64 * 1024
 _READ_SCAN_BYTES = 4 * _READ_BYTES
-"""Bytes that one READ may scan. Orders wait meanwhile, and a member that is catching up causes many READs."""
+"""The most bytes that one READ may scan. Orders wait during the scan, and a session's backlog causes many READs."""
 _READ_SCAN_BLOCKS = 100
-"""Blocks that one READ may return. Small, scattered blocks each need their own disk read."""
+"""The most blocks that one READ may return. Small, scattered blocks each need their own disk read."""
 log = logger()
 
 
 class RequestFailedError(Exception):
-    """A request is answered with FAILED and `code`."""
+    """Rejects a request. The client receives a FAILED frame with `code`, and stays connected."""
 
     def __init__(self, request: int, code: str, reason: str) -> None:
         super().__init__(reason)
@@ -78,13 +78,13 @@ class _OpenStream:
     stream: Stream
     tag: str | None
     is_acknowledged: bool = False
-    """Whether the client waits for each append, as for a journal."""
+    """Whether the client wants an APPENDED frame for each append, as the writer of a session journal does."""
     is_lost: bool = False
     """Whether the stream has a new owner. The client's further writes are dropped."""
 
 
 class PeerWriter:
-    """The streams that a client has opened or claimed, and the news of them that it has not been sent yet."""
+    """Handles a client's requests to open, claim and write streams, and collects the updates to send to it."""
 
     def __init__(self, sequencer: Sequencer, connection: ReplyConnection, process: str) -> None:
         self._sequencer = sequencer
@@ -181,7 +181,7 @@ class PeerWriter:
         self._sequencer.add_claim(PendingClaim(appender, stream, reply))
 
     def _reply_to_claim(self, request: int, appender: Appender, stream: Stream, fencing_token: int) -> None:
-        """Reply to a durable claim. Only the current owner receives the stream's end."""
+        """Confirm a claim that has become durable, or reject it if a later claim has taken the stream meanwhile."""
         if stream.fencing_token > fencing_token:
             reason = f"{appender.name} {stream.name} has been claimed by another owner"
             self._connection.reject_request(RequestFailedError(request, ClaimRejectReason.FENCED, reason))
@@ -253,7 +253,7 @@ class PeerWriter:
         sequencer.schedule_flush(appender, self._connection if self._appended else None)
 
     def take_acknowledgements(self) -> list[bytes]:
-        """Return frames with the ends of the streams whose writer, such as a journal, waits for each append."""
+        """Return the pending APPENDED frames, for the streams that were claimed with `acknowledged`."""
         frames = []
         while self._appended:
             partition, ends = self._appended.popitem()
@@ -348,8 +348,9 @@ class PeerReader:
             sent_position=position,
             interval_ms=interval_ms,
             replica_group=replica_group,
-            # The reply has named the streams, and the log has a binding record for every Logon since the first day.
-            # A reader that continues from a later position may have seen some of them, and would report a gap.
+            # A reader from position 0 is not sent the old binding records. The reply has already named its streams, and
+            # there are many such records: one for every Logon in the venue's history. A reader that resumes at a later
+            # position gets them all. It may have seen earlier bindings, and would report a gap if some were skipped.
             bindings_from=appender.recent.first if position == 0 else Position(0),
         )
 

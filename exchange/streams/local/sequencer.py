@@ -43,7 +43,10 @@ from exchange.telemetry.status import LogStatus, PartitionStatus, ReplicaDiffere
 
 _SYNC_SAMPLES = 1024
 _UPDATES_PER_TURN = 10
-"""Progress updates between changes of the lead replica. Orders wait while a new lead processes its last batch."""
+"""The number of progress updates after which the lead passes to the other replica.
+
+It does not change more often because orders wait while a new lead catches up with its last batch.
+"""
 _is_in_memory = attrgetter("subscriber.is_in_memory")
 log = logger()
 
@@ -55,7 +58,7 @@ class ClientConnection(SubscriberConnection, Protocol):
         """Queue an acknowledgement of the appends that have just been written."""
 
     def send_progress(self) -> None:
-        """Send the blocks that were not served at once, and the stream ends and levels that have advanced."""
+        """Send a progress update: any blocks not sent yet, and the stream ends and levels that have advanced."""
 
     def set_reading_paused(self, paused: bool) -> None:
         """Pause or resume reading from a publisher."""
@@ -67,15 +70,19 @@ class ClientConnection(SubscriberConnection, Protocol):
 class Sequencer:
     """Owns this node's appenders and its repaired log.
 
-    `committers` are the extra committers. No other peer may be served before `begun` completes, because until then the
-    loss of this disk could cause an epoch number to be reused. `ticking` lists the partitions whose decoders count
-    clock ticks. `memory` serves the clients in this process, if there are any. Flushes then run in its queue.
+    Serve no client before `begun` completes. Until then the new epoch is not durable, so its number could be used again
+    if this disk were lost.
+
+    - `committers` are the extra committers.
+    - `ticking` lists the partitions whose decoders count clock ticks.
+    - `memory` serves the clients in this process, if there are any. Flushes are then scheduled on its queue instead of
+      the event loop.
     """
 
     before_publish: Callable[[], None] | None = None
-    """Called before a peer's records are appended. It may put others first, with `append_record`."""
+    """A hook that runs before a peer's records are appended. It may insert earlier records with `append_record`."""
     accepts_clock = False
-    """Whether the venue accepts a step of the system clock by itself, so that it is not logged as an error."""
+    """Whether the venue accepts clock steps without an operator. A step is then not logged as an error."""
 
     def __init__(
         self,
@@ -107,11 +114,15 @@ class Sequencer:
         self.log.begin_epochs(partitions, started, settle_level, 1 if loss is None else loss.min_epoch, self._unused_id)
         self.settle_level = settle_level
         self._committers = committers
-        # Strictly later than the whole log, so that new records never reorder a merge of the old ones.
+        # Start venue time strictly after the log's last record. In a merge by time, a new record could otherwise sort
+        # before an old record of another partition.
         last_time = max(self.log.reader.partitions[name].sequencing_time for name in partitions)
         self._clock = VenueClock(LogTimeNs(last_time + 1)) if last_time else VenueClock()
         self._clocks: dict[Appender, VenueClock] = {}
-        """Each partition's clock. It differs from `_clock` only while the partition awaits its ClockAccepted."""
+        """Each partition's clock. Normally all are `_clock`.
+
+        When a clock step is accepted, each partition keeps the old clock until it gets its own ClockAccepted record.
+        """
         self._clock_agreed = True
         self.peers: dict[ClientConnection, None] = {}
         self.rejected_peers = 0
@@ -154,14 +165,14 @@ class Sequencer:
         return appender
 
     def _record_start(self, loss: AcceptedLoss | None, ticking: Container[str]) -> None:
-        """Record the new epochs first, so that no reader sees an epoch's records without its EpochBegan."""
+        """Append the start-up records. They come first, so that readers see EpochBegan before any client's record."""
         self._record_epochs(loss)
         user_partitions = PartitionKind.USER.select(self.appenders)
         for name, appender in self.appenders.items():
             if (name in ticking or name in user_partitions) and loss is not None:
                 self._record_loss(appender, loss)
             if name in ticking and appender.end:
-                # Decoders that count clock ticks must know about the outage, during which none were appended.
+                # Tell the decoders that count clock ticks about the outage, because no ticks were appended during it.
                 self.append_record(
                     appender, self.now(), encode(epochs.EpochBegan(name, appender.epoch, appender.end, ()))
                 )
@@ -241,7 +252,7 @@ class Sequencer:
         return self._clock.advance(self._wall_clock())
 
     def accept_clock(self, appender: Appender) -> None:
-        """Set a partition's time to the system clock, from its next record on. That must be a ClockAccepted."""
+        """Reset a partition's venue time to the system clock. The partition's next record must be a ClockAccepted."""
         self._seal(appender)
         if self.now() != self._clock.reading:
             self._clock = VenueClock()
@@ -274,9 +285,12 @@ class Sequencer:
     def flush(self, may_defer_write: bool = False) -> None:
         """Seal the open blocks, write them and send them to readers at the live edge.
 
-        Blocks are written before another process sees them, so that killing this one never forces a reader to rewind.
-        A reader in this process would die with it, so with `may_defer_write` it is served first. The blocks of the
-        passes that follow then share one write, at the latest when the memory queue is empty.
+        Blocks are written before another process sees them. If the sequencer's process is killed, the blocks then
+        survive, and no reader has to rewind.
+
+        Readers in the sequencer's own process would die with it, so they need no such protection. With
+        `may_defer_write`, if only they are waiting, they are served without a write. An order and the records that it
+        causes then share one write, at the latest when the memory queue is empty.
         """
         self._flush_due = False
         if self.failed is not None:
@@ -302,7 +316,8 @@ class Sequencer:
         for peer in acknowledged:
             peer.write_queued()
         # Sync after delivery, so that readers at the live edge work in parallel with the disk. If no reader or claim is
-        # waiting, defer to the next sync or progress update: an order thus shares a sync with its trade tape records.
+        # waiting for these blocks to commit, leave them for a later sync. An order thus shares one sync with its
+        # records on the trade tape.
         if self._awaited and self._unsynced:
             self._commit()
 
@@ -340,7 +355,7 @@ class Sequencer:
         return self._reconnects.is_waiting_for(self.access.writers(partition, stream) - {process}, self._loop.time())
 
     def add_claim(self, claim: PendingClaim) -> None:
-        """Queue a claim and reply once it is durable, which is immediately if it was already recorded."""
+        """Queue a claim, and reply once its record is durable. A repeated claim may be answered at once."""
         self._claims.append(claim)
         self._awaited = True
         self._reply_to_claims()
@@ -366,7 +381,9 @@ class Sequencer:
             self._blocks_not_durable.append(block)
             appender.levels[COMMITTED_1] = sealed.end
             synced[appender] = None
-        if not self._progress_due:  # the last update came before this sync ended, and writers wait for its result
+        # No progress update is scheduled, and the last one was sent before this sync ended. Send another at once,
+        # because writers are waiting to learn their durable ends.
+        if not self._progress_due:
             self._progress_due = True
             self._loop.call_soon(self._send_progress)
         self._advance_levels(synced)
@@ -418,7 +435,7 @@ class Sequencer:
         return self._full or self.failed is not None
 
     def _schedule_progress(self) -> None:
-        """Schedule a progress update after `level_interval_ms`. Deferred blocks are committed first."""
+        """Schedule a progress update after `level_interval_ms`. The update also syncs any pending blocks."""
         self._progress_due = True
         self._loop.call_later(self.limits.level_interval_ms / 1000, self._send_progress)
 
@@ -426,7 +443,7 @@ class Sequencer:
         """Do the work that no order waits for: sync the rest of the log, serve standbys and notify writers."""
         if self.failed is None:
             self._commit()
-        self._progress_due = False  # only now, or an inline commit would schedule another update
+        self._progress_due = False  # cleared after the commit, or an inline commit would schedule another update
         self._progress_updates += 1
         self._report_clock()
         self.subscriptions.start_turn(self._progress_updates // _UPDATES_PER_TURN)
@@ -447,9 +464,10 @@ class Sequencer:
         self._exit_when_space_is_free()
 
     def _exit_when_space_is_free(self) -> None:
-        """Exit for a restart once there is free space: only start-up repair can determine what is durable.
+        """Stop the process once the disk has free space, so that the supervisor restarts it.
 
-        Exits immediately if the log directory is missing.
+        After a failed write, only start-up repair can determine what is durable. If the log directory is missing, this
+        stops the process at once.
         """
         free_bytes, disk_error = self._check_free_space()
         if disk_error is not None or free_bytes >= self.limits.log_free_bytes:
@@ -466,7 +484,7 @@ class Sequencer:
             return 0, _reason(error)
 
     def add_peer(self, peer: ClientConnection) -> None:
-        """Start to send a connection its updates."""
+        """Add a connection to those that receive progress updates."""
         self.peers[peer] = None
 
     def remove_peer(self, peer: ClientConnection) -> None:

@@ -43,7 +43,7 @@ HELLO_S = 5.0
 _DELIVERY_BUDGET_BYTES = 512 * 1024
 """Bytes that one subscription may scan per event loop iteration. This delays other peers by 2 to 3 ms."""
 MAX_WAITING_READS = 100_000
-"""READs of one peer that may wait for their turn. A peer that sends more is disconnected."""
+"""The most READ requests that one peer may have queued. A peer that sends more is disconnected."""
 
 
 class Peer(asyncio.Protocol):
@@ -64,7 +64,7 @@ class Peer(asyncio.Protocol):
         self._subscriptions: dict[int, ServedSubscription] = {}
         self._waiting_reads: deque[bytes] = deque()
         self._turn_cost = 0
-        """What this peer's READs have cost since they last let the event loop run."""
+        """The `read_cost` of this peer's READs since they were last paused. At TURN_COST, further READs are queued."""
         self._hello_timer: asyncio.TimerHandle | None = None
 
     @property
@@ -142,7 +142,10 @@ class Peer(asyncio.Protocol):
         self._transport.close()
 
     def _drop_silent(self) -> None:
-        """Close without REJECTED, which is final for a client. Either process may only have been busy."""
+        """Disconnect a peer that has not sent HELLO in time.
+
+        REJECTED is not sent, because a client treats it as fatal. The client or the sequencer may only have been busy.
+        """
         if self._transport is not None and not self._transport.is_closing():
             self._sequencer.peer_rejected("timed out waiting for HELLO", self.process)
             self._transport.close()
@@ -192,7 +195,10 @@ class Peer(asyncio.Protocol):
         return compare_digest(proof, proof_of_secret(secret, self._nonce, process))
 
     def _read(self, reader: PeerReader, body: bytes) -> None:
-        """Answer a READ, or leave it for a later turn. After a failover, a gateway sends one for each session."""
+        """Answer a READ, or queue it for a later loop iteration if this peer has used up TURN_COST.
+
+        After a failover, a gateway sends a READ for each of its sessions. Answering all at once would delay orders.
+        """
         if self._turn_cost >= TURN_COST:
             if len(self._waiting_reads) >= MAX_WAITING_READS:
                 raise ProtocolError(f"more than {MAX_WAITING_READS} READs are waiting")
@@ -231,7 +237,7 @@ class Peer(asyncio.Protocol):
         self._sequencer.subscriptions.ignore(subscription, frozenset(streams))
 
     def _on_leave_group(self, body: bytes) -> None:
-        """Serve a subscription on its own from now on. If it was the lead, a standby replaces it."""
+        """Take a subscription out of its replica group. If it was the lead, a standby replaces it."""
         (number,) = typed_fields(body, int)
         self._sequencer.flush()  # standbys in other processes must receive only blocks that are written
         subscription = self._subscriptions.get(number)
@@ -289,14 +295,14 @@ class Peer(asyncio.Protocol):
             return False
         self._queued += frames
         if subscription.deferred:
-            self.write_queued()  # a full socket then holds back the peer's other subscriptions
+            self.write_queued()  # write now, so that a full socket pauses the peer's other subscriptions too
             asyncio.get_running_loop().call_soon(self._resume_delivery, subscription)
         elif frames and subscription.interval_ms:
             self._rest(subscription)
         return bool(self._queued)
 
     def _rest(self, subscription: ServedSubscription) -> None:
-        """Send a subscription nothing more until the end of its delivery interval."""
+        """Pause a subscription until the end of its delivery interval."""
         subscription.is_resting = True
         loop = asyncio.get_running_loop()
         loop.call_at(find_interval_end(loop.time(), subscription.interval_ms), self._end_rest, subscription)
@@ -312,7 +318,7 @@ class Peer(asyncio.Protocol):
             self._deliver(subscription)
 
     def send_progress(self) -> None:
-        """Send the blocks that were not served at once, the ends of the streams this peer writes, and level changes."""
+        """Send a progress update: any blocks not sent yet, the ends of the streams this peer writes, and the levels."""
         if self._writer is None or self._paused:
             return  # a paused peer is updated when it resumes
         behind = [
@@ -320,9 +326,11 @@ class Peer(asyncio.Protocol):
             for each in self._subscriptions.values()
             if each.sent_position < each.appender.levels[SEQUENCED] and not each.is_resting
         ]
-        # Blocks come first: a replica does not publish output that it knows to be durable, so it would not be compared.
+        # Send the blocks before the durable ends. A standby that knew its output to be durable already would not
+        # publish it, and the two replicas would never be compared.
         for subscription in behind:
-            # After a failed write, the last sequenced blocks are not in the log. Their reader would have to rewind.
+            # After a failed write, do not send blocks that are only sequenced. They may be missing from the log, so
+            # their reader would have to rewind after the restart.
             if subscription.level != SEQUENCED or self._sequencer.failed is None:
                 self.queue_blocks(subscription)
         self._queued += self._writer.take_progress()

@@ -1,7 +1,7 @@
 """The writer's side of a stream: retains published records until they are durable. Sans-I/O.
 
-In a new epoch it republishes from the surviving end (architecture, rule 4), so an appender failure loses nothing as
-long as the writers survive.
+After a sequencer restart, the writer learns where its stream now ends, and republishes from there (architecture, rule
+4). A sequencer failure therefore loses nothing, as long as the writers survive.
 """
 
 from collections import deque
@@ -45,8 +45,10 @@ class WriterConnection(Protocol):
 class StreamWriter(Publication):
     """The local engine's `Publication`: stages records as runs and tracks the runs to send.
 
-    With `from_end`, the writer starts at the end found on first open and cannot stage before then. If it is untagged,
-    it must be the only writer from that point. Runs staged before the stream is open get their stream number when sent.
+    With `from_end`, the writer starts wherever the stream ends when it is first opened, and cannot stage before then.
+    If it also has no replica tag, no other process may write to the stream afterwards.
+
+    Runs that are staged before the stream is open get their stream number when they are sent.
     """
 
     __slots__ = (
@@ -85,7 +87,7 @@ class StreamWriter(Publication):
         self.durable = StreamEnd(0)
         self.retained_bytes = 0
         self._retained: deque[tuple[int, int, Run]] = deque()
-        """Each run that is not yet durable, after its end and its size."""
+        """The runs that are not yet durable, oldest first, as (stream end, size in bytes, run)."""
         self._unsent: list[Run] = []
 
     @property
@@ -107,7 +109,7 @@ class StreamWriter(Publication):
         self.retained_bytes = 0
 
     def stage(self, payloads: Sequence[bytes], event_time: LogTimeNs | None = None) -> None:
-        """Stage the next records, unless the stream is lost. A batch below the durable end is not sent."""
+        """Stage the next records, unless the stream is lost. Send nothing if all their positions are durable."""
         if self.lost or not payloads:
             return
         assert not self._from_end, "staged before the end was known"
@@ -128,7 +130,7 @@ class StreamWriter(Publication):
             connection.schedule_flush(self, size)
 
     async def wait_for_progress(self) -> None:
-        """Wait for the connection's next progress."""
+        """Wait until any writer on the connection is opened or lost, or its ends advance."""
         await self._connection.wait_for_progress()
 
     def take_unsent(self) -> list[Run]:
@@ -141,8 +143,8 @@ class StreamWriter(Publication):
     def opened(self, number: int, end: StreamEnd, durable: StreamEnd) -> None:
         """Mark the stream open and queue all retained records from `end` for sending.
 
-        Raises LostRecordsError if `end` is below the durable end, and ForeignRecordsError if it is beyond the position
-        of the stream's only writer.
+        Raises LostRecordsError if `end` is below the durable end. Raises ForeignRecordsError if this should be the only
+        writer, but the stream has more records than it has staged.
         """
         if end < self.durable:
             raise LostRecordsError(f"{self.partition} {self.name} ends at {end}, below the durable end {self.durable}")
@@ -152,7 +154,7 @@ class StreamWriter(Publication):
             )
         self.number, self.is_open = number, True
         if self._identical_records and self._retained and self._retained[0][2].first > end:
-            self._retained.clear()  # resending would leave a gap, and any later record replaces a lost one
+            self._retained.clear()  # resending would leave a gap, and the next clock tick makes up for these
             self.retained_bytes = 0
         if self._from_end:
             self._from_end = False
@@ -175,7 +177,10 @@ class StreamWriter(Publication):
 
 
 class OwnedWriter(StreamWriter):
-    """The local engine's `ExclusivePublication`. Once it is lost, the new owner must recover what is not durable."""
+    """The local engine's `ExclusivePublication`.
+
+    If the stream is lost to a new owner, the staged records are discarded, and recovering them is the new owner's job.
+    """
 
     __slots__ = (
         "acknowledged",
@@ -200,7 +205,7 @@ class OwnedWriter(StreamWriter):
         self.on_wanted: Callable[[], None] | None = None
 
     def opened(self, number: int, end: StreamEnd, durable: StreamEnd) -> None:
-        """Mark the stream open, or lost if an end beyond this writer's position shows that it had another owner."""
+        """Mark the stream open. If it has more records than this writer has staged, mark it lost to another owner."""
         try:
             super().opened(number, end, durable)
         except ForeignRecordsError:

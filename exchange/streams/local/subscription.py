@@ -16,7 +16,10 @@ from exchange.streams.local.protocol.wire import Frame, FrameType, PassedBlock, 
 from exchange.streams.local.storage.log_reader import TURN_COST, LogReader
 
 _NOT_PARSED = frozenset({BINDING_NUMBER})
-"""Stands for the streams of a block from the log. No reader ignores this stream, so the block is sent whole."""
+"""A placeholder for the streams of a block from the log, which avoids parsing the block.
+
+No reader ignores the binding stream, so a block with this placeholder is always sent as it is.
+"""
 
 
 class SubscriberConnection(Protocol):
@@ -39,10 +42,13 @@ class SubscriberConnection(Protocol):
 
 @dataclass(slots=True, eq=False)
 class ServedSubscription:
-    """Delivers each block once, when it reaches the reader's level: recent blocks from memory, others from the log.
+    """The sequencer's side of a subscription. It delivers each block once, when the block reaches the reader's level.
 
-    Blocks with no selected records are skipped, which the next BLOCK or LEVELS frame reports. `next` is the
-    subscription's position and `sent_position` is the position last sent to the reader.
+    Recent blocks come from memory, and older ones from the log. Blocks with no selected records are skipped, and the
+    next BLOCK or LEVELS frame tells the reader of the skipped positions.
+
+    `next` is the next position to examine. `sent_position` is how far the reader has been told, which lags behind
+    `next` after skipped blocks.
     """
 
     subscriber: SubscriberConnection
@@ -56,12 +62,15 @@ class ServedSubscription:
     """The delivery interval, or 0 to deliver each block as soon as it reaches the level."""
     replica_group: str = ""
     bindings_from: Position = Position(0)
-    """A reader of named streams is not sent the binding stream below this position, unless it has named that too."""
+    """The position below which binding records are left out, for a reader that lists its streams.
+
+    It does not apply if the list includes the binding stream.
+    """
     sent_level_end: End = End(0)
     deferred: bool = False
     """Whether the scan budget is used up and delivery continues in the next event loop iteration."""
     is_resting: bool = False
-    """Whether the current delivery interval has had its batch."""
+    """Whether delivery is paused until the next delivery interval, because a batch was sent in this one."""
     _ignored: frozenset[int] = frozenset()
     _numbers: frozenset[int] = frozenset()
     _stream_count: int = 0
@@ -78,9 +87,9 @@ class ServedSubscription:
         return stream.name in self.streams or stream.number == BINDING_NUMBER
 
     def next_frames(self, log: LogReader, budget: int) -> list[Frame]:
-        """Return the next frames up to the level, which the caller must send.
+        """Return the next frames, up to the end at the subscribed level. The caller must send them.
 
-        Pauses after `budget` bytes of the partition's blocks, or once reading the log has cost TURN_COST.
+        Stops early, and sets `deferred`, after `budget` bytes of blocks or once reading the log has cost TURN_COST.
         """
         frames: list[Frame] = []
         appender = self.appender
@@ -101,7 +110,7 @@ class ServedSubscription:
                 blocks = [self._next_log_block(log)]
             else:
                 break
-            for block in blocks:  # levels fall on block boundaries, so the first block always fits
+            for block in blocks:  # a level never ends within a block, so the first block is always below `end`
                 if block.end > end or budget <= 0:
                     break
                 self.next = Position(block.end)
@@ -122,7 +131,7 @@ class ServedSubscription:
 
     def _next_log_block(self, log: LogReader) -> DeliveryBlock:
         block = None if self._log_blocks is None else next(self._log_blocks, None)
-        if block is None:  # an iterator stops at the offset that was synced when it started
+        if block is None:  # start a new iterator, because each stops where the log ended when it was created
             self._log_blocks = (
                 self._from_log(log) if self.streams is None else self._streams_from_log(log, self.streams)
             )
@@ -132,7 +141,10 @@ class ServedSubscription:
         return block
 
     def _streams_from_log(self, log: LogReader, names: frozenset[str]) -> Iterator[DeliveryBlock]:
-        """Yield the named streams' blocks from the log, then an empty block that skips to the cache or the level."""
+        """Yield the blocks of the named streams from the log.
+
+        The last block is empty. It moves the position on to where this read stops, normally the start of the cache.
+        """
         stop = min(self.appender.recent.first, self.appender.levels[self.level])
         wanted = self._find_numbers(names)
         if self.next < self.bindings_from and BINDING_STREAM not in names:
@@ -156,7 +168,7 @@ class ServedSubscription:
                 yield _skip_to(self.next)
                 continue
             header, data = step
-            # Without this check, the reader would see a gap as a skipped range.
+            # Detect a gap in the log here. The reader would mistake it for positions that were skipped on purpose.
             if header.first > position and header.first > log.table.skip_lost(self.appender.number, position):
                 raise LogError(f"{self.appender.name}: next block in the log is at {header.first}, expected {position}")
             position = header.end
@@ -172,14 +184,18 @@ class ServedSubscription:
 
 
 def _skip_to(position: int) -> DeliveryBlock:
-    """Return an empty block, which is not sent. At the current position, it only lets the delivery pause."""
+    """Return an empty block that moves the subscription to `position` without sending anything.
+
+    With the current position, it only gives `next_frames` a chance to check its budget.
+    """
     return DeliveryBlock(b"", End(position), frozenset())
 
 
 def take_level_updates(subscriptions: Iterable[ServedSubscription]) -> list[bytes]:
-    """Return a LEVELS frame for the readers that do not know their level or position yet, or no frame.
+    """Return a LEVELS frame for the subscriptions whose progress the reader does not know yet, or an empty list.
 
-    Blocks normally imply both. A separate update is needed if the reader's socket was full or all blocks were skipped.
+    A reader normally learns its position and its level's end from the blocks that it receives. It needs this frame if
+    its socket was full, or if the latest blocks were all skipped.
     """
     updates: list[replies.LevelUpdate] = []
     for each in subscriptions:
@@ -199,9 +215,9 @@ class ReplicaGroup:
     def __init__(self, lead: ServedSubscription) -> None:
         self.lead = lead
         self.members = [lead]
-        """Sorted by process, so that the groups of a pair of processes select the same lead."""
+        """The subscriptions, sorted by process, so that all groups on the same two processes choose the same lead."""
         self._publish_counts = {lead: lead.subscriber.publish_count}
-        """For each member, its connection's PUBLISH count when it joined or its last turn ended."""
+        """Each member's `publish_count` when it joined the group or last gave up the lead."""
 
     def add(self, subscription: ServedSubscription) -> None:
         """Add a standby."""
@@ -216,10 +232,11 @@ class ReplicaGroup:
             self.lead = self.members[0]
 
     def start_turn(self, turn: int) -> None:
-        """Give the lead to the member whose turn it is, unless it has published nothing as a standby.
+        """Rotate the lead to the member whose turn it is.
 
-        Such a replica may be hung or replaying history, and would delay every order. It is always the turn of a member
-        in the sequencer's own process, because orders reach that one without a wake-up.
+        A member in the sequencer's own process is always preferred, because orders reach it without waking a process. A
+        standby that has published nothing since it became a standby is passed over. It may be hung or replaying
+        history, and would delay every order.
         """
         member = self.members[turn % len(self.members)]
         member = next((each for each in self.members if each.subscriber.is_in_memory), member)
@@ -229,17 +246,18 @@ class ReplicaGroup:
 
 
 class SubscriptionTable:
-    """All subscriptions. Of a replica group, only the lead is served at once.
+    """Tracks all subscriptions, and decides which are served at once when a block is sealed or committed.
 
-    A new block is announced only to the readers of its streams. That decides when a reader is served, and never what
-    it is sent: `next_frames` examines every block, and each progress update serves every subscription.
+    Those are the subscriptions that read one of the block's streams, except the standbys of replica groups. The rest
+    are served with the next progress update. This choice affects only when a reader is served, and never what it
+    receives, because `next_frames` examines every block.
     """
 
     def __init__(self) -> None:
         self._served: defaultdict[Appender, list[ServedSubscription]] = defaultdict(list)
         self._groups: dict[tuple[Appender, int, str], ReplicaGroup] = {}
         self._readers: defaultdict[Appender, dict[int, list[ServedSubscription]]] = defaultdict(dict)
-        """A cache: the served subscriptions that want each stream, by its number."""
+        """A cache of the subscriptions that are served at once and want a stream, by appender and stream number."""
         self.at_live_edge: dict[ServedSubscription, None] = {}
         """The subscriptions at level SEQUENCED that have a new block. The sequencer serves and clears them."""
         self._awaiting_commit: dict[ServedSubscription, End] = {}
@@ -288,7 +306,7 @@ class SubscriptionTable:
         appender = subscription.appender
         self._served[appender].append(subscription)
         self._readers[appender].clear()
-        if subscription.level != SEQUENCED:  # it may want blocks that were announced without it
+        if subscription.level != SEQUENCED:  # it may need blocks that were sealed before it was added
             self._awaiting_commit[subscription] = appender.sequenced
 
     def _stop_serving(self, subscription: ServedSubscription) -> None:
@@ -317,7 +335,7 @@ class SubscriptionTable:
         return is_awaited
 
     def serve_committed(self) -> None:
-        """Send the subscriptions that wait for a commit the blocks that have reached their level."""
+        """Serve the subscriptions that wait for a commit. Each gets the blocks that have reached its level."""
         awaiting = list(self._awaiting_commit)
         for subscription in awaiting:
             if subscription.appender.levels[subscription.level] >= self._awaiting_commit[subscription]:
@@ -325,14 +343,14 @@ class SubscriptionTable:
         serve(awaiting)
 
     def serve_replicas(self) -> None:
-        """Send the members of all replica groups the blocks that they are due."""
+        """Send pending blocks to every member of every replica group, including the standbys."""
         serve([member for group in self._groups.values() for member in group.members])
 
 
 def serve(subscriptions: Iterable[ServedSubscription]) -> None:
-    """Send subscriptions the blocks that they are due, in one write for each connection.
+    """Send each subscription its pending blocks, in one write for each connection.
 
-    A failed delivery removes subscriptions from the table, so do not pass one of the table's own collections.
+    Do not pass one of the SubscriptionTable's own collections, because a failed delivery would change it mid-iteration.
     """
     connections: dict[SubscriberConnection, None] = {}
     for subscription in subscriptions:

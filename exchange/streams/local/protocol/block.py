@@ -24,10 +24,10 @@ BINDING_NUMBER = 0
 """Stream 0 of every partition holds the records that bind stream numbers to names."""
 
 MOVED_FORMAT, MOVED_EPOCH = 2, Epoch(0)
-"""The format and the epoch of the blocks that a move has copied from another log (decision 275).
+"""The format version and the epoch that mark a block as copied from another log by a move (decision 275).
 
-That log had other stream numbers, so the records of stream 0 bind nothing in such a block. Blocks of this epoch that
-have no records bind the streams instead.
+The source log numbered its streams differently, so the copied records of stream 0 must not be used to bind streams. The
+move binds the streams with separate blocks, which have this epoch and no records.
 """
 
 MAGIC = b"ORDB"
@@ -47,11 +47,12 @@ _TIME = msgspec.Meta(ge=-MAX_INT, le=MAX_INT)
 
 
 class BlockHeader(msgspec.Struct, frozen=True, gc=False):
-    """Describes `record_count` records of `partition`, starting at `first`, that share one sequencing time.
+    """The header of a block: `record_count` records of `partition` from position `first`, with one sequencing time.
 
-    A block with no records marks the start of an epoch, unless it has the MOVED_EPOCH. `synced` is the log offset known
-    to be on disk when the block was sealed: invalid bytes below it are damage, while those at or above it may be a torn
-    tail.
+    A block with no records marks the start of an epoch, unless its epoch is MOVED_EPOCH.
+
+    `synced` is the log offset up to which the log had been synced when the block was sealed. Recovery uses it to
+    classify invalid bytes: below `synced` they are damage, and from `synced` on they may be a torn write.
     """
 
     partition: int
@@ -74,7 +75,7 @@ class BlockHeader(msgspec.Struct, frozen=True, gc=False):
 
 
 class Run(msgspec.Struct, array_like=True, frozen=True, gc=False, forbid_unknown_fields=True):
-    """Consecutive records of one stream. The appender sets `offset`, the index of the first one within its block.
+    """Consecutive records of one stream. `offset`, set by the appender, is the first record's index in the block.
 
     Runs share their lists of payloads, so a list must never be changed.
     """
@@ -153,9 +154,10 @@ def checked_header(data: bytes, start: int = 0) -> BlockHeader:
 
 
 def skip_other_partitions(data: bytes, start: int, partition: int) -> int:
-    """Return the offset of the first block from `start` that belongs to `partition`, or is invalid or incomplete.
+    """Skip the blocks of other partitions from `start` on, and return the offset of the first block not skipped.
 
-    Checksums are not verified, so damage can hide a block. The caller must check that positions are consecutive.
+    It also stops at an invalid or incomplete block. Checksums are not verified, so a damaged block of `partition` may
+    be skipped by mistake. The caller must therefore check that positions are consecutive.
     """
     size = len(data)
     while start + HEADER_SIZE <= size:
@@ -195,10 +197,12 @@ def filter_block(block: bytes, streams: frozenset[int]) -> bytes | None:
 
 
 class BlockReader:
-    """Accepts only the next position of the partition and of each selected stream.
+    """Extracts a subscription's runs from blocks, and checks that there is no gap (architecture, rule 13).
 
-    The sequencer skips ignored streams, so partition positions alone would not reveal a gap. `wants` selects streams by
-    name. If `first` is None, reading starts at the sequencer's current end.
+    It checks the positions of the partition, and also those of each selected stream. The sequencer may skip partition
+    positions that hold only ignored streams, so partition positions alone would not reveal every gap.
+
+    `wants` selects streams by name. If `first` is None, reading starts at the sequencer's current end.
     """
 
     def __init__(self, partition: str, first: Position | None, wants: Callable[[str], bool] | None = None) -> None:
@@ -215,14 +219,14 @@ class BlockReader:
         self._names: dict[int, str] = {}
         self._ends: dict[int, int] = {}
         self.ignored: dict[int, None] = {}
-        """The numbers of the ignored streams bound in this epoch."""
+        """The numbers of the streams that `wants` has declined since the subscription was last confirmed."""
         self._register_stream(BINDING_NUMBER, BINDING_STREAM)
 
     def on_subscribed(self, epoch: Epoch, start: Position, streams: Sequence[tuple[int, str, StreamEnd]]) -> None:
         """Apply the subscription reply: read from `start` in `epoch`, with the streams bound so far.
 
-        Records on this connection belong to this epoch or to the surviving part of earlier ones. Whichever block is
-        read, only the cut that ends this epoch can invalidate it.
+        The reader keeps this epoch even while it reads blocks of earlier epochs. Those blocks have survived into this
+        epoch, so they can be lost only when this epoch ends.
         """
         self.epoch = epoch
         self.end, self.has_position = End(start), True
@@ -237,7 +241,7 @@ class BlockReader:
             self.ignored[number] = None
 
     def skip_range(self, since: Position, end: Position) -> None:
-        """Skip from `since` to `end`. Raises ReadGapError if `since` is beyond the next position."""
+        """Skip the positions from `since` to `end`. Raises ReadGapError if that leaves a gap before `since`."""
         if since > self.end:
             raise self._build_gap_error(since)
         self.end = max(self.end, End(end))
@@ -246,7 +250,7 @@ class BlockReader:
         return ReadGapError(f"{self.partition}: gap: skipped range starts at {since}, expected {self.end}")
 
     def read(self, header: BlockHeader, runs: list[Run], since: Position) -> list[ReadRun]:
-        """Return the selected runs of the next block, skipping from `since` to its first position.
+        """Return the selected runs of the next block. The sequencer has skipped the positions from `since` up to it.
 
         Raises ReadGapError if the block or one of its runs is out of sequence.
         """

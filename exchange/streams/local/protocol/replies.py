@@ -14,7 +14,7 @@ class Body(msgspec.Struct, array_like=True):
 
 
 class Greeting(Body):
-    """GREETING: a TCP client proves the shared secret with `nonce`."""
+    """GREETING: the first frame. A TCP client signs `nonce` to prove that it knows the shared secret."""
 
     version: int
     nonce: bytes
@@ -54,7 +54,10 @@ class Appended(Body):
 
 
 class LevelUpdate(Body):
-    """A subscription's level has reached `end`, and a range of positions held no records for it."""
+    """A subscription's progress: the partition has reached `end` at the subscribed level.
+
+    The positions from `skipped_from` to `skipped_to` had no records for this subscriber.
+    """
 
     subscription: int
     end: End
@@ -116,7 +119,7 @@ class Subscribed(Reply):
 
 
 class Truncated(Reply):
-    """TRUNCATED: the subscriber's epoch ended at `cut`, below its position. It must subscribe again in `epoch`."""
+    """TRUNCATED: the subscriber has read past `cut`, where its epoch ended. It must resubscribe in the new `epoch`."""
 
     epoch: Epoch
     cut: Position

@@ -27,7 +27,7 @@ RECORDS_BODY = struct.Struct("<IB")
 _encode_reply = msgspec.msgpack.Encoder().encode
 
 LOG_BATCH_BYTES = 512 * 1024
-"""Log bytes replicated per frame and event loop iteration. A frame's last block may exceed this."""
+"""The bytes of log sent to or from a committer in one frame. The frame's last block may exceed this."""
 
 
 HISTORY_REMOVED = "history_removed"
@@ -103,9 +103,9 @@ class PassedBlock(msgspec.Struct, frozen=True, gc=False):
 
 
 Frame = bytes | PassedRuns | PassedBlock
-"""A frame to send. A connection on a socket has only encoded ones."""
+"""A frame to send. Only in-memory connections carry the two unencoded types."""
 ReceivedFrame = tuple[int, Any]
-"""The type of a frame, and its encoded body or the passed object."""
+"""A frame's type and body. The body is bytes, or a PassedRuns or PassedBlock on an in-memory connection."""
 
 
 class ProtocolError(ValueError):

@@ -35,7 +35,7 @@ log = logger()
 
 
 def report_copy(event: str, committer: str, copied_bytes: int, total_bytes: int) -> None:
-    """Log how far a copy of the log has come, for which a start waits."""
+    """Log the progress of copying the log to or from a committer, while start-up waits for the copy."""
     percent = 100 * copied_bytes // total_bytes
     log.info(event, committer=committer, percent=percent, copied_bytes=copied_bytes, total_bytes=total_bytes)
 
@@ -45,7 +45,7 @@ class LogSource(Protocol):
 
     @property
     def log_state(self) -> LogState:
-        """The lineage and end offset of the sequencer's log."""
+        """The sequencer starts and the end offset of the sequencer's log."""
 
     def blocks_from(self, offset: int, size: int) -> list[bytes]:
         """Return about `size` bytes of whole blocks, starting at a log offset."""
@@ -57,8 +57,10 @@ class LogSource(Protocol):
 class CommitterLink(asyncio.Protocol):
     """A connection to one committer that reconnects automatically between `start` and `close`.
 
-    `log_state` describes the committer's log when it connected, and is None while disconnected. `end` (a log offset)
-    and `ends` (positions by partition number) are its synced progress. They survive a disconnect, as its data does.
+    `log_state` describes the committer's log when it connected, and is None while disconnected.
+
+    `end` is the log offset up to which the committer has synced, and `ends` is the same as a position for each
+    partition number. Both keep their values after a disconnect, because the data is still on the committer's disk.
     """
 
     def __init__(self, name: str, path: Path, limits: StreamLimits) -> None:
@@ -182,13 +184,16 @@ class CommitterLink(asyncio.Protocol):
             self._follow(sequencer, self.log_state)
 
     def _follow(self, sequencer: LogSource, log_state: LogState) -> None:
-        """Resume at the last common offset, unless the committer may have the only copy of durable records."""
+        """Resume replication at the last offset that both logs share. The committer truncates anything after it.
+
+        Disconnects instead if the truncation could destroy the only copy of durable records.
+        """
         own = sequencer.log_state
         if conflict := explain_conflict(own, log_state):
             self._reject(f"its log {conflict}; keep it, and act now, or the next start refuses ({DISAGREEING_LOGS})")
             return
         self._next = shared_end(own, log_state)
-        self.ends = {}  # its disk may have been replaced, so wait for a new report
+        self.ends = {}  # the committer's disk may have been replaced, so wait for its next SYNCED
         self._followed = True
         self.reason = ""
         log.info(
@@ -206,7 +211,7 @@ class CommitterLink(asyncio.Protocol):
         try:
             blocks = self._sequencer.blocks_from(self._next, LOG_BATCH_BYTES)
         except (LogError, OSError) as error:
-            # Damaged history stops only a committer that still needs it.
+            # The sequencer cannot read this part of its log. Disconnect only this committer, and keep trading.
             self._reject(reason_of(error))
             return
         if blocks:

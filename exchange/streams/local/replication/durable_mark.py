@@ -1,10 +1,11 @@
-"""A file outside the log that says how far the log was durable, so that a start notices a log that has lost its end.
+"""The durable mark: a file outside the log that records how far the log was durable.
 
-A log cannot show that by itself: without its last blocks, it is a valid log of an earlier moment.
+A starting sequencer compares its log with the mark, to detect that the log has lost its end. The log cannot show this
+by itself: without its last blocks, it is still a valid log of an earlier moment.
 
-The mark follows the log, and never leads it. It is therefore rewritten without a sync. A power failure can leave an
-earlier mark or a torn one, which only prove less. Release 1.3 and earlier left an empty file, which is like a torn one:
-it says only that there has been a log.
+The mark may lag behind the log, but is never ahead of it, so it can be updated without an fsync. After a power failure,
+the mark may be old or torn. That weakens the check, but never causes a false alarm. A torn mark shows only that a log
+has existed. So does the empty file that release 1.3 and earlier wrote.
 """
 
 import asyncio
@@ -25,7 +26,10 @@ _FIELDS = struct.Struct("<IQqIQ")
 
 
 class DurableMark(NamedTuple):
-    """The log was durable up to the log offset `end` after a sequencer's start. `start` is None if that is unknown."""
+    """The log offset `end` up to which the log was durable, and the sequencer `start` that wrote the mark.
+
+    `start` is None if the mark is empty or torn.
+    """
 
     start: SequencerStart | None = None
     end: int = 0
@@ -51,16 +55,16 @@ def load_mark(disk: Disk, path: Path) -> DurableMark | None:
 
 
 def save_empty_mark(disk: Disk, path: Path) -> None:
-    """Durably note only that there has been a log. Raises OSError."""
+    """Durably write an empty mark, which shows only that a log has existed. Raises OSError."""
     write_file(disk, path, b"")
     disk.sync_directory(path.parent)
 
 
 class MarkKeeper:
-    """Keeps the mark of a running sequencer. `read_durable` returns the log offset up to which its log is durable."""
+    """Updates the durable mark while a sequencer runs. `read_durable` returns the durable end as a log offset."""
 
     def __init__(self, disk: Disk, path: Path, start: SequencerStart, read_durable: Callable[[], int]) -> None:
-        """Write the first mark durably. The start's own records must be durable. Raises OSError."""
+        """Write the first mark durably. The sequencer's start-up records must be durable already. Raises OSError."""
         self._disk = disk
         self._path = path
         self._start = start
@@ -70,7 +74,7 @@ class MarkKeeper:
         disk.sync_directory(path.parent)
 
     async def run(self) -> None:
-        """Keep the mark close to the log until cancelled."""
+        """Update the mark periodically until cancelled."""
         while True:
             await asyncio.sleep(_INTERVAL_S)
             self.update()
@@ -79,7 +83,7 @@ class MarkKeeper:
         """Move the mark to the durable end."""
         if (durable := self._read_durable()) > self._end:
             self._end = durable
-            with suppress(OSError):  # the earlier mark remains true, and the log reports a broken disk
+            with suppress(OSError):  # the old mark is still valid, and the log's own writes report a broken disk
                 self._disk.overwrite(self._path, 0, self._encode())
 
     def _encode(self) -> bytes:

@@ -28,7 +28,10 @@ from exchange.telemetry.log import logger
 from exchange.telemetry.status import CommitterStatus, FollowerStatus
 
 UNSYNCED_BYTES = 2 * 1024 * 1024
-"""Reading pauses above this amount. The sequencer sees progress only after a sync, so none may take long."""
+"""The unsynced bytes above which the committer stops reading from the sequencer.
+
+This keeps each sync short. The sequencer sees progress only when a sync ends.
+"""
 log = logger()
 
 
@@ -67,8 +70,9 @@ class LogFollower:
     def follow(self, offset: int, target_offset: int) -> None:
         """Resume replication at a log offset, truncating anything after it.
 
-        An empty log may have lost its data. Like one that has lost segments, it is marked incomplete, and not trusted
-        in repair, until it reaches `target_offset`.
+        A log that is empty or has lost segments may lack records that it once acknowledged. It is therefore marked
+        incomplete until it has caught up to `target_offset`. Start-up repair does not count it towards a quorum
+        meanwhile.
         """
         assert self._idle, "the log must be fully synced before replication starts"
         if offset < self.log.end:
@@ -77,7 +81,8 @@ class LogFollower:
             truncate_stale_tail(self._disk, self.log.directory, offset)
             self._open()
         self._target_offset = target_offset
-        self.log.set_venue_id(self._venue_id)  # only now, because the sequencer has checked whose log this is
+        # Store the ID only now: FOLLOW shows that the sequencer has accepted this log as its venue's.
+        self.log.set_venue_id(self._venue_id)
         if self.log.end == 0 or not self.log.log_state.complete:
             self.log.mark_incomplete()
         ends = [(table.number, table.end) for table in self.log.reader.table.partitions.values()]

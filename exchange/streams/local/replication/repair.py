@@ -1,15 +1,18 @@
 """Start-up repair: makes sure that the local log has every durable record of this venue, or refuses to start.
 
-The sequencer's own committer syncs every durable record, so its log has them all, unless it was lost or
-replaced. A start therefore looks for evidence of that, in the log's own files, in the durable mark and in the logs of
-the other committers (decision 13):
+A record is durable only once the sequencer's own disk has synced it. The local log therefore has every durable record,
+unless it was lost or replaced. A starting sequencer looks for signs of such a loss in the log's own files, in the
+durable mark and in the logs of the other committers (decision 13).
 
-- A committer has the same starts, and more blocks. A crash can cause that, so the blocks are copied. But if their
-  headers show that the local disk had synced some of them, it has gone back to a snapshot, and counts as lost.
-- A committer has a start that the local log lacks. Either the disk has gone back further, or a copy of the venue has
-  used that committer. The remedies are opposite, so only the operator can choose.
-- The local log is missing, or has lost its end. A quorum of the others is then needed: any n - k + 1 of n committers
-  together hold every record that k had synced.
+Each log lists the **sequencer starts** that have written to it. There are three cases:
+
+- A committer's log has the same starts, but more blocks. A crash can cause that, so the blocks are copied. However,
+  their headers may show that the local disk had synced some of them. The disk has then been rolled back to a snapshot,
+  and the local log counts as lost.
+- A committer's log has a start that the local log lacks. Either the local disk has been rolled back further, or a copy
+  of the venue has used that committer. The remedies are opposite, so only the operator can choose.
+- The local log is missing, or has lost its end. It is restored from a quorum of the other committers. If k of n
+  committers must sync each record, any n - k + 1 of them together hold every durable record.
 
 The operator may decide to continue although durable records are lost. No sequencer is running then, so the decision is
 stored as a file in the data directory until it can be appended as a record (architecture, epochs).
@@ -61,15 +64,15 @@ log = logger()
 
 @dataclass(frozen=True, slots=True)
 class ExpectedLog:
-    """What a start knows of its log, from outside it."""
+    """What a starting sequencer expects of its log, based on the config and on files outside the log."""
 
     venue_id: str = ""
     mark: DurableMark | None = None
-    """None if there is no sign that the sequencer has run."""
+    """The durable mark, or None if there is no sign that the sequencer has ever run."""
     may_be_new: bool = True
     """Whether a sequencer that has not run may begin an empty log."""
     is_main: bool = True
-    """Whether the log has the command partition. A venue without an ID derives one from that log alone."""
+    """Whether the log has the command partition. Only this log is used to derive an ID for a venue that has none."""
 
     def explain_other_venue(self, name: str, replica: LogState) -> str:
         """Return why a replica of the log cannot be this venue's, with the remedy, or ""."""
@@ -79,16 +82,17 @@ class ExpectedLog:
         return explain_other_venue(name, self.venue_id, replica.venue_id, derived)
 
     def is_met_by(self, replica: LogState) -> bool:
-        """Return whether a replica has all that the log is known to have had."""
+        """Return whether a replica of the log reaches the durable mark, if there is a mark."""
         return self.mark is None or self.mark.is_reached_by(replica)
 
     def explain_loss(self, own: LogState) -> str:
-        """Return what the sequencer's own disk shows to be wrong with its log, or "" if the log is intact."""
+        """Return why the local log may have lost records, judging by local files alone, or "" if it looks intact."""
         if not own.starts:
             return "is missing"
         if not own.complete or not self.is_met_by(own):
             return "has lost its end, or has been replaced"
-        if self.mark is None and not self.may_be_new:  # the first start leaves a mark before it gives up its permit
+        # The first start writes the mark before it deletes its permit to create a log, so one of them must exist.
+        if self.mark is None and not self.may_be_new:
             return f"may be an incomplete copy, because the file {MARK_FILE} is missing"
         return ""
 
@@ -98,7 +102,7 @@ class LogLostError(LogError):
 
 
 class ConflictingLogError(LogError):
-    """A committer has another history than the sequencer. The message says how its log differs."""
+    """A committer's log has diverged from the sequencer's. The message says how."""
 
     def __init__(self, committer: str, reason: str) -> None:
         super().__init__(reason)
@@ -122,8 +126,9 @@ def choose_source(
 ) -> str | None:
     """Return the committer to copy from, "" to keep the local log, or None if too few have replied to decide.
 
-    `others` has None for committers that have not replied. Raises ConflictingLogError, or LogLostError if all have
-    replied without a quorum.
+    `others` has None for committers that have not replied. `accepted` means that the operator has accepted a loss.
+    Raises ConflictingLogError. Raises LogLostError if the local log is lost, all committers have replied, and their
+    logs are not enough to restore it.
     """
     replies = {name: replica for name, replica in others.items() if replica is not None}
     longest = latest({_OWN: own, **replies})
@@ -138,7 +143,7 @@ def choose_source(
     if own.starts and own.starts[-1] not in kept.starts:
         raise ConflictingLogError(longest, "lacks an epoch of the sequencer's log")
     if len(replies) < settle_level - 1:
-        return None  # nothing could become durable without them
+        return None  # too few committers are connected for any record to become durable
     if is_intact or (_has_quorum(replies, len(others), settle_level) and expected.is_met_by(kept)):
         return longest
     if len(replies) < len(others):
@@ -150,7 +155,7 @@ def choose_source(
 
 
 def explain_rollback(own: LogState, replies: Mapping[str, LogState]) -> str:
-    """Return the proof, if there is one, that the local log lacks blocks which its disk had synced."""
+    """Return an explanation if a committer's log proves that the local disk has lost synced blocks, or else ""."""
     for name, replica in replies.items():
         if replica.starts == own.starts and replica.sequencer_synced > own.end:
             return f"has gone back to an earlier state, as the log of {name} shows"
@@ -158,7 +163,10 @@ def explain_rollback(own: LogState, replies: Mapping[str, LogState]) -> str:
 
 
 def _check_same_venue(name: str, replica: LogState, own: LogState, expected: ExpectedLog) -> None:
-    """Raise ConflictingLogError for a committer's log of another venue. Without a local log, only its ID can tell."""
+    """Raise ConflictingLogError if a committer's log belongs to another venue.
+
+    The logs are compared by their first sequencer start. If the local log is empty, the venue ID is checked instead.
+    """
     if own.starts:
         if not is_same_venue(own, replica):
             raise ConflictingLogError(name, "is that of another venue")
@@ -167,11 +175,12 @@ def _check_same_venue(name: str, replica: LogState, own: LogState, expected: Exp
 
 
 def _has_quorum(replies: Mapping[str, LogState], committers: int, settle_level: int) -> bool:
-    """Return whether the replies of some of the extra committers together hold every durable record."""
+    """Return whether the extra committers that have replied are sure to hold every durable record between them."""
     replicas = {name: replica for name, replica in replies.items() if replica.starts and replica.complete}
     if not replicas:
         return False
-    promised = min(settle_level, replicas[latest(replicas)].starts[-1].settle_level)  # the level in force at the time
+    # The records were written under the `settle_level` of the last start, which may be lower than the configured one.
+    promised = min(settle_level, replicas[latest(replicas)].starts[-1].settle_level)
     return len(replicas) > committers + 1 - promised
 
 
@@ -187,7 +196,8 @@ async def repair(
 ) -> Log:
     """Open the local log, restoring durable records if needed. Raises a one-line LogError if that is impossible.
 
-    A refusal only cuts off an incomplete block, as every start does. The operator can still put back what is missing.
+    A refused start discards nothing but a torn last block, which every start truncates. The operator can therefore
+    still put the missing files back.
     """
     repaired = open_own_log(data_dir, limits, disk)
     try:
@@ -197,7 +207,8 @@ async def repair(
         check_sealed_segments(repaired.reader)
         source = await _wait_for_source(own, committers, settle_level, accepted, limits, expected)
         repaired.set_venue_id(expected.venue_id)
-        # An intact log is not marked while it is extended, or an interruption would turn a crash into a loss.
+        # Do not mark an intact log as incomplete while it copies a committer's extra blocks. If the copy were
+        # interrupted, the next start would mistake an ordinary crash for a loss of data.
         is_replaced = source is not None and expected.explain_loss(own)
         if is_replaced or not own.complete:
             repaired.mark_incomplete()
@@ -233,7 +244,8 @@ async def _wait_for_source(
     def choose() -> str | None:
         return choose_source(own, dict.fromkeys(by_name) | collect_replies(), settle_level, accepted, expected)
 
-    # Any committer may have the evidence that the local log has gone back, even one that durability does not need.
+    # First wait briefly for all committers, even those that `settle_level` does not require. Any of them may hold the
+    # proof that the local log has been rolled back.
     first_wait_s = min(limits.optional_committer_wait_s, limits.committer_wait_s)
     await _wait_until(lambda: len(collect_replies()) == len(by_name), committers, first_wait_s)
     await _wait_until(lambda: choose() is not None, committers, limits.committer_wait_s - first_wait_s)
@@ -298,23 +310,28 @@ class AcceptedLoss:
 
     @property
     def min_epoch(self) -> int:
-        """An epoch number above all lost ones: Unix time, since the sequencer restarts less than once a second."""
+        """An epoch number that is higher than that of any lost epoch.
+
+        It is the Unix time in seconds. Each start adds one to the epoch, and starts are less frequent than seconds.
+        """
         return self.at // SECOND_NS
 
 
 class Survivor(Protocol):
-    """The end of a partition that has survived a loss, and the time of its last record."""
+    """A partition that has survived a loss: its end, and the sequencing time of its last record."""
 
     end: End
     sequencing_time: LogTimeNs
 
 
 def first_unused_id(now: UtcNs, survivors: Iterable[Survivor] = ()) -> int:
-    """Return a position or transaction id above all that a lost log has used by `now`.
+    """Return a position or transaction id that is higher than any that a lost log can have used by `now`.
 
-    It is the time in microseconds, since no partition sustains a million records a second. JavaScript represents it
-    exactly until the year 2255 (decision 85). A surviving partition is ahead of that time if an earlier loss was
-    accepted with a wrong clock. The microseconds are then counted from its end.
+    It is the Unix time in microseconds, since no partition sustains a million records a second. JavaScript represents
+    this number exactly until the year 2255 (decision 85).
+
+    If an earlier loss was accepted while the clock was ahead, a surviving partition may already end above that number.
+    The result is then that partition's end plus the microseconds since its last record.
     """
     ahead = [table for table in survivors if table.end * MICROSECOND_NS > now + TOLERANCE_NS]
     return max(
@@ -323,19 +340,19 @@ def first_unused_id(now: UtcNs, survivors: Iterable[Survivor] = ()) -> int:
 
 
 def save_accepted_loss(data_dir: Path, loss: AcceptedLoss) -> None:
-    """Save the decision for the next sequencer start."""
+    """Save the operator's acceptance of a loss for the next sequencer start."""
     DISK.make_directory(data_dir)
     write_file(DISK, data_dir / _ACCEPTED_LOSS, json.dumps(asdict(loss)).encode())
     DISK.sync_directory(data_dir)
 
 
 def has_accepted_loss(data_dir: Path) -> bool:
-    """Return whether a decision waits for the next sequencer start, as it does after a restore. Raises OSError."""
+    """Return whether an accepted loss is waiting for the next sequencer start, as after a restore. Raises OSError."""
     return (data_dir / _ACCEPTED_LOSS).exists()
 
 
 def load_accepted_loss(data_dir: Path, disk: Disk = DISK) -> AcceptedLoss | None:
-    """Return the pending decision, or None."""
+    """Return the accepted loss that is waiting for the next sequencer start, or None."""
     return (
         AcceptedLoss(**json.loads(disk.read(data_dir / _ACCEPTED_LOSS)))
         if disk.files(data_dir, _ACCEPTED_LOSS)
@@ -344,6 +361,6 @@ def load_accepted_loss(data_dir: Path, disk: Disk = DISK) -> AcceptedLoss | None
 
 
 def delete_accepted_loss(data_dir: Path, disk: Disk = DISK) -> None:
-    """Delete a decision once its record is durable, so that it cannot apply to a later loss."""
+    """Delete the file of an accepted loss once its record is durable, so that it cannot apply to a later loss."""
     disk.remove(data_dir / _ACCEPTED_LOSS)
     disk.sync_directory(data_dir)

@@ -16,7 +16,7 @@ from exchange.streams.retention import matches_any
 
 
 class _Entries(msgspec.Struct, array_like=True):
-    """The index entries of one stream, in order: the first stream position of each, and its range of log offsets."""
+    """One stream's index entries, as parallel lists of their first stream positions, start offsets and end offsets."""
 
     positions: list[int] = []
     offsets: list[int] = []
@@ -27,19 +27,20 @@ _NO_ENTRIES = _Entries()
 
 
 class Catalog(msgspec.Struct, forbid_unknown_fields=True):
-    """The index entries that the first `segments` segments have for the streams whose names match `patterns`."""
+    """A copy of the index entries of the streams that match `patterns`, from the log's first `segments` segments."""
 
     patterns: tuple[str, ...] = ()
     segments: int = 0
     entries: dict[StreamKey, _Entries] = {}
 
     def lists(self, partition_name: str, stream_name: str) -> bool:
-        """Return whether the catalog knows where a stream has records, which may be nowhere."""
-        # A session may have any name, such as `operator`, and retention removes its journal.
+        """Return whether the catalog covers a stream. A covered stream may have no entries."""
+        # Exclude the session partition. A journal is named after its session, so it could match a pattern such as
+        # `operator` by accident. Retention removes journals, which would make their entries stale.
         return partition_name != SESSION and matches_any(stream_name, self.patterns)
 
     def add(self, index: SegmentIndex, streams: Iterable[StreamKey]) -> None:
-        """Copy the entries of `streams` from the index of a segment that follows all those added before."""
+        """Copy the entries of `streams` from a segment's index. Segments must be added in order."""
         for stream in streams:
             for position, offset, end in index.stream_entries(stream):
                 entries = self.entries.setdefault(stream, _Entries())

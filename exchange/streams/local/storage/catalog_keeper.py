@@ -1,4 +1,4 @@
-"""Extends the sequencer's catalog as segments are sealed, and keeps it in a hint for the next start."""
+"""Extends the sequencer's catalog as segments are sealed, and saves it in a hint file for the next start."""
 
 import asyncio
 from pathlib import Path
@@ -21,7 +21,10 @@ log = logger()
 
 
 class _Prefix(msgspec.Struct):
-    """Identifies the blocks below the log offset `end`. A log that was cut there and continued has another start."""
+    """Identifies the part of a log below the offset `end`, by the sequencer starts in it.
+
+    If the log is truncated below `end` and then grows again, it has a new start there, so the prefix differs.
+    """
 
     end: int
     starts: list[SequencerStart]
@@ -38,7 +41,7 @@ def _identify(reader: LogReader, segments: int) -> _Prefix:
 
 
 def load_catalog(reader: LogReader, path: Path) -> Catalog | None:
-    """Return the catalog at `path`, unless it is missing, damaged or that of another log."""
+    """Return the catalog at `path`, or None if it is missing, is damaged or describes another log."""
     saved = load_hint(reader.disk, path, _SavedCatalog)
     if saved is None or not 0 < saved.catalog.segments <= reader.last_written:
         return None
@@ -46,9 +49,9 @@ def load_catalog(reader: LogReader, path: Path) -> Catalog | None:
 
 
 def is_catalog_misleading(reader: LogReader, path: Path) -> bool:
-    """Return whether a sequencer could use the catalog at `path`, although it contradicts the segments' indexes.
+    """Return whether the catalog at `path` looks valid to a sequencer, but contradicts the segments' indexes.
 
-    This replaces the catalog of `reader`. Raises LogError or OSError.
+    As a side effect, this replaces the catalog of `reader`. Raises LogError or OSError.
     """
     if (saved := load_catalog(reader, path)) is None:
         return False
@@ -59,7 +62,7 @@ def is_catalog_misleading(reader: LogReader, path: Path) -> bool:
 
 
 class CatalogKeeper:
-    """Gives a log's reader the catalog of the streams that match `patterns`.
+    """Maintains the catalog of a log's reader, for the streams that match `patterns`.
 
     A saved catalog is used only if it describes this log. Otherwise `update` builds it again from the indexes.
     """
@@ -81,7 +84,7 @@ class CatalogKeeper:
     async def update(self) -> None:
         """Add the sealed segments that the catalog lacks, and save it.
 
-        A failure only degrades health, because a read uses the segments' own indexes wherever the catalog ends.
+        A failure only degrades health. Reads still work, because they use the segments' own indexes beyond the catalog.
         """
         catalog = self._reader.catalog
         if self._saved_segments == self._reader.last_written:

@@ -1,8 +1,10 @@
 """The committer: writes blocks to the log and syncs them in groups.
 
 Blocks accumulate while the worker thread syncs, and the next sync covers them all (group commit). A small group on a
-fast disk is committed on the event loop, because the thread handoff would take longer than the sync. The committer only
-executes jobs: files, bytes and indexes are chosen in order on the event loop.
+fast disk is committed on the event loop, because the thread handoff would take longer than the sync.
+
+The committer makes no decisions. `Log` decides on the event loop what to write and when to seal a segment, and passes
+that to the committer as a sequence of jobs.
 """
 
 import errno
@@ -24,7 +26,7 @@ class Written(msgspec.Struct, frozen=True, gc=False):
 
 
 class Seal(msgspec.Struct, frozen=True, gc=False):
-    """A request to sync and close the active segment, start the next segment, and write the former's index."""
+    """A request to sync and close the active segment, create the next one, and write the closed segment's index."""
 
     index_path: Path
     index_bytes: bytes
@@ -44,13 +46,19 @@ Job = bytes | Written | Seal
 Report = Callable[[Committed | OSError], object]
 _WRITEV_MAX = 512
 _PREALLOCATED_BYTES = 64 * 1024
-"""Zeros written ahead of small writes, so that most syncs need not update the file's metadata."""
+"""How many zero bytes are preallocated after a small write. Most syncs then need not update the file's metadata."""
 _PATH_CHECK_NS = SECOND_NS
-"""How often a commit checks that the active segment still has its path. A check in each one would delay every order."""
+"""The interval between checks that the active segment has not been deleted or moved.
+
+Checking in every commit would delay every order.
+"""
 
 
 class Committer:
-    """Owns the active segment's descriptor; `report` is called by the worker, and not again after an error."""
+    """Writes and syncs the active segment.
+
+    The worker thread calls `report` with the result of each group commit. After an error, nothing more is reported.
+    """
 
     def __init__(self, path: Path, report: Report, disk: Disk) -> None:
         self._disk = disk
@@ -133,7 +141,10 @@ class Committer:
         return Committed(size, self._disk.now_ns() - started)
 
     def _check_path(self) -> None:
-        """Raise OSError if the next start would not find the active segment. Its writes and syncs still succeed."""
+        """Raise OSError if the active segment has been deleted, moved or replaced.
+
+        Writes and syncs through the open descriptor would still succeed, but the next start would not find the data.
+        """
         if not self._disk.is_open_at(self._descriptor, self._path):
             raise OSError(errno.ENOENT, "The open segment was deleted, moved or replaced", str(self._path))
 
@@ -148,13 +159,14 @@ class Committer:
         self._preallocated = 0
 
     def _seal(self, job: Seal) -> None:
-        self._check_path()  # later checks are about the next segment
+        self._check_path()  # the last chance to check this segment
         self._trim()
         self._disk.sync(self._descriptor)
         # Written atomically, because a torn segment header would prevent the next start.
         write_file(self._disk, job.next_path, job.next_header)
         self._disk.sync_directory(job.next_path.parent)
-        # Only now, so that an index without a following segment proves that the segment has been lost.
+        # Write the index only after the next segment exists. If a start finds an index without a next segment, it then
+        # knows that a segment has been lost.
         write_file(self._disk, job.index_path, job.index_bytes)
         self._disk.sync_directory(job.next_path.parent)
         following = self._disk.append(job.next_path)

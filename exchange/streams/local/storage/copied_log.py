@@ -1,10 +1,12 @@
 """Writes the log of one sequencer from the records of another log, for a move (decision 275).
 
-A sequencer binds each stream with a record, but a copy has no position to spare. It therefore binds them with blocks
-that have no records, and marks all of its blocks with the MOVED_EPOCH.
+A sequencer binds a stream's name to a number by appending a record. A copy cannot do that, because an extra record
+would shift all later positions. It binds streams with blocks that have no records instead. All copied blocks are marked
+with MOVED_EPOCH.
 
-If retention has removed the beginning of the source, the first segment is written as if retention had removed it here:
-as an archive that lacks a range of bytes, with an index that sends every reader of a removed record to that range.
+Retention may have removed the beginning of the source. The copy's first segment then imitates a segment that retention
+has processed. It is an archive that lacks a range of bytes, the **gap**. Its index maps every removed record to the
+gap, so a reader of such a record gets HistoryRemovedError, as it would in the source.
 """
 
 import asyncio
@@ -41,7 +43,10 @@ _Binding = tuple[int, str, int]
 """A stream's number, name and fencing token."""
 _MIRROR_BYTES = 8 * 1024 * 1024
 _GAP_STREAM = f"{BINDING_STREAM}/removed"
-"""An empty stream that is indexed in the gap, so that a reader of all streams stops even if each other one is whole."""
+"""The name of a dummy stream whose only index entry points to the gap.
+
+It makes a reader of all streams hit the gap, even if every real stream was spared in full.
+"""
 
 
 def create_copied_log(
@@ -55,7 +60,8 @@ def create_copied_log(
     """Begin a log in a sequencer's empty directory, for records from `first_time` on. Raises LogError or OSError."""
     log = _open_log(directory, limits)
     try:
-        # Like the epoch after a loss, this one is above all of the venue's earlier ones. It also tells the logs apart.
+        # Use the Unix time as the epoch number, as after an accepted loss. It is higher than all of the venue's earlier
+        # epochs, and it distinguishes this log from the source.
         log.begin_epochs(partitions, first_time, min_epoch=now // SECOND_NS)
     finally:
         log.close()
@@ -81,9 +87,9 @@ def _seal_bindings(table: LoggedPartition, position: Position, streams: list[_Bi
 
 
 class CopiedLog:
-    """Appends to a log that `create_copied_log` has begun, and keeps the logs of its committers equal to it.
+    """Appends to a log that `create_copied_log` has begun, and mirrors it to the logs of its committers.
 
-    `permanent` has the patterns of the streams in its catalog. Every method raises LogError or OSError.
+    `permanent` has the patterns of the streams to put in the catalog. Every method raises LogError or OSError.
     """
 
     def __init__(
@@ -108,7 +114,7 @@ class CopiedLog:
         self._log.append(*_seal_run(table.number, numbers[run.stream], run, self._log.synced))
 
     def bind(self, partition: str, stream: str, fencing_token: int) -> None:
-        """Queue a block that gives a stream this fencing token, and a number unless it has one."""
+        """Queue a block that sets a stream's fencing token. A new stream also gets its number."""
         table, numbers = self.partitions[partition], self._numbers[partition]
         number = numbers.setdefault(stream, len(numbers))
         self._append_empty(table, Position(table.end), [(number, stream, fencing_token)])
@@ -118,12 +124,18 @@ class CopiedLog:
         self._log.append(block, parse_header(block), [])
 
     def end_copy(self, at: LogTimeNs) -> None:
-        """Begin an ordinary epoch. Release 1.5 would cut off moved blocks at the end of a log, like a torn tail."""
+        """Begin an ordinary epoch, so that the log does not end with moved blocks.
+
+        Release 1.5 does not know their format, and would truncate them as a torn tail.
+        """
         self._log.commit_now()
         self._log.begin_epochs(list(self.partitions), at)
 
     def commit(self) -> None:
-        """Make the queued blocks durable. Also do what the first start would otherwise do for the whole history."""
+        """Make the queued blocks durable, mirror them to the committers' logs, and update the catalog.
+
+        The venue's first start would otherwise have to do the last two steps for the whole history.
+        """
         self._log.commit_now()
         for mirror in self._mirrors:
             while mirror.end < self._log.end:
@@ -145,9 +157,10 @@ class CopiedLog:
 
 
 class _RemovedSegment:
-    """Seals the first segment of a new log as one from which retention has removed records.
+    """Turns the first segment of a new log into an archive, as if retention had removed records from it.
 
-    The blocks that begin the epoch are followed by a gap, which the archive omits, and then by the spared blocks.
+    The segment has three parts: the blocks that begin the epoch, the gap, and the blocks that retention has spared. The
+    archive omits the gap.
     """
 
     def __init__(self, log: LoadedLog) -> None:
@@ -181,7 +194,7 @@ class _RemovedSegment:
             number = numbers.setdefault(name, len(numbers))
             table.streams[number] = LoggedStream(name, number, StreamEnd(end))
         self._index_gap(table, spared)
-        # Only a reader without the index needs this block.
+        # Write a block with the streams' names. Readers normally get them from the index, but the index may be lost.
         names = _seal_bindings(table, Position(0), [(number, name, 0) for name, number in numbers.items()], 0)
         write_all(self._log.disk, descriptor, [names])
         self._end += len(names)
@@ -193,11 +206,12 @@ class _RemovedSegment:
         self._log.active_index.collapse_partition(table.number)
 
     def _index_gap(self, table: LoggedPartition, spared: Sequence[ReadRun]) -> None:
-        """Index the gap like a block that has the first record of every stream whose beginning is removed."""
-        # Every subscriber reads the bindings, so theirs must not count as removed. No reader needs them.
+        """Index the gap as if it were a block with record 0 of each stream whose first records were removed."""
+        # The binding stream must not point to the gap, because every subscriber reads it and would fail. Its removed
+        # records are not needed, since the index has the streams' names.
         whole = {BINDING_STREAM, *(run.stream for run in spared if run.first == 0)}
-        cut = (it for it in table.streams.values() if it.name == _GAP_STREAM or (it.end and it.name not in whole))
+        removed = (it for it in table.streams.values() if it.name == _GAP_STREAM or (it.end and it.name not in whole))
         body_size = self._gap_end - self._gap_start - HEADER_SIZE
         header = BlockHeader(table.number, MOVED_EPOCH, Position(0), LogTimeNs(0), Count(0), body_size, 0)
-        runs = [Run(stream.number, StreamPosition(0), LogTimeNs(0), []) for stream in cut]
+        runs = [Run(stream.number, StreamPosition(0), LogTimeNs(0), []) for stream in removed]
         self._log.active_index.add(self._gap_start, header, runs)

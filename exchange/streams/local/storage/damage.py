@@ -1,8 +1,11 @@
 """Damaged ranges of log segments: finding them, reading past them and accepting their loss.
 
-A reader that needs a damaged block stops, because the file can often be restored, and skipping a report cannot be
-undone. Once the operator accepts the loss, the range reads like history that retention has removed. A marker file
-beside the segment says so, because a sequencer should not depend on a damaged log to learn that.
+A reader that needs a damaged block stops rather than skipping it. The file can often be restored, whereas skipping a
+report cannot be undone.
+
+Once the operator accepts the loss, readers treat the range like history that retention has removed. The acceptance is
+stored as a marker file beside the segment. It is not a record, because the sequencer would have to read that from the
+damaged log.
 """
 
 import contextlib
@@ -36,7 +39,7 @@ LoggedBlock = tuple[int, BlockHeader, bytes]
 
 @dataclass(frozen=True, slots=True)
 class Damage:
-    """The log offsets [offset, end) of a segment are unreadable. The range is empty for the file's header."""
+    """An unreadable range [offset, end) of log offsets in a segment. It is empty if the file's header is damaged."""
 
     segment: Segment
     offset: int
@@ -102,7 +105,8 @@ def verify_segment(disk: Disk, segment: Segment, offset: int, stop: int) -> Iter
                     _, _, block = found
                     offset += len(block)
         except HistoryRemovedError:
-            # Kept ranges begin with a block. A search for an intact one would pass over their damage.
+            # Jump to the next range that retention has kept, which always begins with a block. Searching for the next
+            # intact block instead would miss damage at the start of that range.
             in_file = SEGMENT_HEADER_SIZE - segment.base
             offset = Archive(disk, segment.archive_path).advance(in_file + offset, 1) - in_file
 

@@ -40,7 +40,7 @@ class Worker:
 class Disk:
     """The real file system. Any method may raise OSError. Descriptors must come from `append`, `create` or `lock`."""
 
-    # Every order needs these three, so they are bound without a wrapper.
+    # These three are on the path of every order, so they are bound directly, without a wrapper method.
     now_ns = staticmethod(time.perf_counter_ns)
     """Return a monotonic time for measuring I/O."""
     write = staticmethod(os.writev)

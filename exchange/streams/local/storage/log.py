@@ -37,10 +37,10 @@ log = logger()
 
 
 class Log:
-    """Appends blocks and reports when they are durable. Runs on the event loop and delegates I/O to a committer.
+    """Appends blocks and reports when they are synced. Runs on the event loop and delegates I/O to a committer.
 
-    `committed` is called on the loop once per group, during `commit` or later, with the synced size or the error that
-    stopped the log. Nothing is written after an error.
+    `committed` is called on the event loop once per group commit, either during `commit` or later. It receives the
+    result, or the error that stopped the log. Nothing is written after an error.
     """
 
     def __init__(
@@ -102,7 +102,11 @@ class Log:
         )
 
     def mark_incomplete(self) -> None:
-        """Durably note that the log may lack records that it once had, and let it grow again. Raises OSError."""
+        """Durably mark the log as possibly missing records that it once had. Raises OSError.
+
+        The marker replaces any orphaned indexes as the evidence of the loss. They are deleted so the log can grow
+        again.
+        """
         write_file(self._disk, self.directory / RESTORING_MARKER, b"")
         self._disk.sync_directory(self.directory)
         for path in list_orphaned_indexes(self._disk, self.directory, self.reader.segments):
@@ -134,9 +138,10 @@ class Log:
     ) -> None:
         """Durably start the next epoch, numbered `min_epoch` or higher, in every partition.
 
-        Each epoch records its `settle_level`, from which repair later determines what a replica may lack. An epoch
-        number is never reused, because it is durable before the epoch's first record (architecture, epochs). Partitions
-        with consumers skip to `min_position` if they end below it.
+        The epoch's number is synced before its first record, so a number is never reused (architecture, epochs).
+        `settle_level` is stored with it, from which start-up repair later works out how many committers form a quorum.
+
+        After a loss, the partitions that consumers may read skip ahead to `min_position`, if they end below it.
         """
         table = self.reader.table
         epoch = Epoch(
@@ -152,7 +157,8 @@ class Log:
         known = table.named(name)
         number, end = (len(table.partitions) + 1, End(0)) if known is None else (known.number, known.end)
         if has_consumers(name):
-            # A partition that is new in this log may have existed in a lost one.
+            # A partition that is new in this log may have existed in a lost log. So that none of its positions is used
+            # twice, it skips as far as any other partition has.
             skipped_to = (position for each in table.partitions.values() for _, position in each.lost_ranges)
             end = End(max([end, min_position, *skipped_to] if known is None else [end, min_position]))
         block = seal_block(
@@ -222,7 +228,8 @@ class Log:
         """Pass the pending jobs to the committer thread."""
         if self._submitted_end < self.end:
             if self._unwritten:
-                self._worker_write_end = self.end  # `write` must not overtake it
+                # until the worker has synced this far, `write` must not append inline
+                self._worker_write_end = self.end
             self._committer.submit(self._take_jobs())
 
     @property
@@ -264,12 +271,15 @@ def load_venue_id(disk: Disk, directory: Path) -> str:
 
 
 def is_complete(disk: Disk, directory: Path, segments: Sequence[Segment]) -> bool:
-    """Return False if a log's own files show that it lacks its end. Raises OSError."""
+    """Return False if a log's own files show that its last records may be missing. Raises OSError."""
     return not disk.files(directory, RESTORING_MARKER) and not list_orphaned_indexes(disk, directory, segments)
 
 
 def list_orphaned_indexes(disk: Disk, directory: Path, segments: Sequence[Segment]) -> list[Path]:
-    """Return the indexes of the last segment and of later ones. Each proves that a following segment has existed."""
+    """Return the index files whose next segment is missing.
+
+    An index is written only after the next segment is created, so each of these proves that a segment has been lost.
+    """
     first = segment_path(directory, max(1, len(segments))).with_suffix(".index")
     return [path for path in disk.files(directory, "segment-*.index") if path.name >= first.name]
 
@@ -293,9 +303,11 @@ def create_segment(disk: Disk, directory: Path, number: int, base: int) -> Segme
 def truncate_torn_tail(loaded: LoadedLog) -> TornTail | None:
     """Move a torn tail to a separate file, truncate after the last complete block, and sync the segment.
 
-    Recovered data must be durable before it is advertised (architecture, epochs). A sync alone is not enough: after a
-    failed sync, the kernel may treat unwritten pages as clean and serve them until reboot. Everything not known to be
-    synced is therefore rewritten. Raises LogError if the segment changes meanwhile, and OSError.
+    Recovered data must be durable before any peer sees it (architecture, epochs). A sync alone is not enough. After a
+    failed sync, the kernel may mark unwritten pages as clean, and keep serving them from its cache until a reboot. So
+    everything that is not known to be synced is first written again.
+
+    Raises LogError if the segment changes meanwhile, and OSError.
     """
     if not loaded.segments:
         return None
@@ -304,7 +316,7 @@ def truncate_torn_tail(loaded: LoadedLog) -> TornTail | None:
         _truncate_segment(disk, segment, loaded.torn.offset, "torn")
     elif is_preallocated(disk, segment, loaded.end):
         disk.truncate(segment.path, SEGMENT_HEADER_SIZE + loaded.end - segment.base)
-    else:  # loading stops early if a block is invalid at first and then intact, which it attributes to a running writer
+    else:  # `load_log` stopped early, at a block that read as invalid and then as intact
         raise LogError(f"{segment.path}: log offset {loaded.end} changed while it was being read")
     unsynced_from = SEGMENT_HEADER_SIZE + loaded.synced - segment.base if loaded.synced > segment.base else 0
     disk.overwrite(segment.path, unsynced_from, disk.read(segment.path, unsynced_from))

@@ -45,15 +45,18 @@ from exchange.streams.local.storage.segment import (
 )
 
 TURN_COST = 512 * 1024
-"""The `read_cost` after which the sequencer interrupts one reader, and serves the others."""
+"""How much `read_cost` one reader may use at a time. The sequencer then pauses it, and serves its other peers."""
 _OPEN_COST = 16 * 1024
-"""What opening a file adds to `read_cost`, so that many small, scattered blocks also end a turn."""
+"""The `read_cost` of opening a file. Without it, reading many small, scattered blocks would count as almost free."""
 _INDEXES_CACHED = 8
 _ENDS_CACHED = 64
-"""Enough for the steps of several binary searches."""
+"""The number of segments whose ends are cached. It covers the steps of several binary searches."""
 
 Step = tuple[BlockHeader, bytes] | None
-"""A block, or None after a search or a read that may have found none. The caller can pause at either."""
+"""One step of a long read: a block, or None if work was done without producing one.
+
+Yielding None lets the caller pause and serve other peers, even while no block is found.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,7 +91,7 @@ def log_directory(data_dir: Path) -> Path:
 def load_log(directory: Path, disk: Disk = DISK, rebuild_indexes: bool = False) -> LoadedLog:
     """Load a log's table without scanning indexed segments. Raises LogError for damage other than a torn tail.
 
-    The log's owner may pass `rebuild_indexes` to rewrite the missing indexes of the last segments.
+    The process that writes the log may pass `rebuild_indexes` to rewrite the missing indexes of the last segments.
     """
     segments = list_segments(disk, directory)
     loaded = LoadedLog(disk=disk, table=LogTable(), segments=segments, active_index=SegmentIndex(), end=0, torn=None)
@@ -152,7 +155,8 @@ def _scan(segment: Segment, loaded: LoadedLog, start: int) -> None:
         if is_preallocated(loaded.disk, segment, loaded.end):
             return
         is_torn = damage_is_torn_tail(loaded.disk, segment, loaded.end)
-        # Checked last: a running writer may have replaced the zeros since they were read, and synced further blocks.
+        # Read the block once more, after the checks above. If a sequencer is running, it may have written the block
+        # since the first read and synced later blocks. That looks like damage, but is not.
         if is_block_start(loaded.disk, segment, loaded.end):
             return
         if not is_torn:
@@ -165,7 +169,8 @@ def _scan(segment: Segment, loaded: LoadedLog, start: int) -> None:
 class LogReader:
     """Reads forward from any position of a partition or stream. Caches a few indexes of sealed segments.
 
-    The log's owner passes `stores_indexes`, so that a segment whose index is missing or damaged is scanned only once.
+    A missing or damaged index is rebuilt by scanning its segment. With `stores_indexes`, the rebuilt index is saved, so
+    that the scan is not repeated. Only the process that writes the log sets this.
     """
 
     def __init__(self, loaded: LoadedLog, stores_indexes: bool = False) -> None:
@@ -181,9 +186,9 @@ class LogReader:
         """Empty, unless a CatalogKeeper or a LocalHistory provides one."""
         self.indexes_loaded = 0
         self.read_cost = 0
-        """The work of all reads so far: the bytes of blocks and indexes, and a fixed amount for each file opened."""
+        """The total cost of all reads so far: the bytes of blocks and indexes, plus _OPEN_COST for each file opened."""
         self.damage: dict[Segment, Damage] = {}
-        """The first unaccepted damage found in each segment. The scrubber clears it."""
+        """The first damage found in each segment. The scrubber removes an entry once it is repaired or accepted."""
 
     def report_damage(self, damage: Damage) -> None:
         """Record damage for the health check, unless the operator has accepted it."""
@@ -198,19 +203,22 @@ class LogReader:
     def blocks(self, partition: int, first: Position) -> Iterator[Step]:
         """Yield a partition's blocks, from the one that contains `first` to the end of the log.
 
-        Damage to other partitions is skipped: positions are dense, so the next block proves that this partition lost
-        nothing. Raises LogError if it did lose records, or if no block follows the damage. Raises HistoryRemovedError
-        if retention has removed records of this partition.
+        A damaged range is skipped if the partition's next block continues at the expected position, because the damage
+        then hit only other partitions. Otherwise this raises LogError, as it does if no block follows the damage.
+
+        Raises HistoryRemovedError if retention has removed records of this partition.
         """
         return self._blocks_from(self.position_offset(partition, first), partition, first, None)
 
     def skim_blocks(
         self, partition: int, first: Position, needed: Iterable[int] | None = None
     ) -> Iterator[tuple[BlockHeader, bytes]]:
-        """Like `blocks`, but faster: other partitions' blocks are not verified unless this one may have lost records.
+        """Like `blocks`, but faster, because it skips the blocks of other partitions without verifying their checksums.
 
-        At a gap, an unreadable block or the end of the log, `blocks` continues from the last block yielded. If the
-        numbers of the `needed` streams are given, blocks without them may be omitted, and may have been removed.
+        At a gap, an unreadable block or the end of the log, it falls back to the full verification of `blocks`.
+
+        `needed` may give the numbers of the streams that the caller wants. Blocks without those streams may then be
+        omitted, and it is no error if retention has removed them.
         """
         resume = self.position_offset(partition, first)
         found = chain.from_iterable(
@@ -244,7 +252,7 @@ class LogReader:
                 elif self.read_cost >= paused_at + _OPEN_COST:
                     yield None
                     paused_at = self.read_cost
-        except HistoryRemovedError:  # the indexes know whether the removed blocks were needed
+        except HistoryRemovedError:  # continue by the indexes, which raise only if a needed stream was removed
             streams = frozenset(self.table.partitions[partition].streams if needed is None else needed)
             yield from self.blocks_of_streams(partition, streams, position)
             return
@@ -255,7 +263,7 @@ class LogReader:
         """Yield the blocks with records of a stream, starting with the one that contains stream position `first`.
 
         The indexes locate the blocks, so skipping any amount of other data costs one lookup. Damage to other streams is
-        skipped. Damage to this one raises LogError, or RecordsLostError once it is accepted.
+        skipped. Damage to this stream raises LogError, or RecordsLostError if the operator has accepted the loss.
         """
         segment_idx, next_ = 0, int(first)
         while self.segments:
@@ -309,7 +317,8 @@ class LogReader:
                     is_verified = True
                 for header, block in blocks:
                     if header.partition == partition and header.end > first and contains_streams(block, streams):
-                        first = Position(header.end)  # a removed stream's single entry overlaps the later ranges
+                        # Ranges can overlap, because a removed stream has one wide entry. Yield no block twice.
+                        first = Position(header.end)
                         yield header, block
                 yield None
             if segment_idx >= last:
@@ -363,7 +372,7 @@ class LogReader:
         table = self.partitions[partition]
         names = {stream.number: stream.name for stream in table.streams.values()}
         stop = table.end if end is None else min(end, table.end)
-        if first >= stop:  # the search would end in the last segment, from which records may have been removed
+        if first >= stop:  # needed, or the search would read the last segment, which may have removed records
             return
         for header, block in self.skim_blocks(table.number, first):
             for record in records_of(header, block, names):
@@ -378,16 +387,17 @@ class LogReader:
         return max(0, bisect_left(self.segments, self.end, key=lambda segment: segment.base) - 1)
 
     def _find_segment(self, is_reached: Callable[[SegmentEnds], bool], start: int = 0) -> int:
-        """Return the list index of the first segment from `start` whose ends meet a condition, or of the last written.
+        """Return the list index of the first segment from `start` whose ends satisfy `is_reached`, or `last_written`.
 
-        The ends of all later segments must meet it too.
+        This is a binary search, so `is_reached` must also hold for all later segments.
         """
         last = self.last_written
         if start >= last or not is_reached(self.ends_after(last - 1)):
             return last
         if is_reached(self.ends_after(start)):
             return start
-        # Every search halves the same range, so that its first steps are cached.
+        # Bisect the whole range, whatever `start` is. All searches then probe the same segments first, and hit the
+        # cache.
         return bisect_left(range(last), True, key=lambda each: each > start and is_reached(self.ends_after(each)))
 
     def _find_offset(self, offset: int) -> int:
@@ -395,7 +405,7 @@ class LogReader:
         return max(0, bisect_right(self.segments, offset, key=lambda segment: segment.base) - 1)
 
     def _find_stream_position(self, stream: StreamKey, position: int, start: int = 0) -> int:
-        """Like `_find_segment`, for the segment in which a stream passes a position."""
+        """Return the list index of the first segment from `start` in which a stream's end exceeds `position`."""
         if self._is_in_catalog(stream, start):
             if position < self.ends_after(self.catalog.segments - 1).stream_end(*stream):
                 return max(start, self._find_offset(self.catalog.find_position(stream, position)))
@@ -403,7 +413,7 @@ class LogReader:
         return self._find_segment(lambda ends: ends.stream_end(*stream) > position, start)
 
     def _find_records(self, streams: Sequence[StreamKey], start: int) -> int:
-        """Like `_find_segment`, for a segment with records of any of `streams`."""
+        """Like `_find_segment`, but find the first segment from `start` that has records of any of `streams`."""
         if all(self._is_in_catalog(stream, start) for stream in streams):
             if (offset := self.catalog.find_next(streams, self.segments[start].base)) is not None:
                 return self._find_offset(offset)
@@ -425,13 +435,13 @@ class LogReader:
             return False
         partition, number = stream
         table = self.table.partitions[partition]
-        logged = table.streams.get(number)  # None for a stream that is only being bound, and so has no records
+        logged = table.streams.get(number)  # None if the stream's binding is not in the log yet, so it has no records
         return logged is None or self.catalog.lists(table.name, logged.name)
 
     def extend_catalog(self, segments: int) -> Iterator[None]:
         """Extend the catalog to the first `segments` segments, which must not exceed `last_written`.
 
-        Yields after each one with entries, for the caller to pause. Raises LogError or OSError.
+        Yields after each segment that has added entries, so that the caller can pause. Raises LogError or OSError.
         """
         catalog = self.catalog
         streams = [
@@ -483,7 +493,10 @@ class LogReader:
         return self._indexes[segment_idx]
 
     def ends_after(self, segment_idx: int) -> SegmentEnds:
-        """Return the ends after a segment below `last_written`. Raises LogError or OSError."""
+        """Return the partition and stream ends after a segment, which must be below `last_written`.
+
+        Raises LogError or OSError.
+        """
         if segment_idx not in self._cached_ends:
             self._cached_ends[segment_idx] = self._load(segment_idx).decode_ends()
             if len(self._cached_ends) > _ENDS_CACHED:
@@ -543,8 +556,8 @@ class LogReader:
 
     def _extents(self, offset: int) -> Iterator[tuple[Segment, int, int]]:
         """Yield each segment from a log offset on, with the range of log offsets to read from it."""
-        # Capture the current extent. Otherwise a sync or seal during iteration could extend a segment past the point
-        # where reading it stopped, leaving a gap before the next one.
+        # Take a snapshot of the segments and the end. The log can grow while the caller iterates. Without the snapshot,
+        # a segment could gain blocks after its range was yielded, and those blocks would be skipped.
         segments, end = self.segments[self._find_offset(offset) :], self.end
         for segment_idx, segment in enumerate(segments):
             stop = min(segments[segment_idx + 1].base, end) if segment_idx + 1 < len(segments) else end
@@ -553,7 +566,7 @@ class LogReader:
     def _read(
         self, segment: Segment, offset: int, stop: int, skipped: list[Damage] | None = None
     ) -> Iterator[LoggedBlock]:
-        """Yield intact blocks. Report damage and append it to `skipped`; raise LogError if `skipped` is None."""
+        """Yield intact blocks. Report any damage, and append it to `skipped` or, if that is None, raise LogError."""
         self.read_cost += _OPEN_COST
         for found in salvage_blocks(self.disk, segment, offset, stop):
             if not isinstance(found, Damage):
@@ -568,7 +581,7 @@ class LogReader:
 
 
 def _join_by_grain(ranges: Iterable[Range], start: int) -> Iterator[Range]:
-    """Yield the union of the index ranges that end above `start`, in pieces of about one INDEX_GRAIN at most.
+    """Merge the index ranges that end above `start`, and yield them in pieces of up to about INDEX_GRAIN bytes.
 
     The bytes between the ranges are not included, because retention may have removed them.
     """

@@ -31,9 +31,9 @@ from exchange.streams.local.protocol.block import (
 )
 
 INDEX_GRAIN = 64 * 1024
-"""An index has at most one entry per partition or stream in this many bytes of log."""
+"""The resolution of an index, in bytes of log. Each partition and stream has at most one entry per INDEX_GRAIN."""
 StreamKey = tuple[int, int]
-"""The number of a partition, and that of one of its streams."""
+"""A stream's identity in a log: (partition number, stream number)."""
 
 
 class SequencerStart(NamedTuple):
@@ -49,10 +49,11 @@ class SequencerStart(NamedTuple):
 
 
 class LogState(NamedTuple):
-    """The sequencer starts and end offset of one log replica.
+    """A summary of one replica of a log, for comparing it with others: its sequencer starts and its end offset.
 
-    `complete` is False if it may have lost data it once held. `sequencer_synced` is a log offset that the sequencer's
-    own disk had synced, according to the replica's last block. `venue_id` is "" if it has none.
+    - `complete` is False if the replica may have lost data that it once held.
+    - `sequencer_synced` is how far the sequencer had synced its own disk, according to the replica's last block.
+    - `venue_id` is "" if the replica has no ID.
     """
 
     starts: tuple[SequencerStart, ...] = ()
@@ -63,9 +64,10 @@ class LogState(NamedTuple):
 
 
 def shared_end(one: LogState, other: LogState) -> int:
-    """Return the log offset up to which two replicas are identical: the shorter extent of their last common start.
+    """Return the log offset up to which two replicas are identical.
 
-    Only one sequencer writes after a start, so replicas that share it cannot diverge before the next one.
+    Only one sequencer writes between two starts. Replicas that share a start therefore agree from there on, until one
+    of them ends or has another start.
     """
     shared = 0
     while shared < min(len(one.starts), len(other.starts)) and one.starts[shared] == other.starts[shared]:
@@ -89,10 +91,11 @@ def is_same_venue(one: LogState, other: LogState) -> bool:
 
 
 def explain_conflict(own: LogState, other: LogState) -> str:
-    """Return why a committer's log, `other`, must not be cut to match the sequencer's, or "" if it may be.
+    """Return why a committer's log, `other`, must not be truncated to match the sequencer's, or "" if it may be.
 
-    A crash can leave a committer with blocks that the sequencer has lost, but only with blocks that the sequencer had
-    not synced. Those were never durable. A start is synced before any committer gets it.
+    After a crash, a committer may have blocks that the sequencer had not synced yet. Those were never durable, so they
+    may be truncated. A crash cannot explain an extra block that the sequencer had synced. Nor can it explain an extra
+    start, because the sequencer syncs each start before sending it to any committer.
     """
     if other.starts and other.starts[-1] not in own.starts:
         return "has an epoch that the sequencer's log lacks"
@@ -135,14 +138,17 @@ class LoggedPartition:
             self.streams[BINDING_NUMBER] = LoggedStream(BINDING_STREAM, BINDING_NUMBER, StreamEnd(0))
 
     def skip_to(self, position: Position) -> None:
-        """Continue at a position beyond the end."""
+        """Move the end forward to `position`, and record the skipped positions as a lost range."""
         is_adjacent = self.lost_ranges and End(self.lost_ranges[-1][1]) == self.end
         first = self.lost_ranges.pop()[0] if is_adjacent else self.end
         self.lost_ranges.append((first, position))
         self.end = End(position)
 
     def cut_after(self, epoch: Epoch) -> Position | None:
-        """Return the start of the epoch after `epoch`, or None. Records read in `epoch` at or above it were lost."""
+        """Return the position at which `epoch` ended, or None if it is current.
+
+        Any records that were read in `epoch` from that position on have been lost.
+        """
         return next((start for number, start in self.epochs if number > epoch), None)
 
 
@@ -281,9 +287,10 @@ _decode_stored_table = msgspec.msgpack.Decoder(tuple[msgspec.Raw, list[_StoredPa
 
 
 class SegmentEnds:
-    """The ends of all partitions and streams after a sealed segment, from the encoded fields of its table.
+    """The ends of all partitions and streams after a sealed segment, decoded from the table in its index file.
 
-    A search among segments needs nothing else. This is far quicker to load than a LogTable, and takes 8 bytes a stream.
+    A binary search over segments needs only these ends. They load much faster than a whole LogTable, and take only 8
+    bytes per stream.
     """
 
     def __init__(self, encoded_table: msgspec.Raw) -> None:
@@ -305,7 +312,11 @@ class SegmentEnds:
 
 
 class _SparseIndex:
-    """Ascending positions, each with the range of log offsets that its blocks occupy within one INDEX_GRAIN."""
+    """The index entries of one partition or stream, in ascending order, as parallel arrays.
+
+    An entry covers the blocks that begin in one INDEX_GRAIN. It has their first position and their range of log
+    offsets.
+    """
 
     __slots__ = ("ends", "offsets", "positions")
 
@@ -341,7 +352,7 @@ class SegmentIndex:
         self.block_count = 0
 
     def add(self, offset: int, header: BlockHeader, runs: Iterable[Run]) -> None:
-        """Index the block at log offset `offset`. It extends the entries that began in the same INDEX_GRAIN."""
+        """Index the block at log offset `offset`, extending any entry that began in the same INDEX_GRAIN."""
         self.block_count += 1
         grain_start, end = offset - offset % INDEX_GRAIN, offset + HEADER_SIZE + header.body_size
         index = self._partitions[header.partition]
@@ -364,7 +375,7 @@ class SegmentIndex:
     def stream_offsets(self, partition: int, stream: int, first: int) -> Iterable[tuple[int, int]]:
         """Return log offset ranges that cover this segment's blocks of a stream, starting at position `first`.
 
-        There is one range per INDEX_GRAIN, from the start of the stream's first block in it to the end of its last.
+        There is at most one range per INDEX_GRAIN. It reaches from the stream's first block in that grain to its last.
         """
         positions = self._streams.get((partition, stream))
         return () if positions is None else positions.offsets_from(first)
@@ -375,7 +386,10 @@ class SegmentIndex:
         return () if index is None else zip(index.positions, index.offsets, index.ends, strict=True)
 
     def collapse_stream(self, partition: int, stream: int) -> None:
-        """Replace a removed stream's entries with one. Without any, a reader would skip the stream unnoticed."""
+        """Merge the entries of a removed stream into one.
+
+        One entry must remain, so that a reader gets HistoryRemovedError instead of silently skipping the records.
+        """
         if (partition, stream) in self._streams:
             self._streams[partition, stream].collapse()
 

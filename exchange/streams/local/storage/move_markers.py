@@ -1,7 +1,7 @@
-"""The files with which a move closes a log: a source that it has retired, or a copy that it has not completed.
+"""Marker files that keep a venue from starting on a log: the retired source of a move, or its incomplete copy.
 
-Each has the name of a segment, but not a valid one. Releases that know nothing of moves therefore refuse the log too,
-whatever they were asked to do with it (decision 275).
+A marker is named like a segment, but the name is invalid. Older releases, which know nothing of moves, therefore also
+refuse to open the log (decision 275).
 """
 
 from pathlib import Path
@@ -21,11 +21,11 @@ class _MoveDisk(Disk):
 
 
 MOVE_DISK = _MoveDisk()
-"""The disk as a move sees it: no listing has the markers, so it can open the logs that they close."""
+"""A Disk that hides the markers from directory listings, so that a move can open the logs that they block."""
 
 
 def explain_closed_log(disk: Disk, directory: Path) -> str:
-    """Return why only a move may use the log in a directory, with the remedy, or "". Raises LogError or OSError."""
+    """Return an error message if a log directory has a move's marker, or else "". Raises LogError or OSError."""
     for marker in disk.files(directory, _MARKERS):
         if marker.name == RETIRED_MARKER:
             return f"{directory}: {explain_retired(decode_note(disk.read(marker)))}"

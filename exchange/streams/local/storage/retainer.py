@@ -1,8 +1,10 @@
 """Retention of sealed segments that recovery no longer needs.
 
-The free point is the log offset that every committer has synced and every named checkpoint has passed. A sealed segment
-that is entirely below it and old enough is archived, either in full or with most of its data removed. Offsets do
-not change. The default is to keep everything, because an audit needs the input.
+The free point is the log offset below which every committer has synced the log, and no replica needs it to restart. A
+sealed segment is archived once it is entirely below the free point and old enough. The policy ARCHIVE compresses the
+whole segment, and REMOVE also drops most of its data. Log offsets do not change.
+
+The default is to keep everything, because an audit needs the input.
 """
 
 import asyncio
@@ -119,9 +121,9 @@ def _find_permanent(index: SegmentIndex, table: LogTable, retention: Retention) 
 
 
 def _find_naming_blocks(disk: Disk, segment: Segment, table: LogTable) -> Iterator[tuple[int, int]]:
-    """Yield the log offset range of each block that begins an epoch, or with which a move has bound streams.
+    """Yield the log offset range of each block without records: an epoch's start, or a move's binding of streams.
 
-    These blocks have no records, but they name partitions and streams, which a reader without the index needs.
+    These blocks must be kept. They name partitions and streams, which a reader needs if an index is lost.
     """
     for first in {segment.base, *(start.offset for start in table.starts if start.offset > segment.base)}:
         with suppress(DamagedBlockError):  # accepted damage must not stop retention
@@ -133,7 +135,7 @@ def _find_naming_blocks(disk: Disk, segment: Segment, table: LogTable) -> Iterat
 
 
 def _find_first_kept(partition: str, stream: LoggedStream, retention: Retention, journals: Mapping[int, int]) -> int:
-    """Return the first position of a stream that removal must keep, or its end if there is none."""
+    """Return the position from which the policy REMOVE must keep a stream, or the stream's end if it keeps nothing."""
     if partition == SESSION:
         return 0 if stream.number == BINDING_NUMBER else journals.get(stream.number, 0)
     is_permanent = partition == COMMAND or stream.number == BINDING_NUMBER or retention.is_permanent(stream.name)
@@ -141,7 +143,10 @@ def _find_first_kept(partition: str, stream: LoggedStream, retention: Retention,
 
 
 class Retainer:
-    """The retention task. `committed` returns the log offset that every committer has synced, and `now` venue time."""
+    """The background task that applies the retention policy.
+
+    `committed` returns the log offset up to which every committer has synced, and `now` returns venue time.
+    """
 
     def __init__(
         self, source: Log, retention: Retention, committed: Callable[[], int], now: Callable[[], UtcNs]
@@ -180,7 +185,8 @@ class Retainer:
         # Computed once per poll, because it reads many indexes on the event loop.
         self._free_point = free_point(reader, self.retention.checkpoints, self._committed())
         journals, end = journal_tails(reader), self._log.end
-        # Wait until the journal tails are durable. If a crash lost them, earlier records would be needed.
+        # Wait until every committer has synced the journal tails. If a crash lost a tail, a failover would need the
+        # journal's earlier records, which are about to be removed.
         while self._committed() < end:  # noqa: ASYNC110 - not urgent, and polling keeps this off the commit path
             await asyncio.sleep(POLL_S)
         while self._is_next_expired() and reader.segments[self._processed + 1].base <= self._free_point:
@@ -194,7 +200,7 @@ class Retainer:
             await self._skip_archived()
 
     async def _skip_archived(self) -> None:
-        """Pass the segments that were archived before this start, without loading their indexes."""
+        """Skip the segments that are archived already, without loading their indexes."""
         reader, removes = self._log.reader, self.retention.history == REMOVE
         while self._processed < reader.last_written:
             if SegmentBytes(reader.disk, reader.segments[self._processed].path).needs_archiving(removes):
@@ -205,7 +211,8 @@ class Retainer:
     def _is_next_expired(self) -> bool:
         reader, now = self._log.reader, self._now()
         for index in range(self._processed, reader.last_written):
-            # A segment that ends in the future was written before venue time was set back. It expires with the next.
+            # If a segment's last time is in the future, venue time has since been set back, and the segment's age is
+            # unknown. Use the age of the next segment instead.
             if (newest := reader.ends_after(index).last_time) <= now:
                 return newest <= now - self.retention.age_s * SECOND_NS
         return False

@@ -1,9 +1,10 @@
 """Background verification of a log's sealed segments.
 
-It runs on the sequencer's loop in small steps. A thread would compete with orders for the interpreter lock.
+The scrub runs on the sequencer's event loop, in small steps. A thread would compete with orders for the interpreter
+lock.
 
-A pass goes from the newest segment to the oldest, because sessions and decoders are most likely to need the newest.
-It can take weeks, so a restart continues it.
+Each pass goes from the newest segment to the oldest, because sessions and decoders are most likely to need the newest.
+A pass can take weeks, so its progress is saved, and it resumes after a restart.
 """
 
 import asyncio
@@ -23,14 +24,14 @@ from exchange.streams.local.storage.segment import Segment
 from exchange.telemetry.log import logger
 
 _STEP_BYTES = 8 * 1024
-"""Bytes verified between pauses. The scrub shares its loop with the order path."""
+"""Bytes verified between pauses. It is small because orders wait during each step."""
 _INTERVAL_S = 1.0
 _HINT_FILE = "scrub"
 log = logger()
 
 
 class _Progress(msgspec.Struct):
-    """The number of the segment that the pass has reached, or 0 between passes, and those with known damage."""
+    """The scrub's saved progress: the next segment to verify (0 between passes), and the damaged segments."""
 
     next_number: int = 0
     damaged: list[int] = []
@@ -42,7 +43,10 @@ def save_suspects(disk: Disk, directory: Path, numbers: list[int]) -> None:
 
 
 class Scrubber:
-    """Keeps `LogReader.damage` current. `reader` is a callable because truncating a log replaces its reader."""
+    """Verifies segments in the background, and keeps `LogReader.damage` up to date.
+
+    `reader` is a callable because truncating a log replaces its reader.
+    """
 
     def __init__(self, reader: Callable[[], LogReader], bytes_per_s: int) -> None:
         self._reader = reader
@@ -51,7 +55,7 @@ class Scrubber:
         self._suspects: list[int] = []
         """The segments that had damage before the restart, and have not been verified since."""
         self.failure = ""
-        """Why the scrub has stopped. Health reports it, because a log that nobody verifies looks undamaged."""
+        """The error that stopped the scrub, or "". Health reports it, or new damage would go unnoticed."""
 
     async def run(self) -> None:
         """Scrub, and recheck known damage, until cancelled."""
@@ -65,7 +69,9 @@ class Scrubber:
             log.error("log scrub stopped; restart the process to resume it", exc_info=error)
 
     async def _scrub(self) -> None:
-        while self._suspects:  # first, or a restart would hide their damage for a whole pass
+        # Verify the segments with known damage first. Otherwise health would not report it again until the pass got
+        # there.
+        while self._suspects:
             await self._scrub_if_sealed(self._suspects[-1])
             self._suspects.pop()
         while True:
@@ -100,7 +106,7 @@ class Scrubber:
                 verified, offset = verified + _STEP_BYTES, found.end
             else:
                 block_offset, header, _ = found
-                removed = min(block_offset - offset, _STEP_BYTES)  # skipping those takes time too
+                removed = min(block_offset - offset, _STEP_BYTES)  # skipping removed bytes takes time too
                 verified += removed + header.size
                 offset = block_offset + header.size
             if verified >= _STEP_BYTES:
@@ -122,7 +128,7 @@ class Scrubber:
 
 
 def _recheck(reader: LogReader, damage: Damage) -> None:
-    """Clear damage that was accepted or whose first block is readable again."""
+    """Forget a segment's damage if the operator has accepted it, or if the first damaged block is readable again."""
     found = verify_segment(reader.disk, damage.segment, damage.offset, damage.offset + 1)
     if not any(isinstance(each, Damage) and not each.is_accepted(reader.disk) for each in found):
         del reader.damage[damage.segment]

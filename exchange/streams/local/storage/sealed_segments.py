@@ -1,8 +1,10 @@
-"""Checks at a start that each sealed segment is the one that the log wrote, without reading the segments.
+"""Checks at start-up that each sealed segment belongs to this log, without reading the segments in full.
 
-A file that was only partly copied, or is an earlier copy, has the wrong size. One of another log nearly always has too.
-If not, it was written at another time, so its first block is out of order with those of its neighbours. That is no
-proof, because an operator can set venue time back. Such a segment is therefore read, and compared with its index.
+The first check is the file's size. It catches a partial or outdated copy, and nearly every segment of another log.
+
+The second check is the time of each segment's first block. A segment of another log was written at another time, so it
+is out of order with its neighbours. That alone is no proof, because an operator can set venue time back. A segment that
+is out of order is therefore read in full, and compared with its index.
 """
 
 from collections.abc import Sequence
@@ -33,7 +35,10 @@ def check_sealed_segments(log: LogReader) -> None:
 
 
 def _list_out_of_order(log: LogReader) -> Sequence[Segment]:
-    """Return the segments on either side of each step back in time, and the first if it has another first start."""
+    """Return the segments whose time suggests that they belong to another log.
+
+    These are both neighbours wherever time goes back, and segment 1 if it does not begin at the log's first start.
+    """
     suspects: list[Segment] = []
     previous: Segment | None = None
     previous_time = LogTimeNs(0)
@@ -50,14 +55,17 @@ def _list_out_of_order(log: LogReader) -> Sequence[Segment]:
 
 
 def _read_first_time(disk: Disk, segment: Segment) -> LogTimeNs | None:
-    """Return None for a segment that is empty or damaged, and for an archive, which is too slow to read."""
+    """Return the time of a segment's first block, or None if the segment is empty, damaged or archived.
+
+    Archives are skipped because they are too slow to read.
+    """
     with suppress(OSError, DamagedBlockError):
         return parse_header(disk.read(segment.path, SEGMENT_HEADER_SIZE, HEADER_SIZE)).sequencing_time
     return None
 
 
 def _matches_index(disk: Disk, segment: Segment) -> bool:
-    """Return False only if a segment is intact, and its index does not know the time of its last block."""
+    """Return whether the time of a segment's last block appears in its index. Also True if either is unreadable."""
     file = read_index_file(disk, segment)
     if file is None:
         return True

@@ -2,8 +2,9 @@
 
 A log offset counts the bytes of blocks from the start of the first segment, across files.
 
-An archive holds a segment in compressed chunks, for random access: the chunks, a table with one row per chunk, and a
-trailer. Unneeded bytes may be omitted. Offsets do not change, and reading omitted bytes raises HistoryRemovedError.
+Retention can replace a segment with an archive. The archive compresses the segment in chunks, which allows random
+access. It consists of the chunks, a table with one row per chunk, and a trailer. An archive may omit bytes that are not
+needed. Offsets do not change, and reading omitted bytes raises HistoryRemovedError.
 """
 
 import contextlib
@@ -127,7 +128,7 @@ class SegmentBytes:
         return self._archive.read(offset, size)
 
     def advance(self, offset: int, step: int) -> int:
-        """Return where to read after trying `offset`: `step` bytes further, or at an archive's next chunk."""
+        """Return the next offset to try: `step` bytes after `offset`, or the start of an archive's next chunk."""
         return offset + step if self._archive is None else self._archive.advance(offset, step)
 
 
@@ -276,11 +277,11 @@ class _TableHead(msgspec.Struct, array_like=True):
     starts: _FirstStart
 
 
-_decode_first_start = msgspec.msgpack.Decoder(_TableHead).decode  # it skips the rest of each array
+_decode_first_start = msgspec.msgpack.Decoder(_TableHead).decode  # decodes only the first element of each array
 
 
 class IndexFile(msgspec.Struct, array_like=True, frozen=True):
-    """The parts of an index file. Each has an entry for every stream, so a reader decodes only what it needs."""
+    """An index file, with its two parts still encoded. Both can be large, so a reader decodes only what it needs."""
 
     version: int
     index: msgspec.Raw
@@ -295,11 +296,11 @@ class IndexFile(msgspec.Struct, array_like=True, frozen=True):
         return LogTable.from_fields(msgspec.msgpack.decode(self.table))
 
     def decode_first_start(self) -> SequencerStart:
-        """Return only the first start in that table, which identifies the log."""
+        """Return only the table's first sequencer start, which identifies the log."""
         return _decode_first_start(self.table).starts.first
 
     def decode_ends(self) -> SegmentEnds:
-        """Return only the ends in that table."""
+        """Return only the table's partition and stream ends."""
         return SegmentEnds(self.table)
 
 
@@ -314,7 +315,7 @@ def read_index_file(disk: Disk, segment: Segment) -> IndexFile | None:
         data = disk.read(segment.index_path)
     except FileNotFoundError:
         return None
-    if not strip_checksum(data):  # four zeros are the right checksum of an empty body
+    if not strip_checksum(data):  # also rejects an empty body: a file of four zero bytes has a valid checksum
         return None
     file = parse_index_file(data)
     if file.version != _INDEX_VERSION:
@@ -329,7 +330,7 @@ def load_index(disk: Disk, segment: Segment) -> tuple[SegmentIndex, LogTable] | 
 
 
 def check_index_is_rebuildable(disk: Disk, segment: Segment) -> None:
-    """Raise LogError if a segment without a valid index cannot be scanned, because retention has removed blocks."""
+    """Raise LogError if a segment's index cannot be rebuilt, because retention has removed some of its blocks."""
     if SegmentBytes(disk, segment.path).is_removed:
         raise LogError(
             f"{segment.index_path}: missing or damaged, and it cannot be rebuilt because retention has removed "
@@ -338,7 +339,7 @@ def check_index_is_rebuildable(disk: Disk, segment: Segment) -> None:
 
 
 class _Chunk(NamedTuple):
-    """A row of an archive's table: `size` bytes of the segment file from `start`, and where the archive has them."""
+    """A row of an archive's table: `size` bytes from `start` in the segment file are at `offset` in the archive."""
 
     start: int
     size: int
@@ -441,7 +442,7 @@ class Archive:
         return b"".join(pieces)
 
     def advance(self, offset: int, step: int) -> int:
-        """Return the offset after omitted bytes. Within a chunk, advance by `step`, but not beyond its end."""
+        """Return the next offset to try: the end of an omitted range, or up to `step` bytes further within a chunk."""
         chunk = self._find_chunk(offset)
         if chunk is None:
             return max(self.size, offset + step)
