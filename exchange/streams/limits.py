@@ -1,4 +1,4 @@
-"""The limits of streams: name, default, consequence (architecture, rule 15)."""
+"""The resource limits of streams, with their defaults and consequences (architecture, rule 15)."""
 
 from dataclasses import dataclass
 

@@ -97,7 +97,7 @@ class Stream:
 
 
 class RejectedRun(NamedTuple):
-    """A run published beyond the end of its stream: rejected, nothing written."""
+    """A run that was rejected because it would leave a gap in its stream."""
 
     stream: Stream
     first: StreamPosition

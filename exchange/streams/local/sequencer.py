@@ -114,15 +114,11 @@ class Sequencer:
         self.log.begin_epochs(partitions, started, settle_level, 1 if loss is None else loss.min_epoch, self._unused_id)
         self.settle_level = settle_level
         self._committers = committers
-        # Start venue time strictly after the log's last record. In a merge by time, a new record could otherwise sort
-        # before an old record of another partition.
+        # Start after the log's last time, or in a merge a new record could sort before another partition's old one.
         last_time = max(self.log.reader.partitions[name].sequencing_time for name in partitions)
         self._clock = VenueClock(LogTimeNs(last_time + 1)) if last_time else VenueClock()
         self._clocks: dict[Appender, VenueClock] = {}
-        """Each partition's clock. Normally all are `_clock`.
-
-        When a clock step is accepted, each partition keeps the old clock until it gets its own ClockAccepted record.
-        """
+        """Each partition's clock: normally `_clock`, but an older one while the partition awaits its ClockAccepted."""
         self._clock_agreed = True
         self.peers: dict[ClientConnection, None] = {}
         self.rejected_peers = 0

@@ -4,7 +4,7 @@ A record is durable only once the sequencer's own disk has synced it. The local 
 unless it was lost or replaced. A starting sequencer looks for signs of such a loss in the log's own files, in the
 durable mark and in the logs of the other committers (decision 13).
 
-Each log lists the **sequencer starts** that have written to it. There are three cases:
+Each start of the sequencer is recorded in the log, and logs are compared by these **starts**. There are three cases:
 
 - A committer's log has the same starts, but more blocks. A crash can cause that, so the blocks are copied. However,
   their headers may show that the local disk had synced some of them. The disk has then been rolled back to a snapshot,

@@ -166,7 +166,8 @@ class _RemovedSegment:
     def __init__(self, log: LoadedLog) -> None:
         self._log = log
         self._segment = log.segments[0]
-        self._gap_start, self._gap_end = log.end, log.end + INDEX_GRAIN  # so that no index entry spans the gap
+        # The gap is a whole INDEX_GRAIN long, so that the blocks before and after it never share an index entry.
+        self._gap_start, self._gap_end = log.end, log.end + INDEX_GRAIN
         self._end = self._gap_end
 
     def write(self, parts: Mapping[str, RemovedPart]) -> None:

@@ -372,7 +372,9 @@ class LogReader:
         table = self.partitions[partition]
         names = {stream.number: stream.name for stream in table.streams.values()}
         stop = table.end if end is None else min(end, table.end)
-        if first >= stop:  # needed, or the search would read the last segment, which may have removed records
+        # Return early. For a position at the end, the search would read the last segment, and fail if retention had
+        # removed records from it.
+        if first >= stop:
             return
         for header, block in self.skim_blocks(table.number, first):
             for record in records_of(header, block, names):
@@ -396,7 +398,7 @@ class LogReader:
             return last
         if is_reached(self.ends_after(start)):
             return start
-        # Bisect the whole range, whatever `start` is. All searches then probe the same segments first, and hit the
+        # Bisect the whole range, ignoring `start`, so that all searches probe the same segments first and hit the
         # cache.
         return bisect_left(range(last), True, key=lambda each: each > start and is_reached(self.ends_after(each)))
 
