@@ -1,1 +1,1 @@
-"""FIX without I/O: bytes and the time in, events and bytes out."""
+"""A sans-I/O FIX engine. It takes received bytes and the current time, and returns events and bytes to send."""

@@ -1,7 +1,7 @@
 """The reasons for session-level rejects, Logouts and disconnects.
 
-A reason's name is its code. The code labels the metric and starts Text(58), as `CODE: sentence` with an optional detail
-in parentheses.
+The name of each reason, such as PEER_SILENT, is its code. The code is the label in the reject metric. It also starts
+Text(58), which has the form `CODE: sentence (optional detail)`.
 """
 
 from enum import Enum, unique
@@ -14,16 +14,20 @@ OTHER: Final = 99
 
 
 NO_REASON: Final = -1
-"""The reason value for a message type that has no reason tag."""
+"""The value of `RejectCode.reason` if the reply has no reason tag, as with a Logout."""
 
 NO_REPLY: Final = b""
-"""The MsgType value for closing the connection without a reply."""
+"""The value of `RejectCode.msg_type` if the connection is closed without a reply."""
 
 
 class RejectCode(Enum):
-    """The base of an enumeration of rejects: (MsgType of the reply, value of tag 373 or 380, sentence, remedy).
+    """The base class for enums of reject reasons. An application declares its own reasons in a subclass.
 
-    The sentence is a format string. An application declares its own reasons in a subclass.
+    Each member is a tuple of:
+    - the MsgType of the reply
+    - the value of the reply's reason tag, such as 373 or 380
+    - the sentence for Text(58), as a format string
+    - the remedy, which tells the client what to do
     """
 
     def __init__(self, msg_type: bytes, reason: int, sentence: str, remedy: str) -> None:
@@ -73,8 +77,8 @@ class SessionRejectReason(RejectCode):
         "ResetSeqNumFlag(141)=Y needs MsgSeqNum(34)=1",
         "Reset the sequence numbers before sending the Logon.",
     )
-    # FIX engines parse the number after "expecting". Keep the conventional sentence, and put neither that word nor a
-    # digit before it.
+    # FIX engines parse the expected MsgSeqNum out of this text. So keep the conventional wording, and put no digit and
+    # no other "expecting" before it.
     MSG_SEQ_NUM_TOO_LOW = (
         LOGOUT,
         NO_REASON,
@@ -237,4 +241,7 @@ LOGOUT_REQUIRED: Final = frozenset(
         SessionRejectReason.INVALID_LOGON_OPTION,
     )
 )
-"""Logon reject codes that get a Logout even if reports are unacknowledged: the peer needs the text (decision 28)."""
+"""The reasons for rejecting a Logon that always get a Logout, because the peer needs its text to correct the Logon.
+
+For other reasons, a peer that may have missed reports is disconnected without a Logout (decision 28).
+"""

@@ -10,20 +10,22 @@ from gateway.fix.dictionary.tags import CREDENTIAL_TAGS
 from gateway.fix.reject_reasons import SessionRejectReason
 
 Fields = dict[bytes, bytes]
-"""Raw tags and values. The value of a group's count tag is a Group."""
+"""The fields of a message: each raw value by its tag. For a repeating group, the count tag maps to a Group."""
 
 SOH = b"\x01"
 
 MAX_ECHO_BYTES = 64
-"""A reject text or log line repeats at most this many bytes of a value."""
+"""The maximum number of bytes of a received value that a reject text or log line quotes."""
 SEQ_NUM_DIGITS = 18
-"""The maximum length of a sequence number."""
+"""The maximum number of digits in a sequence number."""
 
 
 class FieldViolation(NamedTuple):
-    """An invalid field in a message. `fields` holds the parsed fields, with the first value of a repeated tag.
+    """An invalid field in a message.
 
-    `reject_reason` is None for a garbled message, which is ignored and consumes no MsgSeqNum. `detail` may be empty.
+    `reject_reason` is None if the field makes the message garbled. A garbled message is ignored and consumes no
+    MsgSeqNum. `detail` may be empty. `fields` holds the fields that could be parsed, with only the first value of a
+    repeated tag.
     """
 
     reject_reason: SessionRejectReason | None
@@ -42,7 +44,7 @@ def encode_fields(*fields: tuple[bytes, bytes | int | None]) -> bytes:
 
 
 def encode_tags(tags: Iterable[int]) -> tuple[bytes, ...]:
-    """Return tag numbers as the keys of Fields, each once."""
+    """Convert tag numbers to bytes, as used for the keys of Fields, and drop duplicates."""
     return tuple(b"%d" % tag for tag in dict.fromkeys(tags))
 
 
@@ -64,7 +66,8 @@ def printable_value(fields: Fields, tag: bytes) -> str | None:
 def escape_value(value: bytes) -> str:
     """Escape and truncate an untrusted value.
 
-    It is cut at `=`, because after a wrong delimiter it may include a password field.
+    The value is also cut off at its first `=`. If the sender used a wrong delimiter, the value runs on into the
+    following fields, which may include a password.
     """
     start = value[:MAX_ECHO_BYTES].partition(b"=")[0]
     return ascii(start.decode("latin-1"))[1:-1] + ("" if start == value else "...")
@@ -163,15 +166,17 @@ _POWERS_OF_TEN: tuple[int, ...] = tuple(int(10**power) for power in range(LARGES
 
 
 class NotANumberError(ValueError):
-    """Text that is not digits with at most one point, or has too many digits."""
+    """The text is not a plain decimal number (digits with at most one point), or it is too long or too large."""
 
 
 class OffUnitError(ValueError):
-    """A number that is not a whole multiple of its unit."""
+    """The number is not a whole multiple of the tick size or lot size."""
 
 
 def parse_units(text: bytes, mantissa: int, decimals: int) -> int:
-    """Convert decimal text to an exact count of units of mantissa / 10**decimals (architecture, rule 9).
+    """Convert decimal text to an exact number of ticks or lots (architecture, rule 9).
+
+    The unit is mantissa / 10**decimals. For example, a tick of 0.05 has mantissa 5 and 2 decimals, so `1.25` gives 25.
 
     Raises NotANumberError unless the text is ASCII digits with at most one point, within DECIMAL_DIGITS and
     LARGEST_UNITS. Raises OffUnitError if the value is not a multiple of the unit.
@@ -185,7 +190,7 @@ def parse_units(text: bytes, mantissa: int, decimals: int) -> int:
     if places < decimals:
         value *= _POWERS_OF_TEN[decimals - places]
     elif places > decimals:
-        # Trailing zeros beyond the unit's decimals change nothing; any other digit is between two units.
+        # The text has more decimals than the unit. The extra digits must all be zeros.
         value, remainder = divmod(value, _POWERS_OF_TEN[places - decimals])
         if remainder:
             raise OffUnitError(text)
@@ -198,15 +203,19 @@ def parse_units(text: bytes, mantissa: int, decimals: int) -> int:
 
 
 class Group(bytes):
-    """The value of a group's count tag. Its bytes are the count, an SOH and the entries as they were received."""
+    """A parsed repeating group, which Fields stores under the group's count tag.
+
+    As bytes, it is the count, an SOH and the entries as they were received.
+    """
 
     entries: list[Fields]
 
 
 def group_entries(fields: Fields, count_tag: bytes) -> Sequence[Fields]:
-    """Return the entries of a group in a message or in another group's entry; none if the group is absent.
+    """Return the entries of a repeating group, or an empty sequence if the group is absent.
 
-    Raises ValueError if the tag is present but the dictionary does not define it as a group.
+    `fields` is a message or, for a nested group, an entry of the outer group. Raises ValueError if the tag is present
+    but the dictionary does not define it as a group.
     """
     value = fields.get(count_tag)
     if value is None:

@@ -21,24 +21,28 @@ _BEGIN_STRING_BYTES = 16
 """The maximum length of BeginString(8)."""
 _PREFIX_CACHE_SIZE = 1_024
 _INBOUND_PREFIXES: dict[bytes, dict[int, bytes]] = {}
-"""Tags 8 and 9 by supported BeginString and frame size, shared by all connections."""
+"""A cache of encoded BeginString(8) and BodyLength(9) fields, by BeginString and frame size. Connections share it."""
 _BODY_LENGTH_DIGITS = 20
 """The maximum length of BodyLength(9), including padding."""
 _TRAILER_BYTES = 7
-"""`10=nnn` and SOH."""
+"""The length of the trailer, which is `10=nnn` and an SOH."""
 _CHECKSUM_CHUNK_BYTES = 256
-"""This many bytes sum to at most 65,280, which is below adler32's modulus of 65,521."""
+"""The most bytes that one call of adler32 can sum for `checksum`.
+
+256 bytes sum to at most 65,280, which is below adler32's modulus of 65,521.
+"""
 _ASCII_CHUNK_BYTES = 515
-"""The corresponding limit for ASCII, which covers nearly all FIX messages."""
+"""The most bytes that one call of adler32 can sum if all are ASCII, as in nearly all FIX messages."""
 
 TRAILERS = tuple(b"10=%03d\x01" % total for total in range(256))
-"""The trailer for each CheckSum: always three digits."""
+"""The encoded CheckSum(10) field for each value from 0 to 255."""
 
 
 def checksum(data: bytes) -> int:
     """Return the sum of all bytes modulo 256 (FIX 4.4 vol. 2, CheckSum).
 
-    The low 16 bits of adler32 are the byte sum plus one, provided that the chunk is too short to reach the modulus.
+    This uses adler32 for speed. The low 16 bits of its result are the sum of the bytes plus one, modulo 65,521. Long
+    data is summed in chunks, so that no sum reaches that modulus.
     """
     if len(data) <= _CHECKSUM_CHUNK_BYTES or (len(data) <= _ASCII_CHUNK_BYTES and data.isascii()):
         return (adler32(data) - 1) & 0xFF
@@ -97,13 +101,13 @@ class Framing:
         self.begin_string = begin_string
         self.garbled = 0
         self.garbled_frames: list[bytes] | None = None
-        """If set to a list, it receives as much of each garbled frame as has arrived. `garbled_messages` limits it."""
+        """An optional list that collects the received bytes of each garbled frame. `garbled_messages` bounds it."""
         self.on_garbled: Callable[[str], None] | None = None
-        """If set, it is called with the fault of each garbled message, as a text for the operator."""
+        """An optional callback that is told why each garbled message is garbled, in a text for the operator."""
         self.public_password: bytes | None = None
-        """See `explain_garbled`."""
+        """A password that is not secret, such as a demo's. See `explain_garbled`."""
         self._early_fault = ""
-        """The fault of the incomplete frame, if `on_garbled` has had it already."""
+        """The fault that `on_garbled` was already given for the incomplete frame, so that it is not reported twice."""
         self.failure: Reason | None = None
         self._prefix = b"8=" + begin_string + b"\x019="
         self._message_bytes = message_bytes
@@ -197,7 +201,8 @@ class Framing:
     def _build_prefix(self, size: int) -> bytes:
         """Return the BeginString and BodyLength fields of a frame with `size` bytes before its trailer.
 
-        If that size is impossible, return bytes that match no frame.
+        The size includes the digits of BodyLength itself, so some sizes cannot occur. For such a size, return bytes
+        that match no frame.
         """
         for digits in range(1, len(str(size)) + 1):
             begin = b"%b%d\x01" % (self._prefix, size - len(self._prefix) - digits - 1)
@@ -209,7 +214,7 @@ class Framing:
         return b"\x00"
 
     def explain_unread(self) -> str:
-        """Return why the bytes that `next_frame` has left do not begin with a valid frame."""
+        """Explain why the unparsed input does not begin with a valid frame."""
         return explain_garbled(b"".join((self._buffer[self._at :], *self._pending)), self.public_password)
 
     def count_garbled(self, fault: str) -> None:
@@ -222,7 +227,11 @@ class Framing:
             self.failure = SessionRejectReason.TOO_MANY_GARBLED.format(self._garbled_messages)
 
     def _report_early_trailer(self) -> None:
-        """Report a frame that ends before its BodyLength. It is counted only when more input comes, if any does."""
+        """Tell `on_garbled` if the incomplete frame already has a CheckSum, which means that BodyLength is too large.
+
+        The sender may never send the missing bytes, so the fault is reported at once. The frame is counted as garbled
+        only if more input arrives.
+        """
         if self.on_garbled is not None and not self._early_fault and has_trailer(self._buffer[self._at :]):
             self._early_fault = self.explain_unread()
             self.on_garbled(self._early_fault)
@@ -277,7 +286,7 @@ class Framing:
         buffer = self._buffer
         begin = buffer.find(_BEGIN, self._at)
         if begin < 0:
-            # The end of the buffer may be the start of a frame.
+            # Keep any last bytes that could be the beginning of `8=FIX`.
             begin = len(buffer) - next(
                 n for n in range(len(_BEGIN) - 1, -1, -1) if buffer.endswith(_BEGIN[:n], self._at)
             )
@@ -324,14 +333,17 @@ class Framing:
 
 _SHARED_PREFIX_CACHE_SIZE = 4_096
 _PREFIXES: dict[bytes, dict[int, tuple[bytes, int]]] = {}
-"""Tags 8 and 9, and the sum of their bytes, by BeginString and body length.
+"""A cache of encoded BeginString(8) and BodyLength(9) fields, with their checksum, by BeginString and body length.
 
-Sessions share them, because market data has thousands of lengths.
+All sessions share the cache, because market data messages have thousands of different lengths.
 """
 
 
 class FrameEncoder:
-    """Encodes the frames of one session direction. `header` is encoded fields that follow the CompIDs."""
+    """Encodes the frames that one side of a session sends.
+
+    `header` holds extra header fields, already encoded. They are put after the CompIDs of every frame.
+    """
 
     __slots__ = ("_begin_string", "_decimals", "_prefixes", "_template")
 
@@ -354,8 +366,8 @@ class FrameEncoder:
     ) -> None:
         """Encode (MsgType, body) pairs, numbered from `msg_seq_num`, and append the chunks to `out`.
 
-        A body is everything after tag 52. It may start with header fields (43,
-        122, 97), because FIX allows any header order after MsgType(35).
+        A body is everything after SendingTime(52). It may start with header fields (43, 122, 97), because FIX allows
+        any header order after MsgType(35).
         """
         template, prefixes, time = self._template, self._prefixes, _format_time(sending_time, self._decimals)
         for msg_type, body in messages:
@@ -396,7 +408,7 @@ class FrameEncoder:
         return self._prefixes[length]
 
 
-@lru_cache(maxsize=4)  # all sessions that get reports of one block share its sending time
+@lru_cache(maxsize=4)  # reports from one block of the log go to all sessions with the same SendingTime
 def _format_time(nanoseconds: UtcNs, decimals: int) -> bytes:
     text = timestamp_text(nanoseconds)
     return text if decimals == MICROSECOND_DECIMALS else text[: decimals - MICROSECOND_DECIMALS].rstrip(b".")

@@ -1,7 +1,7 @@
-"""Explains why a frame is garbled: the field, its value and the right one.
+"""Explains why a frame is garbled: which field is wrong, what its value is, and what the value should be.
 
-The texts are for the operator's log. Of the input, they repeat only numbers and a wrong delimiter, because a password
-may be anywhere in a garbled frame.
+The texts are for the operator's log. A password may be anywhere in a garbled frame, so the texts quote nothing from the
+input except numbers and a wrong delimiter.
 """
 
 import re
@@ -13,22 +13,29 @@ TLS_HANDSHAKE = b"\x16\x03"
 """The first bytes that a TLS client sends."""
 
 _EXAMINED_BYTES = 2_048
-"""How much of a frame an explanation reads. Frames can be nested, so one read from any peer can need many of them."""
+"""The maximum number of bytes that are examined to explain one garbled frame.
+
+This bounds the CPU time that a peer can use: one socket read can hold many nested frame starts, and each is explained.
+"""
 _START = re.compile(rb"8=FIXT?\.\d\.\d([^=\x01]{1,6}|\x01)9=")
-"""Its group is the delimiter that the sender uses."""
+"""Matches the start of a frame, up to `9=`. The capture group is the delimiter that the sender uses, right or wrong."""
 _HEAD = re.compile(rb"8=FIX[^\x01]{0,13}\x019=([^\x01]*)\x01?")
 _TRAILER = re.compile(rb"\x0110=([^\x01]*)")
 _NUMBER = re.compile(rb"-?\d{1,20}")
 _DATA_LENGTH = re.compile(rb"\x01(?:%b)=" % b"|".join(DATA_TAGS))
 _SECRET = re.compile(rb"(?<!\x01\d)(?<!\x01\d\d)(?:%b)=([^\x01]*)" % b"|".join(CREDENTIAL_TAGS - {Tag.USERNAME}))
-"""A garbled frame may lack the delimiter before the tag. The end of a longer tag, as 89 of 789, does not count."""
+"""Matches a secret field, such as Password(554), and captures its value.
+
+No delimiter is required before the tag, because a garbled frame may lack it. The last digits of a longer tag do not
+match, such as the 89 in 789.
+"""
 
 
 def has_trailer(data: bytes) -> bool:
-    """Return whether the start of a frame already has a CheckSum(10), with whichever delimiter the frame uses.
+    """Return whether the frame at the start of `data` already has a CheckSum(10), even with a wrong delimiter.
 
-    Its sender then considers it complete, whatever BodyLength(9) says. A data field may contain anything, so a frame
-    with one never counts.
+    If so, the sender considers the frame complete, whatever BodyLength(9) says. The result is False for a frame with a
+    data field, because the data could contain `10=`.
     """
     if (start := _START.match(data)) is None:
         return False
@@ -41,7 +48,8 @@ def has_trailer(data: bytes) -> bool:
 def explain_garbled(data: bytes, public_password: bytes | None = None) -> str:
     """Return the first fault of the garbled frame at the start of `data`. Other frames may follow it.
 
-    `public_password` is a password that is no secret, and so does not keep the text from giving the right CheckSum.
+    The text withholds the correct CheckSum if the frame has a password, unless that is `public_password`, which is not
+    secret.
     """
     data, is_cut = data[:_EXAMINED_BYTES], len(data) > _EXAMINED_BYTES
     if data.startswith(TLS_HANDSHAKE):
@@ -68,7 +76,7 @@ def explain_garbled(data: bytes, public_password: bytes | None = None) -> str:
 
 
 def _find_trailer(data: bytes, body_at: int, length: int | None) -> re.Match[bytes] | None:
-    """Find CheckSum(10) where BodyLength(9) puts it, or else the first one before the next frame."""
+    """Find CheckSum(10) at the offset that BodyLength(9) gives. Failing that, find the first `10=` in the frame."""
     if length is not None and length < len(data) and (trailer := _TRAILER.match(data, body_at + length - 1)):
         return trailer
     next_frame_at = data.find(SOH + b"8=FIX", body_at - 1) + 1
@@ -81,8 +89,9 @@ def _explain_checksum(summed: bytes, value: bytes, public_password: bytes | None
         return "CheckSum(10) must end with SOH, the byte 0x01, after its three digits"
     if all(secret == public_password for secret in _SECRET.findall(summed)):
         return f"CheckSum(10) is {_show(value)}, but must be {right:03}"
-    # The message log has every other byte, so the right value would give away the sum of the password's bytes.
-    # So would the difference, because a wrong value is often a placeholder such as 000.
+    # The frame has a password, so withhold the correct CheckSum. The message log has all the rest of the frame, so a
+    # reader could work out the sum of the password's bytes. The size of the error is withheld too, because a wrong
+    # CheckSum is often a placeholder such as 000.
     if len(value) != 3 or not value.isdigit() or int(value) > 255:
         return "CheckSum(10) must have three digits, from 000 to 255"
     return "CheckSum(10) must be the sum of all bytes before 10=, modulo 256; it is hidden in a message with a password"

@@ -1,8 +1,10 @@
 """Learns the layouts (tag order) of a peer's messages to parse them faster.
 
-A FIX engine usually writes the same tags for each message of a type. After a few such messages, the layout is compiled
-into a regular expression that splits and validates in one step. Messages that do not match are parsed field by field,
-so a layout affects only speed. Sessions that use the same layout share it, because compiling takes milliseconds.
+A FIX engine usually writes the same tags, in the same order, in each message of a type. Once a layout has been seen a
+few times, it is compiled into a regular expression that splits and validates a message in one step. Messages that do
+not match are parsed field by field, so a layout affects only speed.
+
+Compiling takes milliseconds, so sessions with the same layout share the compiled expression.
 """
 
 import re
@@ -18,22 +20,24 @@ from gateway.fix.dictionary.data_dictionary import TIMESTAMP, DataDictionary
 from gateway.fix.dictionary.tags import Tag
 
 _LEARNED_AFTER = 4
-"""A layout is learned after this many messages."""
+"""The number of messages with the same layout after which that layout is compiled."""
 _MAX_LAYOUTS = 8
 """The maximum number of layouts per peer. Further layouts are always parsed field by field."""
 _MAX_TAGS = 64
-"""The maximum number of tags in a layout. Groups and data fields are never learned: their lengths need checking."""
+"""The maximum number of tags in a layout."""
 _MAX_CANDIDATES = 64
 _SHARED_LAYOUTS = 256
 _ANY_VALUE = rb"[^\x01]++"
 
 
 class Layout(msgspec.Struct, frozen=True):
-    """A compiled layout. `match` matches a frame from 8= to the SOH before 10=, with one capture group per tag.
+    """A compiled layout.
 
-    The caller must still check BodyLength, CheckSum and the groups that `pick` returns: SenderCompID, MsgSeqNum,
-    SendingTime and the body's timestamp. A match satisfies all other fast-path conditions. `event` is the event class
-    to emit.
+    `match` matches a frame from 8= to the SOH before 10=, with one capture group per tag. `event` is the event class to
+    emit for a matching message.
+
+    The expression cannot check everything. The caller must still check BodyLength, CheckSum and the four values that
+    `pick` selects from the capture groups: SenderCompID, MsgSeqNum, SendingTime and the body's timestamp.
     """
 
     event: type[ApplicationMessage]
@@ -44,10 +48,11 @@ class Layout(msgspec.Struct, frozen=True):
 
 
 class Layouts:
-    """The layouts of one session.
+    """The layouts that have been learned from one session's peer.
 
-    `fixed` holds the header fields that are the same in every message, apart from SenderCompID(49). For each of
-    `value_dependent_tags`, a layout matches only the value from which it was learned.
+    `fixed` holds the header fields whose value is compiled into every layout, such as TargetCompID(56). The value of a
+    tag in `value_dependent_tags` is compiled in too, so the layout matches only messages with the value that was
+    learned.
     """
 
     __slots__ = ("_begin", "_counts", "_dictionary", "_fixed", "_value_dependent_tags", "learned")
@@ -66,7 +71,10 @@ class Layouts:
         self.learned: list[Layout] = []
 
     def observe(self, fields: Fields) -> None:
-        """Count a fast-path message that was parsed field by field. `fields` must be in wire order."""
+        """Count the layout of a valid message that was parsed field by field. `fields` must be in wire order.
+
+        A layout with a group or a data field is never learned, because a regular expression cannot check their lengths.
+        """
         if (
             len(self.learned) >= _MAX_LAYOUTS
             or len(fields) > _MAX_TAGS

@@ -1,4 +1,4 @@
-"""Application messages, and the routing fields that their replies reverse (FIX 4.4 vol. 1, third-party routing)."""
+"""Application messages, and the routing fields of replies to them (FIX 4.4 vol. 1, third-party routing)."""
 
 from typing import Final
 
@@ -11,7 +11,8 @@ from gateway.fix.dictionary.tags import Tag
 class ApplicationMessage(msgspec.Struct, frozen=True, gc=False):
     """An in-sequence application message of a supported type, with its required tags present.
 
-    It carries its own `sequence_index`, because a sequence reset may follow in the same read.
+    `sequence_index` is the session's sequence index when the message arrived. The session's current index may already
+    be higher, if a sequence reset followed in the same socket read.
     """
 
     msg_seq_num: int
@@ -21,13 +22,14 @@ class ApplicationMessage(msgspec.Struct, frozen=True, gc=False):
 
 
 class RoutedMessage(ApplicationMessage, frozen=True):
-    """A message with routing fields, which its replies must reverse; see `encode_reply_routing`."""
+    """A message with routing fields, such as SenderSubID(50). Replies must mirror them; see `encode_reply_routing`."""
 
 
 class SlowPathRequest(ApplicationMessage, frozen=True):
-    """A message that the session's policy has flagged for further checks. Its layout is never learned.
+    """A message that needs further checks by the application, according to the session's policy.
 
-    Handling it as an ordinary message would skip those checks.
+    Its layout is never learned. A later message with that layout would otherwise be delivered as an ordinary message,
+    and skip the checks.
     """
 
 
@@ -47,7 +49,7 @@ _REVERSED_TAGS: Final = (
     (Tag.ON_BEHALF_OF_SUB_ID, Tag.DELIVER_TO_SUB_ID),
     (Tag.ON_BEHALF_OF_LOCATION_ID, Tag.DELIVER_TO_LOCATION_ID),
 )
-"""Pairs of a reply tag and the request tag that supplies its value."""
+"""Pairs of (tag in the reply, tag in the request). The reply's tag gets the value of the request's tag."""
 ROUTING_TAGS: Final = frozenset(source for _, source in _REVERSED_TAGS)
 
 

@@ -16,7 +16,7 @@ _TEXT = bytes(byte for byte in range(256) if byte not in b"=\x01")
 _DELIMITERS = b"=\x01"
 _FRAMING_TAGS = (Tag.BEGIN_STRING, Tag.BODY_LENGTH, Tag.MSG_TYPE)
 _MAX_VIOLATIONS = 64
-"""Parsing stops after this many violations, because each costs more than a valid field."""
+"""The number of invalid fields after which parsing stops. An invalid field costs more CPU time than a valid one."""
 _TAG_DIGITS = 9
 """The maximum length of a tag. FIX engines store tags and RefTagID(371) in 32 bits."""
 _VALID_TAGS = re.compile(rb"(?:[1-9]\d{0,%d}+\x01)*+" % (_TAG_DIGITS - 1))
@@ -30,7 +30,7 @@ def split_fields(body: bytes, dictionary: DataDictionary) -> Fields | FieldViola
     """
     parts = body.replace(b"=", SOH).split(SOH)
     part = iter(parts)
-    fields = dict(zip(part, part))  # noqa: B905 (one iterator twice pairs neighbours; the last part is empty)
+    fields = dict(zip(part, part))  # noqa: B905 (pairs each tag with its value; an empty part is left over)
     if (
         # The pairing above is correct only if = and SOH strictly alternate.
         body.translate(None, _TEXT) == _DELIMITERS * len(fields)
@@ -42,7 +42,7 @@ def split_fields(body: bytes, dictionary: DataDictionary) -> Fields | FieldViola
 
 
 def _has_only_plain_tags(fields: Fields, dictionary: DataDictionary) -> bool:
-    """Return whether a dictionary without message definitions reads each of these tags as one value."""
+    """Return whether the dictionary has no message definitions, and each tag is valid and not a group or data field."""
     return (
         not dictionary.messages
         and Tag.MSG_TYPE in fields
@@ -71,8 +71,9 @@ def _read_fields(body: bytes, dictionary: DataDictionary) -> Fields | FieldViola
         try:
             at = _add_field(body, at, fields, groups, data_tags)
         except _InvalidFieldError as error:
-            # Report the first violation, but keep parsing to find MsgSeqNum(34). Garbling takes precedence, unless an
-            # invalid data length means that data is being misread as fields.
+            # Report the first violation, but keep parsing to find MsgSeqNum(34). A later violation that garbles the
+            # message replaces the first. The exception is after a wrong data length, when the later "fields" may really
+            # be the contents of the data field.
             found = FieldViolation(error.reject_reason, error.tag, error.detail, fields)
             if violation is None or (error.reject_reason is None and violation.tag not in data_tags):
                 violation = found
@@ -84,12 +85,13 @@ def _read_fields(body: bytes, dictionary: DataDictionary) -> Fields | FieldViola
 def _read_fields_leniently(body: bytes, dictionary: DataDictionary) -> Fields | FieldViolation:
     """Parse without message definitions, keeping the first value of each tag.
 
-    A repeated tag may belong to an unknown group, and a malformed field may be part of an unknown data field.
+    Repeated tags and malformed fields are not errors here. A repeated tag may belong to a group that the dictionary
+    does not define, and a malformed field may be part of an undefined data field.
     """
     pairs = _VALID_FIELD.findall(SOH + body)
     fields: Fields = dict(pairs)
     has_group = not fields.keys().isdisjoint(dictionary.groups)
-    if Tag.MSG_TYPE in fields and not has_group and dictionary.data_tags.keys().isdisjoint(fields):  # no SOH in values
+    if Tag.MSG_TYPE in fields and not has_group and dictionary.data_tags.keys().isdisjoint(fields):
         fields.update(reversed(pairs))
         return fields
     fields, at = {}, 0

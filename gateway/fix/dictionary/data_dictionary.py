@@ -24,12 +24,19 @@ _FORMATS: Final = {
     "SEQNUM": rb"\d++",
     **dict.fromkeys(_DECIMAL_TYPES, rb"-?(?:\d++(?:\.\d*+)?|\.\d++)"),
 }
-"""The pattern for each data type (FIX 4.4 vol. 1, data types). Timestamps are parsed, and other types are text."""
+"""The pattern of each data type (FIX 4.4 vol. 1, data types).
+
+Timestamps have no pattern, because they are checked by parsing them. Any other type that is not listed is free text.
+"""
 
 
 @dataclass(frozen=True)
 class FieldDefinition:
-    """A field. `type` is the data type's name in a QuickFIX dictionary. `values` is empty if any value is valid."""
+    """The definition of a field.
+
+    `type` is the data type's name in a QuickFIX dictionary. `values` lists the valid values, and is empty if any value
+    of that type is valid.
+    """
 
     name: str
     type: str
@@ -58,9 +65,11 @@ class FieldDefinition:
 
 
 class GroupDefinition(NamedTuple):
-    """A repeating group: the first tag of an entry, all tags of an entry, and nested groups by count tag.
+    """The definition of a repeating group.
 
-    Without `requires_delimiter`, an entry may omit its first tag, and a repeated tag starts the next entry.
+    `delimiter` is the first tag of an entry, `tags` has all tags of an entry, and `groups` has the nested groups by
+    count tag. If `requires_delimiter` is False, an entry may omit its first tag. A repeated tag then starts the next
+    entry.
     """
 
     delimiter: bytes
@@ -70,7 +79,11 @@ class GroupDefinition(NamedTuple):
 
 
 class MessageDefinition(NamedTuple):
-    """A message: its tags outside groups, those that are required, and its groups by count tag, with the header's."""
+    """The definition of a message type.
+
+    `tags` has the tags that are allowed outside groups, and `required` lists the mandatory ones. `groups` has the
+    repeating groups by count tag, including the groups of the header.
+    """
 
     tags: frozenset[bytes]
     required: tuple[bytes, ...]
@@ -90,11 +103,11 @@ class DataDictionary:
     """ApplVerID(1128) of the application messages, such as b"9" for FIX 5.0 SP2. FIXT.1.1 requires it."""
     fields: Mapping[bytes, FieldDefinition] = field(default_factory=dict)
     messages: Mapping[bytes, MessageDefinition] = field(default_factory=dict)
-    """The definitions by MsgType(35)."""
+    """The message definitions, by MsgType(35)."""
     standard_types: frozenset[bytes] = frozenset()
-    """The application MsgTypes of this FIX version. The body of one that has no definition is not validated."""
+    """The application MsgTypes of this FIX version. If a type is not in `messages`, its body is not validated."""
     groups: Mapping[bytes, GroupDefinition] = field(default_factory=dict)
-    """The groups of a message that has no definition."""
+    """The repeating groups, by count tag, with which to parse a message type that is not in `messages`."""
     header_tags: frozenset[bytes] = HEADER_TAGS
     data_tags: Mapping[bytes, bytes] = field(default_factory=DATA_TAGS.copy)
     """Maps each length tag to the data tag that must follow it."""
@@ -105,11 +118,11 @@ class DataDictionary:
 
     @cached_property
     def simple_tags(self) -> frozenset[bytes]:
-        """Tags whose value ends at the next SOH and that introduce no data field or group."""
+        """The tags that need no special parsing: all known tags except 8, 9, 10, data lengths and group counts."""
         tags = frozenset(b"%d" % tag for tag in range(1, LAST_FIX_4_4_TAG + 1)).union(self.fields)
         framing = Tag.BEGIN_STRING, Tag.BODY_LENGTH, Tag.CHECK_SUM
         return tags.difference(framing, self.data_tags, self.groups, *(it.groups for it in self.messages.values()))
 
     def is_standard_type(self, msg_type: bytes) -> bool:
-        """Whether this FIX version has the application MsgType, as far as the dictionary knows."""
+        """Whether this FIX version defines an application MsgType. Always True for a dictionary without `messages`."""
         return msg_type in self.standard_types or not self.messages

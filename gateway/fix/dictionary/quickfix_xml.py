@@ -62,18 +62,21 @@ def load_dictionary(path: Path, transport: Path | None = None) -> DataDictionary
 
 
 class _Members(NamedTuple):
-    """The contents of an element, with components expanded. `tags` is in order, and says which are required."""
+    """The fields and groups of an XML element, with components expanded.
+
+    `tags` maps each tag, in the order of the file, to whether it is required.
+    """
 
     tags: dict[bytes, bool]
     groups: dict[bytes, GroupDefinition]
 
     def add(self, tag: bytes, is_required: bool) -> None:
-        """Add a tag. One that is listed more than once is required if any listing requires it."""
+        """Add a tag. If the file lists a tag twice, it is required if either listing says so."""
         self.tags[tag] = is_required or self.tags.get(tag, False)
 
 
 class _DictionaryFile:
-    """One XML file. `data_tags` grows as `read_members` finds data fields."""
+    """One dictionary file. `read_members` adds to `data_tags` whenever it finds a data field."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
@@ -96,7 +99,7 @@ class _DictionaryFile:
             self._add_field(element)
         self._components = {self.read_attribute(it, "name"): it for it in root.iterfind("components/component")}
         self._expanded: dict[str, _Members | None] = {}
-        """The components read so far. None marks one that is still being read."""
+        """A cache of expanded components, by name. The value is None during the expansion, which detects a cycle."""
 
     def error(self, problem: str) -> DictionaryError:
         """Return an error that names this file."""
@@ -149,7 +152,8 @@ class _DictionaryFile:
                     raise self.error(f"{_describe(element)} is empty; list the fields of an entry")
                 members.groups[tag] = GroupDefinition(next(iter(entry.tags)), frozenset(entry.tags), entry.groups)
             elif self.fields[tag].type in ("DATA", "XMLDATA"):
-                # The format does not pair a data field with its length, but FIX puts the length directly before it.
+                # The XML does not say which length field belongs to a data field. For a non-standard data field, take
+                # the preceding field, because FIX puts the length directly before the data.
                 length = self.fields.get(length_tag := _LENGTH_TAGS.get(tag) or next(reversed(members.tags), b""))
                 if length is None or length.type not in ("LENGTH", "INT"):
                     raise self.error(f"{_describe(parent)} has the data field {name}; put its length field before it")

@@ -10,7 +10,7 @@ class Version(StrEnum):
     FIX_4_2 = "FIX.4.2"
     FIX_4_4 = "FIX.4.4"
     FIX_5_0_SP2 = "FIX.5.0SP2"
-    """Uses the FIXT.1.1 session protocol and BeginString."""
+    """FIX 5.0 SP2, which uses the FIXT.1.1 session protocol and BeginString."""
 
     @property
     def begin_string(self) -> str:
@@ -320,7 +320,7 @@ _BUSINESS_IDS: Final = """
 z:320 AB:11 AC:11 AD:568 AE:571 AF:584 AN:710 BB:909 BE:923 BW:1346 CA:11
 """
 BUSINESS_ID_TAGS: Final[dict[bytes, bytes]] = dict(pair.split(b":") for pair in _BUSINESS_IDS.encode().split())
-"""Maps the MsgType of a request to the tag that identifies it, which BusinessRejectRefID(379) must repeat."""
+"""The tag with a request's ID, by MsgType. A BusinessMessageReject repeats that ID in BusinessRejectRefID(379)."""
 
 _DATA_FIELDS: Final = """
 90:91 93:89 95:96 212:213 348:349 350:351 352:353 354:355 356:357 358:359 360:361 362:363 364:365 445:446 618:619

@@ -1,11 +1,12 @@
-"""Finds out which of our messages the peer has processed, so that a sequence reset need not repeat them.
+"""Finds out which of our messages the peer has processed, so that they need not be sent again after a sequence reset.
 
 FIX has no acknowledgement, and neither a socket write nor a Logout shows that a message was read. But an engine
-processes messages in order, so its answer to a TestRequest proves that it has processed all earlier ones. A session
-that delivers reports asks that question soon after a report, and once more directly before a Logout (decision 261).
+processes messages in order, so its answer to a TestRequest proves that it has processed all earlier messages. A session
+that delivers reports therefore sends a TestRequest soon after a report, and another directly before a Logout (decision
+261).
 
-A wrong acknowledgement loses reports, and a missing one only repeats them. An answer therefore proves nothing if the
-peer was recovering messages at the time, because some engines answer before their gap is filled.
+An answer is ignored if the peer had a sequence gap at the time, because some engines answer before the gap is filled.
+Ignoring it is the safe choice: a wrong acknowledgement loses reports, while a missing one only repeats them.
 """
 
 from exchange.runtime.times import SECOND_NS, DeadlineNs, MonotonicNs
@@ -13,21 +14,27 @@ from exchange.runtime.times import SECOND_NS, DeadlineNs, MonotonicNs
 ACK_REQUEST_PREFIX = b"TEST-"
 """The start of the TestReqID(112) of each TestRequest that asks for an acknowledgement."""
 _MAX_OPEN_REQUESTS = 128
-"""Maximum unanswered TestRequests that are remembered. A slow peer's reply still counts after newer requests."""
+"""The number of unanswered TestRequests that are remembered, so that a slow peer's late answer still counts."""
 _EARLY_INTERVAL_NS = 5 * SECOND_NS
-"""The least time from one request to the next early one. Each costs the driver two journal records."""
+"""The minimum time from any request to the next early request. Each request costs two records in the journal."""
 _USUAL_HEART_BT_INT_S = 30
-"""A peer with a multiple of this interval wants fewer session messages, as a test script does, and is asked later."""
+"""The usual HeartBtInt(108), in seconds. Early requests wait twice as long if a peer's is twice this, and so on.
+
+A peer that chooses a long interval, such as a test script, wants few session messages.
+"""
 
 
 class AckTracker:
-    """Tracks which outbound messages the peer has acknowledged, and when to ask it.
+    """Tracks which outbound messages the peer has acknowledged, and when to send a TestRequest to find out.
 
-    An *early* request follows a report within seconds. A *regular* one follows any application message after a
-    heartbeat interval, and so also reaches a peer that has left an earlier request unanswered.
+    There are two kinds of request:
+    - An *early* request is sent `early_delay_ns` after a report, but only if no earlier request is unanswered. A delay
+      of 0 disables early requests.
+    - A *regular* request is sent up to a heartbeat interval after any application message, even if an earlier request
+      is unanswered.
 
-    TestReqIDs keep counting across sequence resets, so that a late reply cannot acknowledge messages sent after a
-    reset. `early_delay_ns` is the time from a report to the request that follows it, or 0 for no such requests.
+    The counter in TestReqID(112) continues across sequence resets, so that a late answer cannot acknowledge messages
+    that were sent after a reset.
     """
 
     def __init__(self, acked_seq_num: int = 0, early_delay_ns: int = 0) -> None:
@@ -39,7 +46,7 @@ class AckTracker:
         self.on_connected()
 
     def trust_logout(self) -> None:
-        """See Session."""
+        """Treat an orderly Logout as an acknowledgement, and stop early requests. See `Session.trust_logout`."""
         self.trusts_logout, self._early_delay_ns = True, 0
         self.reset_early_request()
 
@@ -55,7 +62,7 @@ class AckTracker:
         self.early_request_at: DeadlineNs = 0
         """When an early request is due, or 0 for never."""
         self.may_ask_early = self._early_delay_ns > 0
-        """False while an early request is scheduled, and while the peer has yet to answer the latest request."""
+        """Whether an early request may be scheduled: none is scheduled yet, and no request is unanswered."""
         self._pause_until: DeadlineNs = 0
         self._requests: dict[bytes, int] = {}
         """The MsgSeqNum of each unanswered TestRequest, by TestReqID, oldest first."""
@@ -63,7 +70,7 @@ class AckTracker:
 
     @property
     def awaits_answer(self) -> bool:
-        """Whether an answer could still acknowledge anything."""
+        """Whether any request for an acknowledgement is still unanswered."""
         return bool(self._requests)
 
     def schedule_early_request(self, heart_bt_int: int, now: MonotonicNs) -> None:
@@ -74,7 +81,7 @@ class AckTracker:
             self.early_request_at = max(now + delay_ns, self._pause_until)
 
     def reset_early_request(self) -> None:
-        """Drop any scheduled early request. The next one may be scheduled once no request is unanswered."""
+        """Cancel any scheduled early request. Another may be scheduled once all requests have been answered."""
         self.early_request_at = 0
         self.may_ask_early = self._early_delay_ns > 0 and not self._requests
 
@@ -91,7 +98,7 @@ class AckTracker:
         return test_req_id
 
     def on_answer(self, test_req_id: bytes, last_application: int) -> None:
-        """Handle the TestReqID(112) of a Heartbeat. An answer also stands for those to all earlier requests."""
+        """Handle the TestReqID(112) of a Heartbeat. It answers that request and all earlier requests."""
         if answered := self._requests.get(test_req_id):
             self._requests = {name: number for name, number in self._requests.items() if number > answered}
             self.acknowledge(answered)
@@ -105,9 +112,10 @@ class AckTracker:
         self.acked_seq_num = max(self.acked_seq_num, msg_seq_num)
 
     def on_resend_request(self, msg_seq_num: int) -> None:
-        """Handle a request to resend from `msg_seq_num`, which acknowledges the messages before that.
+        """Handle the peer's ResendRequest from `msg_seq_num`, which acknowledges all earlier messages.
 
-        Only the first request is an acknowledgement, because the peer may request each gap separately.
+        Only the first ResendRequest of a recovery counts as an acknowledgement. A peer may request each of several gaps
+        separately, so a later request does not show that the earlier gaps are filled.
         """
         if not self._resend_requested:
             self.acknowledge(msg_seq_num - 1)
@@ -115,6 +123,6 @@ class AckTracker:
         self.discard_requests()
 
     def discard_requests(self) -> None:
-        """Ignore the answers to the requests so far, which the peer will read during a gap."""
+        """Forget the unanswered requests. The peer has a sequence gap, so its answers to them would prove nothing."""
         self._requests.clear()
         self.reset_early_request()

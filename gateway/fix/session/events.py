@@ -26,8 +26,8 @@ class LogonReceived(NamedTuple):
 class LoggedOn(NamedTuple):
     """The session is established. If `reset`, both sequence numbers restarted at 1 under a new `sequence_index`.
 
-    After a reset, the driver must send the messages that followed `acked_seq_num` under the previous sequence index
-    again, with new sequence numbers and PossResend(97)=Y.
+    After a reset, `acked_seq_num` is the last of the old sequence numbers that the peer acknowledged. The driver must
+    send all later messages again, with new sequence numbers and PossResend(97)=Y.
     """
 
     sequence_index: int
@@ -44,7 +44,7 @@ class ResetReceived(NamedTuple):
 
 
 class LoggedOut(NamedTuple):
-    """Logouts have been exchanged, or the peer rejected our Logon. `text` is the peer's 58, empty when absent."""
+    """Logouts have been exchanged, or the peer rejected our Logon. `text` is the peer's Text(58), or empty."""
 
     text: bytes
 
@@ -52,8 +52,9 @@ class LoggedOut(NamedTuple):
 class ResendRequested(NamedTuple):
     """The peer requested a resend. Serve the ranges from `next_resend` until it returns None.
 
-    If it `has_crossed_reject`, the peer reads a Reject(3) during its gap, and may count it in place of a message. The
-    driver must then also send the unacknowledged messages again, with PossResend(97)=Y (decision 28).
+    `has_crossed_reject` means that we had already sent a Reject(3), which the peer reads while its gap is open. Some
+    engines then count the Reject in place of a missing message. The driver must therefore also send all unacknowledged
+    messages again, with PossResend(97)=Y (decision 28).
     """
 
     begin: int
@@ -64,7 +65,8 @@ class ResendRequested(NamedTuple):
 class ResendRange(NamedTuple):
     """An inclusive range of sequence numbers to resend or gap-fill.
 
-    `generation` identifies the connection and sequence index of the request. A range is dropped when either changes.
+    `generation` changes with each disconnect and sequence reset. The driver passes it back with each resent message, so
+    that the session can ignore the rest of a resend that has become obsolete.
     """
 
     generation: int
@@ -102,11 +104,12 @@ class RejectReceived(NamedTuple):
 
 
 class MessageReceived(NamedTuple):
-    """An inbound message of any type, valid or not, if `report_messages` is set. It precedes the events that it causes.
+    """A message of any type arrived, valid or not. Emitted only with `report_messages`, before the message's effects.
 
-    `frame` is the bytes received, from 8= to the SOH after CheckSum. `msg_seq_num` is -1 if it is unreadable. Messages
-    that are `in_sequence` consumed their MsgSeqNum, and are reported once each, in sequence order. The others include
-    duplicates, a SequenceReset-Reset, and queued messages that a gap fill skipped.
+    `frame` is the bytes received, from 8= to the SOH after CheckSum. `msg_seq_num` is -1 if it is unreadable.
+
+    `in_sequence` means that the message consumed its MsgSeqNum. Each such message is reported once, in sequence order.
+    It is False for a duplicate, a SequenceReset-Reset or a queued message that a gap fill skipped, among others.
     """
 
     sequence_index: int
@@ -117,19 +120,27 @@ class MessageReceived(NamedTuple):
 
 
 class MessageQueued(NamedTuple):
-    """A message arrived after a gap, if `report_gaps` is set. A full queue or a disconnect discards it."""
+    """A message arrived with a MsgSeqNum that is too high, and waits for the gap. Emitted only with `report_gaps`.
+
+    The message is discarded if the queue is full, or at a disconnect.
+    """
 
     sequence_index: int
     msg_seq_num: int
     msg_type: bytes
     text: bytes = b""
-    """Text(58). A Reject of our ResendRequest explains why the gap stays open, and is itself queued behind it."""
+    """The message's Text(58).
+
+    If the peer rejects our ResendRequest, that Reject is itself queued behind the gap. This text is then the only sign
+    of why the gap stays open.
+    """
 
 
 class SeqNumsSkipped(NamedTuple):
-    """A SequenceReset replaced an inclusive range, if `report_gaps` is set.
+    """A SequenceReset skipped an inclusive range of inbound sequence numbers. Emitted only with `report_gaps`.
 
-    `queued` maps the MsgSeqNum of each queued message in the range to its MsgType. Their MessageReceived events follow.
+    Messages in that range may already have been queued. `queued` has their MsgTypes by MsgSeqNum, and their
+    MessageReceived events follow this event.
     """
 
     first: int
@@ -139,14 +150,14 @@ class SeqNumsSkipped(NamedTuple):
 
 
 class SeqNumTooLow(NamedTuple):
-    """The last message ended the session because its MsgSeqNum was too low, if `report_gaps` is set."""
+    """The last message ended the session, because its MsgSeqNum was too low. Emitted only with `report_gaps`."""
 
     expected: int
     received: int
 
 
 class GarbledResend(NamedTuple):
-    """A resend had a wrong BodyLength or CheckSum, if `report_gaps` is set. It consumed its MsgSeqNum."""
+    """A resent message had a wrong BodyLength or CheckSum, but consumed its MsgSeqNum. Only with `report_gaps`."""
 
     msg_seq_num: int
     frame: bytes

@@ -27,13 +27,16 @@ from gateway.fix.session.validator import MessageValidator
 from gateway.fix.session.writer import MessageWriter, encode_text
 
 _MAX_LOGON_SKEW_NS = DAY_NS
-"""A larger SendingTime offset indicates a replayed Logon rather than clock skew, so the peer gets no reply."""
+"""The largest difference between a Logon's SendingTime(52) and our clock at which the Logon still gets a reply.
+
+A larger difference suggests a replayed Logon, and not a wrong clock.
+"""
 HEART_BT_INT_MIN_S = 1
 """Minimum HeartBtInt(108). A Logon with a lower value is rejected with a Logout."""
 LOGOUT_TIMEOUT_S = 2
 """Time to wait for a Logout reply, or for the peer to disconnect after ours, before the connection is closed."""
 _LONGEST_LOGOUT_S = 60
-"""The time after a Logout up to which a peer that is still reading can extend that wait."""
+"""The time after our Logout, in seconds, beyond which `extend_logout` gives a slow peer no further extension."""
 _LOGON_HEADER = {
     Tag.SENDER_COMP_ID: "SenderCompID(49)",
     Tag.TARGET_COMP_ID: "TargetCompID(56)",
@@ -58,7 +61,7 @@ class UnidentifiedConnection:
         self.next_deadline: DeadlineNs = now.monotonic + limits.logon_timeout_s * SECOND_NS
         """The logon deadline."""
         self.received_at = now
-        """When input last arrived, which ends with the Logon."""
+        """When input last arrived. Once the Logon is complete, this is the Logon's arrival time."""
         self._logon_timeout_s = limits.logon_timeout_s
 
     def receive(self, data: bytes, now: Instant) -> LogonReceived | None:
@@ -69,7 +72,8 @@ class UnidentifiedConnection:
         self.framing.receive(data)
         body = self.framing.next_frame()
         if self._faults:
-            # Skipping it, as a session does, would accept a Logon in the body of a web page's HTTP request.
+            # A session skips garbled input, but here it closes the connection. Otherwise a web page could make a
+            # browser log on, by putting a Logon in the body of an HTTP request.
             self.close_reason = SessionRejectReason.NO_LOGON.format(detail=self._faults[0])
         elif self.framing.failure:
             self.close_reason = self.framing.failure
@@ -92,7 +96,7 @@ class UnidentifiedConnection:
         fields = split_fields(frame, self._dictionaries[self.framing.begin_string])
         if isinstance(fields, FieldViolation):
             code = fields.reject_reason or SessionRejectReason.TAG_REPEATED
-            # What is not a valid tag may be a part of a password.
+            # Do not quote an invalid tag, because it may really be part of a password.
             is_tag = fields.tag.isdigit() and code is not SessionRejectReason.INVALID_TAG_NUMBER
             return f"{code.name}, tag {escape_value(fields.tag)}" if is_tag else code.name
         if fault := _find_header_fault(fields, now):
@@ -117,7 +121,7 @@ class UnidentifiedConnection:
             self.close_reason = SessionRejectReason.LOGON_OVERDUE.format(self._logon_timeout_s, detail=detail)
 
     def on_eof(self) -> None:
-        """Set `close_reason` if the peer has left an incomplete message, which it may have taken for a Logon."""
+        """Set `close_reason` if the peer disconnected after an incomplete message, such as a faulty Logon."""
         if self.framing.unread_bytes and not self.close_reason:
             self.close_reason = SessionRejectReason.NO_LOGON.format(detail=self.framing.explain_unread())
 
@@ -137,7 +141,10 @@ def _find_header_fault(fields: Fields, now: Instant) -> str:
 
 
 class Handshake:
-    """Opens and ends a session. A Logon with a MsgSeqNum that is too high is queued; the caller requests the gap."""
+    """Handles the Logon and Logout exchanges of a session.
+
+    If a Logon's MsgSeqNum is too high, this class only queues the Logon. The caller must request the missing messages.
+    """
 
     def __init__(
         self, settings: SessionSettings, state: ProtocolState, writer: MessageWriter, validator: MessageValidator
@@ -165,7 +172,7 @@ class Handshake:
             )
             self._state.close(f"{overdue} not completed in time")
 
-    # The peer logs on.
+    # The acceptor's side of a Logon.
 
     @property
     def requests_reset(self) -> bool:
@@ -226,10 +233,13 @@ class Handshake:
         return True
 
     def reject(self, reason: Reason, now: Instant, has_backlog: bool = False) -> None:
-        """Reject the pending Logon with a Logout. `has_backlog` means that the driver holds messages for the peer.
+        """Reject the pending Logon and close the connection, with a Logout if that is safe.
 
-        A peer that may lack messages gets the Logout only for LOGOUT_REQUIRED, or if it is resetting its sequence
-        numbers. Otherwise, a Logon with a wrong password could make the driver repeat those messages.
+        A peer that may have missed messages could count the Logout in place of one of them (decision 28). The driver
+        would then have to repeat those messages, and anyone could cause that with a wrong password. Such a peer
+        therefore gets the Logout only if the reason is in LOGOUT_REQUIRED, or if its Logon resets the sequence numbers.
+
+        `has_backlog` means that the driver has undelivered messages for the peer. That counts as missed messages too.
         """
         state = self._state
         if state.phase is not SessionPhase.LOGON_RECEIVED:
@@ -247,9 +257,12 @@ class Handshake:
     def _answer(self, logon: InboundMessage, now: Instant) -> None:
         """Answer a valid Logon.
 
-        If the peer still uses sequence numbers from before a reset, the reply has 141=Y and the peer's Logon consumes
-        no sequence number. Old numbers never decrease, so a later Logon with a lower MsgSeqNum shows that the peer has
-        followed the reset, even if its messages since then were lost.
+        If we have reset the sequence numbers, the peer may not know yet and log on with its old numbers. The reply then
+        has ResetSeqNumFlag(141)=Y, and the peer's Logon consumes no sequence number.
+
+        The MsgSeqNum of that Logon is kept in `old_logons_from`. The peer's old numbers only rise, so a later Logon
+        with a lower MsgSeqNum proves that the peer has applied the reset, even if we received none of its messages in
+        between.
         """
         state, fields = self._state, logon.fields
         msg_seq_num = parse_seq_num(fields, Tag.MSG_SEQ_NUM)
@@ -277,12 +290,12 @@ class Handshake:
             state.schedule_ack_request(now)
             state.schedule_early_request(now)
         state.events.append(LoggedOn(state.sequence_index, reset, state.heart_bt_int, acked_seq_num))
-        if peer_expects > 0 and not reset:  # each side's tag 789 acts as its ResendRequest
+        if peer_expects > 0 and not reset:  # NextExpectedMsgSeqNum(789) replaces a ResendRequest in both directions
             if peer_expects < reply_seq_num:
                 state.queue_resend(peer_expects, reply_seq_num)
             state.gap.start_request(state.next_in, now.monotonic)
 
-    # We log on.
+    # The initiator's side of a Logon.
 
     def start(self, heart_bt_int: int, reset: bool, extra_fields: bytes, now: Instant) -> None:
         """Send the initiator's Logon."""
@@ -340,7 +353,7 @@ class Handshake:
     # Logout.
 
     def begin_logout(self, reason: Reason | None, now: Instant, acknowledge: bool = False) -> bool:
-        """Send the first Logout of an established session, unless either side is recovering. Return whether it was."""
+        """Initiate a Logout and return True, unless the session is not established or either side has a gap."""
         state = self._state
         return (
             state.is_established and not state.gap.highest and self._writer.send_logout(b"", now, reason, acknowledge)
@@ -370,8 +383,8 @@ class Handshake:
         state = self._state
         state.events.append(LoggedOut(fields.get(Tag.TEXT, b"")))
         state.outbound_gap.has_peer_logged_out = True
-        # A peer that leaves over a sequence fault has not accepted our messages. Only Text(58) reveals that, for
-        # which the standard suggests "MsgSeqNum too low, expecting X but received Y".
+        # A peer that logs out because of a wrong MsgSeqNum has not accepted our messages. Only Text(58) shows this. The
+        # standard suggests the text "MsgSeqNum too low, expecting X but received Y".
         is_in_order = b"MsgSeqNum" not in fields.get(Tag.TEXT, b"")
         if is_in_order:
             self._request_last_ack(now)
@@ -389,21 +402,24 @@ class Handshake:
             state.close_silently(SessionRejectReason.LOGOUT_DURING_RESEND.format())
 
     def _request_last_ack(self, now: Instant) -> None:
-        """Ask for an acknowledgement directly before our Logout, which does not wait for the answer (decision 261)."""
+        """Send a TestRequest directly before our Logout, so that the peer acknowledges its reports (decision 261).
+
+        The Logout does not wait for the answer.
+        """
         state = self._state
         is_recovering = state.outbound_gap.position is PeerPosition.BEHIND
         if state.is_established and state.has_unacked_reports and not is_recovering and not state.acks.trusts_logout:
             self._writer.request_ack(now)
 
     def extend_logout(self, now: Instant) -> None:
-        """Give the peer its whole time to answer a Logout from now on, if it has yet to acknowledge reports."""
+        """Restart the Logout timeout if the peer has yet to answer a TestRequest that asks for an acknowledgement."""
         state = self._state
         is_logging_out = state.phase in (SessionPhase.LOGOUT_SENT, SessionPhase.LOGOUT_EXCHANGED)
         may_extend = now.monotonic - self._waiting_since < _LONGEST_LOGOUT_S * SECOND_NS
         if is_logging_out and may_extend and state.acks.awaits_answer:
             state.handshake_deadline = max(state.handshake_deadline, now.monotonic + LOGOUT_TIMEOUT_S * SECOND_NS)
 
-    # Both roles.
+    # Helpers for both the acceptor and the initiator.
 
     def _wait(self, trigger: SessionTrigger, timeout_s: int, now: Instant) -> None:
         self._state.transition(trigger)
@@ -460,7 +476,7 @@ class Handshake:
 
 
 def describe_invalid_option(name: str, tag: bytes, fields: Fields, allowed: str) -> Reason:
-    """Return the reason that rejects a Logon option: its tag, the value received and the values allowed."""
+    """Return the reason for rejecting a Logon option. It names the tag, the value received and the values allowed."""
     value = printable_value(fields, tag)
     received = " is missing" if value is None else f"={value}"
     detail = f"{name}({tag.decode()}){received}; allowed: {allowed}"

@@ -15,10 +15,11 @@ _RECENT_REQUESTS = 16
 
 
 class InboundMessage(NamedTuple):
-    """A parsed message on its way through the session.
+    """A parsed inbound message.
 
-    `violation` is the parser's. `frame` is empty unless the session reports messages. If `handled`, the message was
-    answered on arrival and is queued only to consume its MsgSeqNum.
+    `violation` is the error that the parser found, if any. `frame` has the raw bytes if `report_messages` is set, and
+    is otherwise empty. `handled` means that the message was answered on arrival, and is queued only to consume its
+    MsgSeqNum.
     """
 
     fields: Fields
@@ -36,7 +37,7 @@ class InboundMessage(NamedTuple):
 
 
 class InboundGap:
-    """The inbound sequence numbers that are missing below the highest one received on a connection."""
+    """A connection's inbound sequence gap: the messages queued behind it, and our ResendRequest to fill it."""
 
     __slots__ = (
         "_capacity",
@@ -66,15 +67,18 @@ class InboundGap:
         self._last_expected = 0
         self._requested_from = self._highest_queued = 0
         self.requested_until = 0
-        """The last missing MsgSeqNum of the outstanding ResendRequest; 0 if none is outstanding."""
+        """The last missing MsgSeqNum that our outstanding ResendRequest asks for; 0 if no request is outstanding."""
         self.request_seq_num = 0
-        """MsgSeqNum(34) of that request; 0 if it was not sent, or the peer may have skipped it."""
+        """MsgSeqNum(34) of our outstanding ResendRequest.
+
+        It is 0 if the request has not been sent, or if our own gap fill may have made the peer skip it.
+        """
         self.recent_requests: deque[int] = deque(maxlen=_RECENT_REQUESTS)
         """MsgSeqNum(34) of the latest ResendRequests that were sent."""
         self.highest = 0
         """The highest MsgSeqNum received out of sequence; 0 if there is no gap."""
         self.is_request_deferred = False
-        """Whether the request is deferred: the gap follows a garbled message, which the peer may resend unprompted."""
+        """Whether the ResendRequest is delayed briefly, because the peer may resend a garbled message unprompted."""
         self.progress_at = MonotonicNs(0)
         """When the request was sent or the gap last shrank."""
 
@@ -100,7 +104,7 @@ class InboundGap:
         return message
 
     def advance(self, expected: int, now: MonotonicNs) -> None:
-        """Record the next expected MsgSeqNum, which may be unchanged."""
+        """Note the next expected MsgSeqNum. Once it has passed the gap, clear the gap and the outstanding request."""
         if expected > self._last_expected:
             self._last_expected = expected
             self.progress_at = now
@@ -114,11 +118,11 @@ class InboundGap:
     def discard_before(self, expected: int) -> list[InboundMessage]:
         """Remove and return the queued messages that a gap fill or reset to `expected` has skipped."""
         skipped = [self._queue.pop(number) for number in sorted(self._queue) if number < expected]
-        self._queued_bytes -= sum(message.size for message in skipped)  # never processed, so no digest is kept
+        self._queued_bytes -= sum(message.size for message in skipped)
         return skipped
 
     def start_request(self, expected: int, now: MonotonicNs) -> bool:
-        """Mark a ResendRequest from `expected` as outstanding if one is due, and return whether it is.
+        """Return whether a new ResendRequest from `expected` is needed, and if so mark it as outstanding.
 
         Only one request is outstanding at a time.
         """

@@ -11,9 +11,10 @@ STORED_MESSAGES = 100_000
 
 
 class MemoryStore:
-    """The latest `capacity` rejects and messages sent with `Session.send_stored`. All others are gap-filled.
+    """Stores the latest `capacity` resendable messages: rejects, and messages sent with `Session.send_stored`.
 
-    FIX allows a sender to gap-fill messages that it considers stale (FIX 4.4 vol. 2, Resend Request).
+    A resend gap-fills all other messages. FIX allows that for messages that the sender considers stale (FIX 4.4 vol. 2,
+    Resend Request).
     """
 
     def __init__(self, session: Session, capacity: int = STORED_MESSAGES) -> None:

@@ -1,7 +1,11 @@
-"""Decides whether the peer will read our next message in sequence, and so whether a Logout or a Reject is safe.
+"""Decides whether it is safe to send the peer a Logout or a Reject(3), or whether it may still be missing messages.
 
-QuickFIX and QuickFIX/n count either message as the one that they expect next, whatever its MsgSeqNum. If they are
-waiting for a report, they never ask for that report again (decision 28).
+QuickFIX counts a Logout or a Reject as the message that it expects next, whatever the MsgSeqNum. QuickFIX/n does the
+same with a Logout. Suppose that the peer has missed report 7, and then receives a Logout with MsgSeqNum 10. It counts
+the Logout as message 7, and never asks for the report again (decision 28).
+
+So neither message is sent to a peer that is known to be recovering a gap. If the peer only might have a gap, the
+message is sent, and delivery is *in doubt*: the driver must later send the unacknowledged reports again.
 """
 
 import re
@@ -12,40 +16,44 @@ from gateway.fix.session.sent_messages import Resends
 
 
 def is_about_numbers(text: bytes) -> bool:
-    """Return whether the Text(58) of a Logout may be a complaint about a sequence number, in any engine's words."""
+    """Return whether a Logout's Text(58) may be about a wrong sequence number. The wording differs between engines."""
     return re.search(rb"too low|seq.{0,20}num", text, re.IGNORECASE) is not None
 
 
 class PeerPosition(Enum):
-    """Where the peer will be, once it has read everything that was written to its connection."""
+    """Whether the peer will have a sequence gap once it has read everything that we have written to its connection."""
 
     IN_SEQUENCE = auto()
-    """It lacks no application message."""
+    """The peer has all application messages."""
     UNKNOWN = auto()
-    """It may lack some. If it is sent a Logout, the driver must send the unacknowledged ones again."""
+    """The peer may lack application messages. If we send a Logout, the driver must repeat the unacknowledged ones."""
     BEHIND = auto()
-    """It is recovering messages. It must be sent neither a Logout nor a Reject."""
+    """The peer is recovering a gap. It must be sent neither a Logout nor a Reject."""
 
 
 class OutboundGap:
-    """The messages that the peer may lack, on one connection and under one sequence index.
+    """Tracks which of our messages the peer may lack. Each connection and each sequence reset starts a new instance.
 
-    `first_seq_num` is the connection's first outbound MsgSeqNum, and `last_application` is that of the last application
-    message before it.
+    `first_seq_num` is the connection's first outbound MsgSeqNum. `last_application` is the MsgSeqNum of the last
+    application message that was sent before this connection.
     """
 
     def __init__(self, acks: AckTracker, resends: Resends, first_seq_num: int, last_application: int) -> None:
         self.has_peer_logged_out = False
-        """Whether the peer has sent a Logout. If it had found a gap at its Logon, it would have asked before that.
+        """Whether the peer has sent a Logout. A Logout without an earlier ResendRequest shows that it has no gap.
 
-        No other message shows this, because another thread of its program can send an order before the ResendRequest.
+        A peer that finds a gap at Logon sends its ResendRequest before any Logout. Other messages prove nothing:
+        another thread of the peer's program can send an order before the engine sends the ResendRequest.
         """
         self.peer_logout_covers = 0
-        """The last MsgSeqNum that the peer appears to have, according to a trusted Logout; 0 without one."""
+        """The last MsgSeqNum that the peer's Logout implies it has received; 0 unless `trust_logout` applies."""
         self.has_unserved_request = False
-        """Whether a ResendRequest came after the Logouts, or was rejected for its header. Both end the connection."""
+        """Whether the peer sent a ResendRequest that will not be served, because the connection is ending.
+
+        That happens if the request follows the exchange of Logouts, or has a wrong CompID or SendingTime.
+        """
         self.may_be_miscounted = False
-        """Whether a Logout or a Reject has been written. Until then, delivery cannot be in doubt."""
+        """Whether we have sent a Logout or a Reject. While this is False, `is_delivery_in_doubt` is False too."""
         self._logout_seq_num = 0
         """The MsgSeqNum of our Logout; 0 until it is written."""
         self._acks = acks
@@ -53,22 +61,22 @@ class OutboundGap:
         self._first_seq_num = first_seq_num
         self._last_before_logon = last_application
         self._last_before_request = 0
-        """The last application message at the time of the peer's latest ResendRequest."""
+        """The MsgSeqNum of our last application message when the peer's latest ResendRequest arrived."""
         self._requested_until = 0
         """The highest MsgSeqNum that the peer has requested; 0 if it has requested none."""
         self._has_request_crossed_logout = False
-        """Whether a ResendRequest arrived after our Logout, which the peer will therefore read during a gap."""
+        """Whether a ResendRequest arrived after we sent our Logout. The peer then reads the Logout during its gap."""
         self._last_before_reject = 0
-        """The last application message that precedes a written Reject."""
+        """The MsgSeqNum of the last application message before any Reject that we have sent; 0 if there is none."""
         self._withheld: tuple[int, int] | None = None
-        """The first and last MsgSeqNum of the Rejects that were stored, but not written."""
+        """The first and last MsgSeqNum of the Rejects that are held back until the peer has filled its gap."""
 
     @property
     def position(self) -> PeerPosition:
-        """Where the peer will be when it reads our next message."""
+        """Whether the peer will have a sequence gap when it reads our next message."""
         acked = self._acks.acked_seq_num
-        # A request that ends before the last report may be one of several chunks. Only an acknowledgement of this
-        # connection's Logon shows that no further request will follow.
+        # Some engines request a large gap in chunks. If the requests so far stop short of the last message from before
+        # the Logon, expect another request, unless the peer has acknowledged this connection's Logon.
         is_between_chunks = 0 < self._requested_until < self._last_before_logon and acked < self._first_seq_num
         if self._resends.active or is_between_chunks or self.has_unserved_request:
             return PeerPosition.BEHIND
@@ -81,7 +89,7 @@ class OutboundGap:
 
     @property
     def is_delivery_in_doubt(self) -> bool:
-        """Whether the peer may count a Logout or a Reject in place of a message, if the connection ends now."""
+        """Whether a disconnect now could lose a message, because the peer may count a Logout or Reject in its place."""
         if self._acks.acked_seq_num < self._last_before_reject:
             return True
         is_in_sequence = self.position is PeerPosition.IN_SEQUENCE and not self._has_request_crossed_logout
@@ -89,42 +97,46 @@ class OutboundGap:
 
     @property
     def trusted_seq_num(self) -> int:
-        """The MsgSeqNum up to which an exchange of Logouts suggests, without proof, that the peer has everything."""
+        """The last MsgSeqNum that the peer probably has, judging by the exchange of Logouts; 0 if they show nothing."""
         is_recovering = self.position is PeerPosition.BEHIND or self._has_request_crossed_logout
         may_lack_earlier = max(self._acks.acked_seq_num, self._requested_until) < self._last_before_logon
         return 0 if is_recovering or may_lack_earlier else min(self._logout_seq_num, self.peer_logout_covers)
 
     def on_reset_requested(self) -> None:
-        """Note that the peer has restarted its count, so that it waits for no earlier message."""
+        """Note that the peer's Logon resets the sequence numbers, so it is not waiting for any earlier message."""
         self._last_before_logon = self._last_before_request = 0
 
     def on_resend_request(self, end: int, last_application: int) -> None:
-        """Note a request for the messages up to MsgSeqNum `end`."""
+        """Note the peer's ResendRequest for the messages up to MsgSeqNum `end`."""
         self._requested_until = max(self._requested_until, end)
         self._last_before_request = last_application
         self._has_request_crossed_logout = self._logout_seq_num > 0
 
     def has_crossed_reject(self, begin: int) -> bool:
-        """Return whether a new request from MsgSeqNum `begin` shows that a Reject was written into the peer's gap."""
+        """Return whether the peer's new ResendRequest, from `begin`, shows that it had a gap when we sent a Reject."""
         is_gap_at_logon = not self._requested_until and self._acks.acked_seq_num < self._last_before_logon
         return is_gap_at_logon and begin <= self._last_before_logon and self._last_before_reject > 0
 
     def on_logout_written(self, msg_seq_num: int) -> None:
-        """Note a Logout."""
+        """Note that we have sent a Logout."""
         self.may_be_miscounted = True
         self._logout_seq_num = msg_seq_num
 
     def on_reject_written(self, msg_seq_num: int, last_application: int) -> None:
-        """Note a Reject. When QuickFIX disconnects, it discards its unprocessed input, but counts the Rejects in it."""
+        """Note that we have sent a Reject.
+
+        Even a Reject in sequence can lose an earlier message. When QuickFIX disconnects, it discards its unprocessed
+        input, but still advances its expected MsgSeqNum for each Reject in that input.
+        """
         self.may_be_miscounted = True
         self._last_before_reject = max(self._last_before_reject, min(last_application, msg_seq_num - 1))
 
     def withhold(self, msg_seq_num: int) -> None:
-        """Note a message that was not written, because the peer is behind."""
+        """Note a Reject that has its MsgSeqNum but is held back, because the peer is recovering a gap."""
         self._withheld = self._withheld[0] if self._withheld else msg_seq_num, msg_seq_num
 
     def on_resend_ended(self) -> None:
-        """Queue the withheld messages as a further resend, once the peer has all that precede them."""
+        """Queue the Rejects that were held back as an extra resend, once the peer's gap is filled."""
         if self._withheld and self.position is not PeerPosition.BEHIND:
             (first, last), self._withheld = self._withheld, None
             if last > self._requested_until:

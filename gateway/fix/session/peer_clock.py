@@ -1,14 +1,16 @@
-"""Tells how long a message was on its way, although the peer's clock may be wrong. Sans-I/O.
+"""Measures how long each inbound message was delayed, even if the peer's clock is wrong. Sans-I/O.
 
-SendingTime(52) is by the peer's clock, so the time of arrival minus SendingTime is the delay plus an unknown offset.
-The smallest such difference on a connection is that of its promptest message. Whatever another message has above that
-is its delay, wherever it waited: in the peer's socket, in the network or in our own queue.
+SendingTime(52) comes from the peer's clock. So arrival time minus SendingTime is the message's delay plus an unknown
+*offset* between the two clocks. The smallest such difference on a connection is taken as the offset. For example, if
+the smallest difference is 3.0 s, a message with a difference of 3.4 s was delayed by 0.4 s. It may have waited in the
+peer's socket, in the network or in our own queue.
 
-A clock that is stepped back looks like a delay, and a question tells them apart. The answer to a TestRequest was sent
-after the request, so its SendingTime gives a lower bound for the offset, however late the answer arrives.
-
-A peer may not answer. But messages keep their order, so a SendingTime that goes back also suggests a step. It is
-believed if it is still back a second later. Otherwise only one old message was out of place.
+If the peer's clock is stepped back, all its later messages look delayed. Two things distinguish a step from a delay:
+- We send a TestRequest. The peer stamps its answer after we sent the request, however late the answer arrives. So the
+  time of the request minus the answer's SendingTime is a lower bound for the offset.
+- The peer may not answer, so we also watch for a SendingTime that goes backwards, which a delay cannot cause. If
+  SendingTime has not jumped forward again a second later, the clock was stepped. Otherwise a single message had an old
+  timestamp.
 """
 
 import re
@@ -20,32 +22,39 @@ from gateway.fix.dictionary.tags import TEST_REQUEST, Tag
 from gateway.fix.session.writer import MessageWriter
 
 _ASK_AGAIN_NS = 2 * SECOND_NS
-_BELIEVE_STEP_NS = SECOND_NS
+_CONFIRM_STEP_NS = SECOND_NS
 _RESOLUTION_NS = SECOND_NS
-"""SendingTime may have only whole seconds, and the threads of an engine may stamp their messages out of order."""
+"""The error that is tolerated in a SendingTime.
+
+It may have only whole seconds, and the threads of an engine may stamp their messages out of order.
+"""
 _TEST_REQ_ID = re.compile(rb"CLOCK-([0-9]{1,15})")
-"""The number is the time of the request, in milliseconds since the Logon."""
+"""The TestReqID(112) of a clock check. Its number is when we sent the request, in milliseconds since the Logon."""
 
 
 class _Step(NamedTuple):
-    """A SendingTime that has gone back from `from_time`, and by how much that has raised the offset."""
+    """A suspected backward step of the peer's clock.
 
-    believed_at: DeadlineNs
+    SendingTime fell from `from_time`, which would raise the offset by `size_ns`. The step is applied at `confirm_at`,
+    unless SendingTime has recovered by then.
+    """
+
+    confirm_at: DeadlineNs
     from_time: UtcNs
     size_ns: int
 
 
 class PeerClock:
-    """What one connection has shown of the peer's clock."""
+    """Estimates the offset of the peer's clock from the messages of one connection."""
 
     def __init__(self, writer: MessageWriter) -> None:
         self.ask_above_ns: int | None = None
-        """The delay above which the peer is asked for its time, or None for never. It need not answer."""
+        """The delay above which a TestRequest checks the peer's clock, or None for never. The peer need not answer."""
         self._writer = writer
         self._offset_ns: int | None = None
-        """Monotonic time minus the peer's time."""
+        """The estimated offset: our monotonic time minus the peer's time. None before the first message."""
         self._own_offset_ns = 0
-        """Monotonic time minus our own wall time."""
+        """Our monotonic time minus our wall time. It changes when our own clock is stepped."""
         self._latest: UtcNs = 0
         self._last_offset_ns = 0
         self._step: _Step | None = None
@@ -58,17 +67,18 @@ class PeerClock:
         self._latest, self._connected_at, self._next_request_at = 0, now.monotonic, 0
 
     def measure_delay(self, sending_time: UtcNs, now: Instant) -> int:
-        """Return the nanoseconds by which a message that is processed now is later than the promptest one."""
+        """Return a message's delay in nanoseconds, compared with the fastest message on this connection."""
         offset_ns = now.monotonic - sending_time
         before_ns, self._own_offset_ns = self._own_offset_ns, now.monotonic - now.wall
         if (own_step_ns := self._own_offset_ns - before_ns) > _RESOLUTION_NS and self._offset_ns is not None:
-            # Our clock has gone back, and the peer may share it. If not, its next prompt message undoes this.
+            # Our own clock was stepped back. Assume that the peer's was too, because it may run on this host. If that
+            # is wrong, the peer's next undelayed message lowers the offset again.
             self._offset_ns += own_step_ns
             self._latest -= own_step_ns
         if sending_time > self._latest:
             self._latest = sending_time
         elif sending_time < self._latest - _RESOLUTION_NS:
-            self._step = _Step(now.monotonic + _BELIEVE_STEP_NS, self._latest, offset_ns - self._last_offset_ns)
+            self._step = _Step(now.monotonic + _CONFIRM_STEP_NS, self._latest, offset_ns - self._last_offset_ns)
             self._latest = sending_time
         self._last_offset_ns = offset_ns
         if self._step is not None:
@@ -82,15 +92,18 @@ class PeerClock:
         return delay_ns
 
     def _follow_step(self, step: _Step, sending_time: UtcNs, now: Instant) -> None:
-        """Add only the step to the offset, and not the delay that the messages before it already had."""
+        """Dismiss a suspected step if SendingTime has recovered, or else apply it once its time has come.
+
+        The offset grows only by the size of the step. Messages that were already delayed thus still count as delayed.
+        """
         if sending_time >= step.from_time - _RESOLUTION_NS:
             self._step = None
-        elif now.monotonic >= step.believed_at and self._offset_ns is not None:
+        elif now.monotonic >= step.confirm_at and self._offset_ns is not None:
             self._offset_ns += step.size_ns
             self._step = None
 
     def ask_if_late(self, delay_ns: int, now: Instant) -> None:
-        """Send a TestRequest if a delay is so long that a step of the peer's clock would soon have consequences."""
+        """Send a TestRequest if a delay exceeds `ask_above_ns`. The answer shows whether the peer's clock stepped."""
         if self.ask_above_ns is not None and delay_ns > self.ask_above_ns and now.monotonic >= self._next_request_at:
             self._next_request_at = now.monotonic + _ASK_AGAIN_NS
             test_req_id = b"CLOCK-%d" % ((now.monotonic - self._connected_at) // MILLISECOND_NS)
@@ -100,13 +113,14 @@ class PeerClock:
         """Correct the offset if a Heartbeat answers one of our requests."""
         if self._offset_ns is not None and (match := _TEST_REQ_ID.fullmatch(test_req_id)):
             asked_at = self._connected_at + int(match[1]) * MILLISECOND_NS
-            if asked_at <= self._next_request_at - _ASK_AGAIN_NS:  # or we have not asked this
+            if asked_at <= self._next_request_at - _ASK_AGAIN_NS:  # ignore a time later than our last request
                 self._offset_ns, self._step = max(self._offset_ns, asked_at - sending_time), None
 
     def is_only_delayed(self, sending_time: UtcNs, max_skew_ns: int, now: Instant) -> bool:
-        """Return whether an old SendingTime can be due to a delay, and not to a clock that is too far behind.
+        """Return whether an old SendingTime is explained by a delay, and not by a peer clock that is too far behind.
 
-        Messages keep their order, so a delayed one is no older than those before it.
+        A delay does not reorder messages. So a SendingTime that is older than that of an earlier message is not
+        excused.
         """
         if self._offset_ns is None or sending_time < self._latest - _RESOLUTION_NS:
             return False

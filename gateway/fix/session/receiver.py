@@ -45,13 +45,14 @@ _FATAL_REJECTS = (SessionRejectReason.COMP_ID_PROBLEM, SessionRejectReason.SENDI
 GARBLED_WAIT_MS = 200
 """Time to wait for the peer to resend a garbled message unprompted, before a ResendRequest is sent."""
 RESEND_RETRY_S = 1
-"""Time without progress before the session repeats a ResendRequest that its own gap fill has skipped.
+"""The seconds without progress after which we send a ResendRequest, if the peer may not have seen one.
 
-This happens when both sides have gaps: some engines drop a queued request that a gap fill skips. The limit also
-applies when the peer should resend in response to NextExpectedMsgSeqNum(789).
+There are two such cases:
+- Both sides have gaps, and our gap fill has skipped our own ResendRequest. Some engines then drop the request.
+- We sent NextExpectedMsgSeqNum(789) instead of a ResendRequest, and the peer has not resent anything.
 """
 RESEND_TIMEOUT_S = 30
-"""Time without progress after the session's ResendRequest before the connection is closed."""
+"""The seconds without progress on our ResendRequest after which the connection is closed."""
 
 
 class MessageReceiver:
@@ -78,7 +79,7 @@ class MessageReceiver:
         fixed = {Tag.TARGET_COMP_ID: settings.sender_comp_id}
         self._layouts = Layouts(settings.dictionary, fixed, settings.policy.value_dependent_tags)
         self._garbled_before = 0
-        """The number of garbled messages that are known to have left no gap, or whose gap was requested."""
+        """The count of garbled messages that have been dealt with: they left no gap, or their gap was requested."""
 
     @property
     def garbled(self) -> int:
@@ -92,7 +93,10 @@ class MessageReceiver:
         self._garbled_before = framing.garbled
 
     def receive(self, data: bytes, now: Instant) -> None:
-        """Process all complete frames, unless a Logon awaits its answer: no reply may precede our own Logon."""
+        """Process all complete frames.
+
+        While the peer's Logon awaits our answer, input is only buffered, because our Logon must be our first reply.
+        """
         state, framing = self._state, self.framing
         if framing is None or state.is_closing:
             return
@@ -120,9 +124,10 @@ class MessageReceiver:
             self._handshake.logout_and_close(framing.failure, now)
 
     def _process_layouts(self, framing: Framing, now: Instant) -> bool:
-        """Process consecutive messages that match a learned layout, with the same outcome as `_on_frame`.
+        """Process consecutive messages that match a learned layout. This is a faster equivalent of `_on_frame`.
 
-        Return True if the last one needed the slow path, which may have changed the session's state.
+        If a message needs the slow path, process it there, stop and return True. The session's state may then have
+        changed, so the caller must check it again.
         """
         state = self._state
         events, expected, peer = state.events, state.next_in, self._settings.target_comp_id
@@ -131,7 +136,7 @@ class MessageReceiver:
             state.last_received = now.monotonic
             values = match.groups()
             sender, number, sending_time, timestamp = layout.pick(values)
-            # Messages that arrive together mostly have the same times.
+            # Messages that arrive together usually have the same timestamps, so check those only when they change.
             if sending_time != valid_time or timestamp != checked_timestamp:
                 valid_time = sending_time if self._validator.has_valid_times(sending_time, timestamp, now) else b""
                 checked_timestamp = timestamp
@@ -170,7 +175,7 @@ class MessageReceiver:
                 self._garbled_before = framing.garbled
 
     def _on_garbled(self, frame: bytes, now: Instant) -> None:
-        """Pass a garbled resend of the expected message. Requesting it again would block the session forever."""
+        """Skip the expected message if its resend is garbled. Requesting it again would block the session forever."""
         state = self._state
         if state.is_receiving and b"\x0143=Y\x01" in frame and re.search(b"\x0134=0*%d\x01" % state.next_in, frame):
             state.report_gap(GarbledResend(state.next_in, frame))
@@ -178,7 +183,7 @@ class MessageReceiver:
             self.process_gap(now)
 
     def _on_message(self, message: InboundMessage, now: Instant) -> None:
-        """Check that a message belongs to this session, and sequence it."""
+        """Check a message's CompIDs and SendingTime, and then act on its MsgSeqNum."""
         state, expected = self._state, self._state.next_in
         msg_seq_num = parse_seq_num(message.fields, Tag.MSG_SEQ_NUM)
         if state.phase is SessionPhase.LOGON_SENT:
@@ -205,7 +210,11 @@ class MessageReceiver:
                 self._garbled_before = self.garbled  # any garbled message has been recovered
 
     def _on_message_after_logout(self, msg_seq_num: int, message: InboundMessage, now: Instant) -> None:
-        """Process only Heartbeats, which may answer the TestRequest before our Logout. The next Logon gets the rest."""
+        """Handle a message that arrives after the exchange of Logouts.
+
+        Only a Heartbeat is processed, because it may answer the TestRequest that we sent before our Logout. Any other
+        message leaves a gap, and is requested again after the next Logon.
+        """
         state, fields = self._state, message.fields
         is_valid = not self._validator.validate_origin(fields, now) and not self._validator.validate(message)
         is_heartbeat = is_valid and fields[Tag.MSG_TYPE] == HEARTBEAT
@@ -220,7 +229,10 @@ class MessageReceiver:
             state.outbound_gap.has_unserved_request = True
 
     def _sequence(self, msg_seq_num: int, message: InboundMessage, now: Instant) -> None:
-        """Act on a message's MsgSeqNum. The two kinds of reset are exempt from the comparison."""
+        """Process, queue or reject a message, depending on how its MsgSeqNum compares with the expected one.
+
+        The MsgSeqNum is not compared for a SequenceReset-Reset, or for a Logon with ResetSeqNumFlag(141)=Y.
+        """
         state, fields = self._state, message.fields
         msg_type = fields.get(Tag.MSG_TYPE, b"")
         is_reset_logon = msg_type == LOGON and msg_seq_num == 1 and fields.get(Tag.RESET_SEQ_NUM_FLAG) == b"Y"
@@ -250,8 +262,9 @@ class MessageReceiver:
     def _on_seq_num_too_high(self, msg_seq_num: int, msg_type: bytes, message: InboundMessage, now: Instant) -> None:
         """Queue a message until the gap before it closes.
 
-        A ResendRequest is processed immediately, or two sides with gaps would deadlock. So is a Logout, whose sender
-        will not answer our ResendRequest; the gap is detected again at the next Logon.
+        Two types are processed immediately:
+        - A ResendRequest. Otherwise two sides that both have gaps would wait for each other forever.
+        - A Logout. Its sender will not answer a ResendRequest, and the gap is detected again at the next Logon.
         """
         state = self._state
         if self._validator.validate(message) is None:
@@ -260,11 +273,12 @@ class MessageReceiver:
                 self._handshake.on_logout(message.fields, now)
                 return
             if state.is_reset_unconfirmed and msg_seq_num > 2 and not state.gap.highest:
-                # The peer ignored the reset. A ResendRequest would make it repeat messages that were processed.
+                # The peer has ignored our sequence reset and continues with its old numbers. A ResendRequest would make
+                # it repeat messages that we have already processed, so log it out.
                 state.report(message)
                 self._handshake.logout_and_close(SessionRejectReason.SESSION_RESET.format(), now)
                 return
-            if msg_seq_num == 2:  # the peer follows a reset, and counts its Logon as message 1
+            if msg_seq_num == 2:  # the peer has applied our reset, and counted its Logon as message 1
                 state.old_logons_from = 0
             if msg_type == RESEND_REQUEST:
                 self._on_resend_request(msg_seq_num, message.fields, now)
@@ -272,7 +286,7 @@ class MessageReceiver:
         state.enqueue(msg_seq_num, message)
 
     def _on_seq_num_too_low(self, msg_seq_num: int, msg_type: bytes, fields: Fields, now: Instant) -> None:
-        """Ignore a duplicate, process a Logout or ResendRequest, and otherwise end the session."""
+        """Handle a MsgSeqNum that is too low. End the session, unless it is a duplicate, Logout or ResendRequest."""
         state = self._state
         if fields.get(Tag.POSS_DUP_FLAG) == b"Y":
             if violation := validate_poss_dup(msg_type, fields):
@@ -283,7 +297,8 @@ class MessageReceiver:
             self._on_resend_request(msg_seq_num, fields, now)
         elif msg_type == SEQUENCE_RESET and state.gap.was_requested(msg_seq_num):
             pass  # some engines, such as asyncfix, omit 43=Y from gap fills
-        elif not state.gap.is_duplicate(msg_seq_num, fields):  # a peer may repeat everything after a garbled message
+        # After a garbled message, a peer may resend all later messages without 43=Y. Exact copies are ignored.
+        elif not state.gap.is_duplicate(msg_seq_num, fields):
             state.report_gap(SeqNumTooLow(state.next_in, msg_seq_num))
             reason = SessionRejectReason.MSG_SEQ_NUM_TOO_LOW.format(state.next_in, msg_seq_num)
             self._handshake.logout_and_close(reason, now)
@@ -291,7 +306,7 @@ class MessageReceiver:
     # Gap recovery.
 
     def process_gap(self, now: Instant) -> None:
-        """Process queued messages that are now in sequence, and request any remaining gap once."""
+        """Process the queued messages that are now in sequence. Request any remaining gap, unless it is requested."""
         state, gap = self._state, self._state.gap
         while gap.highest and (message := gap.pop(state.next_in)):
             state.consume(message)
@@ -307,7 +322,7 @@ class MessageReceiver:
                 self._send_resend_request(now)
 
     def gap_deadline(self) -> DeadlineNs:
-        """Return when `on_gap_timeout` is due for the outstanding request."""
+        """Return the deadline at which `on_gap_timeout` must be called for the outstanding ResendRequest."""
         gap = self._state.gap
         if gap.is_request_deferred:
             return gap.progress_at + GARBLED_WAIT_MS * MILLISECOND_NS
@@ -315,7 +330,7 @@ class MessageReceiver:
         return gap.progress_at + timeout_s * SECOND_NS
 
     def on_gap_timeout(self, now: Instant) -> None:
-        """End the session if the peer has ignored our ResendRequest, or send one if it may not have seen any."""
+        """Log the peer out if it has ignored our ResendRequest. If it may not have seen the request, send a new one."""
         if self._state.gap.request_seq_num:
             self._handshake.logout_and_close(SessionRejectReason.RESEND_UNANSWERED.format(self._state.next_in), now)
         else:
@@ -358,7 +373,7 @@ class MessageReceiver:
         elif msg_type == HEARTBEAT:
             test_req_id = fields.get(Tag.TEST_REQ_ID, b"")
             self._clock.on_heartbeat(test_req_id, parse_timestamp(fields[Tag.SENDING_TIME]))
-            self.measure_delay(fields[Tag.SENDING_TIME], now)  # so that a step is corrected before the next order
+            self.measure_delay(fields[Tag.SENDING_TIME], now)  # detects a clock step before the next order does
         elif msg_type == TEST_REQUEST:
             self._writer.send(HEARTBEAT, encode_fields((Tag.TEST_REQ_ID, fields[Tag.TEST_REQ_ID])), now)
         elif msg_type == RESEND_REQUEST:
@@ -376,10 +391,10 @@ class MessageReceiver:
             self._reject(msg_seq_num, FieldViolation(SessionRejectReason.LOGON_IN_SESSION, b"", "", fields), now)
 
     def _read_acknowledgement(self, msg_type: bytes, fields: Fields, now: Instant) -> None:
-        """Record what a valid message proves that the peer has processed.
+        """Record any acknowledgement in a valid message: the answer to a TestRequest, or LastMsgSeqNumProcessed(369).
 
-        LastMsgSeqNumProcessed(369) counts only in a Heartbeat or Logout that the peer sends of its own accord. In any
-        reply, such as a gap fill, engines give the MsgSeqNum that they reply to, even if they lack earlier messages.
+        Tag 369 is trusted only in a Heartbeat or Logout that is not a reply. In a reply, such as a gap fill, engines
+        set it to the MsgSeqNum of the message that they are answering, even if they lack earlier messages.
         """
         state = self._state
         if fields.get(Tag.POSS_DUP_FLAG) == b"Y" or state.resends.active:
@@ -391,7 +406,7 @@ class MessageReceiver:
             state.acknowledge(parse_seq_num(fields, Tag.LAST_MSG_SEQ_NUM_PROCESSED))
 
     def measure_delay(self, sending_time: bytes, now: Instant) -> int:
-        """Return the nanoseconds for which a message with a valid SendingTime(52) has waited. See PeerClock."""
+        """Return the delay of a message in nanoseconds, given its valid SendingTime(52). See PeerClock."""
         delay_ns = self._clock.measure_delay(parse_timestamp(sending_time), now)
         if delay_ns and self._state.is_established:
             self._clock.ask_if_late(delay_ns, now)
@@ -405,7 +420,10 @@ class MessageReceiver:
         return message
 
     def _on_resend_request(self, msg_seq_num: int, fields: Fields, now: Instant) -> None:
-        """Queue the requested range. An EndSeqNo of 0 or beyond the last message means the last (FIX 4.4 vol. 2)."""
+        """Queue the range that the peer has requested.
+
+        An EndSeqNo(16) of 0, or one that is too high, stands for the last message sent (FIX 4.4 vol. 2).
+        """
         state, limit = self._state, self._limits.resend_requests
         last = state.next_out - 1
         if violation := validate_resend_request(fields, last):

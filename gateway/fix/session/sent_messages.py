@@ -1,4 +1,4 @@
-"""What a session has sent: the use of each MsgSeqNum, and which ones the peer has requested again.
+"""Records what a session has sent under each MsgSeqNum, and which ranges the peer has asked it to resend.
 
 The driver stores each SentEntry, so that it can serve resends (architecture, sessions).
 """
@@ -13,10 +13,11 @@ from exchange.runtime.times import UtcNs
 
 
 class ReportsSent(msgspec.Struct, frozen=True, gc=False):
-    """Messages rendered from records of one stream, numbered consecutively from `msg_seq_num`.
+    """Reports that were rendered from records of one stream, and numbered consecutively from `msg_seq_num`.
 
-    The driver defines `stream` and `positions`. `poss_resend` means that the messages carried PossResend(97)=Y, and
-    `replayed` that the peer requested these records.
+    `stream` and `positions` tell the driver where to find the records again. The session does not interpret them.
+    `poss_resend` means that the messages carried PossResend(97)=Y. `replayed` means that the peer had asked for a
+    replay of these records.
     """
 
     msg_seq_num: int
@@ -28,7 +29,7 @@ class ReportsSent(msgspec.Struct, frozen=True, gc=False):
 
 
 class StoredMessageSent(NamedTuple):
-    """A message without a source record, such as a Reject. Its bytes must be stored for a resend."""
+    """A message that cannot be rendered again from a record, such as a Reject. Its bytes must be stored for resends."""
 
     msg_seq_num: int
     sending_time: UtcNs
@@ -68,7 +69,7 @@ class Resends:
     def __init__(self) -> None:
         self._ranges: deque[tuple[int, int]] = deque()
         self._open_end = 0
-        """The last MsgSeqNum that the newest range covers if it is open-ended, otherwise 0."""
+        """The last MsgSeqNum of the newest range if its request had EndSeqNo(16)=0, and otherwise 0."""
 
     @property
     def active(self) -> bool:
@@ -95,10 +96,10 @@ class Resends:
         self._open_end = end if open_ended else 0
 
     def on_resend_request_sent(self, msg_seq_num: int) -> None:
-        """Extend the final gap fill of an open-ended range over our own ResendRequest, if that directly follows it.
+        """Note our own ResendRequest. If it directly follows an open-ended range, extend the last gap fill over it.
 
-        QuickFIX answers a ResendRequest that arrives during a gap, but does not count its MsgSeqNum as received. If the
-        resend stops short of that number, QuickFIX can wait for it forever.
+        This works around QuickFIX. When it has a gap itself, it answers our ResendRequest but does not count that
+        MsgSeqNum as received. If our resend stopped short of that number, QuickFIX could wait for it forever.
         """
         if self._open_end == msg_seq_num - 1:
             self._open_end = msg_seq_num

@@ -1,7 +1,8 @@
-"""A FIX session without I/O: bytes and now in, events and bytes out. Acceptor and initiator share it.
+"""A sans-I/O FIX session, for both an acceptor and an initiator.
 
-The driver calls `receive`, writes `data_to_send()`, handles the events and closes the socket if `close_expected`, in
-that order. It calls `on_time` when `next_deadline` has passed.
+The *driver* is the code that owns the socket and the clock. For each read, it calls `receive`, writes `data_to_send()`,
+handles the events and closes the socket if `close_expected`, in that order. It calls `on_time` when `next_deadline` has
+passed.
 
 Acceptor, per connection:
     connection = UnidentifiedConnection(dictionaries, limits, now)
@@ -38,9 +39,16 @@ from gateway.fix.session.validator import MessageValidator
 from gateway.fix.session.writer import MessageWriter
 
 _GRACE_NS = SECOND_NS * 6 // 5
-"""Silence allowed per second of HeartBtInt, with 20% for transmission. A TestRequest's reply gets as long again."""
+"""The silence that is tolerated for each second of HeartBtInt(108), which adds 20% for transmission.
+
+With a HeartBtInt of 30, a silent peer gets a TestRequest after 36 s, and is disconnected after another 36 s.
+"""
 PROBE_TIMEOUT_S = 2
-"""Time to answer the TestRequest of a probe. The idle connection is then closed, so that the next Logon succeeds."""
+"""The seconds in which an idle peer must answer a probe.
+
+A probe is a TestRequest that is sent because another connection tries to log on to the session. Without an answer, the
+idle connection is closed, so that the next Logon succeeds.
+"""
 
 
 class HeartbeatTimer:
@@ -51,7 +59,7 @@ class HeartbeatTimer:
         self._state = state
         self._writer = writer
         self._test_request_at = MonotonicNs(-1)
-        """When the first TestRequest since `last_received` was sent, if it is later than that."""
+        """When we sent the first TestRequest of the peer's current silence. Ignored unless after `last_received`."""
         self._probe_deadline: DeadlineNs = 0
         """The deadline for the reply to a probe; 0 if no probe is outstanding."""
 
@@ -61,9 +69,9 @@ class HeartbeatTimer:
         self._probe_deadline = 0
 
     def next_deadline(self) -> DeadlineNs:
-        """Return when `check_peer` or `send_due` next has work."""
+        """Return the next deadline at which `check_peer` or `send_due` must be called."""
         state = self._state
-        # This runs after every read and write, and a comparison costs a fraction of min().
+        # This runs after every read and write, so it uses comparisons, which are much faster than min().
         if self._test_request_at > state.last_received:
             deadline = self._find_reply_deadline()
         else:
@@ -77,7 +85,10 @@ class HeartbeatTimer:
         return self._probe_deadline if 0 < self._probe_deadline < deadline else deadline
 
     def _find_reply_deadline(self) -> DeadlineNs:
-        """Return when a silent peer is given up. It has time to answer even if we were late in asking."""
+        """Return the deadline at which a silent peer is disconnected.
+
+        The peer gets the full time to answer, even if our TestRequest was sent late.
+        """
         grace_ns = self._state.heart_bt_int * _GRACE_NS
         return max(self._state.last_received + grace_ns, self._test_request_at) + grace_ns
 
@@ -104,7 +115,7 @@ class HeartbeatTimer:
         if (is_silent and not awaits_reply) or 0 < state.acks.request_at <= now.monotonic:
             self._send_test_request(now)
         elif 0 < state.acks.early_request_at <= now.monotonic:
-            # This request does not test whether the peer is alive, so ignoring it has no effect on the timers.
+            # An early request only asks for an acknowledgement. The peer is not disconnected for ignoring it.
             state.acks.reset_early_request()
             if state.has_unacked_reports:
                 self._writer.request_ack(now)
@@ -137,10 +148,10 @@ class Session:
 
     def __init__(self, settings: SessionSettings, numbers: SequenceState = SequenceState()) -> None:  # noqa: B008
         self.settings = settings
-        # No part refers back to the session, so it is freed without the garbage collector.
+        # None of these objects refers back to the session, so it is freed without the garbage collector.
         self._state = state = ProtocolState(settings, numbers)
         self.progress: SessionProgress = state
-        """The values that a driver reads for every message, without the cost of a property call."""
+        """Direct access to the state that a driver reads for every message. It is faster than the properties below."""
         self._writer = writer = MessageWriter(settings, state)
         self._clock = PeerClock(writer)
         if not settings.allow_late_messages:
@@ -150,9 +161,9 @@ class Session:
         self._handshake = Handshake(settings, state, writer, validator)
         self._receiver = MessageReceiver(settings, state, writer, validator, self._handshake, self._clock)
         self.measure_delay = self._receiver.measure_delay
-        """See MessageReceiver. It is bound here, to save a call on the order path."""
+        """`MessageReceiver.measure_delay`, bound directly to save a method call for each order."""
         self.rejections = state.rejections
-        """Counts of rejects and disconnects by code. The driver counts rejected Logons."""
+        """The number of rejects and disconnects, by code. Rejected Logons are not included: the driver counts those."""
 
     # State queries.
 
@@ -191,7 +202,7 @@ class Session:
 
     @property
     def trusted_seq_num(self) -> int:
-        """The MsgSeqNum up to which an exchange of Logouts counts as an acknowledgement. See `trust_logout`."""
+        """The last MsgSeqNum that the exchange of Logouts acknowledges. It is 0 unless `trust_logout` was called."""
         return self._state.outbound_gap.trusted_seq_num
 
     @property
@@ -206,7 +217,7 @@ class Session:
 
     @property
     def established(self) -> bool:
-        """Whether Logons have been exchanged and no Logout."""
+        """Whether the session is logged on: Logons have been exchanged, and neither side has sent a Logout."""
         return self._state.is_established
 
     @property
@@ -221,14 +232,15 @@ class Session:
 
     @property
     def has_peer_left_in_order(self) -> bool:
-        """Whether the peer began a Logout on the latest connection, without a sign that it lacks messages."""
+        """Whether the peer initiated a Logout on the latest connection, and did not complain about a MsgSeqNum."""
         return self._state.has_peer_left_in_order
 
     @property
     def is_delivery_in_doubt(self) -> bool:
-        """Whether the peer may count a Logout or a Reject of the latest connection in place of another message.
+        """Whether the peer may lose a message by counting our Logout or Reject in its place. See OutboundGap.
 
-        If so when the connection ends, the driver must send the unacknowledged messages again, with PossResend(97)=Y.
+        If this is true when the connection ends, the driver must send the unacknowledged messages again, with
+        PossResend(97)=Y.
         """
         return self._state.outbound_gap.is_delivery_in_doubt
 
@@ -239,7 +251,7 @@ class Session:
 
     @property
     def requested_until(self) -> int:
-        """The last missing MsgSeqNum of our latest ResendRequest, on any connection of this object."""
+        """The last missing MsgSeqNum that our latest ResendRequest asked for. It is kept across reconnects."""
         return self._receiver.requested_until
 
     @property
@@ -265,13 +277,16 @@ class Session:
         self._handshake.on_first_logon(InboundMessage(logon.fields, frame=frame), connection.next_deadline)
 
     def confirm_reset(self) -> None:
-        """Stop announcing this side's reset, because the driver has found a message with the new sequence numbers."""
+        """Note that the peer has applied our sequence reset, so that its next Logon is not answered with 141=Y.
+
+        The driver calls this if it finds a stored message from the peer that has the new sequence numbers.
+        """
         self._state.old_logons_from = 0
 
     def renumber(self, next_in: int, next_out: int, starts_sequence: bool) -> None:
-        """Continue with other sequence numbers, without telling the peer. Only a sandbox does this.
+        """Change the sequence numbers without telling the peer. Only a sandbox does this.
 
-        With `starts_sequence`, the earlier messages belong to a past sequence index, and count as acknowledged.
+        With `starts_sequence`, a new sequence index begins, and all earlier messages count as acknowledged.
         """
         self._state.renumber(next_in, next_out, starts_sequence)
 
@@ -328,7 +343,7 @@ class Session:
         self._handshake.logout(reason, acknowledge, timeout_s, now)
 
     def extend_logout(self, now: Instant) -> None:
-        """Wait longer for the end of a Logout exchange, because the peer is still taking the output before it."""
+        """Extend the Logout timeout. Call this while the peer is still reading the output that preceded our Logout."""
         self._handshake.extend_logout(now)
 
     def close(self, reason: Reason) -> None:
@@ -336,10 +351,11 @@ class Session:
         self._state.close_silently(reason)
 
     def trust_logout(self) -> None:
-        """Take an orderly Logout as an acknowledgement, and ask for none soon after a report or before a Logout.
+        """Treat an orderly exchange of Logouts as an acknowledgement of all reports.
 
-        This can lose a report, so it is only for demos and sandboxes (decision 261). The driver reads `trusted_seq_num`
-        before it calls `disconnected`.
+        The session then sends no TestRequest soon after a report or before a Logout. This can lose a report, so it is
+        only for demos and sandboxes (decision 261). The driver must read `trusted_seq_num` before it calls
+        `disconnected`.
         """
         self._state.acks.trust_logout()
 
@@ -384,8 +400,10 @@ class Session:
         """Send application messages, given as (MsgType, body) pairs. A body is everything after the header.
 
         `stream` and `positions` locate the source records for a resend. `poss_resend` means that the bodies carry
-        PossResend(97)=Y, and `replayed` that the peer requested these records. Sequence numbers are consumed even while
-        the peer is disconnected: it detects the gap at its next Logon and requests a resend.
+        PossResend(97)=Y. `replayed` means that the peer has asked for a replay of these records.
+
+        Sequence numbers are consumed even while the peer is disconnected. It detects the gap at its next Logon, and
+        requests a resend.
         """
         if messages:
             entry = ReportsSent(self._state.next_out, now.wall, stream, positions, poss_resend, replayed)
@@ -465,14 +483,18 @@ class Session:
         self._heartbeats.probe(now)
 
     def on_output_taken(self, now: Instant) -> None:
-        """Note that the peer has read output that had to wait. It is alive, and a TestRequest may still be waiting."""
+        """Note that the peer has read some of our buffered output, and restart its heartbeat timeout.
+
+        Reading shows that the peer is alive. It may not have reached our TestRequest yet, so it cannot have answered.
+        """
         self._state.last_received = now.monotonic
 
     def on_input_held(self, alive_at: MonotonicNs, now: Instant) -> None:
-        """Note that the driver holds back input, and when it last had a sign that the peer is alive.
+        """Adjust the timeouts while the driver delays input, so that the peer is not blamed for that delay.
 
-        Call this before `on_time`, and after `receive`. The messages of a queue show only that the peer was alive when
-        it sent them, and a resend that we have requested may be waiting in that queue.
+        Call this after `receive` and before `on_time`. The heartbeat timeout then runs from `alive_at`, the driver's
+        last sign that the peer is alive. Processing a queued message is no such sign, because the peer may have died
+        since sending it. The timeout of our ResendRequest restarts, because the resend may be waiting in the queue.
         """
         state = self._state
         state.last_received = alive_at
@@ -480,5 +502,5 @@ class Session:
             state.gap.progress_at = now.monotonic
 
     def check_clock_above(self, delay_ns: int) -> None:
-        """Have the peer asked for its time whenever a message seems to be delayed by more than this."""
+        """Check the peer's clock with a TestRequest whenever a message seems delayed by more than `delay_ns`."""
         self._clock.ask_above_ns = min(delay_ns, self._clock.ask_above_ns or delay_ns)

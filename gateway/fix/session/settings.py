@@ -33,13 +33,19 @@ class Limits:
     """Maximum ResendRequests queued after the one being served. One more closes the connection."""
 
     logon_timeout_s: int = 5
-    """Timeout from connect to a complete Logon, and again from authentication to the reply. Closes the connection."""
+    """Time allowed from connecting to a complete Logon, and again for our reply. The connection is then closed."""
 
     probe_after_s: int = 5
-    """Idle time after which a connection gets a TestRequest if another connection tries to log on to its session."""
+    """Idle time after which a connection may be probed.
+
+    If a second connection then tries to log on to the same session, the first must answer a TestRequest or be closed.
+    """
 
     ack_delay_ms: int = 1_000
-    """Time from a report to the TestRequest that asks for its acknowledgement. With 0, see `ack_interval_s`."""
+    """Time from a report to the TestRequest that asks the peer to acknowledge it.
+
+    With 0, the peer is asked only after the longer wait of `SessionSettings.ack_interval_s`.
+    """
 
     sending_time_skew_s: int = 120
     """Maximum offset of SendingTime(52) from the local clock. More causes Reject 373=10 and a Logout."""
@@ -55,7 +61,7 @@ class SessionPolicy(Protocol):
     """An application's rules for inbound messages, where a data dictionary cannot express them."""
 
     value_dependent_tags: frozenset[bytes]
-    """The tags whose values, and not only their presence, affect the result of `create_message`."""
+    """The tags whose values affect the result of `create_message`. For all other tags, only their presence may."""
 
     def validate_logon(self, fields: Fields, first: Fields | None) -> Reason | None:
         """Return the reason to reject a Logon. For a mid-session Logon, `first` is the connection's first Logon."""
@@ -63,7 +69,7 @@ class SessionPolicy(Protocol):
     def validate_undefined_tag(
         self, dictionary: DataDictionary, msg_type: bytes, tag: bytes
     ) -> SessionRejectReason | None:
-        """Return the reason to reject a tag that the message's definition lacks; None to accept it."""
+        """Return the reason to reject a tag that is not defined for this message type; None to accept the tag."""
 
     def create_message(
         self, msg_seq_num: int, msg_type: bytes, fields: Fields, sequence_index: int, ignored: frozenset[bytes]
@@ -94,7 +100,7 @@ class _StandardPolicy:
     def create_message(
         self, msg_seq_num: int, msg_type: bytes, fields: Fields, sequence_index: int, ignored: frozenset[bytes]
     ) -> ApplicationMessage:
-        """Flag no message for further checks."""
+        """Return an ordinary or a routed message, and never a SlowPathRequest."""
         event = ApplicationMessage if ROUTING_TAGS.isdisjoint(fields) else RoutedMessage
         return event(msg_seq_num, msg_type, fields, sequence_index)
 
@@ -106,7 +112,7 @@ class SessionSettings:
     sender_comp_id: bytes
     target_comp_id: bytes
     dictionary: DataDictionary
-    """Gives the FIX version, and defines the inbound messages."""
+    """The dictionary that sets the FIX version and validates inbound messages."""
     application_types: frozenset[bytes] | None = None
     """The application MsgTypes to accept; None for all. Others get a BusinessMessageReject(j)."""
     limits: Limits = DEFAULT_LIMITS
@@ -117,32 +123,43 @@ class SessionSettings:
     allow_sequence_reset: bool = True
     """Whether the peer may send a SequenceReset in reset mode."""
     allow_late_messages: bool = False
-    """Whether a message other than a Logon may be older than `sending_time_skew_s`, as one in a backlog can be."""
+    """Whether to accept a SendingTime(52) older than `sending_time_skew_s`, except in a Logon.
+
+    Messages can be that old if they have waited in a backlog.
+    """
     repeats_unacked: bool = False
     """Whether the driver repeats unacknowledged reports after a sequence reset.
 
     The peer is then asked to acknowledge them after `ack_delay_ms`, and before an orderly Logout.
     """
     ack_interval_s: int = 0
-    """The longest wait before a TestRequest asks the peer to acknowledge a message, and before it is repeated.
+    """The maximum seconds from an application message to the TestRequest that asks the peer to acknowledge it.
 
-    With 0, the wait is HeartBtInt(108), and the peer is asked once.
+    The TestRequest is repeated at this interval until it is answered. With 0, the wait is HeartBtInt(108), and the
+    TestRequest is not repeated.
     """
     send_last_processed: bool = False
     """Whether Heartbeats, TestRequests, ResendRequests and Logouts carry LastMsgSeqNumProcessed(369)."""
     report_messages: bool = False
     """Whether every inbound message yields a MessageReceived event with its raw frame. Disables the fast path."""
     report_gaps: bool = False
-    """Whether the session reports irregular sequence numbers, and passes a garbled resend instead of waiting for it."""
-    header_fields: Fields = field(default_factory=dict)
-    """Further header fields of every outbound message, such as SenderSubID(50). They replace a reject's routing."""
-    resend_request_messages: int = 0
-    """The most messages that one ResendRequest asks for. With 0, every request is open-ended."""
-    complete_logon: Callable[[Fields], bytes] | None = None
-    """Receives the header and session fields of each outbound Logon as sent, and returns encoded fields to add.
+    """Whether to emit the events about gaps: MessageQueued, SeqNumsSkipped, SeqNumTooLow and GarbledResend.
 
-    They precede the body, so they may begin with header fields. An exception propagates to the driver.
+    A garbled resend then consumes its MsgSeqNum, instead of leaving the gap open.
+    """
+    header_fields: Fields = field(default_factory=dict)
+    """Extra header fields for every outbound message, such as SenderSubID(50).
+
+    If any are set, a reject does not mirror the routing fields of the rejected message.
+    """
+    resend_request_messages: int = 0
+    """The maximum number of messages that one of our ResendRequests asks for. With 0, requests have EndSeqNo(16)=0."""
+    complete_logon: Callable[[Fields], bytes] | None = None
+    """An optional hook that adds fields to each outbound Logon, such as a signature.
+
+    It receives the Logon's header and session fields exactly as they will be sent, and returns encoded fields. These
+    are put before the body, so they may begin with header fields. An exception propagates to the driver.
     """
     translate: Callable[[bytes, bytes], Message] | None = None
-    """Rewrites each outbound (MsgType, body) before it is framed. `drain_sent` returns the original."""
+    """An optional hook that rewrites each outbound (MsgType, body). `drain_sent` still returns the original."""
     policy: SessionPolicy = field(default_factory=_StandardPolicy)

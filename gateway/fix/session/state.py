@@ -115,18 +115,19 @@ RECEIVING_STATES = frozenset({SessionPhase.ESTABLISHED, SessionPhase.LOGOUT_SENT
 
 
 FIRST_OLD_LOGON: Final = 2
-"""A peer that knows of a reset logs on with MsgSeqNum 1."""
+"""The lowest MsgSeqNum of a Logon from a peer that has missed our sequence reset. After a reset, a Logon has 1."""
 
 
 class SequenceState(NamedTuple):
-    """What a driver stores to resume a session: its sequence index and the next inbound and outbound MsgSeqNum.
+    """The sequence numbers that a driver stores to resume a session.
 
-    `sequence_index` increases by one with each reset. `acked_seq_num` is the last MsgSeqNum that the peer acknowledged.
-    `last_application` is the MsgSeqNum of the last application message sent.
-
-    `old_logons_from` is 0 unless this side has reset the sequence numbers and the peer has not yet used the new ones.
-    A Logon with this MsgSeqNum or a higher one then counts as numbered from before the reset, and is answered with
-    141=Y. A driver that resets a session sets it to FIRST_OLD_LOGON.
+    - `sequence_index` increases by one with each reset.
+    - `next_in` and `next_out` are the next inbound and outbound MsgSeqNum.
+    - `acked_seq_num` is the last MsgSeqNum that the peer acknowledged.
+    - `last_application` is the MsgSeqNum of the last application message sent.
+    - `old_logons_from` is normally 0. A driver that resets the sequence numbers sets it to FIRST_OLD_LOGON, and it
+      stays set until the peer uses the new numbers. Meanwhile, a Logon with at least this MsgSeqNum is taken to use the
+      old numbers, and is answered with ResetSeqNumFlag(141)=Y.
     """
 
     sequence_index: int = 0
@@ -177,16 +178,16 @@ class ProtocolState:
         self.sequence_index, self.next_in, self.next_out = numbers.sequence_index, numbers.next_in, numbers.next_out
         self.last_application = numbers.last_application
         self.last_report = numbers.last_application
-        """Like `last_application`, but without the transient messages, which are never sent again."""
+        """The MsgSeqNum of the last application message that can be resent. Transient messages do not count."""
         self.old_logons_from = numbers.old_logons_from
-        """See SequenceState. It applies only while `is_reset_unconfirmed`."""
+        """The lowest MsgSeqNum of a Logon that still uses the numbers from before our reset. See SequenceState."""
         early_delay_ms = settings.limits.ack_delay_ms if settings.repeats_unacked else 0
         self.acks = AckTracker(numbers.acked_seq_num, early_delay_ms * MILLISECOND_NS)
         self.resends = Resends()
         self.gap = self._create_gap()
         self.outbound_gap = self._create_outbound_gap()
         self.generation = 0
-        """Increases whenever the resends in progress are abandoned."""
+        """A counter that increases whenever the resends in progress are abandoned. See ResendRange."""
         self.phase = SessionPhase.DISCONNECTED
         # These three follow from `phase`. They are stored because every read and write tests them.
         self.is_established = self.is_receiving = self.is_closing = False
@@ -207,7 +208,7 @@ class ProtocolState:
 
     @property
     def has_unacked_reports(self) -> bool:
-        """Whether the driver would repeat any message after a sequence reset."""
+        """Whether any report is unacknowledged, and so would be sent again after a sequence reset."""
         return self._settings.repeats_unacked and self.last_report > self.acks.acked_seq_num
 
     @property
@@ -234,7 +235,7 @@ class ProtocolState:
         self.close(reason.text)
 
     def on_connected(self) -> None:
-        """Start the state of a new connection."""
+        """Initialize the state for a new connection."""
         self.transition(SessionTrigger.CONNECTION_MADE)
         self.acks.on_connected()
         self.outbound_gap = self._create_outbound_gap()
@@ -268,7 +269,7 @@ class ProtocolState:
         return acked_seq_num
 
     def renumber(self, next_in: int, next_out: int, starts_sequence: bool) -> None:
-        """See Session."""
+        """Change the sequence numbers without telling the peer. See `Session.renumber`."""
         if next_in != self.next_in:
             self.gap = self._create_gap()
         self.next_in, self.next_out = next_in, next_out
@@ -321,12 +322,15 @@ class ProtocolState:
         self.acks.request_at = now.monotonic + wait_s * SECOND_NS
 
     def schedule_early_request(self, now: Instant) -> None:
-        """Schedule an early request for an acknowledgement, if the peer has reports to acknowledge and can do so."""
+        """Schedule an early TestRequest (see AckTracker) for unacknowledged reports, unless the peer has a gap."""
         if self.has_unacked_reports and self.outbound_gap.position is not PeerPosition.BEHIND:
             self.acks.schedule_early_request(self.heart_bt_int, now.monotonic)
 
     def repeat_ack_request(self, now: Instant) -> None:
-        """Schedule the next TestRequest if the settings ask for one, in case a gap fill replaces the peer's reply."""
+        """Schedule a repeat of the TestRequest just sent, if `ack_interval_s` is set.
+
+        The answer may never arrive, because the peer can replace it with a gap fill.
+        """
         if self._settings.ack_interval_s and self.has_unacked_messages:
             self.schedule_ack_request(now)
 

@@ -20,13 +20,13 @@ from gateway.fix.session.peer_clock import PeerClock
 from gateway.fix.session.settings import SessionSettings
 
 _RESEND_TAGS: Final = frozenset((Tag.POSS_DUP_FLAG, Tag.POSS_RESEND, Tag.ORIG_SENDING_TIME))
-"""Header tags that are accepted anywhere, because some engines, such as asyncfix, append them on a resend."""
+"""Header tags that are also accepted in the body. Some engines, such as asyncfix, append them to a resent message."""
 _PROTOCOL_TAGS: Final = {
     TEST_REQUEST: (Tag.TEST_REQ_ID,),
     RESEND_REQUEST: (Tag.BEGIN_SEQ_NO, Tag.END_SEQ_NO),
     SEQUENCE_RESET: (Tag.NEW_SEQ_NO,),
 }
-"""Tags that the session itself reads, which are required whatever the dictionary says."""
+"""The tags that the session protocol needs, by MsgType. They are required even if the dictionary says otherwise."""
 
 
 class MessageValidator:
@@ -74,7 +74,11 @@ class MessageValidator:
         return is_accurate and (timestamp == sending_time or whole_seconds(timestamp) >= 0)
 
     def _is_only_delayed(self, sending_time: UtcNs, now: Instant) -> bool:
-        """Whether a message has waited. The limit is for the peer's clock, and the wait may be our own doing."""
+        """Whether an old SendingTime is due to a delay, and not to the peer's clock.
+
+        `sending_time_skew_s` is meant to catch a wrong clock. A delay must not trigger it, because we may have caused
+        the delay ourselves.
+        """
         is_past = 0 <= sending_time < now.wall - SECOND_NS
         return is_past and self._clock is not None and self._clock.is_only_delayed(sending_time, self._max_skew_ns, now)
 
@@ -90,7 +94,7 @@ class MessageValidator:
         return None
 
     def validate(self, message: InboundMessage) -> FieldViolation | None:
-        """Check a message, disregarding its MsgSeqNum. A Logout's body is exempt, so that it is always answered."""
+        """Check everything but a message's MsgSeqNum. A Logout's body is not checked, so that it is always answered."""
         fields = message.fields
         violation = message.violation or self.validate_header(fields)
         if violation is not None:
@@ -124,10 +128,10 @@ class MessageValidator:
         if missing := _find_missing(required, fields):
             return missing
         definitions, header_tags, ignored = dictionary.fields, dictionary.header_tags, self._settings.ignored_tags
-        for tag in required:  # these take precedence, and `ignored_tags` does not exempt them
+        for tag in required:  # a bad required timestamp is reported first, even if it is in `ignored_tags`
             if definitions[tag].type == TIMESTAMP and whole_seconds(fields[tag]) < 0:
                 return _invalid_format(tag, fields)
-        # The values of administrative messages are checked where they are used, and group counts by the parser.
+        # Values in administrative messages are checked where they are used. The parser has checked group counts.
         checks_values = msg_type not in ADMIN_MSG_TYPES
         in_body = False
         for tag, value in fields.items():
@@ -151,7 +155,7 @@ class MessageValidator:
         return None
 
     def validate_sequence_reset(self, fields: Fields, expected: int) -> FieldViolation | None:
-        """Check a SequenceReset-Reset, whose NewSeqNo may not go back (FIX 4.4 vol. 2)."""
+        """Check a SequenceReset-Reset. Its NewSeqNo(36) must be at least the expected MsgSeqNum (FIX 4.4 vol. 2)."""
         new_seq_no = parse_seq_num(fields, Tag.NEW_SEQ_NO)
         if not self._settings.allow_sequence_reset:
             return FieldViolation(SessionRejectReason.RESET_NOT_ALLOWED, b"", "", fields)

@@ -24,11 +24,14 @@ from gateway.fix.session.settings import SessionSettings
 from gateway.fix.session.state import ProtocolState
 
 _REF_MSG_TYPE_BYTES = 8
-"""A longer MsgType(35) is not repeated in RefMsgType(372)."""
+"""The maximum length of a MsgType(35) that a Reject repeats in RefMsgType(372)."""
 _ACKNOWLEDGING_TYPES = frozenset({HEARTBEAT, TEST_REQUEST, RESEND_REQUEST, LOGOUT})
-"""Types that can carry LastMsgSeqNumProcessed(369). None is resent: the value would change."""
+"""The MsgTypes in which we may send LastMsgSeqNumProcessed(369). They are never resent, so it cannot go stale."""
 _RESENDABLE_TYPES = frozenset({REJECT, BUSINESS_MESSAGE_REJECT})
-"""Rejects are resent, because the peer would otherwise wait for a reply forever (FIX 4.4 vol. 2, Resend Request)."""
+"""The session-level MsgTypes that are resent instead of gap-filled.
+
+A peer that missed a reject would wait forever for the reply to its request (FIX 4.4 vol. 2, Resend Request).
+"""
 _VALUE_REJECTS = (SessionRejectReason.VALUE_INCORRECT, SessionRejectReason.INCORRECT_DATA_FORMAT)
 
 
@@ -50,7 +53,7 @@ class MessageWriter:
         )
 
     def preview_header(self, msg_type: bytes, now: Instant) -> Fields:
-        """Return the header, without BodyLength, that the next message gets if it is sent at `now`."""
+        """Return the header that the next message will have if it is sent at `now`, without BodyLength(9)."""
         settings = self._settings
         return {
             Tag.BEGIN_STRING: settings.dictionary.begin_string,
@@ -63,7 +66,7 @@ class MessageWriter:
         }
 
     def send_applications(self, entry: SentEntry, messages: Sequence[Message], now: Instant) -> None:
-        """Number application messages, and encode them if the session is established."""
+        """Assign sequence numbers to application messages, and encode them if the session is established."""
         state, translate = self._state, self._settings.translate
         first = state.next_out
         state.sent.append(entry)
@@ -84,7 +87,10 @@ class MessageWriter:
     def send(
         self, msg_type: bytes, body: bytes, now: Instant, reason: Reason | None = None, acknowledge: bool = False
     ) -> None:
-        """Send a session-level message. A `reason` is counted and sent as Text(58). `acknowledge` adds tag 369."""
+        """Send a session-level message.
+
+        A `reason` is sent as Text(58), and counted in `rejections`. `acknowledge` adds LastMsgSeqNumProcessed(369).
+        """
         state, settings = self._state, self._settings
         if reason is not None:
             state.rejections[reason.code.name] += 1
@@ -113,7 +119,7 @@ class MessageWriter:
         self._state.repeat_ack_request(now)
 
     def send_logout(self, body: bytes, now: Instant, reason: Reason | None = None, acknowledge: bool = False) -> bool:
-        """Send a Logout, unless the peer would count it in place of a message. Return whether it was sent."""
+        """Send a Logout, unless the peer is recovering a gap (see OutboundGap). Return whether it was sent."""
         gap = self._state.outbound_gap
         if gap.position is PeerPosition.BEHIND:
             return False
@@ -122,14 +128,14 @@ class MessageWriter:
         return True
 
     def send_reject(self, msg_seq_num: int, violation: FieldViolation, now: Instant) -> MessageRejected:
-        """Send a Reject(3) for an inbound message. A peer that is recovering messages gets it after those."""
+        """Send a Reject(3) for an inbound message. If the peer is recovering a gap, the Reject follows the resend."""
         code, tag, detail, fields = violation
         assert code is not None, "garbled messages are not answered"
         definitions = self._settings.dictionary.fields
         if not detail and tag in fields and code in _VALUE_REJECTS:
             expected = definitions[tag].describe() if tag in definitions else "a valid value"
             detail = f"tag {tag.decode()} is {printable_value(fields, tag)}; expected {expected}"
-        # FIX 4.2 defines only some of the reasons.
+        # Omit SessionRejectReason(373) if the dictionary lacks this value. FIX 4.2 defines only some of them.
         reasons = definitions.get(Tag.SESSION_REJECT_REASON)
         is_defined = reasons is None or not reasons.values or str(code.reason) in reasons.values
         msg_type, reason = fields.get(Tag.MSG_TYPE, b""), code.format(detail=detail)
@@ -164,17 +170,18 @@ class MessageWriter:
         self._state.schedule_early_request(now)
 
     def _encode_routing(self, fields: Fields) -> bytes:
-        return b"" if self._settings.header_fields else encode_reply_routing(fields)  # a tag may not repeat
+        return b"" if self._settings.header_fields else encode_reply_routing(fields)  # or a tag could appear twice
 
     def _write_gap_fill(self, gap_fill: GapFill | None, now: Instant) -> None:
         if gap_fill is None:
             return
         begin, gap = gap_fill.begin, self._state.gap
         if begin <= gap.request_seq_num < gap_fill.new_seq_no:
-            gap.request_seq_num = 0  # the peer may now skip our own ResendRequest
+            gap.request_seq_num = 0  # this gap fill covers our ResendRequest, so the peer may drop the request
         if begin == self._last_resent + 1:
-            # After a resent message, QuickFIX goes on with those that it has queued, such as our Logon. It stops at a
-            # ResendRequest, which it does not queue, and then ignores a gap fill that begins before that.
+            # Split the gap fill at each of our own ResendRequests, to work around QuickFIX. After a resent message,
+            # QuickFIX processes the messages that it has queued, such as our Logon. It never queues a ResendRequest, so
+            # it stops at that MsgSeqNum. It would then ignore a gap fill that begins at a lower number.
             for own_request in gap.recent_requests:
                 if begin < own_request < gap_fill.new_seq_no:
                     self.chunks.append(self._frames.gap_fill(begin, own_request, now.wall))
@@ -184,7 +191,7 @@ class MessageWriter:
 
 
 def encode_business_reject(msg_seq_num: int, fields: Fields, reason: int) -> bytes:
-    """Encode a BusinessMessageReject(j) of a message, up to BusinessRejectReason(380). An overlong ID is left out."""
+    """Encode the fields of a BusinessMessageReject(j), except Text(58). An ID that is too long to quote is omitted."""
     msg_type = fields[Tag.MSG_TYPE]
     business_id = fields.get(BUSINESS_ID_TAGS.get(msg_type, b""), b"")
     return encode_fields(
