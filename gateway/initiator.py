@@ -20,18 +20,23 @@ _READ_BYTES = 262_144
 """The maximum input per call of the handler. asyncio stops reading the socket once it has buffered twice as much."""
 
 EventHandler = Callable[[Sequence[Event], SequenceState], Awaitable[None]]
-"""Receives new events, possibly none, and the sequence numbers that apply after them and after the pending output."""
+"""The callback of an Initiator. It receives the new events, possibly none, and the sequence numbers to store.
+
+The numbers already count those events, and the output that will be written when the callback returns.
+"""
 
 
 class Initiator:
     """Runs one session over one connection at a time: call `connect`, then `run`, and repeat both to reconnect.
 
-    Nothing is sent and no input is processed until `handler` returns. A handler that commits the events and sequence
-    numbers together can therefore resume from those `numbers` after a crash. The latest `stored_messages` are kept for
-    resends. No message is rejected for having waited for a slow handler.
+    While `handler` runs, nothing is sent and no input is processed. If the handler stores the events and the sequence
+    numbers in one transaction, the stored `numbers` can therefore resume the session after a crash. An inbound message
+    is never rejected because a slow handler made its SendingTime(52) too old.
 
-    With `is_patient`, a peer that is silent or does not read is not disconnected. The caller must then notice a dead
-    peer by other means, and bound its unanswered messages.
+    `stored_messages` is the number of outbound messages that are kept for resends.
+
+    With `is_patient`, a peer that is silent or does not read is not disconnected. The caller must then detect a dead
+    peer by other means, and limit how many messages it sends without an answer.
     """
 
     def __init__(
@@ -115,8 +120,9 @@ class Initiator:
     def send_transient(self, msg_type: bytes, body: bytes) -> int | None:
         """Write a message at once, and never resend it. Return its MsgSeqNum, or None if not logged on.
 
-        It does not wait for the handler, so use it only with a handler that neither stores numbers nor waits. The
-        caller must bound the messages that the peer has not read.
+        The message is written before the handler has seen its MsgSeqNum. So use this only if the handler neither stores
+        the sequence numbers nor awaits anything. There is no flow control: the caller must limit how much it sends to a
+        peer that is not reading.
         """
         if self._streams is None or not self._session.established:
             return None
@@ -138,7 +144,8 @@ class Initiator:
         events: list[Event] = []
         max_delay = self._limits.sending_time_skew_s * SECOND_NS // 2
         while True:
-            # Collect the output first: what is sent while the handler runs is not covered by `numbers`.
+            # Take the output before calling the handler. `numbers` does not count messages that are queued while the
+            # handler runs, so those must wait for the next round.
             self._has_output = False
             began = _now()
             self._store.serve_resends(began)
@@ -148,7 +155,8 @@ class Initiator:
                 await self._handler(events, numbers)
                 self._has_unhandled_events, self._handled_numbers = False, numbers
             if _now().monotonic - began.monotonic > max_delay:
-                # The peer could reject the waiting output for its SendingTime. It is resent after a reconnect.
+                # The output's SendingTime is now so old that the peer could reject it. Disconnect instead, and let the
+                # peer request a resend after the next Logon.
                 return "the handler took longer than half of sending_time_skew_s"
             try:
                 if not writer.is_closing():

@@ -16,15 +16,16 @@ from gateway.transport.allowance import Allowance
 from gateway.transport.intake import Intake
 
 _RETRY_S = 5
-_LINE_NS = 60 * SECOND_NS
-"""The least time between two log events of one kind."""
+_LOG_INTERVAL_NS = 60 * SECOND_NS
+"""The minimum time between two log lines of the same kind."""
 log = logger()
 
 
 class LedgerMonitor:
-    """Enables an intake's backpressure while any participant is credit-checked, and samples the ledger for it.
+    """Samples the ledger's progress for a gateway's `LedgerBackpressure`.
 
-    `client` is that of the clearing partition. `on_failure` receives an unexpected exception.
+    It also enables that backpressure, but only while at least one participant is credit-checked. `client` is the client
+    of the clearing partition. `on_failure` receives any unexpected exception.
     """
 
     def __init__(self, client: StreamClient, intake: Intake, on_failure: Callable[[Exception], None]) -> None:
@@ -33,7 +34,7 @@ class LedgerMonitor:
         self._on_failure = on_failure
         self._checked: set[str] = set()
         self._sampling: asyncio.Task[None] | None = None
-        self._pause_lines, self._failure_lines = Allowance(1, _LINE_NS, 0), Allowance(1, _LINE_NS, 0)
+        self._pause_lines, self._failure_lines = Allowance(1, _LOG_INTERVAL_NS, 0), Allowance(1, _LOG_INTERVAL_NS, 0)
 
     def on_participant(self, participant: Participant) -> None:
         """Apply a participant's current settings."""
@@ -53,7 +54,7 @@ class LedgerMonitor:
             self._sampling = spawn(self._sample(), self._on_failure)
 
     def close(self) -> None:
-        """Cancel the open request, if any."""
+        """Cancel the read in progress, if any."""
         if self._sampling is not None:
             self._sampling.cancel()
 
@@ -68,8 +69,10 @@ class LedgerMonitor:
 
     async def _handle_failure(self, error: Exception, now: MonotonicNs) -> None:
         if not self._intake.backpressure.has_stopped(now):
-            return  # the next check asks again, so that one lost reply does not end the backpressure in a rush
-        # During an upgrade, a sequencer or a NATS server may not permit this read yet. Trading must go on.
+            # Retry at the next check. If one failed read ended the backpressure, all waiting input would enter at once.
+            return
+        # Reads keep failing, or the ledger has stopped. Trading must go on, so stop waiting for the ledger. For
+        # example, during an upgrade a sequencer or NATS server of the old release may not permit this read.
         if not self._failure_lines.wait_ns(now):
             self._failure_lines.charge(1, now)
             log.warning("cannot read the ledger's progress; orders do not wait for it", reason=reason_of(error))

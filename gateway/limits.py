@@ -10,9 +10,10 @@ class GatewayLimits(Limits):
     """The limits of the FIX sessions, and those that the venue adds for its ports and order flow."""
 
     unsettled_seq_nums: int = 10_000
-    """Maximum outbound sequence numbers used but not yet durable in the journal. Further reports wait for the disk.
+    """Maximum outbound messages whose journal records are not yet durable. Further reports wait for the disk.
 
-    This many are skipped on failover if the gateway was lost together with the end of the journal.
+    If a crash loses both the gateway and the end of the journal, the next gateway skips this many sequence numbers,
+    because any of them may have been used.
     """
 
     connections: int = 1_000
@@ -31,7 +32,7 @@ class GatewayLimits(Limits):
     """Maximum sessions undergoing or awaiting a password check. Further ones are closed and logged, and may retry."""
 
     outbound_bytes: int = 4_194_304
-    """Maximum bytes buffered for a slow peer. Above it, its input waits until it reads."""
+    """Maximum output buffered for a slow peer. Above this, the gateway stops reading the peer's input."""
 
     mass_timeout_s: int = 5
     """Time that a mass cancel or mass status request waits for all partitions before a partial reply is sent."""
@@ -46,13 +47,16 @@ class GatewayLimits(Limits):
     """Maximum burst of orders and replaces. Further ones are rejected as THROTTLED."""
 
     throttle_breaches: int = 1_000
-    """Maximum THROTTLED orders without a pause of throttle_window_ms between them. One more causes a Logout."""
+    """Maximum THROTTLED orders before a Logout. The count restarts after a `throttle_window_ms` without any."""
 
     messages_per_s: int = 5_000
     """Messages per second that a port reads from all sessions of one participant. Further ones wait in the socket."""
 
     in_flight_orders: int = 10_000
-    """Maximum unanswered requests per session. Its input then waits until half are answered, even if unread."""
+    """Maximum unanswered requests per session. The gateway then pauses the session's input until half are answered.
+
+    An answer counts once it is in the log, even if the client has not read it.
+    """
 
     market_data_subscriptions: int = 500
     """Maximum subscriptions per market data session, counting each symbol. Further ones are rejected with 281=2."""

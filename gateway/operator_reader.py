@@ -52,17 +52,20 @@ class OperatorReader:
         self._on_reset = on_reset
         self.state = VenueState()
         self.drop_copy_scopes: dict[tuple[str, str], list[tuple[UtcNs, Scope]]] = {}
-        """The scopes of each drop-copy session with this home, each with its sequencing time.
+        """The scope history of each drop-copy session whose home partition this is, as (sequencing time, scope).
 
-        The key is the CompID and the participant, so that the next owner of a CompID inherits no scope.
+        The key is (CompID, participant). If a CompID is reused for another participant, it thus inherits no scope.
         """
         self.losses: list[RecordsLost] = []
         self.amendments = AmendmentIndex()
         self.end = 0
         self.commands_end: int | None = None
-        """Commands below this position have been applied or predate this gateway. None until subscribed."""
+        """The end of the operator commands that are not new: they were applied, or written before this gateway started.
+
+        It is None until the subscription is confirmed.
+        """
         self._reset_commands: dict[str, int] = {}
-        """By session: the stream position of its last reset command."""
+        """The stream position of the last reset command for each session."""
         self._scheduled = ScheduledResets()
         self.changed = asyncio.Event()
         self._initial_end: int | None = None
@@ -74,7 +77,7 @@ class OperatorReader:
 
     @property
     def caught_up(self) -> bool:
-        """Whether the streams have been read up to their ends as of the subscription."""
+        """Whether all records that existed when the subscription began have been read."""
         if self._initial_end is None or self.commands_end is None or self._time_records_read < self._time_records_end:
             return False
         return self.end >= self._initial_end and self._commands_read >= self.commands_end
@@ -91,7 +94,11 @@ class OperatorReader:
         return None if limit is None else limit.value
 
     def on_subscribed(self, ends: dict[str, StreamEnd]) -> None:
-        """Record the stream ends. A new epoch may have dropped a command that was not durable, freeing its position."""
+        """Note where the streams end, so that `caught_up` knows how far to read.
+
+        After a sequencer restart, `commands_end` may move back. The restart can lose a command that was not durable,
+        and a new command then takes its position.
+        """
         self._initial_end = ends.get(reference_data.STREAM, 0)
         self._time_records_end = ends.get(venue_time.STREAM, 0)
         current_end = ends.get(operator_commands.STREAM, 0)
@@ -103,7 +110,7 @@ class OperatorReader:
         raise AssertionError(f"{self._partition}: durable records cut at {cut}")
 
     def on_records(self, run: ReadRun) -> None:
-        """Apply records of the streams in order, and ignore stream bindings."""
+        """Apply a run of records, according to its stream."""
         if run.stream in COMMAND_STREAMS:
             for position, payload in enumerate(run.payloads, run.position):
                 self.amendments.add(run.stream, position, payload)
@@ -119,7 +126,11 @@ class OperatorReader:
             self.changed.set()
 
     def _set_back(self, now: UtcNs, step_ns: int) -> None:
-        """Follow venue time back, so that reference data that was published while it was ahead stays in effect."""
+        """Adjust stored times after the operator has set venue time back to `now`.
+
+        Reference data that was published while the clock was ahead has times in the future. Those times are moved back,
+        so that the data stays in effect.
+        """
         self._dates.set_back(self._partition, self._created, now)
         self._scheduled.set_back(now // SECOND_NS, step_ns // SECOND_NS + 1)
         for (name, _), scopes in self.drop_copy_scopes.items():
@@ -177,7 +188,10 @@ class OperatorReader:
         self.changed.set()
 
     def resets_of(self, session: str, now: Instant) -> Resets:
-        """Return the latest resets of a session homed in this partition, whether or not they were applied."""
+        """Return a session's latest commanded and scheduled sequence resets, whether or not they have been applied.
+
+        This partition must be the session's home partition.
+        """
         commanded, scheduled = (
             self._reset_commands.get(session),
             self._scheduled.last(now.wall // SECOND_NS),
@@ -190,12 +204,18 @@ class OperatorReader:
         return self._scheduled.following(now.wall // SECOND_NS)
 
     def on_level(self, end: End) -> None:
-        """Note how far the commands are known. The level itself can be ahead of what has been delivered."""
+        """Tell the amendment index how far the partition has been read.
+
+        This uses the subscription's end, because `end` can be ahead of the records that have been delivered.
+        """
         self.amendments.end = self._subscription.end
 
 
 async def wait_for_reference_data(readers: Mapping[str, OperatorReader], participant: str | None = None) -> None:
-    """Wait until every partition has reference data, all of it is read, and it includes `participant`, if given."""
+    """Wait until each partition has reference data and all of it has been read.
+
+    If `participant` is given, also wait until each partition knows that participant.
+    """
     for partition, reader in readers.items():
         while not (
             reader.caught_up and reader.end and (participant is None or participant in reader.state.participants)

@@ -1,4 +1,4 @@
-"""Follows the plan log, which has all entities of the venue (decision 124)."""
+"""Follows the plan log, which has the reference data of the whole venue (decision 124)."""
 
 import asyncio
 from collections.abc import Callable
@@ -30,7 +30,10 @@ class PlanLogReader:
         return self._state.safe_mode is not None
 
     def on_subscribed(self, ends: dict[str, StreamEnd]) -> None:
-        """Note how far to read before any state is reported. An earlier state may have a token that is revoked."""
+        """Note the end of the plan log, up to which it must be read before `on_change` is called.
+
+        An earlier state could still contain a token that has since been revoked.
+        """
         self._initial_end = ends.get(plans.STREAM, 0)
         self._report(has_changed=False)
 

@@ -70,16 +70,18 @@ from gateway.withdrawal import withdraw_while_congested
 
 _FIRST_HEARTBEAT_POLL_S = 0.01
 LISTED_SESSIONS = 500
-"""The newest sessions of each port, which the status lists even while they are idle."""
+"""The number of each port's newest sessions that the status always lists. Older sessions are omitted if unused."""
 log = logger()
 
 
 class Gateway:
-    """The components of a gateway, which serves the sessions of its ports.
+    """A gateway: its FIX ports, their applications, and the readers of the log that they need.
 
-    It reads user partitions only for order entry and drop copy, and market data only for that port. In a large cluster,
-    it reads some user partitions only from the first Logon that needs them (decision 270). A sandbox passes `adapt`,
-    which returns the application of the order-entry port.
+    It reads the user partitions only if it has an order-entry or drop-copy port, and market data only if it has a
+    market data port. In a large cluster, it starts to read some user partitions only when a Logon needs them (decision
+    270).
+
+    A sandbox passes `adapt`, a function that returns the application to use for the order-entry port.
     """
 
     def __init__(
@@ -94,14 +96,17 @@ class Gateway:
         self._limits = config.limits.select(GatewayLimits)
         self._clients = clients or select_engine(config).connect()
         self._journalled: Collection[str] | None = None
-        """The sessions that had a journal at the start, once that is known."""
+        """The sessions that had a journal when the gateway started; None until `read_stored_numbers` has found out."""
         self._distinct_clients = list(dict.fromkeys(self._clients.values()))
         self._failed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self.failures = [self._failed, *(client.failed for client in self._distinct_clients)]
         self._is_loaded = False
-        """Whether the stored reference data has been read. Until then, changes of sessions are history."""
+        """Whether the existing reference data has been read. Until then, records are only collected, not acted on."""
         self._opening: dict[str, asyncio.Task[None]] = {}
-        """The tasks that add a session, by CompID, and those that wait for a user partition, by `/` and its name."""
+        """The running tasks that add a session or wait for a user partition.
+
+        The key is the session's CompID, or `/` followed by the partition's name.
+        """
         self._opening_step = "it is reading the reference data"
         self.certificate = Certificate(entry.tls)
         self._dates = TradeDates()
@@ -109,7 +114,7 @@ class Gateway:
         self._stream_names: list[str] = []
         self._stalled_partitions: list[str] = []
         self._user_partitions: set[str] = set()
-        """Those that have participants. `_dispatchers` has the ones that this gateway reads."""
+        """All user partitions that have participants. This gateway reads only those in `_dispatchers`."""
         self._dispatchers: dict[str, ReportDispatcher] = {}
         clients, limits = self._clients, self._limits
         self._stall_timeout_ms = config.limits.select(MatcherLimits).stall_timeout_ms
@@ -142,7 +147,7 @@ class Gateway:
         self._acquirer = SessionAcquirer(entry.comp_id, clients, entry.symbol_partitions, self._stream_names, limits)
         self._message_log = MessageLog(Path(config.data_dir), config.name, config.limits.select(MessageLogLimits))
         self.ports = {name: self._create_port(name, each) for name, each in applications.items() if name in entry.ports}
-        """By session purpose."""
+        """The ports, by the purpose of their sessions: order entry, drop copy or market data."""
         self.unread = self._create_unread_meter()
 
     def _create_unread_meter(self) -> UnreadMeter:
@@ -180,7 +185,10 @@ class Gateway:
         return FixPort(policy, registry, passwords, self._limits, message_log)
 
     def _find_other_port(self, own_purpose: str, name: str) -> str | None:
-        """Describe the port of a session, on any gateway. Return None unless the session has another purpose."""
+        """Return a hint for a session that has logged on to the wrong port: which ports of the venue serve it.
+
+        Return None if the session is unknown, or if its purpose is `own_purpose`.
+        """
         records = filter(None, (reader.state.sessions.get(name) for reader in self._references.values()))
         purpose = next((record.session.purpose for record in records), own_purpose)
         if purpose == own_purpose:
@@ -193,7 +201,10 @@ class Gateway:
         return is_recorded or has_request(self._config.data_dir)
 
     def open_hop(self) -> AbstractAsyncContextManager[None]:
-        """Return a context in which monitors can connect for the member API, if this gateway serves order entry."""
+        """Return a context manager that serves the hop, through which monitors send the member API's orders.
+
+        It does nothing if this gateway has no order-entry port.
+        """
         if (port := self.ports.get("order_entry")) is None:
             return nullcontext()
         port.hop.public = [each.acceptor for each in self.ports.values()]
@@ -248,7 +259,10 @@ class Gateway:
         return dispatcher
 
     def _weigh_fills(self) -> None:
-        """Scale the backpressure's count of fills, as if the unread user partitions were as busy as those read."""
+        """Tell the ledger backpressure how to estimate the venue's fills from those that this gateway receives.
+
+        A gateway that reads 2 of 8 user partitions counts each fill 4 times.
+        """
         partitions_read = max(1, len(self._dispatchers))
         self.intake.backpressure.fill_weight = max(1, round(len(self._user_partitions) / partitions_read))
 
@@ -283,7 +297,7 @@ class Gateway:
             await self._wait_for_heartbeats(self._dispatchers[session.user_partition])
 
     async def _wait_for_heartbeats(self, dispatcher: ReportDispatcher) -> None:
-        """Wait until a dispatcher knows which symbol partitions are stalled, because those must not get orders."""
+        """Wait until a dispatcher knows which symbol partitions are stalled, so that their orders are rejected."""
         if not dispatcher.stalls.is_initialized(instant().monotonic):
             await dispatcher.read_stored_heartbeats(list(self._references))
         while not dispatcher.stalls.is_initialized(instant().monotonic):  # noqa: ASYNC110
@@ -332,7 +346,11 @@ class Gateway:
         session.set_disabled(session.name in self._references[record.session.home_partition].state.disabled)
 
     async def _open_session(self, record: SessionSet) -> None:
-        """Enable logons for a session once every partition has its participant, and its user partition is read."""
+        """Add a session, so that it can log on.
+
+        First wait until every symbol partition knows its participant, and until its user partition is being read,
+        unless that partition is read on demand.
+        """
         entry = record.session
         await wait_for_reference_data(self._references, entry.participant)
         participant = self._references[entry.home_partition].state.participants[entry.participant].participant
@@ -362,13 +380,17 @@ class Gateway:
         return {**resets, LOSS: max(loss.next_id for _, loss in losses)} if losses else resets
 
     def _read_schedule_time(self) -> Instant:
-        """Return the current time or, after a step of the clock that the venue has not followed, venue time."""
+        """Return the time by which scheduled resets fall due.
+
+        This is normally the system time. If the system clock has jumped far ahead of venue time, it is venue time, so
+        that a wrong clock triggers no reset.
+        """
         now = instant()
         latest = self._read_venue_time()
         return Instant(now.monotonic, latest) if latest < now.wall - MAX_CLOCK_STEP_NS else now
 
     def _read_venue_time(self) -> UtcNs:
-        """Return the latest venue time that this gateway has seen or, before the first, the system time."""
+        """Return the latest venue time that this gateway has seen, or the system time if it has seen none yet."""
         ticks = [tick for dispatcher in self._dispatchers.values() for tick in dispatcher.last_ticks.values()]
         return max([0, *ticks, *(market.time for market in self._feed.markets.values())]) or instant().wall
 
@@ -420,7 +442,7 @@ class Gateway:
             self.market_data.check_staleness(now)
 
     async def monitor_link(self) -> None:
-        """Withdraw the ports that another node has too, whenever this node's link is congested."""
+        """Turn clients away while this node's link is congested, but only on ports that another node also serves."""
         acceptors = [port.acceptor for purpose, port in self.ports.items() if purpose in self._entry.served_elsewhere]
         await withdraw_while_congested(self._config, acceptors, self._find_problem)
 
@@ -470,13 +492,13 @@ class Gateway:
             )
 
     async def read_stored_numbers(self) -> None:
-        """Read the sequence numbers of the sessions that have not logged on here yet. Only the status needs them."""
+        """Read the stored sequence numbers of the sessions that have not logged on here yet, for the status."""
         client = self._clients[SESSION]
         ends = (await retry_until_connected(partial(client.state, SESSION))).durable_stream_ends
         self._journalled = {name for name, end in ends.items() if end}
         for session in [session for port in self.ports.values() for session in port.registry.sessions.values()]:
             if end := ends.get(session.name, 0):
-                with suppress(LogError, StreamClientError):  # a Logon reports a journal that cannot be read
+                with suppress(LogError, StreamClientError):  # an unreadable journal is reported at the Logon
                     numbers = await read_numbers(client, session.entry, end)
                     if session.last_numbers is None:
                         session.last_numbers, session.last_journal_end = numbers, end
@@ -500,7 +522,10 @@ class Gateway:
         await self._message_log.close()
 
     def _select_listed_sessions(self) -> list[SessionContext]:
-        """Return the sessions for the status. A row for each of 10,000 members would delay orders at every poll."""
+        """Return the sessions to list in the status: the newest, and older ones that are in use or disabled.
+
+        The status is polled often and built on the event loop. Listing 10,000 sessions would delay orders each time.
+        """
         listed: list[SessionContext] = []
         for port in self.ports.values():
             sessions = list(port.registry.sessions.values())
@@ -513,7 +538,7 @@ class Gateway:
         return listed
 
     def _has_state(self, session: SessionContext) -> bool:
-        """Return whether a session without an owner may have sequence numbers or unread reports."""
+        """Return whether a session that is not owned here may have sequence numbers or unread reports to show."""
         if session.last_numbers is not None or session.entry.purpose == "drop_copy":
             return True
         return self._journalled is None or session.name in self._journalled

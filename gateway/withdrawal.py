@@ -1,10 +1,12 @@
-"""Sends a gateway's clients to another node while its own node's link cannot carry the traffic.
+"""Disconnects a gateway's clients while its node's network link is congested, so that they fail over to another node.
 
-Such a gateway is never quite cut off. It gets enough through to keep its sessions alive, while it rejects their orders
-and delays their reports without end. A member's engine fails over only when it is disconnected.
+A gateway on a congested link is never completely cut off. Enough traffic gets through to keep its sessions alive, but
+it rejects their orders and delays their reports indefinitely. A member's engine fails over only when it is
+disconnected.
 
-Neither finding is enough alone. A gateway also falls behind when the whole venue does, and one on a narrow link may
-still keep up. So it accepts clients again once it does, which also serves those that have no other gateway left.
+The gateway withdraws its ports only if it has fallen behind *and* its link is congested. Neither is enough alone: a
+gateway also falls behind when the whole venue does, and a gateway on a slow link may still keep up. Once it keeps up
+again, it accepts clients again. That also helps clients that have no other gateway left.
 """
 
 import asyncio
@@ -18,7 +20,7 @@ from gateway.transport.acceptor import Acceptor
 
 _CHECK_S = 1.0
 _CALM_CHECKS = 10
-"""The checks in a row that must find no reason to withdraw, before clients are accepted again."""
+"""The number of consecutive healthy checks after which clients are accepted again."""
 log = logger()
 
 
@@ -41,6 +43,6 @@ async def withdraw_while_congested(
 
 
 async def _is_node_congested(config: ProcessConfig) -> bool:
-    """Return whether the node's indexer has found that the other nodes are better off without this one."""
+    """Return whether this node's indexer reports a congested link, and the other nodes have a quorum without it."""
     slow = await fetch_own_slowness(config)
     return slow is not None and slow.cause is SlowCause.CONGESTION and slow.response is not StallResponse.NEEDED

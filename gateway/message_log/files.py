@@ -22,17 +22,20 @@ from exchange.runtime.times import UtcNs
 from gateway.fix.codec.framing import TRAILERS, checksum
 
 HEADER = struct.Struct("<BqQI")
-"""The ChunkKind, the time in nanoseconds since 1970 UTC, the connection's identifier and the length of the data."""
+"""The header of a chunk: its ChunkKind, time in nanoseconds since 1970 UTC, connection ID and data length."""
 UNIDENTIFIED = "_unidentified"
-"""Stands for the session of a connection that named no known one. A CompID cannot start with an underscore."""
+"""The session name under which a connection is logged if it named no known session. No CompID starts with `_`."""
 _FILES_PER_LOG = 8
-"""A file is closed at this fraction of its log's limit."""
+"""The number of files over which a log's size limit is divided. A new file begins when one has reached its share."""
 _MAX_FILES = 100
-"""Each start of a gateway begins a file, so that nothing is appended to a torn chunk."""
+"""The maximum number of files in a log, however small they are.
+
+Each start of a gateway begins a new file, so that nothing is appended to a half-written chunk.
+"""
 
 
 class ChunkKind(IntEnum):
-    """What a chunk holds. No kind is 0, which a file may be filled with after a power failure."""
+    """What a chunk holds. The values start at 1, because a power failure can leave a file filled with zeros."""
 
     IN = 1
     OUT = 2
@@ -54,9 +57,9 @@ def logs_directory(data_dir: Path) -> Path:
 
 
 def log_directory(gateway_dir: Path, session: str, is_authenticated: bool) -> Path:
-    """Return the log of a session's authenticated connections, or that of its other connections."""
+    """Return the directory of a session's log. Authenticated and unauthenticated connections have separate logs."""
     name = session
-    # macOS would give ACME and Acme the same directory.
+    # File names on macOS ignore case, so add a hash to keep sessions such as ACME and Acme apart.
     if sys.platform == "darwin" and session not in (session.upper(), UNIDENTIFIED):
         name += f"~{zlib.crc32(session.encode()):08x}"
     return gateway_dir / ("sessions" if is_authenticated else "logons") / name
@@ -73,7 +76,7 @@ def list_files(directory: Path) -> list[Path]:
 
 
 def read_chunks(path: Path) -> Iterator[Chunk]:
-    """Yield a file's chunks up to its end or a torn chunk. A file that rotation has deleted has none."""
+    """Yield a file's chunks, and stop at a half-written one. Yield nothing if rotation has deleted the file."""
     try:
         content = path.read_bytes()
     except FileNotFoundError:
@@ -122,7 +125,10 @@ class RotatingLog:
             os.close(descriptor)
 
     def _rotate(self, first_bytes: int) -> Path:
-        """Make room for a new file that starts with `first_bytes`, and return its path."""
+        """Delete old files to make room for a new file, and return the new file's path.
+
+        `first_bytes` is the size of its first write.
+        """
         for directory in (*reversed(self._directory.parents[:3]), self._directory):
             directory.mkdir(mode=0o700, exist_ok=True)
         paths = list_files(self._directory)
@@ -140,7 +146,7 @@ _FRAME_START = re.compile(rb"8=FIX[^\x01]{0,13}\x019=(\d{1,20})\x01")
 _TRAILER = re.compile(rb"\x0110=\d+\x01")
 _TRAILER_BYTES = 7
 _MAX_WAITING_BYTES = 1_048_576
-"""An incomplete message is reported as garbled once it has this size."""
+"""The size at which the reader stops waiting for the rest of an incomplete message, and reports it as garbled."""
 _BY_TIME = attrgetter("time")
 
 
@@ -158,7 +164,8 @@ class MessageLogEntry(NamedTuple):
 def read_session(gateway_dirs: Iterable[Path], session: str) -> Iterator[MessageLogEntry]:
     """Yield a session's entries from several gateways in time order. Raises OSError if a file is unreadable.
 
-    They include the unidentified connections that sent its SenderCompID(49), such as in a garbled Logon.
+    This includes unidentified connections whose input contains the session's SenderCompID(49), such as one with a
+    garbled Logon.
     """
     sender = re.compile(rb"\D49=%b(?![\w.@-])" % re.escape(session.encode()))
     logs: list[Iterable[MessageLogEntry]] = []
@@ -208,9 +215,10 @@ def _read_log(gateway_dir: Path, session: str, is_authenticated: bool) -> Iterat
 
 
 def split_messages(text: bytes, is_final: bool) -> tuple[list[tuple[bytes, bool]], bytes]:
-    """Return each message and whether it is garbled, and the incomplete rest. If `is_final`, there is no rest.
+    """Split text into messages. Return a list of (message, is_garbled), and the incomplete remainder.
 
-    As in the gateway, garbled input extends to the next `8=FIX`.
+    If `is_final`, no more text will follow, so an incomplete message counts as garbled and the remainder is empty. As
+    in the gateway, garbled input extends to the next `8=FIX`.
     """
     messages: list[tuple[bytes, bool]] = []
     at = 0

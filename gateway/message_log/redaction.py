@@ -1,4 +1,4 @@
-"""Masks credentials in a connection's input, which may be garbled and may be split anywhere."""
+"""Masks the credentials in a connection's input, even if it is garbled or a socket read ends inside a field."""
 
 import re
 
@@ -6,21 +6,25 @@ from gateway.fix.dictionary.tags import CREDENTIAL_TAGS, DATA_TAGS, Tag
 
 _MASK = b"*"
 _LENGTH_TAGS = {data: length for length, data in DATA_TAGS.items() if data in CREDENTIAL_TAGS}
-"""The tag that gives the length of each credential whose value may contain SOH."""
+"""The length tag of each credential that is a data field, such as RawData(96). Data fields may contain SOH."""
 _LENGTH = re.compile(rb"(?P<length_tag>\d+)=0*(?P<bytes>\d{1,9})\D(?P<data_tag>\d+)=\Z")
 _CONTEXT_BYTES = 32
-"""Enough for a length field and the tag that follows it."""
+"""The number of bytes that are kept from the previous input. They can hold a length field and the tag after it."""
 _FIELD_START = re.compile(rb"\x01\d{1,6}=")
 _TRAILER = re.compile(rb"\x0110=(\d{3})\x01")
 _LOOKAHEAD_BYTES = 7
-"""One less than the longest match of `_FIELD_START` and `_TRAILER`."""
+"""The number of bytes that are held back at the end of the input, because they may begin a tag or the trailer.
+
+It is one less than the longest match of `_FIELD_START` and `_TRAILER`.
+"""
 
 
 def _compile_secret() -> re.Pattern[bytes]:
     """Build a pattern that matches the `=` after a credential's tag.
 
-    No delimiter is required before the tag, because garbled input may lack it. A two-digit tag must not be the end of
-    another tag, such as 89 of NextExpectedMsgSeqNum(789), unless it directly follows its length.
+    No delimiter is required before the tag, because garbled input may lack it. A two-digit tag could then match the end
+    of a longer tag, such as the 89 in NextExpectedMsgSeqNum(789). So it does not match after a digit from 1 to 9,
+    unless that digit ends the credential's own length field.
     """
     tags = sorted(CREDENTIAL_TAGS)
     endings = [b"(?<=%b=)" % tag if len(tag) > 2 else b"(?<=%b=)(?<![1-9]%b=)" % (tag, tag) for tag in tags]
@@ -30,8 +34,8 @@ def _compile_secret() -> re.Pattern[bytes]:
         if len(tag) == 2
         for digits in (1, 2, 3)
     ]
-    # One test of the last two digits rejects nearly every other field.
-    # Password(554) is tested whole, because every order has Side(54).
+    # For speed, first test only the last two digits of the tag, which rules out nearly all other fields. Password(554)
+    # is tested in full, because Side(54) in every order would pass that test.
     filter_ = b"|".join(sorted({tag[-2:] for tag in tags if tag != Tag.PASSWORD}))
     return re.compile(b"=(?<=(?:.(?:%b)|%b)=)(?:%b)" % (filter_, Tag.PASSWORD, b"|".join(endings)), re.DOTALL)
 
@@ -42,8 +46,8 @@ _SECRET = _compile_secret()
 class Redactor:
     """Replaces each byte of a credential with `*`. The output does not depend on how the input is split.
 
-    The next CheckSum(10) is adjusted by the same amount as the bytes, so that a valid message stays valid, a garbled
-    one stays garbled, and the CheckSum reveals nothing about the credential.
+    Masking changes the sum of the message's bytes, so CheckSum(10) is changed by the same amount. A valid message thus
+    stays valid, a garbled one stays garbled, and the CheckSum reveals nothing about the credential.
     """
 
     __slots__ = ("_context", "_data_bytes", "_end", "_held", "_sum_change")
@@ -54,11 +58,11 @@ class Redactor:
         self._held = b""
         """Input that cannot be processed until more arrives."""
         self._end: re.Pattern[bytes] | None = None
-        """What ends the current credential. None outside a credential."""
+        """The pattern that marks the end of the credential being masked; None outside a credential."""
         self._data_bytes: int | None = None
-        """The bytes that remain of a data field's declared length."""
+        """The number of bytes still to mask in a data field, according to its length field; None if not applicable."""
         self._sum_change: int | None = None
-        """What masking has added to the current message's checksum. None if the message has no credential."""
+        """The amount by which masking has changed the current message's checksum; None if nothing is masked in it."""
 
     def redact(self, data: bytes) -> bytes:
         """Return the redacted input. In a message with a credential, the last few bytes may wait for the next call."""
@@ -75,11 +79,14 @@ class Redactor:
         return bytes(output)
 
     def finish(self) -> bytes:
-        """Return the bytes that still wait at the end of the input, masked."""
+        """Return the bytes that are still held back when the connection ends, all masked."""
         return _MASK * len(self._held)
 
     def _copy(self, text: bytes, at: int, output: bytearray) -> tuple[int, bool]:
-        """Copy up to the next credential or adjusted trailer. Return the new offset, and whether input is needed."""
+        """Copy input up to the next credential, or through a CheckSum that must be adjusted.
+
+        Return the new offset, and whether more input is needed to continue.
+        """
         secret = _SECRET.search(text, at)
         end = len(text) if secret is None else secret.end()
         if self._sum_change is not None:
@@ -97,7 +104,7 @@ class Redactor:
         return end, secret is None
 
     def _begin_secret(self, before: bytes) -> None:
-        """Choose where a credential ends. A data field without a length is masked to the end of its message."""
+        """Decide how to find the end of a credential. A data field without a length is masked up to the CheckSum."""
         self._sum_change = self._sum_change or 0
         self._end = _TRAILER if before[:-1].endswith(tuple(_LENGTH_TAGS)) else _FIELD_START
         length = _LENGTH.search(before)
@@ -105,7 +112,7 @@ class Redactor:
             self._data_bytes = int(length["bytes"])
 
     def _mask(self, text: bytes, at: int, output: bytearray) -> tuple[int, bool]:
-        """Mask the next part of a credential. Return the new offset, and whether input is needed."""
+        """Mask the next part of a credential. Return the new offset, and whether more input is needed to continue."""
         assert self._end is not None and self._sum_change is not None
         if self._data_bytes is not None:
             end = min(len(text), at + self._data_bytes)
@@ -113,7 +120,7 @@ class Redactor:
             is_waiting = len(text) - end <= _LOOKAHEAD_BYTES
             if not is_waiting:
                 self._data_bytes = None
-                if _FIELD_START.match(text, end):  # otherwise the declared length is wrong
+                if _FIELD_START.match(text, end):  # if no field starts here, the length is wrong: keep masking
                     self._end = None
         elif found := self._end.search(text, at):
             end, is_waiting, self._end = found.start(), False, None

@@ -25,19 +25,21 @@ from gateway.message_log.redaction import Redactor
 
 _WRITE_INTERVAL_S = 0.1
 _LOGS_PER_WRITE, _WRITES_PER_ROUND = 16, 10
-"""A write takes the logs that have waited longest: this many, or the share with which none waits more than a second.
+"""The minimum number of logs in one batch, and the number of batches within which every log must be written.
 
-Each log costs four system calls, and the thread takes the interpreter lock from the event loop after each of them.
+A batch takes the logs that have waited longest: 16 of them, or a tenth of all logs if that is more. No log then waits
+for more than about a second. Batches are kept small because each log costs four system calls, and after each call the
+thread takes the GIL from the event loop.
 """
 _URGENT_QUEUE_SHARE = 8
-"""All logs are written at once if the queue is above its limit divided by this."""
+"""The divisor of the queue's limit that makes writing urgent. Above 1/8 of the limit, a batch takes all logs."""
 _IN, _OUT = int(ChunkKind.IN), int(ChunkKind.OUT)
 _CLOSE_TIMEOUT_S = 2.0
 _WARNING_INTERVAL_NS = 60_000_000_000
 _MAX_UNAUTHENTICATED_BYTES = 4_096
-"""The input that is logged for a connection that never authenticates. It bounds the time spent on redaction."""
+"""The maximum input that is logged for a connection that never authenticates. This bounds the time spent masking."""
 _MAX_HELD_BYTES = 65_536
-"""Once a connection has sent this much without naming a session, its further input is not logged."""
+"""The maximum input that is kept in memory before a connection names its session. Further input is not logged."""
 MESSAGE_LOG_MARKET_DATA_BYTES = 16_777_216
 """Maximum size of the log of a market data session. The oldest files are deleted."""
 log = logger()
@@ -65,18 +67,18 @@ class MessageLog:
 
     def __init__(self, data_dir: Path, gateway: str, limits: MessageLogLimits) -> None:
         self.queued_bytes = 0
-        """The total that has been queued for the disk."""
+        """The total number of bytes that have been queued for the disk since the start."""
         self.processed_bytes = 0
-        """The value of `queued_bytes` up to which everything has been written, or has failed to be."""
+        """The writer's progress: all data up to this value of `queued_bytes` is written, or dropped after an error."""
         self.dropped_bytes = 0
         self._data_dir = data_dir
         self._directory = logs_directory(data_dir) / gateway
         self._limits = limits
         self._logs: dict[Path, RotatingLog] = {}
         self._queue: dict[RotatingLog, list[bytes]] = {}
-        """Headers and data. They are joined only once, because a growing buffer is copied many times."""
+        """The queued headers and data of each log. Lists avoid the repeated copying of a growing buffer."""
         self._waiting_from: dict[RotatingLog, int] = {}
-        """For each log in the queue, oldest first: the value of `queued_bytes` before its first chunk."""
+        """The value of `queued_bytes` at which each queued log began to wait. The longest-waiting log is first."""
         self._is_closing = False
         self._connection_ids = count(wall_time())  # unique across restarts
         self._thread = ThreadPoolExecutor(1, "message-log")
@@ -88,7 +90,7 @@ class MessageLog:
         return ConnectionLog(self, next(self._connection_ids), peer)
 
     def select_log(self, session: str, purpose: str | None) -> RotatingLog:
-        """Return a session's log. `purpose` is None for unauthenticated connections, which have a separate one."""
+        """Return a session's log. With a `purpose` of None, return its separate log for unauthenticated connections."""
         limits = self._limits
         sizes = {None: limits.message_log_logon_bytes, "market_data": MESSAGE_LOG_MARKET_DATA_BYTES}
         directory = log_directory(self._directory, session, is_authenticated=purpose is not None)
@@ -112,7 +114,7 @@ class MessageLog:
         self.queued_bytes += size
 
     async def close(self) -> None:
-        """Write what is queued, unless the disk does not respond."""
+        """Flush the queue, but give up after a timeout if the disk does not respond."""
         self._is_closing = True
         if self._writing is not None:
             await asyncio.wait([self._writing], timeout=_CLOSE_TIMEOUT_S)
@@ -127,7 +129,7 @@ class MessageLog:
             end = next(iter(self._waiting_from.values()), self.queued_bytes)
             try:
                 failures = await asyncio.get_running_loop().run_in_executor(self._thread, self._write, batch)
-            except Exception as error:  # such as a limit on threads; trading needs no message log
+            except Exception as error:  # for example, no thread can be started; trading must go on regardless
                 log_failure(error)
                 failures = [(sum(map(len, chunks)), kind_and_reason(error)) for chunks in batch.values()]
             self.processed_bytes = end
@@ -171,11 +173,15 @@ class MessageLog:
 
 
 class ConnectionLog:
-    """Logs one connection. Its traffic is held in memory until it authenticates or closes, which selects the log."""
+    """Logs one connection.
+
+    Which log it belongs in is known only once the connection authenticates or closes. Until then, its traffic is held
+    in memory.
+    """
 
     def __init__(self, logs: MessageLog, connection_id: int, peer: str) -> None:
         self.session = UNIDENTIFIED
-        """Set this to the name of the known session that the connection's Logon names."""
+        """The name of the connection's session. The caller sets it once a Logon names a known session."""
         self._logs = logs
         self._id = connection_id
         self._redactor = Redactor()
@@ -183,7 +189,7 @@ class ConnectionLog:
         self._held = [(ChunkKind.EVENT, wall_time(), f"connected from {peer}".encode())]
         self._held_bytes = 0
         self._is_truncated = False
-        """Whether input has been omitted. Later input is then omitted too, because it could continue a credential."""
+        """Whether input has been omitted. Later input is then omitted too, because it could start inside a password."""
 
     def add_input(self, data: bytes) -> None:
         """Log received bytes, without their credentials."""
@@ -192,7 +198,8 @@ class ConnectionLog:
         if self._target is not None:
             data = self._redactor.redact(data)
             self._logs.enqueue(self._target, HEADER.pack(_IN, wall_time(), self._id, len(data)), data)
-        # Once a Logon has named a session, the gateway stops reading until it has checked the credentials.
+        # Once a Logon has named a session, the held input needs no limit: the gateway stops reading until it has
+        # checked the credentials.
         elif self._held_bytes < _MAX_HELD_BYTES or self.session != UNIDENTIFIED:
             self._held.append((ChunkKind.IN, wall_time(), data))
             self._held_bytes += HEADER.size + len(data)
@@ -207,7 +214,7 @@ class ConnectionLog:
             self._logs.enqueue(self._target, HEADER.pack(_OUT, wall_time(), self._id, len(data)), data)
 
     def authenticate(self, purpose: str) -> None:
-        """Write the connection's traffic to its session's own log."""
+        """Note that the connection has authenticated. Its held and future traffic goes to its session's log."""
         self._release(purpose, self._held_bytes)
 
     def close(self, reason: str) -> None:

@@ -17,10 +17,13 @@ from gateway.fix.dictionary.tags import (
 )
 
 RETRANSMISSION: Final = b"0"
-"""The ApplReqType(1347) for a replay. The other supported types request the last sequence numbers."""
+"""The ApplReqType(1347) that requests a replay. The other supported types, 2 and 3, ask for the last ApplSeqNums."""
 
 NOT_RESENT_AFTER_RESET: Final = frozenset((APPLICATION_MESSAGE_REQUEST_ACK, APPLICATION_MESSAGE_REPORT))
-"""Replies that are not resent after a sequence reset. The messages that they announce are delivered separately."""
+"""The MsgTypes that are not sent again after a sequence reset.
+
+They only describe a replay or the feed. The reports themselves are delivered separately.
+"""
 
 _REQUEST_TYPES = frozenset((RETRANSMISSION, b"2", b"3"))
 _TAGS = HEADER_TAGS.union(
@@ -87,7 +90,10 @@ class RangeResult(NamedTuple):
 
 
 class ApplicationRequest(NamedTuple):
-    """A parsed request. Empty `ranges` selects all messages. `response_id` is never reused within the session."""
+    """A parsed ApplicationMessageRequest(BW).
+
+    Empty `ranges` selects all messages. `response_id` is the ID for our reply, and is unique within the session.
+    """
 
     response_id: bytes
     request_id: bytes
@@ -98,7 +104,7 @@ class ApplicationRequest(NamedTuple):
 def parse_application_request(
     message: ApplicationMessage,
 ) -> tuple[ApplicationRequest, ApplicationRejectReason | None]:
-    """Parse a BW that has its required tags. Return the request and the reject reason, if any."""
+    """Parse an ApplicationMessageRequest(BW) that has its required tags. Return it, with any reason to reject it."""
     fields = message.fields
     response_id = b"%d-%d" % (message.sequence_index, message.msg_seq_num)
     request = ApplicationRequest(response_id, fields[Tag.APPL_REQ_ID], fields[Tag.APPL_REQ_TYPE])
@@ -129,7 +135,7 @@ def _parse_ranges(fields: Fields) -> tuple[SequenceRange, ...] | ApplicationReje
 
 
 def build_request_reject(request: ApplicationRequest, reject_reason: ApplicationRejectReason) -> Message:
-    """Build a BX that rejects a whole request."""
+    """Build an ApplicationMessageRequestAck(BX) that rejects a whole request."""
     return build_request_ack(
         request, ResponseType.NOT_AVAILABLE, None, (), f"{reject_reason.name}: {reject_reason.sentence}"
     )
@@ -142,7 +148,10 @@ def build_request_ack(
     results: Iterable[RangeResult],
     text: str = "",
 ) -> Message:
-    """Build a BX. `messages` is the number to follow, or None if none were requested."""
+    """Build an ApplicationMessageRequestAck(BX).
+
+    `messages` is the number of replayed messages that will follow, or None if the request is not for a replay.
+    """
     is_retransmission = request.request_type == RETRANSMISSION
     body = encode_fields(
         (Tag.APPL_RESPONSE_ID, request.response_id),
@@ -167,13 +176,13 @@ def _encode_result(result: RangeResult, is_retransmission: bool) -> bytes:
 
 
 def build_resend_completed(request: ApplicationRequest, last: Iterable[tuple[str, int]]) -> Message:
-    """Build the BY that ends a replay, with the last ApplSeqNum covered for each ApplID."""
+    """Build the ApplicationMessageReport(BY) that ends a replay. `last` has the last ApplSeqNum of each ApplID."""
     body = b"1356=%b\x011346=%b\x011426=3\x01" % (request.response_id, request.request_id)
     return APPLICATION_MESSAGE_REPORT, body + _encode_last_seq_nums(last)
 
 
 def build_heartbeat_report(report_id: bytes, last: Iterable[tuple[str, int]], text: str) -> Message:
-    """Build a heartbeat BY, with the last ApplSeqNum covered for each ApplID."""
+    """Build a heartbeat ApplicationMessageReport(BY). `last` has the last ApplSeqNum covered for each ApplID."""
     return APPLICATION_MESSAGE_REPORT, b"1356=%b\x011426=2\x01" % report_id + _encode_last_seq_nums(last) + _text(text)
 
 

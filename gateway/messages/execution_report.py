@@ -1,7 +1,8 @@
-"""Renders user-feed records as ExecutionReport(8) and OrderCancelReject(9), once for all recipients.
+"""Renders the records of user streams as ExecutionReport(8) and OrderCancelReject(9).
 
-A body is everything after the header. It depends only on the record, unless one session cancels or replaces another's
-order: the requester then gets a reply, and the order's own session gets a report that names the requester.
+A body is everything after the header. It normally depends only on the record, so it is rendered once for all
+recipients. The exception is when one session cancels or replaces another session's order. The requester then gets a
+reply, and the order's own session gets a report that names the requester.
 
 All values are valid in a stock FIX 4.4 dictionary. A body is built as text and encoded as Latin-1, which restores the
 bytes that the member sent.
@@ -62,7 +63,8 @@ from gateway.messages.value_texts import (
 
 SCRIPTED_END_TEXT: Final = "SCRIPTED: a rule or a command of the sandbox ended the order"
 
-# ExecRestatementReason(378): 8 is Market Option. Only 99, Other, fits an unfilled remainder (FIX 4.4 vol. 2).
+# ExecRestatementReason(378) is 8, Market Option, if the venue decided to cancel. It is 99, Other, if the member's own
+# instructions caused the cancel, as with an IOC remainder, because no other value fits (FIX 4.4 vol. 2).
 _CANCEL_REASON_FIELDS: Final[dict[int, str]] = {
     CancelReason.IMMEDIATE_REMAINDER: "378=99\x0158=IMMEDIATE_REMAINDER: "
     "unfilled quantity of an immediate-or-cancel order\x01",
@@ -113,12 +115,12 @@ _RESTATEMENT_FIELDS: Final[dict[type[Report], str]] = {
     OrderCapped: "378=5\x0158=NOTIONAL_TOO_LARGE: lowered to the position that is left to close\x01",
     OrderRestricted: "378=5\x0158=REPLACE_REFUSED: lowered to the quantity of the refused replace\x01",
 }
-"""The fields that distinguish the reports with ExecType(150)=D."""
+"""ExecRestatementReason(378) and any further fields for each kind of restatement, which has ExecType(150)=D."""
 
 _LIQUIDITY_FIELDS: Final = {
     Liquidity.ADDED: "851=1\x01",
     Liquidity.REMOVED: "851=2\x01",
-    Liquidity.AUCTION: "58=LIQUIDITY_AUCTION\x01",  # FIX 4.4 lacks 851=4, which the translation derives from this
+    Liquidity.AUCTION: "58=LIQUIDITY_AUCTION\x01",  # FIX 4.4 lacks 851=4; other versions derive it from this text
 }
 
 _CLOSE_OUT_TEXT: Final = "58=CLOSE_OUT: the venue has entered this order, because the account was overdrawn\x01"
@@ -132,23 +134,23 @@ _REQUEST_TYPES: Final[dict[type[Report], bytes]] = {
 _RESTATEMENTS: Final = (OrderRestated, OrderTriggered, OrderReduced, OrderCapped, OrderRestricted)
 _REPORTS_OF_LIVE_ORDERS: Final = (OrderAccepted, Fill, OrderReplaced, *_RESTATEMENTS)
 _ORDER_REPORTS: Final = frozenset((*_REPORTS_OF_LIVE_ORDERS, OrderCanceled, OrderExpired, OrderStatus))
-"""The reports that a sandbox's step can change. A lookup of the exact type is faster than `isinstance`."""
+"""The report types whose fields a sandbox's step can override. A set lookup is faster than `isinstance`."""
 VERBATIM_MESSAGE: Final = b"UV"
 TRANSLATED_MESSAGE: Final = b"UT"
-"""The private MsgTypes of a ScriptedMessage. A sandbox's proxy replaces them with the message in their XmlData(213)."""
+"""The private MsgTypes that wrap a ScriptedMessage in XmlData(213). A sandbox's proxy unwraps it for the client."""
 _MASS_CANCEL: Final = CancelReason.MASS_CANCEL
 _DIGITS: Final = "0123456789ABCDEF"
-"""The FIX character of an OrdStatus, by value. Indexing is faster than formatting an enum."""
+"""The OrdStatus(39) character for each numeric value of an OrdStatus. Indexing is faster than formatting an enum."""
 
 
 def render(report: Report, partition: str, session: str, routed: bool = True, dates: TradeDates = UTC_DATES) -> Message:
-    """Render a report of the symbol partition `partition` as (MsgType, body) for `session`.
+    """Render a report as (MsgType, body) for `session`. `partition` is the symbol partition that produced it.
 
     The body starts with any reply routing fields, unless `routed` is False. Raises ValueError for a kind of record that
     has no message of its own.
     """
     msg_type = EXECUTION_REPORT
-    # Acknowledgements and fills are formatted inline, with their IDs: `_format_order` would make them slower.
+    # Acknowledgements and fills are the hot path, so they are formatted inline instead of with `_format_order`.
     if type(report) is OrderAccepted:
         order, texts = report.attributes, UNIT_TEXTS[report.units]
         shared = order.account, order.symbol, order.side, order.order_type, order.time_in_force, order.options
@@ -167,7 +169,7 @@ def render(report: Report, partition: str, session: str, routed: bool = True, da
             avg_px = texts.averages[notional // cum_qty]
         else:
             avg_px = average_price(notional, cum_qty, report.units)
-        # CPython builds an f-string of more than 30 parts through a list, which is slower than two f-strings.
+        # Two f-strings are faster than one here: CPython builds an f-string of more than 30 parts through a list.
         text = (
             f"37={partition}-{report.order_position}\x0117={cause}-{report.ordinal}\x01"
             f"527={cause}-T{report.trade_number}\x01150=F\x0139={'1' if report.leaves_qty else '2'}\x01"
@@ -214,7 +216,7 @@ def _format_other(report: Report, partition: str, dates: TradeDates) -> tuple[by
 
 
 def _apply_options(text: str, report: Report, options: OrderOptions) -> str:
-    """Apply the options with which a sandbox changes a report. A report that ends an order has its own status."""
+    """Apply a sandbox's overrides to a report. OrdStatus(39) is overridden only while the order is live."""
     if options.status is not None and isinstance(report, _REPORTS_OF_LIVE_ORDERS):
         text = _override_fields(text, f"39={_DIGITS[options.status]}\x01")
     return _override_fields(text, options.overrides.decode("latin-1")) if options.overrides else text
@@ -282,14 +284,15 @@ def _format_canceled(report: OrderCanceled, partition: str, session: str) -> str
 def _format_replaced(report: OrderReplaced, partition: str, session: str) -> str:
     event = _format_event(report, partition, "5", derive_ord_status(report), report.cl_ord_id)
     priority = "638=0\x01" if report.keeps_priority else "638=1\x01"
-    # Tag 41 is sent even if unsolicited, so that the order's own session can link the new ClOrdID to the old.
+    # OrigClOrdID(41) is always sent. If another session replaced the order, the order's own session needs it to link
+    # the new ClOrdID to the old one.
     text = _format_order(report, partition, f"{event}41={report.orig_cl_ord_id}\x01", priority)
     requester = report.requester.session
     return text if requester == session else f"{text}58=REQUESTED: replaced by session {requester}\x01"
 
 
 def _format_amended(report: FillAmended, partition: str, dates: TradeDates) -> str:
-    """Format a trade correct or trade cancel. TradeDate(75) is that of the trade."""
+    """Format the report of a trade correction or a bust. TradeDate(75) is the date of the original trade."""
     texts, exec_type = UNIT_TEXTS[report.units], "G" if report.quantity else "H"
     event = _format_event(report, partition, exec_type, _DIGITS[report.ord_status], report.cl_ord_id)
     ref_exec_id = format_exec_id(partition, report.ref_cause, report.ref_ordinal)
@@ -360,8 +363,8 @@ def _format_order_rejected(report: OrderRejected, partition: str) -> str:
 
 
 def _format_request_rejected(report: RequestRejected, partition: str) -> str:
-    # An unknown order has OrderID NONE and OrdStatus 8 (FIX 4.4 vol. 4, OrderCancelReject). OrigClOrdID is required
-    # there, also in the response to a request that had only an OrderID.
+    # An unknown order has OrderID NONE and OrdStatus 8 (FIX 4.4 vol. 4, OrderCancelReject). OrigClOrdID(41) is a
+    # required field, so it is NONE if the request had only an OrderID.
     order_id = "NONE" if report.order_position is None else format_order_id(partition, report.order_position)
     ord_status = "8" if report.ord_status is None else _DIGITS[report.ord_status]
     reason = REJECT_MAPPINGS[report.reject_reason].cxl_rej_reason
@@ -382,7 +385,7 @@ def _format_admission_reject(report: _RequestReject) -> str:
 
 
 def _format_symbol_and_side(report: OrderRejected | StatusUnknown) -> str:
-    # A quarantined record can hold any number, which is reported as undisclosed.
+    # The side of a quarantined record can be any number. An invalid side is reported as 7, Undisclosed.
     return f"55={report.symbol}\x0154={SIDE_CODES.get(report.side, b'7').decode()}\x01"
 
 

@@ -1,7 +1,8 @@
 """Builds feed heartbeats and News(B) messages: the operator's news, halts, settlements, resets and missing history.
 
-Totals are computed from the records of a user stream, so every gateway gets the same result. They are stored with the
-session, and the next gateway resumes from them after a failover.
+A drop copy's feed heartbeat carries running totals, with which the client can check that it has every report. The
+totals are computed from the records of a user stream, so every gateway gets the same result. They are stored in the
+session's journal, and the next gateway resumes from them after a failover.
 """
 
 import re
@@ -39,12 +40,15 @@ class TotalsState(NamedTuple):
 
 
 class RunningTotals:
-    """Totals of the drop copies sent from one user stream on the day of the latest one.
+    """Running totals of the drop copies that a session was sent from one user stream. They restart each day.
 
-    The day is the UTC date of TransactTime(60). `reports` counts ExecutionReports(8), OrderCancelRejects(9) and
-    settlements, and `fills` counts executions. `digest` is the sum of the CRC-32 of each ExecID(17), modulo 2**32.
-    `first` is the 1-based position of the first report counted, which is the day's first unless counting began later.
-    `end` is the next stream position to read.
+    - `day` is the UTC date of the latest report's TransactTime(60).
+    - `reports` counts ExecutionReports(8), OrderCancelRejects(9) and settlements.
+    - `fills` counts executions.
+    - `digest` is the sum of the CRC-32 of each ExecID(17), modulo 2**32.
+    - `first` is the 1-based stream position of the first report counted. That is the day's first report, unless
+      counting began later.
+    - `end` is the next stream position to read.
 
     To start in the middle of a stream, pass a state with only `end` set.
     """
@@ -57,7 +61,7 @@ class RunningTotals:
         self._day_end = self.day + DAY_NS if self.day else 0
 
     def add(self, copied: TapeRecord | None) -> None:
-        """Count the record at `end`. `copied` is that record if the session was sent a drop copy of it."""
+        """Advance past the next record. Pass it as `copied` if the session was sent a drop copy of it, or else None."""
         self.end += 1
         if copied is None:
             return
@@ -82,9 +86,10 @@ class RunningTotals:
 def build_feed_heartbeat_news(
     totals: Mapping[str, RunningTotals], last_ticks: Mapping[str, UtcNs], now: UtcNs
 ) -> Message:
-    """Build a feed heartbeat that covers all earlier messages: one part per user stream, joined by `; `, or `none`.
+    """Build a feed heartbeat as a News(B), with the totals of all earlier messages.
 
-    `last_ticks` gives the time of the last clock tick from each stream's symbol partition.
+    Its text has one part per user stream, joined by `; `, or is `none` if there are no streams. `last_ticks` gives the
+    time of the last clock tick from each stream's symbol partition.
     """
     parts = [_format_totals(stream, total, last_ticks.get(stream), now) for stream, total in totals.items()]
     return news("BEACON", parts or ("none",))
@@ -136,21 +141,25 @@ def history_removed_news(begin: int, end: int, lost: Iterable[LostRange]) -> Mes
 
 
 def not_delivered_news() -> Message:
-    """Build the News that reports a record which the operator quarantined."""
+    """Build the News which warns that an event may be missing, because the operator quarantined a record."""
     return news("NOT_DELIVERED", ("a quarantined record was skipped: an event may be missing",))
 
 
 def settlement_news(symbol_partition: str, record: ContractSettled) -> Message:
-    """Build the News that closes every position in a contract. A standard News has no tags for its values."""
+    """Build the News which announces that a contract has settled, closing all positions in it.
+
+    The values are in Text(58), because a standard News has no tags for them.
+    """
     exec_id = format_exec_id(symbol_partition, record.cause, record.ordinal)
     price, time = decimal_text(*record.price).decode(), timestamp_text(record.transact_time).decode()
     return news("CONTRACT_SETTLED", (f"{record.symbol} price {price} exec_id {exec_id} time {time}",))
 
 
 def operator_news(record: NewsDelivered, participant: str) -> Message:
-    """Build the News of an operator's item for a participant. No other News has OrigTime(42).
+    """Build the News that carries an operator's announcement to a participant.
 
-    A private item names the participant as its target firm. Text(58) is required, so it may repeat the headline.
+    This is the only News with OrigTime(42). A private announcement names the participant as the target firm, in
+    RoutingID(217). Text(58) is required, so it repeats the headline if the announcement has no text.
     """
     target = b"215=1\x01216=1\x01217=%b\x01" % participant.encode() if record.is_private else b""
     text = record.text if record.text.strip() else record.headline
@@ -158,12 +167,15 @@ def operator_news(record: NewsDelivered, participant: str) -> Message:
 
 
 def halt_news(symbol: str, reason: str) -> Message:
-    """Build the News that follows the SecurityStatus(f) of a halt. That message has no text in FIX 4.2."""
+    """Build the News with the reason for a halt. It follows the SecurityStatus(f), which has no Text(58) in FIX 4.2."""
     return _free_text_news("HALT_REASON", f"{symbol} {reason}")
 
 
 def band_news(symbol: str, band: Band | None) -> Message:
-    """Build the News with an instrument's price band. Decision 277 says why SecurityStatus(f) does not have it."""
+    """Build the News with an instrument's price band.
+
+    SecurityStatus(f) cannot carry the band, because no stock dictionary has tags for it there (decision 277).
+    """
     values = "none"
     if band is not None:
         prices = UNIT_TEXTS[band.units].prices
@@ -173,24 +185,27 @@ def band_news(symbol: str, band: Band | None) -> Message:
 
 
 def auction_end_news(symbol: str, end: AuctionEnd) -> Message:
-    """Build the News that follows the SecurityStatus(f) of an auction with a time limit."""
+    """Build the News with the end time of an auction. It follows the auction's SecurityStatus(f)."""
     values = f"time {timestamp_text(end.time).decode()} extended {'Y' if end.is_extended else 'N'}"
     return news("AUCTION_END", (f"{join_symbols([symbol])} {values}",))
 
 
 def _free_text_news(headline: str, text: str, fields: bytes = b"") -> Message:
-    """Build a News whose texts may have any script and line breaks. `fields` precede them."""
+    """Build a News whose headline and text may contain any Unicode, including line breaks.
+
+    `fields` are encoded fields to put before the headline.
+    """
     header = b"" if _to_ascii(headline + text) == headline + text else b"347=UTF-8\x01"
     return NEWS, b"%b%b%b33=1\x01%b" % (header, fields, _encode_text(148, 358, headline), _encode_text(58, 354, text))
 
 
 def _to_ascii(text: str) -> str:
-    """Return a text as a plain FIX field can hold it: in one line, and with `?` for what ASCII cannot print."""
+    """Reduce text to printable ASCII. Line breaks and tabs become spaces, and any other character becomes `?`."""
     return re.sub(r"[^ -~]", "?", re.sub(r"\s", " ", text))
 
 
 def _encode_text(tag: int, length_tag: int, text: str) -> bytes:
-    """Encode a plain field and, unless that has the exact text, the pair of fields that has it in UTF-8."""
+    """Encode text as an ASCII field. If that changes the text, also add the Encoded length and data fields in UTF-8."""
     plain, exact = _to_ascii(text).encode(), text.encode()
     encoded = b"" if plain == exact else b"%d=%d\x01%d=%b\x01" % (length_tag, len(exact), length_tag + 1, exact)
     return b"%d=%b\x01%b" % (tag, plain, encoded)
@@ -208,12 +223,12 @@ def never_sent_news(lost: LostRange) -> Message:
 
 
 def journal_lost_news() -> Message:
-    """Return the News that replaces unacknowledged messages which were stored only in missing journal records."""
+    """Build the News which warns that unacknowledged messages cannot be repeated, because the journal lost them."""
     return news("HISTORY_REMOVED", ("messages from before the sequence reset may be missing",))
 
 
 def data_lost_news(losses: Iterable[tuple[str, RecordsLost]]) -> Message:
-    """Build the News that reports accepted losses, each with its symbol partition."""
+    """Build the News that reports data losses which the operator has accepted. Each is (symbol partition, loss)."""
     parts = (
         f"{partition} lost positions {loss.first} to {loss.next_id - 1} "
         f"after {timestamp_text(loss.intact_until).decode()}"
@@ -228,5 +243,8 @@ def format_lost_range(lost: LostRange) -> str:
 
 
 def news(headline: str, parts: Iterable[str]) -> Message:
-    """Build a News(B) with all parts in one Text(58): QuickFIX without a dictionary rejects a repeated tag."""
+    """Build a News(B) with all parts joined in one Text(58).
+
+    The group has only one entry, because QuickFIX without a dictionary rejects a repeated tag.
+    """
     return NEWS, b"148=%b\x0133=1\x0158=%b\x01" % (headline.encode(), "; ".join(parts).encode("latin-1"))

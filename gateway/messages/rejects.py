@@ -272,8 +272,10 @@ class RejectMapping(NamedTuple):
     """The FIX representation of a RejectReason.
 
     `ord_rej_reason` is tag 103 for an order, and `cxl_rej_reason` is tag 102 for a cancel or replace. Each is None if
-    the reason does not apply to that request. The member API shows `sentence` with its own names for the fields, or
-    `api_sentence` where those are not enough.
+    the reason does not apply to that request.
+
+    The member API shows `sentence` with the FIX field names replaced by its own. Where that is not enough,
+    `api_sentence` is set and is shown instead.
     """
 
     ord_rej_reason: int | None
@@ -319,7 +321,7 @@ REJECT_MAPPINGS: Final[dict[int, RejectMapping]] = {
         "ClOrdID(11) was used before",
         "Send the request with a ClOrdID that is unique across the participant's sessions.",
     ),
-    # OrdRejReason 8 is a stale order (FIX 4.4 vol. 6, field 103); CxlRejReason has nothing like it.
+    # OrdRejReason(103) 8 is Stale Order (FIX 4.4 vol. 6). CxlRejReason(102) has no equivalent, so it is Other.
     RejectReason.LATE_ORDER: RejectMapping(
         8,
         OTHER,
@@ -351,13 +353,14 @@ REJECT_MAPPINGS: Final[dict[int, RejectMapping]] = {
         "the venue is in safe mode, and nothing trades until its operator ends that; cancels are accepted",
         "Resting orders can trade again as soon as safe mode ends, so cancel those that are no longer wanted.",
     ),
-    # CxlRejReason 0 or 1 would make clients treat the order as closed, but it may be open under its correct symbol.
     RejectReason.SCRIPTED: RejectMapping(
         OTHER,
         OTHER,
         "a rule or a command of the sandbox rejected the request",
         "This occurs only in `ordinal sandbox`, whose rules can choose another reason and text.",
     ),
+    # CxlRejReason(102) is Other, because the order may be open under its correct symbol. With 0 or 1, clients would
+    # treat it as closed.
     RejectReason.UNKNOWN_SYMBOL: RejectMapping(
         1, OTHER, "Symbol(55) is not listed on this venue", "Use a symbol that the venue trades."
     ),
@@ -488,7 +491,7 @@ REJECT_MAPPINGS: Final[dict[int, RejectMapping]] = {
         "the order is no longer open",
         "No action is needed. OrdStatus(39) gives the final state, which has already been reported.",
     ),
-    # As with UNKNOWN_SYMBOL, neither 0 nor 1: the order is still open.
+    # CxlRejReason(102) is Other, because the order is still open. With 0 or 1, clients would treat it as closed.
     RejectReason.SUPERSEDED_CL_ORD_ID: RejectMapping(
         None,
         OTHER,
@@ -590,7 +593,10 @@ REJECT_MAPPINGS: Final[dict[int, RejectMapping]] = {
         None, None, "the command would change nothing", "No action is needed. This applies only to operator commands."
     ),
 }
-"""In order of precedence: if several reasons apply, the first is reported (docs/reference/rules.md)."""
+"""The FIX representation of each RejectReason.
+
+The entries are in order of precedence: if several reasons apply, the first is reported (docs/reference/rules.md).
+"""
 
 
 def format_request_reject(reject_reason: int, detail: str) -> str:

@@ -75,10 +75,10 @@ class TradeRejectReason(Enum):
 
 
 class TradeRequest(NamedTuple):
-    """The filters of a trade request. A filter of None matches every trade.
+    """A parsed TradeCaptureReportRequest(AD). A filter of None matches every trade.
 
-    The time range is [since, until). An ExecID sets `symbol_partition`, `cause` and `ordinal`. A
-    trade ID sets `symbol_partition`, `cause` and `number`.
+    The time range is [since, until). A filter by ExecID is split into `symbol_partition`, `cause` and `ordinal`. A
+    filter by trade ID is split into `symbol_partition`, `cause` and `number`.
     """
 
     request_id: bytes
@@ -93,9 +93,9 @@ class TradeRequest(NamedTuple):
     subscription_type: bytes = SNAPSHOT
 
     def matches(self, fill: Fill | FillAmended) -> bool:
-        """Whether a fill, bust or correction from `symbol_partition` matches the filters.
+        """Whether a fill, bust or correction matches the filters. The caller must check `symbol_partition`.
 
-        A bust or correction has its own time and ExecID, and the ID of its trade.
+        A bust or correction is matched by its own time and ExecID, but by the trade ID of the original trade.
         """
         cause = fill.trade_cause if type(fill) is FillAmended and self.number is not None else fill.cause
         return (
@@ -107,13 +107,13 @@ class TradeRequest(NamedTuple):
         )
 
     def includes(self, settlement: ContractSettled) -> bool:
-        """Whether a settlement matches the filters. None does if they name a trade."""
+        """Whether a contract's settlement matches the filters. It never matches a filter by ExecID or trade ID."""
         is_in_period = self.since <= settlement.transact_time < self.until
         return is_in_period and self.cause is None and self.symbol in (None, settlement.symbol)
 
 
 def identify_request(fields: Fields) -> TradeRequest:
-    """Return the ID and the types of an AD, which its AQ repeats, as a request without filters."""
+    """Return a request with only the fields that its acknowledgement repeats: the ID and the types, but no filters."""
     subscription_type = fields.get(Tag.SUBSCRIPTION_REQUEST_TYPE, SNAPSHOT)
     return TradeRequest(
         fields[Tag.TRADE_REQUEST_ID], fields[Tag.TRADE_REQUEST_TYPE], subscription_type=subscription_type
@@ -121,7 +121,7 @@ def identify_request(fields: Fields) -> TradeRequest:
 
 
 def parse_trade_request(fields: Fields, dates: TradeDates) -> TradeRequest | TradeRejectReason:
-    """Parse an AD that has its required tags. Return the request or the reject reason."""
+    """Parse a TradeCaptureReportRequest(AD) that has its required tags. Return it, or the reason to reject it."""
     request = identify_request(fields)
     if request.request_type not in (b"0", b"1"):
         return TradeRejectReason.UNSUPPORTED_TRADE_REQUEST_TYPE
@@ -142,10 +142,11 @@ def parse_trade_request(fields: Fields, dates: TradeDates) -> TradeRequest | Tra
 
 
 def _parse_time_range(entries: Sequence[Fields], dates: TradeDates) -> tuple[UtcNs, UtcNs] | None:
-    """Parse a NoDates group into [since, until), in nanoseconds; None if it is malformed.
+    """Parse a NoDates(580) group into [since, until), in nanoseconds; None if it is malformed.
 
-    Each value spans its own resolution, such as a microsecond, a second or a trading day. A single date selects that
-    day, and a single time selects everything from then on.
+    Two entries give the start and the inclusive end. Each value covers its whole unit, so an end of 12:00:00 includes
+    12:00:00.999, and an end date includes that whole trading day. A single date selects that day. A single time selects
+    everything from then on.
     """
     spans: list[tuple[int, int]] = []
     previous = b""
@@ -178,34 +179,37 @@ def _add_id_filter(
 
 
 def build_request_reject(request: TradeRequest, reject_reason: TradeRejectReason) -> Message:
-    """Build an AQ that rejects a request."""
+    """Build the TradeCaptureReportRequestAck(AQ) that rejects a request."""
     text = f"{reject_reason.name}: {reject_reason.sentence}"
     return _acknowledgement(request, reject_reason.result, _REJECTED, None, text)
 
 
 def build_request_ack(request: TradeRequest, trades: int, text: str) -> Message:
-    """Build the AQ that precedes `trades` reports. `text` may be empty."""
+    """Build the TradeCaptureReportRequestAck(AQ) which says that `trades` reports follow. `text` may be empty."""
     status = _ACCEPTED if trades or request.subscription_type == SUBSCRIBE else _COMPLETED
     return _acknowledgement(request, _SUCCESSFUL, status, trades, text)
 
 
 def build_unsubscribe_ack(request: TradeRequest) -> Message:
-    """Build the AQ that confirms the end of a subscription."""
+    """Build the TradeCaptureReportRequestAck(AQ) that confirms the end of a subscription."""
     return _acknowledgement(request, _SUCCESSFUL, _COMPLETED, None, "")
 
 
 def is_subscription_ack(msg_type: bytes, body: bytes) -> bool:
-    """Return whether a message of the venue is an AQ that answers a request to start or end a subscription."""
+    """Return whether an outbound message acknowledges a request to start or end a subscription to trades."""
     return msg_type == TRADE_CAPTURE_REPORT_REQUEST_ACK and b"\x01263=" in body
 
 
 def subscription_ended_news(request_id: bytes) -> Message:
-    """Build the News that follows a Logon, for a subscription from before it."""
+    """Build the News which tells a client, after its Logon, that an earlier subscription has ended."""
     return news("SUBSCRIPTION_ENDED", (request_id.decode("latin-1"),))
 
 
 def period_ended_news(request_id: bytes) -> Message:
-    """Build the News that replaces the first trade after the period of a subscription."""
+    """Build the News which says that a subscription's time range has passed.
+
+    It is sent once, in place of the first trade that is too late for the range.
+    """
     return news("SUBSCRIPTION_PERIOD_ENDED", (request_id.decode("latin-1"),))
 
 
@@ -229,13 +233,13 @@ def trade_capture_report(
     is_last: bool,
     dates: TradeDates = UTC_DATES,
 ) -> Message:
-    """Build an AE of a snapshot. `trades` is the total in the snapshot."""
+    """Build one TradeCaptureReport(AE) of a snapshot. `trades` is the number of reports in the snapshot."""
     last = "912=Y\x01" if is_last else ""
     return _build_report(fill, partition, request, f"748={trades}\x01{last}", "Y", dates)
 
 
 def trade_capture_update(fill: Fill | FillAmended, partition: str, request: TradeRequest, dates: TradeDates) -> Message:
-    """Build an AE that follows the snapshot of a subscription. It has UnsolicitedIndicator(325)=Y."""
+    """Build a live TradeCaptureReport(AE) for a subscription. It has UnsolicitedIndicator(325)=Y."""
     return _build_report(fill, partition, request, "325=Y\x01", "N", dates)
 
 
@@ -247,7 +251,7 @@ def _build_report(
     previously_reported: str,
     dates: TradeDates,
 ) -> Message:
-    """Build an AE for a fill, bust or correction. The IDs and values equal those in its ExecutionReport."""
+    """Build the TradeCaptureReport(AE) of a fill, bust or correction, with the same values as its ExecutionReport."""
     attributes, texts, time = fill.attributes, UNIT_TEXTS[fill.units], TIME_TEXTS[fill.transact_time]
     if isinstance(fill, Fill):
         trans_type, exec_type, reference, ord_status = "0", "F", "", derive_ord_status(fill)
@@ -262,7 +266,7 @@ def _build_report(
     trade_id = format_trade_id(partition, trade_cause, fill.trade_number)
     trade_date = dates.format(trade_time)
     avg_px = average_price(fill.notional, fill.cum_qty, fill.units) if fill.cum_qty else "0"
-    # FIX 4.4 has no LastLiquidityInd in an AE, so the side's Text(58) carries it.
+    # FIX 4.4 has no LastLiquidityInd(851) in a TradeCaptureReport, so the side's Text(58) carries the liquidity.
     return TRADE_CAPTURE_REPORT, (
         f"571={exec_id}\x01487={trans_type}\x01568={request.request_id.decode('latin-1')}\x01"
         f"150={exec_type}\x01{reply_fields}{reference}"

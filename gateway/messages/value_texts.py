@@ -16,7 +16,7 @@ from gateway.fix.dictionary.tags import Tag
 from gateway.messages.dictionary.echo import ECHOED_TERMS
 
 AVG_PX_DECIMALS: Final = 8
-"""AvgPx(6) is rounded once, half up, to this many decimals, or to those of the tick size if it has more."""
+"""The number of decimals to which AvgPx(6) is rounded, half up. A tick size with more decimals raises it."""
 
 ORDER_TYPE_CODES: Final = {int(it): "K" if it is OrderType.MARKET_TO_LIMIT else str(int(it)) for it in OrderType}
 """OrdType(40) for each OrderType."""
@@ -46,9 +46,10 @@ class _Cache(dict[_Key, _Value]):
 
 
 class UnitTexts:
-    """An instrument's quantities (keyed by lots), and its prices and average prices (keyed by ticks).
+    """Caches of formatted values for one tick size and lot size.
 
-    `attributes` and `price_fields` hold complete fields. The Price(44) field of None, a market order, is empty.
+    `quantities` is keyed by lots, and `prices` and `averages` by ticks. `attributes` and `price_fields` hold complete
+    FIX fields, with their tags. `price_fields[None]`, for a market order, is empty.
     """
 
     __slots__ = ("attributes", "averages", "price_fields", "prices", "quantities")
@@ -69,7 +70,7 @@ class UnitTexts:
         text = f"{format_optional(Tag.ACCOUNT, account)}55={symbol}\x0154={side}\x0140={code}\x0159={time_in_force}\x01"
         if options is not None:
             text = _append_echo(text + self._format_options(options), options.echo)
-        # WorkingIndicator(636): a triggered stop order has another order type.
+        # WorkingIndicator(636)=N marks an untriggered stop. Once triggered, the order has another order type.
         return f"{text}636=N\x01" if order_type in _STOP_TYPES else text
 
     def _format_options(self, options: OrderOptions) -> str:
@@ -86,17 +87,20 @@ class UnitTexts:
 
 
 def _append_echo(text: str, echo: bytes) -> str:
-    """Append echoed fields, and remove the venue's own value of each term among them."""
+    """Append the echoed fields. If one is in ECHOED_TERMS, remove the venue's own field with that tag."""
     for tag in _ECHOED_TERM.findall(b"\x01" + echo):
         text = re.sub(f"\x01{tag.decode()}=[^\x01]*", "", text)
     return text + echo.decode("latin-1")
 
 
 UNIT_TEXTS: Final = _Cache(UnitTexts)
-"""The texts for each tick size and lot size."""
+"""The UnitTexts for each combination of tick size and lot size."""
 
 TIME_TEXTS: Final = _Cache[int, str](lambda time: timestamp_text(time).decode(), capacity=1_024)
-"""TransactTime(60), keyed by nanoseconds UTC. All reports of a block share one, and only recent blocks recur."""
+"""A cache of formatted TransactTime(60) values, by nanoseconds UTC.
+
+All reports from one block of the log have the same time. The cache is small, because only recent times are used again.
+"""
 
 
 def average_price(notional: Notional, cum_qty: int, units: Units) -> str:
@@ -119,7 +123,7 @@ def format_optional(tag: bytes, value: str | None) -> str:
 
 
 def format_fee(fee: Fee | None) -> str:
-    """Format Commission(12) as an absolute amount with its currency, or return an empty string if no rate applies."""
+    """Format Commission(12) as an absolute amount with its currency, or return an empty string if there is no fee."""
     if fee is None:
         return ""
     return f"12={fee_text(fee)}\x0113=3\x01{format_optional(Tag.COMM_CURRENCY, find_fee_currency(fee))}"
@@ -135,9 +139,10 @@ def join_symbols(symbols: Iterable[str]) -> str:
 
 
 class TradeDates:
-    """TradeDate(75): the trading day that contains a time, by the calendar of the venue's oldest symbol partition.
+    """Converts times to TradeDate(75): the trading day on which a time falls.
 
-    A calendar change never affects earlier times, so a resend has the TradeDate of the original (decision 82).
+    Each symbol partition has its own copy of the calendar, and the oldest partition's copy is used. A calendar change
+    never affects earlier times, so a resend has the TradeDate of the original (decision 82).
     """
 
     __slots__ = ("_calendar", "_calendars", "_end", "_start", "_text")
@@ -145,18 +150,21 @@ class TradeDates:
     def __init__(self) -> None:
         self._calendars: dict[tuple[UtcNs, str], TradingCalendar] = {}
         self._calendar = TradingCalendar()
-        # The span and the text of the date that was formatted last.
+        # A cache of the last date formatted: the start and end of that trading day, and its text.
         self._start = self._end = 0
         self._text = ""
 
     def apply(self, partition: str, created: UtcNs, record: CalendarSet, now: UtcNs) -> None:
-        """Apply a record sequenced at `now`. `created` is the time of the partition's first reference data."""
+        """Apply a partition's calendar record, which was sequenced at `now`.
+
+        `created` is the time of the partition's first reference data, and shows which partition is the oldest.
+        """
         self._calendars.setdefault((created, partition), TradingCalendar()).apply(record, now)
         self._calendar = self._calendars[min(self._calendars)]
         self._start = self._end = 0
 
     def set_back(self, partition: str, created: UtcNs, now: UtcNs) -> None:
-        """Follow a partition's time back to `now`."""
+        """Adjust a partition's calendar after the operator has set its venue time back to `now`."""
         if (created, partition) in self._calendars:
             self._calendars[created, partition].set_back(now)
             self._start = self._end = 0
@@ -170,7 +178,7 @@ class TradeDates:
         return self._text
 
     def find_span(self, midnight: UtcNs) -> tuple[UtcNs, UtcNs]:
-        """Return the start and the end of a trade date, which is given as its midnight in UTC."""
+        """Return the times at which a trading day starts and ends. `midnight` is 00:00 UTC on its date."""
         return self._calendar.find_span(midnight // DAY_NS)
 
 

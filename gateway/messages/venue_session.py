@@ -76,7 +76,7 @@ class _VenuePolicy:
     def validate_undefined_tag(
         self, dictionary: DataDictionary, msg_type: bytes, tag: bytes
     ) -> SessionRejectReason | None:
-        """Leave extension tags in orders to the allow-list."""
+        """Return any reason to reject an undefined tag. Custom tags in an order are left to the allow-list."""
         return validate_extra_tag(dictionary.begin_string, msg_type, tag)
 
     def validate_logon(self, fields: Fields, first: Fields | None) -> Reason | None:

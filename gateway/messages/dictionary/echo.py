@@ -1,7 +1,8 @@
-"""The tags of an order that its reports repeat.
+"""Echoed fields: the fields of an order, such as Parties(453), that the venue repeats unchanged in its reports.
 
-They travel in the order's options as encoded FIX fields, which the matcher copies without reading them. Typed fields
-would need a schema change for each tag, and a table in the gateway would be lost at a failover.
+The gateway puts them in the order's options as encoded FIX fields, and the matcher copies them to each report without
+reading them. Typed fields would need a schema change for each new tag. A lookup table in the gateway would be lost at a
+failover.
 """
 
 import re
@@ -20,7 +21,7 @@ ECHO_BYTES: Final = 512
 STANDARD_ECHO_TAGS: Final = (Tag.SECONDARY_CL_ORD_ID, Tag.NO_PARTY_IDS, Tag.SELF_MATCH_PREVENTION_ID)
 """The tags that are echoed for every session."""
 _MEMBERS: Final = {Tag.NO_PARTY_IDS: b"448 447 452 2376 802".split(), b"802": b"523 803".split()}
-"""The members of the echoed groups in their standard order, on which some engines insist."""
+"""The tags of each echoed group, by count tag. They are in the standard order, which some engines require."""
 
 REPORT_TAGS: Final = frozenset(
     b"%d" % tag
@@ -29,10 +30,10 @@ REPORT_TAGS: Final = frozenset(
     if message.msg_type in ("8", "9")
     for tag in walk_tags(message.parts + parts(HEADER, version))
 ).difference(STANDARD_ECHO_TAGS, *_MEMBERS.values())
-"""The tags that the venue itself writes in an ExecutionReport or OrderCancelReject. Any other is an echo."""
+"""The tags that the venue itself writes in an ExecutionReport or OrderCancelReject. All others there are echoed."""
 
 ECHOED_TERMS: Final = (Tag.EXEC_INST, Tag.ORD_TYPE, Tag.TIME_IN_FORCE, Tag.MAX_FLOOR)
-"""The tags that a sandbox may echo in place of the venue's own values."""
+"""The order terms for which a sandbox may echo the client's value, instead of reporting the venue's own value."""
 
 _ORDER_ONLY_TAGS = """
 23 67-70 73 78-81 100 114 117 121 140 160 203 204 336 352 353 386 390 391 394 401 414 415 433 467 524 525 538 539 545
@@ -40,7 +41,10 @@ _ORDER_ONLY_TAGS = """
 1377 1378 1385 1690 1829 2388 2401 2493-2514 2829 2953
 """
 NOT_IN_REPORTS: Final = frozenset(expand_ranges(_ORDER_ONLY_TAGS.split()))
-"""The standard tags of an order, also in a list, a cross or with legs, that would make an ExecutionReport invalid."""
+"""The standard tags that cannot be echoed, because they are valid in an order but not in an ExecutionReport.
+
+This includes the tags of list, cross and multileg orders.
+"""
 
 _NOT_IN_FIX_4_4: Final = re.compile(
     rb"\x01(?:2362=|2376=|447=(?![1-9A-I]\x01)|452=(?!(?!23\x01)(?:[1-9]|[12]\d|3[0-8])\x01)"
@@ -49,14 +53,14 @@ _NOT_IN_FIX_4_4: Final = re.compile(
 _LAST_FIX_4_2_TAG, _FIRST_CUSTOM_TAG, _LAST_CUSTOM_TAG = 446, 5_000, 39_999
 
 PATCH_TAG: Final = b"%d" % _LAST_CUSTOM_TAG
-"""The private tag with the fields that a sandbox's proxy must change in a report; see ordinal.sandbox.patches."""
+"""A private tag that tells a sandbox's proxy which fields of a report to change. See ordinal.sandbox.patches."""
 
 _LAST_QUICKFIXN_TAGS: Final = {
     Version.FIX_4_2: _LAST_FIX_4_2_TAG,
     Version.FIX_4_4: LAST_FIX_4_4_TAG,
     Version.FIX_5_0_SP2: 1_621,
 }
-"""The last tag in each dictionary of QuickFIX/n. That of FIX 5.0 SP2 lacks the later extension packs."""
+"""The highest tag in QuickFIX/n's dictionary for each version. Its FIX 5.0 SP2 lacks the later extension packs."""
 _QUICKFIXN_PARTY_VALUES: Final = {
     version: {
         b"447": frozenset(b"1 2 3 4 5 6 7 8 9 A B C D E F G H I".split()),
@@ -65,11 +69,11 @@ _QUICKFIXN_PARTY_VALUES: Final = {
     }
     for version, roles, sub_id_types in ((Version.FIX_4_4, "24-38", "1-26"), (Version.FIX_5_0_SP2, "24-85", "1-33"))
 }
-"""The values that those dictionaries have for the enumerated members of Parties(453)."""
+"""The values that QuickFIX/n accepts in PartyIDSource(447), PartyRole(452) and PartySubIDType(803), by version."""
 
 
 def encode_echo(fields: Fields, tags: Iterable[bytes]) -> bytes:
-    """Encode the fields of an order or replace that have these tags."""
+    """Encode the fields to echo from an order or a replace. `tags` selects them."""
     return encode_fields(*_list_fields(fields, tags))
 
 
@@ -84,22 +88,24 @@ def _list_fields(fields: Fields, tags: Iterable[bytes]) -> Iterator[tuple[bytes,
 
 
 def restrict_to_fix_4_4(body: bytes) -> bytes:
-    """Remove the echoed standard fields of a report whose tag or value a stock FIX 4.4 dictionary lacks.
+    """Remove each echoed standard field from a report if a stock FIX 4.4 dictionary lacks its tag or its value.
 
-    A member could otherwise make the engine of someone else's drop copy reject its fills.
+    A drop-copy client's engine would reject the whole report for such a field. Without this, a member could make
+    another firm's drop copy reject the member's fills.
     """
     return _NOT_IN_FIX_4_4.sub(b"", body)
 
 
 def is_allowed_in_fix_4_2(tag: bytes) -> bool:
-    """Return whether FIX 4.2 defines a tag, or leaves it to the counterparties."""
+    """Return whether a tag is allowed in FIX 4.2, as either a standard or a user-defined tag."""
     return not _LAST_FIX_4_2_TAG < int(tag) < _FIRST_CUSTOM_TAG
 
 
 def is_accepted_by_quickfixn(version: Version, tag: bytes, value: bytes, is_copy: bool) -> bool:
-    """Return whether QuickFIX/n accepts an echoed field. It would reject the whole report for one that it lacks.
+    """Return whether QuickFIX/n accepts an echoed field. It rejects the whole report if its dictionary lacks one.
 
-    A session gets its own custom tags back, because it asked for them. A drop copy did not.
+    User-defined tags are echoed to the session that sent them, which can be expected to know them. They are left out of
+    drop copies.
     """
     number = int(tag)
     if _FIRST_CUSTOM_TAG <= number <= _LAST_CUSTOM_TAG:

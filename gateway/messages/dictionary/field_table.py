@@ -414,7 +414,7 @@ _TABLE: Final = """
 2964 SelfMatchPreventionInstruction INT
 8013 CancelOnDisconnect BOOLEAN
 """
-"""One field per row: its tag, name and type, then the values that pass session-level validation, if restricted."""
+"""The field definitions, one per row: tag, name, type and any valid values. Other values get a Reject(3)."""
 
 FIELDS: Final = {
     tag.encode(): FieldDefinition(name, type_, tuple(values)) for tag, name, type_, *values in split_rows(_TABLE)

@@ -383,13 +383,13 @@ _TABLE: Final = """
 43071 43072 43073
 43074 43075
 """
-"""One group per line: its count tag, the first tag of an entry, then the other members in any version."""
+"""The group definitions, one per row: the count tag, the first tag of an entry, and the other tags of all versions."""
 
 
 def _build_groups() -> dict[bytes, GroupDefinition]:
     groups: dict[bytes, GroupDefinition] = {}
     for count, *members in split_rows(_TABLE):
-        # Clients that filter trades by time omit TradeDate(75), the delimiter of NoDates.
+        # TradeDate(75) is the first tag of a NoDates(580) entry, but clients that filter trades by time omit it.
         requires_delimiter = count.encode() != Tag.NO_DATES
         tags = frozenset(expand_ranges(members))
         groups[count.encode()] = GroupDefinition(members[0].encode(), tags, groups, requires_delimiter)

@@ -1,9 +1,12 @@
 """Decides which tags the venue accepts from its members. Sans-I/O.
 
-The data dictionaries decide at the session level. An order, a replace or a mass request must also pass an allow-list: a
-tag is accepted if the venue acts on it, if it is informational, or if its value asks for the default behavior. Any
-other tag causes a business-level reject (decision 31). That check runs
-once per learned layout (gateway.fix.codec.layouts), not once per order.
+There are two checks:
+- The session validates every message against a data dictionary. A violation gets a Reject(3).
+- An order, a replace or a mass request must also pass an allow-list. A tag is allowed if the venue acts on it, if it is
+  only informational, or if its value asks for the default behavior. Any other tag gets a business-level reject
+  (decision 31).
+
+The allow-list is checked once for each learned layout (gateway.fix.codec.layouts), and not for each order.
 """
 
 import re
@@ -59,10 +62,11 @@ x 15 58 336 354 355 555 625 668 711 788 869 870 898 913-919
 BW 58 354 355 453
 A 384
 """
-"""The tags that FIX 4.2 and FIX 4.4 define for each request, and those of them that FIX 5.0 SP2 adds to V and e.
+"""The standard tags of each inbound MsgType in FIX 4.2 and FIX 4.4, one row per type.
 
-They pass session-level validation even if unsupported, and may then get a business-level reject. `*` stands for every
-MsgType here except A and BW, which name no instrument.
+These tags pass session-level validation even if the venue does not support them, and may then get a business-level
+reject. The row `*` has the instrument tags, which apply to every type here except A and BW. Rows V and e also list the
+tags of those versions that FIX 5.0 SP2 added to these two messages.
 """
 
 _RELATED_SYMBOL_TAGS: Final = """
@@ -73,12 +77,15 @@ _RELATED_SYMBOL_TAGS: Final = """
 40022 40040 40042 40046 40049 40090 40181 40204 40278 40921 40922 41087-41092 41094 41096 41106-41116 41118-41137 41140
 41142-41152 41230 41232-41236 42296 42590-42597 42775 42777-42783
 """
-"""The members of NoRelatedSym(146) in a MarketDataRequest of any version, other than those of `*`."""
+"""The tags of a MarketDataRequest's NoRelatedSym(146) group in any version, besides row `*` of `_STANDARD_TAGS`."""
 
 _FIX_5_0_SP2: Final = b"9"
 """The only ApplVerID(1128) that the venue accepts."""
 _UNCHECKED_TAGS: Final = (b"797", b"1347")
-"""CopyMsgIndicator is ignored, and an invalid ApplReqType gets a business-level reject."""
+"""Tags whose values skip session-level validation.
+
+CopyMsgIndicator(797) is ignored, and an invalid ApplReqType(1347) gets a business-level reject instead.
+"""
 
 
 def _build_dictionary(version: Version) -> DataDictionary:
@@ -98,7 +105,7 @@ def _build_dictionary(version: Version) -> DataDictionary:
         messages[message.msg_type.encode()] = MessageDefinition(tags, required, groups)
     fields = FIELDS | {tag: replace(FIELDS[tag], type="STRING") for tag in _UNCHECKED_TAGS}
     if version is not Version.FIX_5_0_SP2:
-        # The report must repeat the scope of a mass cancel, and FIX 4.4 defines only these.
+        # The OrderMassCancelReport repeats MassCancelRequestType(530), so accept only the values of FIX 4.4.
         fields[Tag.MASS_CANCEL_REQUEST_TYPE] = replace(fields[Tag.MASS_CANCEL_REQUEST_TYPE], values=tuple("1234567"))
     return DataDictionary(
         begin_string=version.begin_string.encode(),
@@ -116,15 +123,21 @@ VENUE_DICTIONARIES: Final = {version.begin_string.encode(): _build_dictionary(ve
 
 _ORDERS = (NEW_ORDER_SINGLE, ORDER_CANCEL_REPLACE_REQUEST)
 _CHECKED_TYPES: Final = frozenset((*_ORDERS, ORDER_MASS_CANCEL_REQUEST, ORDER_MASS_STATUS_REQUEST))
-"""Cancels and status requests are not checked: they identify one order, and no standard tag changes their effect."""
+"""The MsgTypes that must pass the allow-list.
+
+Cancels and status requests are exempt. They only identify one order, and no standard tag changes their effect.
+"""
 
 _ANNOTATIONS = HEADER_TAGS.union(
     b"58 60 354 355 376 453 526 1028 2351 2352 2404".split(),
     b"377 481 1029 1030 1031 1032 1688 1724 1725 1726 2102 2525 2593 2882 2883 2884".split(),
 )
-"""Text, TransactTime, Parties, SecondaryClOrdID, compliance data and regulatory flags."""
+"""Header tags and informational tags.
+
+These are Text, TransactTime, Parties, SecondaryClOrdID, and compliance and regulatory data.
+"""
 _INSTRUMENT = frozenset(b"22 48 55 106 107 167 207 348 349 350 351 454 460 461 470 471 472 762 1151 1300".split())
-"""Symbol(55) and SecurityID(48) with its source, which identify the instrument, and tags that describe it."""
+"""The tags that identify an instrument, such as Symbol(55) and SecurityID(48), or that only describe it."""
 _MASS_REQUEST_TAGS = _ANNOTATIONS.union(b"11 54 530 584 585".split())
 _SUPPORTED_TAGS = frozenset(
     b"%d" % part.tag
@@ -134,9 +147,9 @@ _SUPPORTED_TAGS = frozenset(
 )
 """The order tags that the venue acts on, from the message table."""
 BASIC_TAGS: Final = frozenset(b"1 11 37 38 40 41 44 54 55 59 60".split())
-"""The tags that identify an order, and those of the attributes that every order has."""
+"""The tags of an order's IDs and basic attributes, such as side, quantity and price."""
 OPTION_TAGS: Final = _SUPPORTED_TAGS - BASIC_TAGS - _INSTRUMENT - _ANNOTATIONS
-"""The tags of OrderOptions. A tag that is added to the message table counts as one."""
+"""The tags that map to OrderOptions. An order tag that is added to the message table lands here by default."""
 ORDER_TAGS: Final = _ANNOTATIONS.union(
     _INSTRUMENT,
     _SUPPORTED_TAGS,
@@ -155,7 +168,10 @@ _INSTRUCTIONS: Final = frozenset(
         1096-1114 1138 1608 1624 1628 1629 1803 1805 1822 2362 2676 2964""".split()  # noqa: SIM905
     )
 )
-"""Standard execution instructions. The venue either acts on one or rejects it: `ignored_tags` cannot exempt them."""
+"""The standard tags that change how an order executes.
+
+The venue either acts on such a tag or rejects the order. A session's `ignored_tags` cannot make it ignore one.
+"""
 
 _DEFAULT_VALUES: Mapping[bytes, tuple[bytes, ...]] = {
     b"55": (b"[N/A]",),  # no symbol, in a request for all orders
@@ -168,13 +184,13 @@ _DEFAULT_VALUES: Mapping[bytes, tuple[bytes, ...]] = {
     b"854": (b"0", b"1"),  # units and contracts, which are equal without a contract multiplier
     b"1091": (b"Y",),
 }
-"""Values that ask for what the venue does anyway."""
+"""The values with which an unsupported tag is still accepted, because they ask for what the venue does anyway."""
 
 VALUE_DEPENDENT_TAGS: Final = frozenset((*_DEFAULT_VALUES.keys() - ORDER_TAGS, Tag.POSS_DUP_FLAG, Tag.POSS_RESEND))
 """Tags whose value determines whether an order can use the fast path."""
 
 ZERO: Final = re.compile(rb"0++(?:\.0*+)?")
-"""Many clients send zero in a numeric field that does not apply."""
+"""Matches zero, such as `0` or `0.00`. Many clients send zero in a numeric field that does not apply."""
 
 _KNOWN_TAGS: Final = ORDER_TAGS.union(_INSTRUCTIONS, _DEFAULT_VALUES)
 _LAST_TAGS: Final = {b"FIX.4.2": 446, b"FIX.4.4": LAST_FIX_4_4_TAG, FIXT: 50_002}
@@ -183,23 +199,24 @@ _USER_DEFINED: Final = range(5_000, 40_000)
 
 
 def is_user_defined(tag: bytes) -> bool:
-    """Return whether a tag, which may be malformed, is one that FIX leaves to the counterparties."""
+    """Return whether a tag is in the user-defined range. A malformed tag is not."""
     return parse_unsigned(tag, 9) in _USER_DEFINED
 
 
 def validate_extra_tag(begin_string: bytes, msg_type: bytes, tag: bytes) -> SessionRejectReason | None:
-    """Return the reject reason, if any, for a tag that this message lacks in both FIX 4.2 and FIX 4.4."""
+    """Return any reason for a Reject(3) of a tag that neither FIX 4.2 nor FIX 4.4 defines for this MsgType."""
     number = int(tag)
     is_extension = number in _USER_DEFINED or (number > LAST_FIX_4_4_TAG and tag in _KNOWN_TAGS)
     if is_extension and msg_type in _CHECKED_TYPES:
-        return None  # clients send these in any version; the allow-list decides, and its reject has the ClOrdID
+        # Clients send these tags in any version. Leave them to the allow-list, whose reject has the ClOrdID.
+        return None
     if is_extension and tag in ORDER_TAGS and msg_type in (ORDER_CANCEL_REQUEST, ORDER_STATUS_REQUEST):
-        return None  # a client that adds an informational tag to every request must be able to cancel its orders
+        return None  # A client that adds an informational tag to every request must still be able to cancel its orders.
     if number > _LAST_TAGS[begin_string] or number in _USER_DEFINED:
         return SessionRejectReason.INVALID_TAG_NUMBER
     if number <= LAST_FIX_4_4_TAG:
         return SessionRejectReason.TAG_NOT_DEFINED
-    # FIXT has no such tags; messages of FIX 5.0 SP2 have them.
+    # The tag is newer than FIX 4.4. A FIX 5.0 SP2 application message may have it, but an administrative one may not.
     return SessionRejectReason.INVALID_TAG_NUMBER if msg_type in ADMIN_MSG_TYPES else None
 
 
@@ -211,11 +228,12 @@ def application_message(
     ignored: frozenset[bytes] = frozenset(),
     echoed: Collection[bytes] = (),
 ) -> ApplicationMessage:
-    """Return the event for a message that was read field by field.
+    """Return the event for a message that was parsed field by field.
 
-    `echoed` has the session's `echo_tags`, and `ignored` has those and its `ignored_tags`.
+    `echoed` is the session's `echo_tags`. `ignored` is the union of its `echo_tags` and `ignored_tags`.
 
-    A mass request is always a SlowPathRequest, so its layout is never learned: its allowed tags depend on its scope.
+    The result is a SlowPathRequest for a resent order, an order with an unsupported field, and every mass request. The
+    allowed tags of a mass request depend on the value of its request type, so its layout must not be learned.
     """
     if msg_type in _CHECKED_TYPES:
         checked = fields
@@ -251,6 +269,7 @@ def describe_unsupported_field(msg_type: bytes, fields: Fields, echoed: Collecti
 def _allowed_tags(msg_type: bytes, fields: Fields, echoed: Collection[bytes]) -> frozenset[bytes]:
     if msg_type in _ORDERS:
         return ORDER_TAGS.union(echoed) if echoed else ORDER_TAGS
-    # In a request for all orders, an instrument tag would be a filter that the venue does not apply.
+    # Instrument tags are allowed only in a request for one security. In a request for all orders, the client would
+    # expect them to filter the orders, which the venue does not do.
     scope = fields[Tag.MASS_CANCEL_REQUEST_TYPE if msg_type == ORDER_MASS_CANCEL_REQUEST else Tag.MASS_STATUS_REQ_TYPE]
     return _MASS_REQUEST_TAGS | _INSTRUMENT if scope == b"1" else _MASS_REQUEST_TAGS

@@ -1,11 +1,12 @@
 """The messages, tags and values that the venue reads and writes.
 
-The table is based on the stock dictionary of each version. The extended dialect adds FIX 5.0 SP2 tags and messages to
+The tables are based on the stock dictionary of each version. The extended dialect adds FIX 5.0 SP2 tags and messages to
 FIX 4.4 (docs/drop-copy/drop-copy.md).
 
-A suffix restricts an entry to certain versions: `~2` is FIX 4.2, `~4` FIX 4.4, and `~5` FIX 5.0 SP2 over FIXT.1.1.
-A `+` after the suffix also includes the tag or value in the extended dialect of FIX 4.4 and FIX 5.0 SP2. A `-`
-excludes it from the dialects quickfixj and quickfixn.
+A suffix restricts a message, tag or value to certain versions and dialects:
+- `~2` is FIX 4.2, `~4` is FIX 4.4, and `~5` is FIX 5.0 SP2 over FIXT.1.1. `~45` is both FIX 4.4 and FIX 5.0 SP2.
+- A `+` adds the extended dialect of FIX 4.4 and FIX 5.0 SP2. So `~5+` is FIX 5.0 SP2, and also extended FIX 4.4.
+- A `-` excludes the dialects quickfixj and quickfixn.
 """
 
 import re
@@ -21,8 +22,8 @@ from gateway.messages.dictionary.wire_format import Dialect
 class Field(NamedTuple):
     """A field definition. `values` maps each valid value to its name, and is empty if any value is valid.
 
-    `fallback` replaces a value that the version does not define; None omits the tag. Only the venue sends the values in
-    `outbound_only`.
+    `fallback` is sent in place of a value that this version does not define. If it is None, the tag is omitted instead.
+    `outbound_only` has the values that the venue may send, but does not accept.
     """
 
     number: int
@@ -59,11 +60,13 @@ class Port(StrEnum):
 
 
 class Derived(NamedTuple):
-    """A rule that derives `tag` from tag `source`, where a version or dialect differs from FIX 4.4.
+    """A rule that computes `tag` from the tag `source`, for a version or dialect that differs from FIX 4.4.
 
-    `values` maps source values to target values, with `*` as the default; if it is empty, the value is copied. An
-    empty target value removes the tag. If `only` is set, `tag` already has a FIX 4.4 value, which is replaced only if
-    it is in `only`. There, `-` stands for an absent tag.
+    `values` maps the source's value to the value of `tag`. The key `*` is the default, and an empty result removes the
+    tag. If `values` is empty, the source's value is copied.
+
+    If `only` is not empty, the rule applies only if the current value of `tag` is in it. `-` in `only` stands for an
+    absent tag.
     """
 
     tag: str
@@ -235,12 +238,16 @@ extended45 8 880 527
 extended45 8 1003 527
 extended45 8 1057 851 1=N 2=Y
 """
-"""One rule per line: version or dialect, MsgType, target tag, source tag and value mapping.
+"""The rules that translate a FIX 4.4 message to other versions and dialects. See Derived.
 
-FIX 4.2 requires OrderQty(38) in every ExecutionReport, and LastShares(32) and LastPx(31) of 0 in one without an
-execution, which includes a bust (FIX 4.2, ExecutionReport and order state matrix D34).
+Each line has the version or dialect, MsgType, target tag, source tag and value mapping. For example, `2 8 150:F 39 1=1
+2=2` applies to an ExecutionReport in FIX 4.2. If ExecType(150) is F, it becomes 1 or 2, following OrdStatus(39).
 
-The FIX 4.4 dictionary of QuickFIX/n cannot take 99, Other, in tags 378, 532 and 749. Text(58) has the exact reason.
+FIX 4.2 requires OrderQty(38) in every ExecutionReport. It also requires LastShares(32) and LastPx(31) of 0 in a report
+without an execution, including a bust (FIX 4.2, ExecutionReport and order state matrix D34).
+
+The FIX 4.4 dictionary of QuickFIX/n rejects 99, Other, in tags 378, 532 and 749. Another value is sent instead, and
+Text(58) still has the exact reason.
 """
 
 _DIGITS: Final = {Version.FIX_4_2: "2", Version.FIX_4_4: "4", Version.FIX_5_0_SP2: "5"}

@@ -40,11 +40,14 @@ _RENDERED_TYPES: Final = frozenset(
     for message in messages(Version.FIX_4_4, Dialect.EXTENDED)
     if message.is_admin or message not in inbound_messages(Version.FIX_4_4, Dialect.EXTENDED)
 ) - {SNAPSHOT_FULL_REFRESH, INCREMENTAL_REFRESH, SECURITY_LIST}
-"""The types that the venue renders as FIX 4.4. Other types, such as market data, are already in the peer's version."""
+"""The MsgTypes that are rendered as FIX 4.4 and then translated.
+
+Other types, such as market data updates, are built directly in the peer's version.
+"""
 _REPORTS: Final = (EXECUTION_REPORT, ORDER_CANCEL_REJECT)
 _TIMESTAMP_BYTES: Final = len("YYYYMMDD-HH:MM:SS.") + MICROSECOND_DECIMALS
 _HOP_STAND_INS: Final = {Tag.HOP_COMP_ID: Tag.ON_BEHALF_OF_SUB_ID, Tag.HOP_REF_ID: Tag.ON_BEHALF_OF_LOCATION_ID}
-"""The plain header tags for a drop copy's NoHops(627) entry. QuickFIX/n disconnects on any group in the header."""
+"""The header tags that replace a drop copy's NoHops(627) group for QuickFIX/n, which disconnects on a header group."""
 
 
 class _Values(NamedTuple):
@@ -64,7 +67,7 @@ class _Rule(NamedTuple):
 
 
 class Translation:
-    """Translates canonical (MsgType, body) pairs to one wire format. A body is everything after the header."""
+    """Translates (MsgType, body) pairs from strict FIX 4.4 to one wire format. A body is what follows the header."""
 
     def __init__(self, wire_format: WireFormat) -> None:
         version, dialect = BY_BEGIN_STRING[wire_format.begin_string], Dialect(wire_format.dialect)
@@ -84,7 +87,7 @@ class Translation:
         no_sides = int(Tag.NO_SIDES)
         sides = (part for message in messages(version, dialect) for part in message.parts if part.tag == no_sides)
         self._side_tags = [b"%d" % member.tag for group in sides for member in group.parts]
-        """The members of a TradeCaptureReport's side, whose order depends on the version."""
+        """The tags of a TradeCaptureReport's NoSides(552) group, in the order that this version requires."""
         self._version = version
         self._is_quickfixn = dialect is Dialect.QUICKFIXN
         self._dropped_decimals = MICROSECOND_DECIMALS - wire_format.decimals
@@ -113,7 +116,7 @@ class Translation:
         return msg_type, b"".join(self._field(tag, value) for tag, value in body_fields if tag in tags) + echo
 
     def _encode_echo(self, body_fields: list[tuple[bytes, bytes]]) -> bytes:
-        """Encode a report's echoed fields, without those that a FIX 4.2 drop copy or QuickFIX/n would reject."""
+        """Encode a report's echoed fields. For QuickFIX/n or a FIX 4.2 drop copy, omit any that it would reject."""
         echoed = [field for field in body_fields if field[0] not in REPORT_TAGS]
         is_copy = (Tag.COPY_MSG_INDICATOR, b"Y") in body_fields
         if self._is_quickfixn:
@@ -125,7 +128,8 @@ class Translation:
     def _field(self, tag: bytes, value: bytes) -> bytes:
         """Encode a field for the target version; empty if the version has no equivalent value."""
         values = self._values.get(tag)
-        # A value that no version of the venue has comes from a sandbox's script, which knows its client best.
+        # Replace a value that this version lacks, but only if the venue itself uses it in some version. Any other value
+        # comes from a sandbox's script, and is sent as the script wrote it.
         if values is not None and value not in values.known and (tag, value) in _list_own_values():
             value = values.fallback
         elif self._dropped_decimals and tag in self._timestamps:
@@ -135,7 +139,7 @@ class Translation:
 
 @cache
 def _list_own_values() -> frozenset[tuple[bytes, bytes]]:
-    """Return each enumerated tag with each value that the venue has for it in any version."""
+    """Return all (tag, value) pairs of the enumerated fields that the venue uses, in any version."""
     every_field = (field for version in Version for field in fields(version, Dialect.EXTENDED))
     return frozenset((b"%d" % field.number, value.encode()) for field in every_field for value in field.values)
 
@@ -153,7 +157,7 @@ def _flatten_tags(members: tuple[MessagePart, ...]) -> frozenset[bytes]:
 
 
 def _derive(rules: Iterable[_Rule], body_fields: dict[bytes, bytes]) -> list[tuple[bytes, bytes]]:
-    """Return the fields with derived tags added. Messages with derived tags never repeat a tag."""
+    """Apply the rules to a message's fields. A dict can hold them, because messages with rules never repeat a tag."""
     for tag, source, values, only in rules:
         source_value = body_fields.get(source)
         if source_value is None or (only and body_fields.get(tag, b"-") not in only):
@@ -165,7 +169,7 @@ def _derive(rules: Iterable[_Rule], body_fields: dict[bytes, bytes]) -> list[tup
 
 
 def _sort_entry(body_fields: list[tuple[bytes, bytes]], members: list[bytes]) -> None:
-    """Put the fields of a group's only entry in the order of `members`."""
+    """Sort the fields of a group into the order of `members`, in place. The group must have exactly one entry."""
     indexes = [index for index, (tag, _) in enumerate(body_fields) if tag in members]
     entry = slice(indexes[0], indexes[-1] + 1)
     body_fields[entry] = sorted(body_fields[entry], key=lambda field: members.index(field[0]))
@@ -184,6 +188,6 @@ def translation_to(wire_format: WireFormat) -> Translation | None:
 
 
 def translate_message(wire_format: WireFormat, msg_type: bytes, body: bytes) -> tuple[bytes, bytes]:
-    """Return a canonical message in a wire format."""
+    """Translate a message from the canonical format, strict FIX 4.4, to a wire format."""
     translation = translation_to(wire_format)
     return (msg_type, body) if translation is None else translation.translate(msg_type, body)

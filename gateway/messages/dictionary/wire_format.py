@@ -1,4 +1,4 @@
-"""The encoding of a session's messages. The session journal stores it, so that a resend matches the original."""
+"""A session's FIX version, dialect and timestamp precision. They are journalled, so that resends match the original."""
 
 from enum import StrEnum
 from typing import NamedTuple
@@ -14,19 +14,20 @@ class Dialect(StrEnum):
     """Standard tags and messages only. Every message passes validation against a stock dictionary."""
 
     QUICKFIXJ = "quickfixj"
-    """Strict, without what the dictionaries of QuickFIX/J reject: tag 779 in snapshots, and 532=99 in FIX 4.4."""
+    """Like STRICT, but omits what QuickFIX/J rejects: LastUpdateTime(779) in snapshots, and 532=99 in FIX 4.4."""
 
     QUICKFIXN = "quickfixn"
-    """Strict, without a group in the header, and without the tags and values that QuickFIX/n's dictionaries lack."""
+    """Like STRICT, but omits groups in the header, and the tags and values that QuickFIX/n's dictionaries lack."""
 
     EXTENDED = "extended"
     """Adds FIX 5.0 SP2 tags and messages for which FIX 4.4 has no equivalent."""
 
 
 class WireFormat(NamedTuple):
-    """BeginString(8), dialect, and decimals of a second in SendingTime(52), OrigSendingTime(122) and TransactTime(60).
+    """The format of a session's outbound messages.
 
-    Messages are rendered as FIX 4.4 with microseconds (`CANONICAL`), then converted by the `translation` module.
+    `decimals` is the number of decimals of a second in SendingTime(52), OrigSendingTime(122) and TransactTime(60).
+    Messages are rendered as FIX 4.4 with microseconds (`CANONICAL`), and then converted by the `translation` module.
     """
 
     begin_string: str = Version.FIX_4_4.value
@@ -48,9 +49,9 @@ def select_wire_format(begin_string: str, dialect: str, decimals: int | None) ->
 
 
 def select_resend_format(original: WireFormat, current: WireFormat) -> WireFormat:
-    """Return the wire format in which to resend a message: that of the original, unless the client cannot read it.
+    """Return the wire format for a resend. It is the original message's format, with one exception.
 
-    QuickFIX/n disconnects at a drop copy in the strict dialect, and asks for it again after each Logon. A change to its
-    dialect must therefore also apply to resends.
+    If the session has since changed to the quickfixn dialect, resends use that dialect too. QuickFIX/n disconnects when
+    it receives a drop copy in the strict dialect, and requests the same message again after each Logon.
     """
     return original._replace(dialect=current.dialect) if current.dialect == Dialect.QUICKFIXN else original
