@@ -52,9 +52,9 @@ class OperatorReader:
         self._on_reset = on_reset
         self.state = VenueState()
         self.drop_copy_scopes: dict[tuple[str, str], list[tuple[UtcNs, Scope]]] = {}
-        """The scope history of each drop-copy session whose home partition this is, as (sequencing time, scope).
+        """The scope history of each drop-copy session that has this home partition, as (sequencing time, scope).
 
-        The key is (CompID, participant). If a CompID is reused for another participant, it thus inherits no scope.
+        The key is (CompID, participant), so a CompID that is reused for another participant inherits no scope.
         """
         self.losses: list[RecordsLost] = []
         self.amendments = AmendmentIndex()

@@ -245,6 +245,6 @@ def format_lost_range(lost: LostRange) -> str:
 def news(headline: str, parts: Iterable[str]) -> Message:
     """Build a News(B) with all parts joined in one Text(58).
 
-    The group has only one entry, because QuickFIX without a dictionary rejects a repeated tag.
+    FIX allows a Text(58) for each line, but QuickFIX without a dictionary would reject the repeated tag.
     """
     return NEWS, b"148=%b\x0133=1\x0158=%b\x01" % (headline.encode(), "; ".join(parts).encode("latin-1"))

@@ -384,7 +384,7 @@ class Session:
         return data
 
     def drain_sent(self) -> list[SentEntry]:
-        """Return the messages sent and the resets since the last call, in order and without gaps."""
+        """Return an entry for every message sent and every sequence reset since the last call, in order."""
         entries, self._state.sent = self._state.sent, []
         return entries
 
