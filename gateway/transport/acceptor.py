@@ -26,7 +26,10 @@ from gateway.transport.turns import Lane, get_turns
 
 
 class RejectedLogons:
-    """A port's most recent rejected connections and Logons, and the counts of all by code, for status and metrics."""
+    """Records the connections and Logons that a port rejects, for its status and metrics.
+
+    `recent` holds the latest rejects. `counts` has the total for each reject code.
+    """
 
     def __init__(self) -> None:
         self._history = RejectHistory("logon rejected")
@@ -63,7 +66,10 @@ class RejectedLogons:
 
 
 class _TlsSocket(MeteredSocket):
-    """The TLS transport of a connection. Until the Logon, its address pays for the handshake and for decryption."""
+    """The TLS transport of a FIX connection.
+
+    Until the Logon, the CPU time of the handshake and of decryption is charged to the peer's address (see `turns.py`).
+    """
 
     def __init__(
         self, accepted: socket.socket, lane: Lane, tls: ssl.SSLContext, served: FixConnection, rejected: RejectedLogons
@@ -79,15 +85,15 @@ class _TlsSocket(MeteredSocket):
         self._rejected.add(None, GatewayRejectReason.TLS_FAILED.format(detail=reason), self._connection.peer)
 
     def on_closed(self) -> None:
-        if self._connection.transport is None:  # it has not had its first turn
+        if self._connection.transport is None:  # closed before it got a transport, so nothing else will notify it
             self._connection.connection_lost(None)
 
 
 class TlsHandshake(asyncio.Protocol):
     """Admits an accepted TCP socket, and then moves it to a TLS transport that serves `connection`.
 
-    With `create_server(ssl=...)` the event loop reports a connection only after the handshake, so an idle peer could be
-    neither counted by address nor evicted.
+    `create_server(ssl=...)` is not used, because it reports a connection only after the handshake. A peer that never
+    completes the handshake could then be neither counted nor evicted.
     """
 
     def __init__(
@@ -107,7 +113,8 @@ class TlsHandshake(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         try:
             if self._owner.admit(self._connection, transport):
-                # Not start_tls: uvloop may read the ClientHello from this transport before a task can call it.
+                # Duplicate the socket instead of using start_tls. Only a task can call start_tls, and uvloop may read
+                # the ClientHello from this transport before that task runs.
                 accepted, connection = transport.get_extra_info("socket").dup(), self._connection
                 connection.tls_socket = _TlsSocket(accepted, self._lane, self._context, connection, self._rejected)
                 connection.tls_socket.open()
@@ -126,7 +133,7 @@ _BACKLOG = 1_024
 
 
 class Acceptor:
-    """Accepts the connections of one port. `create_handler` returns the first handler of each."""
+    """Accepts the connections of one port. `create_handler` returns the initial handler for a new connection."""
 
     def __init__(
         self,
@@ -202,7 +209,10 @@ class Acceptor:
         self.stop_listening()
 
     def set_withdrawn(self, is_withdrawn: bool) -> None:
-        """Abort all connections and reject new ones, so that the clients use another gateway, or end that."""
+        """Take the port out of service, or put it back.
+
+        A withdrawn port aborts all its connections and rejects new ones, so that the clients use another gateway.
+        """
         self._is_withdrawn = is_withdrawn
         if is_withdrawn:
             for connection in list(self.connections):
@@ -211,7 +221,8 @@ class Acceptor:
     def admit(self, connection: FixConnection, transport: asyncio.BaseTransport) -> bool:
         """Register an accepted connection. Return False if it was aborted instead.
 
-        At a limit, one unauthenticated connection is evicted: the new one only if there is no other.
+        If the connection exceeds a limit, one unauthenticated connection is evicted to make room. That is the new
+        connection itself only if all the others have authenticated.
         """
         peer = transport.get_extra_info("peername")
         connection.address = peer[0] if peer else ""  # the peer has already disconnected
@@ -264,7 +275,8 @@ class Acceptor:
     def _evict(self, connection: FixConnection, reason: GatewayRejectReason, *values: object) -> None:
         self._rejected.add(None, reason.format(*values, detail=connection.address), connection.peer)
         connection.abort()
-        self.disconnected(connection)  # at once: more may be accepted before the transport reports the close
+        # Unregister it now. Further connections may be accepted before the transport reports the close.
+        self.disconnected(connection)
 
     def _is_too_fast(self, address: str) -> bool:
         """Count a new connection, and return whether its address exceeds `connections_per_s`."""

@@ -1,35 +1,46 @@
 """Limits how fast a port reads the messages of one participant, over all its sessions (decision 93). Sans-I/O.
 
-Every message costs CPU time, and most cause records, even if they are rejected. Only slower reading bounds those.
+Rejecting messages does not protect the venue. A rejected message still costs CPU time, and usually causes records too.
+The only way to limit those costs is to read more slowly.
 """
 
 from exchange.runtime.times import SECOND_NS, DeadlineNs, MonotonicNs
 
 REJECT_COST = 10
-"""The number of messages that a reject by the gateway, or a THROTTLED reject, counts as."""
+"""The charge, in messages, for a reject by the gateway or a THROTTLED reject."""
 
 BULK_COST = 100
-"""The number of messages that a Logon, a mass request or a request for a resend or a replay counts as."""
+"""The charge, in messages, for expensive work: a Logon, a mass request, or a request for a resend or a replay."""
 
 BYTES_PER_MESSAGE = 256
-"""Longer messages count as several."""
+"""The input size that is charged as one message. A longer message counts as several."""
 
 _BURST_NS = SECOND_NS // 10
-"""The allowance that can be saved up. It is small, because other participants' orders queue behind a burst."""
+"""The largest burst, as the time in which the allowance permits that many messages.
+
+It is small, because other participants' orders queue behind a burst.
+"""
 
 _MAX_WAIT_NS = SECOND_NS
-"""The longest pause, so that one runaway session does not keep the participant's other sessions from canceling."""
+"""The longest pause of a connection.
+
+A participant's sessions share one allowance. Without this cap, a runaway session could block the others' cancels.
+"""
 
 _MAX_DEBT_NS = 30 * SECOND_NS
-"""Further charges are forgiven, so that a participant recovers soon after it has stopped a flood."""
+"""The most debt that a participant can run up, as the time needed to pay it off.
+
+Charges beyond it are dropped, so that a participant recovers soon after it stops flooding.
+"""
 
 _MIN_SLICE_BYTES = 1_024
 
 
 class Allowance:
-    """A leaky bucket that allows `messages` per `period_ns`, and saves up to `burst_ns` of that.
+    """A leaky bucket that allows `messages` per `period_ns`.
 
-    The order throttle uses one too.
+    The messages of `burst_ns` may come at once: at 1,000 per second, a `burst_ns` of 0.1 s permits a burst of 100. The
+    order throttle uses this class too.
     """
 
     def __init__(self, messages: int, period_ns: int = SECOND_NS, burst_ns: int = _BURST_NS) -> None:
@@ -47,7 +58,10 @@ class Allowance:
         self._empty_at = now + (debt_ns if debt_ns < self._max_debt_ns else self._max_debt_ns)
 
     def charge_input(self, data: bytes, now: MonotonicNs) -> None:
-        """Charge for the messages that end in `data`, or for its size if that is more, and at least for one."""
+        """Charge for received bytes: one message per CheckSum(10) field, or per BYTES_PER_MESSAGE if that is more.
+
+        Every call costs at least one message.
+        """
         ends, by_size = data.count(b"\x0110=") or 1, len(data) // BYTES_PER_MESSAGE
         self.charge(ends if ends > by_size else by_size, now)
 
@@ -57,12 +71,13 @@ class Allowance:
         return min(excess_ns, _MAX_WAIT_NS) if excess_ns > 0 else 0
 
     def is_overdrawn(self, now: MonotonicNs) -> bool:
-        """Return whether the longest pause would not make up for what has been charged."""
+        """Return whether the debt is too large to be paid off by one pause of the maximum length."""
         return self._empty_at - now > self._burst_ns + _MAX_WAIT_NS
 
     def slice_bytes(self, now: MonotonicNs) -> int:
-        """Return the most input to process before the next check.
+        """Return how many bytes of input to process before the allowance is checked again.
 
-        That is about a hundredth of a second's worth of short messages or, if the allowance is overdrawn, one cancel.
+        Normally that is enough for about 10 ms of short messages at the allowed rate. If the allowance is overdrawn, it
+        is only enough for one cancel.
         """
         return BYTES_PER_MESSAGE if self.is_overdrawn(now) else max(self._messages, _MIN_SLICE_BYTES)

@@ -1,7 +1,7 @@
 """Chooses the connection that a full FIX or HTTP port closes, so that one address cannot keep the others out.
 
-The oldest connection goes, never the new one. Otherwise idle sockets could lock out a member or a health probe that
-shares their address.
+The port closes the oldest connection of the address that has the most. If it refused the new connection instead, idle
+sockets could lock out a member or a health probe at the same address.
 """
 
 import errno
@@ -13,12 +13,15 @@ from typing import Generic, TypeVar
 _Connection = TypeVar("_Connection")
 
 _SPARE_DESCRIPTORS = 8
-"""Kept free for the next connections, the status socket and reconnects to sequencers."""
+"""The number of file descriptors to keep free for new connections, the status socket and reconnects to sequencers."""
 
 
 def site_of(address: str) -> str | int:
-    """Return the key for per-address limits: the IPv4 address, or the IPv6 /64, which one host can control."""
-    if ":" not in address:  # each HTTP request gets here, and a failed parse is slow
+    """Return the key under which per-address limits count an address.
+
+    For IPv4 it is the address itself. For IPv6 it is the /64 prefix, because one host can use a whole /64.
+    """
+    if ":" not in address:  # this runs for every HTTP request, and parsing IPv4 as IPv6 fails slowly
         return address
     try:
         peer = IPv6Address(address)

@@ -6,7 +6,7 @@ from exchange.runtime.times import MonotonicSeconds
 from gateway.transport.eviction import site_of
 
 FAILED_LOGONS_S = 60
-"""The window for `failed_logons`, in seconds."""
+"""The period, in seconds, over which wrong passwords count towards the limit `failed_logons`."""
 
 
 class FailedLogons:

@@ -4,20 +4,27 @@ A connection passes through the phases of `ConnectionPhase`, in their order:
 
     OPENING -> OPEN -> FINISHING_INPUT -> FINISHING_OUTPUT -> CLOSING
 
-When the venue ends a connection, it goes straight to CLOSING. The two phases before that serve a peer that stops
-sending first. Its last messages may be cancels, so held input is still processed. It may still read, so replies that
-wait for the journal are still sent. A phase with nothing to finish is skipped. Cancel on disconnect waits for CLOSING,
-so each of the two lasts at most LINGER_S.
+When the venue ends a connection, the connection goes straight to CLOSING. The two FINISHING phases are for a peer that
+closes its side first:
 
-Authentication is not a phase, because it matters in CLOSING too: a peer that has not logged on is charged for every
-read, even one that is discarded.
+- FINISHING_INPUT processes the input that is still held, because the peer's last messages may be cancels.
+- FINISHING_OUTPUT sends the replies that still wait for the journal, because the peer may still be reading.
 
-Input goes straight to the handler if it is short and nothing is in its way. Otherwise it joins the `HeldInput`, and is
-processed in slices, as the pauses, the participant's `Allowance` and the gateway's `Intake` permit.
+A phase with nothing to finish is skipped. Each lasts at most LINGER_S, because cancel on disconnect starts only in
+CLOSING.
 
-Output has two limits. At SEND_WINDOW_BYTES, the connection is no longer `writable`, and reports wait in the log, where
-they cost no memory and delay no Heartbeat. Input is still processed, so a cancel acts at once on a slow link. Only if
-the replies to that input fill `outbound_bytes` is it held too.
+Authentication is tracked separately from the phase, because it still matters in CLOSING. A peer that has not logged on
+is charged for every read, even if the data is discarded.
+
+A short read goes straight to the handler, unless the connection has to wait. All other input joins the `HeldInput`, and
+is processed in slices. Three things can delay a slice: a pause, the participant's `Allowance` and the gateway's
+`Intake`.
+
+Unsent output has two limits:
+
+- At SEND_WINDOW_BYTES, the connection stops being `writable`. Further reports then stay in the log, where they use no
+  memory and delay no Heartbeat. Input is still processed, so a cancel acts at once even on a slow link.
+- The replies to that input still add to the output. If it exceeds `outbound_bytes`, the input is paused too.
 """
 
 import asyncio
@@ -44,14 +51,14 @@ from gateway.transport.turns import Share
 LINGER_S = 2.0
 """How long a peer has to read the remaining output after the connection starts to close.
 
-Also how long the held input of a peer that has closed the connection may still take.
+It also limits the time for processing held input after the peer has closed the connection.
 """
 SEND_WINDOW_BYTES = 65_536
-"""The waiting output at which a connection is no longer writable, until a quarter of it is left."""
+"""The amount of unsent output at which a connection stops being writable. It is writable again at a quarter of this."""
 _SUSPENDED_AFTER_NS = 500_000_000
 _READ_FIRST_NS = 5_000_000
 _ANONYMOUS_READ_COST = 400
-"""The number of messages that a read before the Logon counts as. A client needs only one or two."""
+"""The charge, in messages, for each socket read before the Logon. A real client needs only one or two reads."""
 log = logger()
 _Callback = Callable[[], None]
 
@@ -64,9 +71,9 @@ class ConnectionPhase(IntEnum):
     OPEN = auto()
     """Bytes pass both ways. A TLS handshake and the Logon are part of this phase."""
     FINISHING_INPUT = auto()
-    """The peer's input has ended, but the handler has yet to get the held part. The transport may be gone."""
+    """The peer has stopped sending, and its held input is still being processed. The transport may be gone."""
     FINISHING_OUTPUT = auto()
-    """The handler knows that the input has ended, and still has output. Its timer no longer fires."""
+    """The handler has been told that the input has ended, but still has output to send. Its timer does not fire."""
     CLOSING = auto()
     """The handler, its timer and its tasks are gone. The socket may linger, but its input is discarded."""
 
@@ -88,7 +95,7 @@ class ConnectionHandler(Protocol):
 
 
 class ConnectionOwner(Protocol):
-    """Keeps count of a port's connections."""
+    """Admits and tracks the connections of a port."""
 
     def admit(self, connection: "FixConnection", transport: asyncio.BaseTransport) -> bool:
         """Register an accepted connection. Return False if it was aborted instead."""
@@ -101,7 +108,7 @@ class ConnectionOwner(Protocol):
 
 
 class _OutputProgress:
-    """Tracks when a peer last took any output. `written` counts the bytes that were passed to the transport."""
+    """Tracks when a peer last accepted any output. `written` counts the bytes that were passed to the transport."""
 
     def __init__(self) -> None:
         self.written = 0
@@ -109,7 +116,10 @@ class _OutputProgress:
         self._taken_at = MonotonicNs(0)
 
     def observe(self, unsent: int, now: MonotonicNs) -> MonotonicNs:
-        """Return `now`, or else the earliest observation since which output has waited and none was taken."""
+        """Note that `unsent` bytes are waiting, and return the last time at which the output was not stuck.
+
+        The output is stuck if bytes were waiting at the previous call too, and the peer has taken none since.
+        """
         taken = self.written - unsent
         if not unsent or not self.unsent or taken > self._taken:
             self._taken_at = now
@@ -130,7 +140,7 @@ class FixConnection(asyncio.Protocol):
         self.peer = ""
         """The address with its port."""
         self.has_peer_worked: Callable[[], bool] | None = None
-        """Only for a monitor on this host: returns whether its process has used the CPU since the previous call."""
+        """Returns whether the peer's process has used the CPU since the last call. Set only for a local monitor."""
         self.message_log: ConnectionLog | None = None
         self.held_input = HeldInput()
         self.is_socket_paused = False
@@ -141,7 +151,7 @@ class FixConnection(asyncio.Protocol):
         self.writable = asyncio.Event()
         self.writable.set()
         self._is_writable = True
-        """The same as a plain value, because every write tests it."""
+        """A copy of `writable.is_set()`, which saves a call on every write."""
         self._owner = owner
         self._message_logs = message_log
         self._outbound_bytes = limits.outbound_bytes
@@ -152,16 +162,16 @@ class FixConnection(asyncio.Protocol):
         self._intake: Intake | None = None
         self._share: Share | None = None
         self._is_continuing = False
-        """Whether a turn or a callback will process the held input."""
+        """Whether processing of the held input is already scheduled, as a turn or as a callback."""
         self._output = _OutputProgress()
         self._on_closing: _Callback | None = None
         self._tasks: list[asyncio.Task[None]] = []
         self._timer: asyncio.TimerHandle | None = None
         self._timer_due: DeadlineNs = 0
         self._eof_timer: asyncio.TimerHandle | None = None
-        """Limits FINISHING_INPUT."""
+        """The timeout for FINISHING_INPUT."""
         self._linger_timer: asyncio.TimerHandle | None = None
-        """Limits the rest: FINISHING_OUTPUT and CLOSING together."""
+        """The timeout for FINISHING_OUTPUT and CLOSING together. It aborts the transport."""
 
     def bind(
         self, session_name: str, participant: str, allowance: Allowance, intake: Intake | None, on_closing: _Callback
@@ -178,7 +188,7 @@ class FixConnection(asyncio.Protocol):
             self.tls_socket.stop_metering()
 
     def _advance_to(self, phase: ConnectionPhase) -> None:
-        """Enter a phase, unless it has passed: a transport still reports events in CLOSING."""
+        """Enter a phase, but never go back to an earlier one. A transport can still report events in CLOSING."""
         self._phase = max(self._phase, phase)
 
     # --- socket I/O
@@ -234,11 +244,11 @@ class FixConnection(asyncio.Protocol):
             self._report_eof()
         if self._phase is ConnectionPhase.CLOSING:
             return False
-        return self.transport is not None and self.transport.can_write_eof()  # TLS ends both ways at once
+        return self.transport is not None and self.transport.can_write_eof()  # False for TLS, which cannot half-close
 
     @property
     def has_input_ended(self) -> bool:
-        """Whether no more input will be read, although held input or the last output may keep the connection open."""
+        """Whether the socket will deliver no more input. The connection may still be finishing its work."""
         return self._phase is not ConnectionPhase.OPEN or self.transport is None or self.transport.is_closing()
 
     def _start_finishing_input(self) -> None:
@@ -290,7 +300,7 @@ class FixConnection(asyncio.Protocol):
         transport = self.transport
         if transport is None or transport.is_closing():
             if self._phase is ConnectionPhase.FINISHING_INPUT:
-                self.abort()  # only the held input was left
+                self.abort()  # the socket is gone, and only held input kept the connection open
             return
         self._start_closing(reason)
         self._start_linger_timer()
@@ -340,7 +350,10 @@ class FixConnection(asyncio.Protocol):
             self._eof_timer = None
 
     def _start_closing(self, reason: str) -> None:
-        """Enter CLOSING. The phase changes first, because `on_closing` may call back. A second call does no harm."""
+        """Enter CLOSING. This is idempotent.
+
+        The phase changes first, because `on_closing` may call back into this connection.
+        """
         self._advance_to(ConnectionPhase.CLOSING)
         self.handler = None
         self.closing.set()
@@ -359,11 +372,14 @@ class FixConnection(asyncio.Protocol):
     # --- flow control
 
     def find_last_sign_of_life(self, now: MonotonicNs) -> MonotonicNs:
-        """Return when the peer last showed that it is alive, for a connection whose input is not being processed.
+        """Return when the peer last showed that it is alive. Use this while its input is not being processed.
 
-        That is when input last arrived, or now if the socket is not being read. But a socket can go on delivering the
-        queue of a peer that has died, so the peer must also take our output. A peer whose host still answers counts
-        as alive even if it reads nothing, because some engines write their whole queue first.
+        Normally that is when input last arrived. If the gateway is not reading the socket, it is `now`, because the
+        peer is not to blame for the silence.
+
+        But a socket can keep delivering the queued data of a peer that has died. So if our output has been stuck for
+        longer, the result is the time at which it got stuck. This does not apply while the peer's host still answers
+        TCP packets, because some engines read nothing until they have written their whole queue.
         """
         if self.transport is None:
             return self.arrived_at
@@ -375,15 +391,21 @@ class FixConnection(asyncio.Protocol):
 
     @property
     def is_blocking_peer(self) -> bool:
-        """Whether the peer may be unable to finish a write, for a reason other than its own unread output."""
+        """Whether the gateway may be blocking the peer's writes, because it has stopped reading the socket.
+
+        A pause does not count if the peer has caused it by not reading its own output.
+        """
         return self.is_socket_paused and not self.held_input.is_paused_by_unread_output
 
     def find_output_progress(self, now: MonotonicNs) -> MonotonicNs:
-        """Return `now`, or else the earliest call since which output has waited and the peer has taken none."""
+        """Return `now` if the peer is taking its output or none is waiting. Otherwise return when it got stuck."""
         return self._output.observe(self._count_unsent(), now)
 
     def poll_output(self, now: MonotonicNs) -> bool:
-        """Observe the output. Return whether any is on its way, or was at the last observation, and is not stuck."""
+        """Return whether output is flowing to the peer.
+
+        That is so if bytes are waiting now or were at the previous check, and the output is not stuck.
+        """
         had_unsent = self._output.unsent > 0
         return self.find_output_progress(now) == now and (had_unsent or self._output.unsent > 0)
 
@@ -423,7 +445,7 @@ class FixConnection(asyncio.Protocol):
         return intake is not None and (intake.is_full or bool(intake.lane.waiting))
 
     def _process_held_input(self, now: Instant) -> None:
-        """Process as much held input as is allowed now, and arrange for the rest."""
+        """Process as much held input as is allowed now. The rest waits for a turn, or for the end of a pause."""
         held = self.held_input
         while held.data and not (held.is_paused or self._is_continuing):
             if self._share is not None and self._must_wait_for_turn():
@@ -435,7 +457,7 @@ class FixConnection(asyncio.Protocol):
                 self._process_slice(now)
         if held.data:
             held.start_waiting(now.monotonic)
-        if held.data or self.is_socket_paused:  # the usual read leaves nothing held, and needs no such call
+        if held.data or self.is_socket_paused:  # skip the call in the usual case, in which nothing is held
             self._pause_or_resume_socket()
         if self._phase is ConnectionPhase.FINISHING_INPUT and not (held.data or held.is_paused):
             self._stop_finishing_input()
@@ -530,7 +552,8 @@ class FixConnection(asyncio.Protocol):
     def set_timer(self, deadline: DeadlineNs) -> None:
         """Arm the timer unless it already fires before `deadline`.
 
-        Most messages only postpone a deadline, and an early call of `on_time` costs less than a new timer for each.
+        Most messages only postpone a deadline. It is cheaper to let `on_time` fire early than to replace the timer for
+        every message.
         """
         if self._timer is not None:
             if self._timer_due <= deadline:
@@ -552,7 +575,8 @@ class FixConnection(asyncio.Protocol):
             return
         now = instant()
         if now.monotonic - self._timer_due > _SUSPENDED_AFTER_NS:
-            # The gateway itself was suspended. Read the waiting input before timing out the peer.
+            # The timer is very late, so the gateway itself was suspended. Read any waiting input before timing out the
+            # peer.
             self.set_timer(now.monotonic + _READ_FIRST_NS)
             return
         try:

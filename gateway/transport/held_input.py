@@ -1,12 +1,12 @@
 """The input that a connection has read, but may not process yet. Sans-I/O.
 
-Input is *held* during a pause, and while it waits for a turn at the gateway's `Intake`. A long read is held too, so
-that it can be processed in slices. Several parts of the gateway pause a connection, each for a reason of its own, and
-the pause lasts until the last reason is cleared.
+Input is *held* in three cases: while the connection is paused, while it waits for a turn at the gateway's `Intake`, and
+while a long read is processed in slices. Several parts of the gateway can pause a connection, each with its own
+`PauseReason`. The pause lasts until every reason is cleared.
 
-The socket is still read meanwhile, up to READ_AHEAD_BYTES. That shows when the peer falls silent or closes the
-connection, which would otherwise be noticed only after its whole queue had been processed. A peer that has not logged
-on gets no such buffer: its socket is not read during a pause.
+The connection keeps reading its socket while it holds input, up to READ_AHEAD_BYTES. This way it notices promptly if
+the peer falls silent or disconnects. Otherwise it would notice only after processing the peer's whole queue. A peer
+that has not logged on gets no read-ahead: its socket is not read during a pause.
 """
 
 from collections.abc import Callable
@@ -15,10 +15,10 @@ from enum import IntEnum, auto
 from exchange.runtime.times import Instant, MonotonicNs
 
 READ_AHEAD_BYTES = 262_144
-"""The held input at which the socket is no longer read. One read may add as much again."""
+"""The amount of held input at which a connection stops reading its socket. The last read can add as much again."""
 
 
-class PauseReason(IntEnum):  # a plain Enum is hashed in Python, and a saturated session is often paused
+class PauseReason(IntEnum):  # hashes faster than a plain Enum, and a saturated session pauses often
     """Why a connection's input is not being processed."""
 
     ALLOWANCE = auto()
@@ -30,32 +30,32 @@ class PauseReason(IntEnum):  # a plain Enum is hashed in Python, and a saturated
     JOURNAL = auto()
     """More than `outbound_bytes` of output waits for the journal."""
     UNSETTLED_SEQ_NUMS = auto()
-    """The session is close to the limit `unsettled_seq_nums`."""
+    """The number of outbound MsgSeqNums that are not durable yet is close to the limit `unsettled_seq_nums`."""
     OUTBOUND_BYTES = auto()
     """More than `outbound_bytes` of output waits for the client."""
     IN_FLIGHT_ORDERS = auto()
     """The session has too many unanswered requests."""
     MASS_REQUESTS = auto()
-    """The responses to too many mass requests wait for the client."""
+    """Too many mass requests are open, because the client has not read their responses yet."""
     STATUS_REQUESTS = auto()
     """A drop-copy session's status requests are being published."""
 
 
 _UNREAD_OUTPUT_REASONS = (PauseReason.OUTBOUND_BYTES, PauseReason.MASS_REQUESTS)
-"""The only pauses that last until the client reads. Both bound memory."""
+"""The pause reasons that end only when the client reads its output. Both exist to limit the gateway's memory use."""
 
 
 class HeldInput:
     """One connection's held input, and the reasons for which it is paused. Only that connection changes it.
 
-    Its state is in plain attributes, because every read and write tests them.
+    The state is in plain attributes instead of properties, because every socket read and write checks it.
     """
 
     def __init__(self) -> None:
         self.data = bytearray()
-        """The connection appends what it reads."""
+        """The bytes that wait to be processed. The connection appends to them directly."""
         self.since: MonotonicNs | None = None
-        """Since when some input has always been waiting, or None if none is."""
+        """The time since which input has been waiting without a break, or None if no input is waiting."""
         self.pause_reasons: set[PauseReason] = set()
         self.is_paused = False
         """Whether there is any reason to pause."""
@@ -63,7 +63,10 @@ class HeldInput:
         """Whether the connection has ended with held input."""
 
     def process_slice(self, size: int, process: Callable[[bytes, Instant], None], now: Instant) -> None:
-        """Pass the oldest `size` bytes to `process`, which can still see in `since` how long they have waited."""
+        """Remove the oldest `size` bytes, and pass them to `process`.
+
+        `since` is cleared only afterwards, so that `process` can tell how long the bytes have waited.
+        """
         data = bytes(self.data[:size])
         del self.data[:size]
         process(data, now)
@@ -76,7 +79,7 @@ class HeldInput:
             self.since = now
 
     def drop(self) -> None:
-        """Discard the input. Unless the session is reset, its next Logon requests what is dropped."""
+        """Discard the input. At the next Logon the gateway requests a resend of it, unless the session is reset."""
         if self.data:
             self.was_dropped = True
         self.data.clear()

@@ -1,7 +1,8 @@
 """The gateway's end of the member API's hop: internal connections from monitors, without a TCP port (decision 138).
 
-A monitor on the same host connects to a Unix socket, and any other opens a tunnel through NATS. On both, it first sends
-a `Hello` and gets a `Welcome`. A probe ends there. Otherwise the FIX messages of one token's session follow.
+A monitor on the same host connects to a Unix socket. A monitor on another host opens a tunnel through NATS. Either way,
+the monitor first sends a `Hello`, and the gateway replies with a `Welcome`. If the monitor is only probing the gateway,
+the exchange ends there. Otherwise the connection then carries the FIX session of one member token.
 """
 
 import asyncio
@@ -25,7 +26,8 @@ from gateway.transport.tunnel import KEY_BYTES, Tunnel, Tunnels
 HOP_INSTANCE = "hop"
 """The last part of the subject on which a gateway receives each `Hello`.
 
-It is among the subjects of `Subjects.owner`, which the server configs of release 1.0 already permit.
+The subject is built with `Subjects.owner`, because the NATS server configs of release 1.0 already permit subjects of
+that form.
 """
 _Instance = Annotated[str, Meta(pattern=r"\A[0-9a-f]{1,32}\Z")]
 
@@ -38,22 +40,24 @@ class TunnelOffer(Struct, frozen=True):
 
 
 class Hello(Struct, frozen=True):
-    """A request for a connection from the monitor in the process `monitor`. Without a name, it is a probe."""
+    """A monitor's request for a connection. `monitor` is the name of its process, or empty for a probe."""
 
     monitor: Annotated[str, Meta(max_length=64)] = ""
     tunnel: TunnelOffer | None = None
 
 
 class Welcome(Struct, frozen=True):
-    """A gateway's reply. `problem` continues a sentence about the gateway, and is empty if it is in full working order.
+    """A gateway's reply to a `Hello`.
 
-    A gateway with a problem may still accept connections: during a stall, it takes cancels and rejects orders.
+    `problem` is empty if the gateway is healthy. Otherwise it is a phrase that can follow the gateway's name, such as
+    "is starting or stopping". A gateway with a problem may still accept connections: during a stall, it takes cancels
+    and rejects orders.
     """
 
     is_accepted: bool
     problem: str = ""
     instance: str = ""
-    """That of the gateway's `Tunnels`."""
+    """The `instance` of the gateway's `Tunnels`, from which the monitor derives the subject to send to."""
 
 
 def locate_hop_socket(run_dir: Path, gateway: str) -> Path:
@@ -62,7 +66,10 @@ def locate_hop_socket(run_dir: Path, gateway: str) -> Path:
 
 
 class PeerProcess:
-    """The process at the other end of a hop's Unix socket. One that uses the CPU is busy, however long it is silent."""
+    """The process at the other end of a hop's Unix socket.
+
+    Its CPU use shows whether a silent peer is only busy, and so should not be timed out.
+    """
 
     def __init__(self, connection: socket.socket) -> None:
         self.pid = find_peer_pid(connection)
@@ -78,15 +85,15 @@ class PeerProcess:
 
 
 class HopAcceptor(Acceptor):
-    """Keeps the internal connections apart from those of the public port, whose limits must not affect them."""
+    """Accepts the monitors' connections. It is separate from the public port, so that its limits are separate too."""
 
     is_open = False
     """Whether the gateway serves sessions: it has started, and is not stopping."""
     public: Sequence[Acceptor] = ()
-    """The gateway's public ports, whose unauthenticated connections must not use up the file descriptors."""
+    """The gateway's public ports. If file descriptors run short, their unauthenticated connections are evicted."""
 
     def welcome(self, hello: Hello, problem: str) -> Welcome:
-        """Return the reply to a monitor. `problem` is the gateway's, as in `Welcome`."""
+        """Return the reply to a monitor's `Hello`. `problem` describes the gateway's state; see `Welcome`."""
         if not self.is_open:
             return Welcome(is_accepted=False, problem="is starting or stopping")
         if hello.monitor and len(self.connections) >= self._limits.connections:
@@ -102,7 +109,7 @@ class HopAcceptor(Acceptor):
         return connection
 
     def admit(self, connection: FixConnection, transport: asyncio.BaseTransport) -> bool:
-        """Register a connection. `welcome` has applied the limit."""
+        """Register a connection. It is always admitted, because `welcome` has already checked the connection limit."""
         self._register(connection)
         for acceptor in self.public:
             acceptor.free_descriptor()
@@ -129,7 +136,8 @@ class _SocketGreeting(asyncio.Protocol):
             self._transport.abort()
 
     def data_received(self, data: bytes) -> None:
-        try:  # a Unix socket does not split one short write, and the monitor sends no more until it has the reply
+        # `data` is exactly one Hello: a Unix socket does not split a short write, and the monitor waits for the reply.
+        try:
             hello = msgspec.json.decode(data, type=Hello)
         except ValueError:
             self._transport.abort()
@@ -155,7 +163,8 @@ async def _greet_through_nats(
         return msgspec.json.encode(Welcome(is_accepted=False, problem="cannot decode the request"))
     if (offer := hello.tunnel) is None:
         return msgspec.json.encode(acceptor.welcome(Hello(), find_problem()))
-    # Every NATS user of the venue can send a Hello under any name. Only that monitor's user can read this subject.
+    # Any NATS user of the venue could send a Hello in a monitor's name. So ask the named monitor to confirm the key, on
+    # a subject that only its own NATS user can read.
     peer = tunnels.relay.subjects.owner(hello.monitor, offer.instance)
     if not await tunnels.is_known_at(peer, offer.key) or offer.key in tunnels.by_key:
         return msgspec.json.encode(Welcome(is_accepted=False, problem=f"got no confirmation from {hello.monitor}"))

@@ -1,20 +1,21 @@
-"""Applies backpressure: bounds the requests that a gateway has in flight in all (architecture, rule 18).
+"""Applies backpressure: limits the requests that a gateway has in flight over all sessions (architecture, rule 18).
 
-A request that has been published waits in a queue that everyone shares: the log. Nothing can pass it there, neither a
-cancel nor a kill switch nor the heartbeat by which the gateway knows that the partition is alive. A request that has
-not been read waits in its sender's own connection, and delays nobody else. So the gateway keeps the shared queue short.
+A published request waits in the log, which is one queue for everyone. Nothing can overtake it there: not a cancel, not
+a kill switch, and not the heartbeat that tells the gateway that the partition is alive. An unread request waits in its
+sender's own connection, and delays nobody else. So the gateway keeps the shared queue short.
 
 Each symbol partition has a *window*: the number of requests that may be in flight. The aim is that a busy partition
 answers within the *target latency*, a fraction of `stall_timeout_ms`. So the window is the number of requests that the
-partition has finished during the last such period. By Little's law, answers then take about that long, however fast the
-machine is and however many gateways use it. While answers come sooner, the window grows, so a distant partition is not
-mistaken for a busy one.
+partition has finished during the last target latency. For example, at 20,000 requests per second and a target latency
+of 250 ms, the window is 5,000. By Little's law, answers then take about the target latency, however fast the machine is
+and however many gateways use it. While answers come sooner, the window grows, so a distant partition is not mistaken
+for a busy one.
 
-A partition answers in the order of its log. One answer therefore shows that all earlier requests are finished, even
-those whose answers are not delivered, or never come. A member that does not read thus occupies neither the window nor
-its session's limit.
+A partition answers in the order of its log. One answer therefore shows that all earlier requests are finished, even if
+their own answers are undelivered or never come. So a member that does not read its reports uses up neither the window
+nor its session's limit.
 
-While a window is full, or `LedgerBackpressure` pauses the input, connections wait for a turn in a lane of `Turns`. The
+While a window is full, or `LedgerBackpressure` pauses the input, connections wait for a turn (see `turns.py`). The
 participant that has used the least CPU time goes first. Decision 257 has the alternatives.
 """
 
@@ -31,18 +32,31 @@ from gateway.transport.ledger_backpressure import LedgerBackpressure
 from gateway.transport.turns import Lane, Turns
 
 MIN_WINDOW = 500
-"""The window of a partition that has been idle. Even a very slow machine finishes these within a second."""
+"""The smallest window, which an idle partition starts with. Even a slow machine finishes this many within a second."""
 CROWDED_IN_FLIGHT_ORDERS = 50
-"""The unanswered requests per session while `in_flight_orders` wait for a partition that has stopped."""
+"""The reduced limit on each session's unanswered requests.
+
+It applies while a stopped partition has `in_flight_orders` or more of this gateway's requests waiting.
+"""
 _TARGET_LATENCY_DIVISOR = 8
-"""`stall_timeout_ms` divided by this is the target latency, so a busy partition can pause without closing the gate."""
+"""The target latency is `stall_timeout_ms` divided by this.
+
+The wide margin lets a busy partition pause briefly without being taken for stalled.
+"""
 _TRICKLE_NS = 50 * MILLISECOND_NS
-"""A full window still admits a few requests this often, so that a cancel is sequenced even while nothing finishes."""
+"""The interval at which a few requests are admitted despite a full window, so that a cancel can still be sequenced."""
 
 _SLICE_BYTES_PER_REQUEST = 64
-"""A connection processes about a third of a window at once, if its allowance permits. Small batches cost much more."""
+"""The bytes of input that a connection may process at once, per request of the window's size.
+
+A typical request is three times as long, so a slice is about a third of a window. Smaller slices would cost much more
+CPU time per request.
+"""
 FEW_REQUESTS_BYTES = 1_024
-"""What a connection processes at once while there is no room. A member with no more input counts as quiet."""
+"""The bytes of input that a connection processes at once while the intake is full.
+
+A participant with no more than this waiting counts as quiet, and gets its turn before the busy ones.
+"""
 
 RequestKey = tuple[str, int, int]
 """The session, sequence index and MsgSeqNum of a request."""
@@ -56,7 +70,7 @@ class Sender(Protocol):
 
 
 class _Batch(Struct, frozen=True):
-    """`count` requests that were published together. `end` is their cost plus that of all earlier ones."""
+    """`count` requests that were published together. `end` is the window's `published` total after this batch."""
 
     sender: Sender
     count: int
@@ -73,12 +87,12 @@ class _Window:
         self.size = MIN_WINDOW
         self.published = self.finished = 0
         self.batches: deque[_Batch] = deque()
-        """Those that are not finished, oldest first."""
+        """The batches that are in flight, oldest first."""
         self.recent: deque[tuple[MonotonicNs, int]] = deque()
-        """For each answer within the last target latency: its time, and the number that had been finished before it."""
+        """The answers of the last target latency, each as (arrival time, value of `finished` before the answer)."""
         self.answered_at = MonotonicNs(0)
         self.has_stopped = False
-        """Whether the partition is stalled and answers nothing. A stalled one may also be working off its queue."""
+        """Whether the partition has stopped answering. Being stalled is not enough: it may be working off a queue."""
 
     @property
     def in_flight(self) -> int:
@@ -96,8 +110,9 @@ class _Window:
 class Intake:
     """Decides whether a gateway may process more input that can cause requests.
 
-    A partition that has stopped does not hold up the input, because that may be for other partitions, and orders for
-    the stopped one are rejected. Its queue is bounded by `session_limit` instead.
+    The full window of a stopped partition does not pause the input. The input may be for other partitions, and new
+    orders for the stopped partition are rejected anyway. Instead, `session_limit` limits how many requests can queue up
+    for it.
     """
 
     def __init__(
@@ -105,14 +120,14 @@ class Intake:
     ) -> None:
         self.backpressure = backpressure
         self.lane = Lane(turns, None, self._wait_ns)
-        """Where connections wait while `is_full`, and afterwards until none is left."""
+        """The queue of connections that wait for a turn. They join it while `is_full`, or while others still wait."""
         self.is_full = False
         self.slice_bytes = MIN_WINDOW * _SLICE_BYTES_PER_REQUEST
-        """The most input of one connection to process at once."""
+        """The most bytes of input that one connection may process at once."""
         self.session_limit = in_flight_orders
         """The number of unanswered requests at which a session's input must wait."""
         self.awaited: defaultdict[str, dict[RequestKey, int]] = defaultdict(dict)
-        """By user stream: the requests whose answers end a batch, each with the value to pass to `on_answered`."""
+        """By user stream: the last request of each batch in flight, mapped to the `end` to pass to `on_answered`."""
         self._in_flight_orders = in_flight_orders
         self._timeout_ns = stall_timeout_ms * MILLISECOND_NS
         self._target_latency_ns = self._timeout_ns // _TARGET_LATENCY_DIVISOR
@@ -129,9 +144,10 @@ class Intake:
         cost: int,
         now: MonotonicNs,
     ) -> None:
-        """Add `count` requests, which take as much of the window as `cost` orders.
+        """Count a batch of `count` requests as in flight.
 
-        They end with `last`, and their answers will arrive in `user_stream`.
+        The batch takes as much of the window as `cost` plain orders. `last` is its last request. The answers will
+        arrive in `user_stream`.
         """
         window = self._windows[partition]
         window.published = end = window.published + cost
@@ -143,7 +159,7 @@ class Intake:
             self._update()
 
     def on_answered(self, partition: str, end: int, now: MonotonicNs) -> None:
-        """Finish the batch of a request in `awaited`, and all earlier ones."""
+        """Handle the answer to a request in `awaited`: finish its batch, and all earlier batches of the partition."""
         window = self._windows[partition]
         window.recent.append((now, window.finished))
         window.answered_at = now
@@ -154,10 +170,14 @@ class Intake:
             self._update()
 
     def check(self, stalled: Collection[str], now: MonotonicNs) -> None:
-        """Apply the passing of time, given the partitions that are stalled. Call this several times a second."""
+        """Expire overdue batches, resize the windows and detect stopped partitions.
+
+        Call this several times a second, with the partitions that are `stalled`.
+        """
         for partition, window in self._windows.items():
             window.has_stopped = partition in stalled and now - window.answered_at > self._timeout_ns
-            # A partition that keeps up has passed these. They were lost in a takeover, or they wait for funds.
+            # If the partition is not stalled, an overdue batch is not in its queue any more. The requests were lost
+            # when another gateway took over the session, or they are waiting for credit.
             while partition not in stalled and window.batches and self._is_overdue(window.batches[0], now):
                 self._finish(window, window.batches[0].end)
             window.resize(now - self._target_latency_ns)

@@ -1,6 +1,7 @@
 """An accepted socket whose input is read, decrypted and parsed in small slices, each in a turn (decision 172).
 
-The event loop's own TLS would decrypt all that has arrived at once, and do so before its time could be measured.
+This module does its own TLS. The event loop's TLS would decrypt all waiting input in one go, outside any turn, so its
+CPU time could be neither limited nor charged to the peer.
 """
 
 import asyncio
@@ -18,31 +19,35 @@ from exchange.telemetry.log import logger
 from gateway.transport.turns import Peer, Share
 
 SLICE_BYTES = 4_096
-"""The input of one turn. Even as one-byte chunks or TLS records, it takes only about a millisecond."""
+"""The most input that is processed in one turn.
+
+Even the costliest input, in one-byte HTTP chunks or TLS records, then takes only about a millisecond.
+"""
 _UNMETERED_SLICE_BYTES = 64 * 1024
 _RECORD_BYTES = 16 * 1024
 _HANDSHAKE_TURNS = 4
-"""For opening the transport, the client's two flights of messages, and the read that follows them."""
+"""The turns that a new TLS connection needs: one to open the transport, two for the handshake, and one to read."""
 _CROWD = 32
-"""The number of a peer's waiting connections above which it is taken to be flooding."""
+"""A peer counts as flooding if more than this many of its connections wait for a turn."""
 _PEEK_AGAIN_S = 0.02
 
 log = logger()
 _opening: set[asyncio.Task[None]] = set()
-"""The loop holds tasks only weakly."""
+"""The tasks that are opening a transport. They are kept here because the event loop holds only weak references."""
 
 
 class MeteredSocket(asyncio.BufferedProtocol, asyncio.Transport):
-    """The protocol of a TCP or Unix transport, and the transport of the protocol that `create_protocol` returns.
+    """A layer between a TCP or Unix socket and the protocol that `create_protocol` returns.
 
-    The protocol starts before the TLS handshake, so its timeout must also end a handshake that stalls.
+    Towards the socket's transport it acts as a protocol, and towards that inner protocol it acts as a transport. The
+    inner protocol starts before the TLS handshake, so its own timeout must also cover a stalled handshake.
     """
 
     def __init__(self, accepted: socket.socket, peer: Peer, tls: ssl.SSLContext | None) -> None:
         asyncio.Transport.__init__(self)
         self.share = Share(peer)
         self.written_bytes = 0
-        """All output so far, after encryption."""
+        """The number of bytes written so far, counted after encryption."""
         self._socket = accepted
         self._context = tls
         self._tls: ssl.SSLObject | None = None
@@ -53,7 +58,7 @@ class MeteredSocket(asyncio.BufferedProtocol, asyncio.Transport):
         self._held_bytes = 0
         """The size of the input that waits for a turn. The socket is not read meanwhile."""
         self._gathered: list[bytes] | None = None
-        """The output since `gather_output`."""
+        """The writes that have been buffered since `gather_output`, or None if writes are not being buffered."""
         self._is_paused = False
         self._is_metered = True
         self._is_lingering = False
@@ -67,9 +72,10 @@ class MeteredSocket(asyncio.BufferedProtocol, asyncio.Transport):
         raise NotImplementedError
 
     def on_crowded(self, waiting: bytes) -> bool:
-        """Look at plain input that waits behind many other connections, and perhaps move `share` to another peer.
+        """Inspect a waiting connection's unencrypted input, because its peer has too many connections in the queue.
 
-        Return whether more input is needed to decide.
+        A subclass may move `share` to another peer, so that an important request skips the queue. Return True if more
+        input is needed to decide.
         """
         return False
 
@@ -89,7 +95,7 @@ class MeteredSocket(asyncio.BufferedProtocol, asyncio.Transport):
             self._peek(may_wait=True)
 
     def stop_metering(self) -> None:
-        """Process further input without turns, because the protocol limits it."""
+        """Process further input without waiting for turns. Call this once the protocol applies its own rate limit."""
         self._is_metered = False
 
     @property
@@ -171,7 +177,10 @@ class MeteredSocket(asyncio.BufferedProtocol, asyncio.Transport):
         return False
 
     def linger(self) -> None:
-        """End the output, and discard input until the peer closes, so that no reset destroys the last output."""
+        """Half-close the socket, and discard input until the peer closes.
+
+        A full close with unread input would send a TCP reset, and the peer could lose the last output.
+        """
         self._write_gathered()
         if self._raw is not None and not (self.is_closing() or self._is_lingering):
             self._end_tls()
@@ -280,7 +289,7 @@ class MeteredSocket(asyncio.BufferedProtocol, asyncio.Transport):
     # --- output
 
     def gather_output(self) -> None:
-        """Join all writes until the loop's next iteration. A system call costs more than a short message does."""
+        """Buffer writes until the loop's next iteration, and send them together to save system calls."""
         if self._gathered is None:
             self._gathered = []
             asyncio.get_running_loop().call_soon(self._write_gathered)

@@ -9,16 +9,17 @@ from exchange.telemetry.log import logger
 from exchange.telemetry.status import RejectedLogon
 
 REJECT_LOG_LINES = 20
-"""Maximum log lines for one session and code in REJECT_LOG_WINDOW_S. Unknown sessions count as one."""
+"""The most log lines per session and reject code in REJECT_LOG_WINDOW_S. All unknown sessions share one limit."""
 REJECT_LOG_WINDOW_S = 10
 _MAX_RECENT = 100
 log = logger()
 
 
 class RejectHistory:
-    """The rejects of one kind, which are logged as `event`.
+    """Keeps the latest rejects of one kind, and logs each with the message `event`.
 
-    Each session and code has its own share of the log, so that a flood of one kind does not hide the others.
+    The log's rate limit applies separately to each session and reject code, so that one flood does not hide other
+    rejects.
     """
 
     def __init__(self, event: str) -> None:
@@ -29,7 +30,7 @@ class RejectHistory:
         self._omitted = 0
 
     def add(self, rejected: RejectedLogon, now: MonotonicNs, code: str = "") -> None:
-        """Record a reject. If the log has no room for it, the next line counts it in `omitted_lines`."""
+        """Record and log a reject. Above the rate limit, it is only counted in `omitted_lines` of the next log line."""
         self.recent.append(rejected)
         if now >= self._window_end:
             self._window_end = now + REJECT_LOG_WINDOW_S * SECOND_NS

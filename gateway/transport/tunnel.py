@@ -12,24 +12,27 @@ from exchange.hosting.engine import MessageTooLargeError, Relay
 from exchange.runtime.tasks import log_failure, spawn
 
 TUNNEL_CHUNK_BYTES = 65_536
-"""The most bytes in one NATS message of a tunnel. Further ones wait for its acknowledgement."""
+"""The most data in one NATS message of a tunnel. Further data waits until that message is acknowledged."""
 TUNNEL_TIMEOUT_S = 3
 """Time without an acknowledgement after which a tunnel closes."""
 KEY_BYTES = 16
 _BUSY_RETRY_S = 0.02
 _DATA, _END = b"d", b"e"
-"""What follows the key in a message."""
+"""The message types. A message consists of the tunnel's key, the type and any data."""
 _TAKEN, _BUSY, _UNKNOWN = b"taken", b"busy", b"unknown"
-"""The replies."""
+"""The replies to a message: it was accepted, it must be sent again later, or there is no tunnel with its key."""
 
 
 class Tunnels:
-    """One service's ends of its tunnels. They share a subject, and each has a secret key that both ends know."""
+    """All tunnel endpoints of one service.
+
+    They receive on one shared subject. Each message starts with its tunnel's secret key, which only the two ends know.
+    """
 
     def __init__(self, relay: Relay, process: str) -> None:
         self.relay = relay
         self.instance = secrets.token_hex(8)
-        """With the name of the process, it gives the subject. Only that process's NATS user may subscribe to it."""
+        """A random ID that, with the process name, forms the subject. Only that process's NATS user may subscribe."""
         self.by_key: dict[bytes, Tunnel] = {}
         self.tasks: set[asyncio.Task[None]] = set()
         relay.serve(relay.subjects.owner(process, self.instance), self._receive)

@@ -1,14 +1,21 @@
-"""Shares an event loop fairly between the peers of its ports, by the CPU time that is spent on each (decision 172).
+"""Shares an event loop fairly between the peers of its ports, by the CPU time that each uses (decision 172).
 
-Work for a connection starts only in a *turn*, and is short. One iteration of the loop has a *round* of turns, so that
-orders and operator commands wait for one round at most. The next turn goes to the next lane, to the peer in it that has
-used the least time, and to the connection of that peer that has used the least.
+A connection may start work only when it gets a *turn*, and each piece of work is short. Each iteration of the loop
+gives out one *round* of turns, which lasts a few milliseconds at most. Orders and operator commands therefore never
+wait for more than one round.
 
-A handler cannot avoid this by forgetting to ask. Its coroutines run inside `Share.meter`, which sees each *step*, from
-one wait to the next. A turn gives the connection a small *credit* for such steps. Once they have used it up, its next
-step waits for a turn, in whichever of its tasks that is.
+The next turn is chosen in three steps:
 
-This decides who uses the loop next. `FairQueue` has another job: it shares a slot that a request keeps while it waits.
+- The `Lane`s, such as the anonymous clients of one port, are served round-robin.
+- Within the lane, the `Peer` that has used the least CPU time goes first.
+- Within the peer, the connection that has used the least goes first. A `Share` represents each connection.
+
+A handler cannot bypass this by forgetting to ask for a turn. Its coroutines run inside `Share.meter`, which times each
+*step*: the code between two suspensions. A turn gives the connection a small *credit* of CPU time for such steps. Once
+the credit is used up, the next step of any of the connection's tasks waits for another turn.
+
+This module decides who uses the loop next. `FairQueue` has another job: it shares a slot, such as a lock, that a
+request keeps while it waits.
 """
 
 import asyncio
@@ -28,27 +35,37 @@ from gateway.transport.allowance import Allowance
 ANONYMOUS_PERCENT = 50
 """The share of the loop's time for the peers of one port that have not authenticated."""
 AUTHENTICATED_PERCENT = 80
-"""The share for all that have, and that of a Unix socket.
+"""The share of the loop's time for all authenticated peers together, and for the peers of a Unix socket.
 
-A command needs many iterations of the loop, and they are quick during the pauses.
+It is below 100 so that the lane pauses now and then. An operator command needs many iterations of the loop, and those
+are quick while the lane is paused.
 """
 _BURST_NS = 100_000_000
 _PREEMPTION_NS = 20_000_000
-"""The most time off the CPU that counts for one piece of work. More means that the process was suspended."""
+"""The most waiting time that is charged for one piece of work, on top of its CPU time.
+
+A longer wait means that the process was suspended, which is not the peer's fault.
+"""
 
 _ROUND_NS, _LONGEST_ROUND_NS = 1_000_000, 4_000_000
-"""A round lasts as long as the loop's other work since the last one, within these bounds."""
+"""The shortest and the longest round. Between them, a round gets as much time as other work took since the last."""
 _MIN_TURN_NS = 200_000
-"""The part of a round that a turn takes at least. The request that it has read runs in a later iteration."""
+"""The least time that a turn deducts from its round.
+
+A turn that only reads a request looks cheap, because the request is handled in a later iteration of the loop.
+"""
 _CREDIT_NS = 1_000_000
-"""The time for the steps that follow a turn. An ordinary request needs no more, and so waits only once."""
+"""The CPU time that a connection may use after a turn, before it needs another. One ordinary request fits into it."""
 _OVERHEAD_NS = 20_000
-"""Charged for each turn, for the system calls that the loop makes before and after it."""
+"""The CPU time that is added to each turn's cost, for the system calls that the loop makes before and after it."""
 _HEAD_START_NS = 4_000_000
-"""The time that a new or quiet peer or connection may use before it has to take turns with the busy ones."""
+"""The CPU time for which a new or quiet peer or connection has priority over the busy ones."""
 
 _BUSY_PERCENT = 25
-"""The log names the busiest peer of a second in which turns were delayed, and all peers used this share of the loop."""
+"""The share of the loop's time above which the busiest peer is logged.
+
+It applies to all peers together, in a second in which some connection had to wait for a turn.
+"""
 _LINE_NS = 10 * SECOND_NS
 
 log = logger()
@@ -56,7 +73,7 @@ _Result = TypeVar("_Result")
 
 
 class _Entrant:
-    """A peer or a connection. `place` grows with the time that it uses, and the lowest goes first."""
+    """A peer or a connection in a `_CpuQueue`. Its CPU time is added to its `place`, and the lowest goes first."""
 
     place = 0
 
@@ -65,29 +82,33 @@ _Waiting = TypeVar("_Waiting", bound=_Entrant)
 
 
 class _CpuQueue(Generic[_Waiting]):
-    """Start-time fair queueing, with a head start for those that have used less than their share."""
+    """A queue that serves the entrant with the lowest `place` first (start-time fair queueing).
+
+    An idle entrant's place falls behind those of the busy entrants, which gives it priority when it returns. This head
+    start is limited to _HEAD_START_NS.
+    """
 
     def __init__(self) -> None:
         self._waiting: dict[int, _Waiting] = {}
         self._heap: list[tuple[int, int]] = []
         self._tickets = itertools.count()
         self._fair_place = _HEAD_START_NS
-        """The place that the busy ones have reached."""
+        """The queue's virtual time: the place that the busy entrants have reached."""
 
     def __len__(self) -> int:
         return len(self._waiting)
 
     def catch_up(self, entrant: _Waiting) -> None:
-        """Limit what an entrant has saved up while it was idle."""
+        """Limit the head start that an entrant has gained while it was idle to _HEAD_START_NS."""
         if entrant.place < (earliest := self._fair_place - _HEAD_START_NS):
             entrant.place = earliest
 
     def fall_in(self, entrant: _Waiting) -> None:
-        """Take away whatever an entrant has saved up."""
+        """Remove an entrant's head start, so that it queues with the busy entrants."""
         entrant.place = max(entrant.place, self._fair_place)
 
     def move(self, entrant: _Waiting, other: "_CpuQueue[_Waiting]") -> None:
-        """Give an entrant a place in another queue that is as far from the fair one."""
+        """Convert an entrant's place for use in the queue `other`, keeping its distance from the fair place."""
         entrant.place += other._fair_place - self._fair_place
 
     def add(self, entrant: _Waiting) -> int:
@@ -111,15 +132,18 @@ class _CpuQueue(Generic[_Waiting]):
     def charge(self, entrant: _Waiting, cost_ns: int) -> None:
         entrant.place += cost_ns
         if self._waiting:
-            # Slower than the places of the busy ones, so that they lose their head start. It must not stand still,
-            # or a flood of new ones would always be ahead of them.
+            # Advance the fair place at about half the pace of a busy entrant, so that busy entrants use up their head
+            # start. It must advance, or an endless flood of new entrants would always be ahead of them.
             self._fair_place += cost_ns // (2 * len(self._waiting) + 2)
         elif entrant.place > self._fair_place:
             self._fair_place = entrant.place
 
 
 class Peer(_Entrant):
-    """An address, or whoever has authenticated, with the connections that wait for a turn."""
+    """A client whose CPU time is counted as one: an address, or an authenticated identity such as a participant.
+
+    `waiting` holds its connections that wait for a turn.
+    """
 
     def __init__(self, lane: "Lane", name: str) -> None:
         self.lane = lane
@@ -129,9 +153,10 @@ class Peer(_Entrant):
 
 
 class Lane:
-    """The anonymous peers of one port or, without a port, a group of authenticated ones or those of a Unix socket.
+    """A group of peers that share one queue and one percentage of the loop's time.
 
-    `find_pause_ns` returns how long the lane must pause for a reason of its owner, or 0.
+    With a `port`, these are the port's anonymous peers. Without one, they are authenticated peers, or the peers of a
+    Unix socket. The lane's creator can pause it with `find_pause_ns`, which returns how long to pause, or 0.
     """
 
     def __init__(self, turns: "Turns", port: int | None, find_pause_ns: Callable[[], int] | None = None) -> None:
@@ -143,7 +168,7 @@ class Lane:
         self._peers: WeakValueDictionary[object, Peer] = WeakValueDictionary()
 
     def find_peer(self, name: str, key: object = None) -> Peer:
-        """Return the peer that `key`, or else `name`, identifies. The log uses `name`."""
+        """Return the peer for `key`, and create it if necessary. `key` defaults to `name`, which is used in the log."""
         key = name if key is None else key
         if (peer := self._peers.get(key)) is None:
             peer = self._peers[key] = Peer(self, name)
@@ -151,7 +176,7 @@ class Lane:
         return peer
 
     def wait_ns(self) -> int:
-        """Return how long the lane must pause because it has used up its share, or for its owner, or 0."""
+        """Return how long the lane must pause, or 0. It pauses if it has used up its share, or for `find_pause_ns`."""
         wait_ns = self.allowance.wait_ns(MonotonicNs(time.monotonic_ns()))
         return wait_ns if self._find_pause_ns is None else max(wait_ns, self._find_pause_ns())
 
@@ -163,10 +188,10 @@ class Turns:
         self.authenticated = Lane(self, None)
         self.is_measuring = False
         self._lanes: deque[Lane] = deque()
-        """Those in which a peer waits."""
+        """The lanes that have a waiting peer, in round-robin order."""
         self._left_ns = self._left_to_start_ns = _ROUND_NS
         self._started_lanes: set[Lane] = set()
-        """Those in which a task has used a turn in this round."""
+        """The lanes in which a task has started work in this round."""
         self._has_next_round = False
         self._wake_up: asyncio.TimerHandle | None = None
         self._round_began_ns = 0
@@ -177,7 +202,10 @@ class Turns:
         self._lines = Allowance(1, _LINE_NS, 0)
 
     def try_turn(self, lane: Lane) -> bool:
-        """Take a turn at once, unless that would pass another peer of the lane or exceed a limit."""
+        """Take a turn without queueing, and return whether that was possible.
+
+        It is not if another peer of the lane is waiting, the round is used up, or the lane is paused.
+        """
         if lane.waiting or self._left_ns <= 0 or lane.wait_ns():
             return False
         self._left_ns -= _MIN_TURN_NS
@@ -185,18 +213,19 @@ class Turns:
         return True
 
     def may_start(self, lane: Lane) -> bool:
-        """Return whether a task may use its turn. It has to wait again if those before it were costly.
+        """Return whether a task that was granted a turn may start now.
 
-        A lane's first task in a round may always start. Otherwise a costly lane could come before it in every round.
+        If earlier tasks have used up the round's time, it must wait again. The first task of each lane in a round is
+        exempt. Otherwise a lane with costly tasks could starve the other lanes.
         """
         return self._left_to_start_ns > 0 or lane not in self._started_lanes
 
     def note_start(self, lane: Lane) -> None:
-        """Note that a task uses its turn."""
+        """Note that a task of this lane has started work in this round."""
         self._started_lanes.add(lane)
 
     def enqueue(self, peer: Peer) -> None:
-        """Note that a connection of a peer waits."""
+        """Queue a peer in its lane, because one of its connections waits for a turn."""
         self._was_delayed = True
         if not peer.is_queued:
             peer.is_queued = True
@@ -207,9 +236,10 @@ class Turns:
                 self.request_round()
 
     def charge(self, peer: Peer, cpu_ns: int, held_ns: int, now: MonotonicNs, is_start: bool) -> None:
-        """Count work for a peer: its CPU time, which decides who goes first, and the time for which it held the loop.
+        """Charge a piece of work to a peer.
 
-        `is_start` says that a task has used it for its turn.
+        `cpu_ns` is its CPU time, which decides who goes first. `held_ns` is the elapsed time for which it blocked the
+        loop, which decides who is logged as busy. `is_start` is true for a task's first step after `wait_for_turn`.
         """
         lane = peer.lane
         lane.waiting.charge(peer, cpu_ns)
@@ -222,7 +252,7 @@ class Turns:
         self._used_in_second[peer.name, lane.port] += held_ns
 
     def extend_turn(self, cost_ns: int) -> None:
-        """Take the time that a turn has used from the round."""
+        """Deduct a finished turn's cost from the round, apart from the minimum that was deducted in advance."""
         self._left_ns -= max(cost_ns - _MIN_TURN_NS, 0)
 
     def request_round(self) -> None:
@@ -254,7 +284,8 @@ class Turns:
                 self._lanes.rotate(-1)
                 self._serve(lane)
                 has_served = True
-        # After the tasks that the turns have woken, so that the first of them always finds time to start.
+        # Schedule the next round behind the tasks that this round has woken, so that the first of them can always
+        # start.
         loop = asyncio.get_running_loop()
         if has_served:
             self._round_began_ns = began_ns
@@ -297,31 +328,32 @@ def get_turns() -> Turns:
 
 
 class Share(_Entrant):
-    """One connection's part in the turns: the work that it has waiting, and the peer that pays for it."""
+    """Represents one connection in the scheduling: it queues the connection's work, and charges it to `peer`."""
 
     def __init__(self, peer: Peer) -> None:
         self.peer = peer
         self.setup_turns = 0
-        """The number of further turns for which the connection keeps its place.
+        """The number of coming turns that do not move the connection back in its peer's queue.
 
-        A flood of new connections would otherwise let every TLS handshake begin, and none end.
+        This lets a connection finish its TLS handshake. Otherwise, in a flood, new connections would always go first,
+        so every handshake would begin and none would end.
         """
         self._turns = peer.lane.turns
         self._work: deque[Callable[[], object]] = deque()
         self._ticket: int | None = None
         self._has_turn = False
-        """Whether a task may start. The turn in which a request is read also pays for starting it."""
+        """Whether the latest turn can still start a task. A request is thus read and started with a single turn."""
         self._credit_ns = _CREDIT_NS
         self._requested: set[asyncio.Future[None]] = set()
-        """The turns for which tasks wait."""
+        """The futures of the tasks that wait for a turn."""
         self._delayed_steps = 0
         self._starter: Peer | None = None
-        """Set during the step in which a task uses a turn: the peer whose turn it was."""
+        """The peer whose turn started the current step. It is None except in the first step after `wait_for_turn`."""
         self._is_closed = False
         peer.waiting.catch_up(self)
 
     def move_to(self, peer: Peer) -> None:
-        """Have another peer pay from now on."""
+        """Charge this connection's work to another peer from now on, and queue it there."""
         if peer is not self.peer:
             self._leave_queue()
             self.peer.waiting.move(self, peer.waiting)
@@ -329,11 +361,14 @@ class Share(_Entrant):
             self._join_queue()
 
     def forgo_head_start(self) -> None:
-        """Count the peer as busy already, as it has much work. Quiet ones then pass even if all begin at once."""
+        """Treat the peer as busy from now on, because it has a lot of work waiting.
+
+        Quiet peers then overtake it at once, even if many busy peers start at the same moment.
+        """
         self.peer.lane.waiting.fall_in(self.peer)
 
     def run_in_turn(self, work: Callable[[], object]) -> bool:
-        """Call `work` in a turn, and return whether that was at once. It must not raise."""
+        """Call `work` now if a turn is free, or else queue it. Return whether it ran now. `work` must not raise."""
         if self._is_closed:
             return False
         if not self._work and self._turns.try_turn(self.peer.lane):
@@ -345,7 +380,7 @@ class Share(_Entrant):
         return False
 
     async def wait_for_turn(self) -> None:
-        """Wait until a task may begin a new piece of work. Call it inside `meter`. It returns once closed, too."""
+        """Wait until the calling task may begin new work, or the share is closed. Call this inside `meter`."""
         has_turn = self._has_turn
         while not (self._is_closed or (has_turn and self._turns.may_start(self.peer.lane))):
             await self._request_turn(may_be_at_once=self._turns.may_start(self.peer.lane))
@@ -354,7 +389,10 @@ class Share(_Entrant):
         self._has_turn, self._starter = False, self.peer
 
     def delay_step(self) -> asyncio.Future[None] | None:
-        """Return the turn for which a step must wait, if any. Call `end_delay` after that. Only `meter` calls these."""
+        """Return a future that the next step must wait for, or None if it may run now.
+
+        Only `meter` calls this. After waiting, it calls `end_delay`.
+        """
         # While one step waits, later ones do too, so that a connection's requests do not pass each other.
         if (self._credit_ns > 0 and not self._delayed_steps) or self._is_closed or self._turns.is_measuring:
             return None
@@ -369,11 +407,11 @@ class Share(_Entrant):
         self._delayed_steps -= 1
 
     def meter(self, work: Coroutine[Any, Any, _Result]) -> Coroutine[Any, Any, _Result]:
-        """Return a coroutine that runs `work` within the turns, and charges the time for which that holds the loop."""
+        """Wrap a coroutine, so that each of its steps is charged to this connection and waits for a turn if needed."""
         return _Metered(work, self)
 
     def measure(self, work: Callable[..., _Result], *arguments: object) -> _Result:
-        """Call `work`, and charge its time unless an outer call does."""
+        """Call `work` and charge its time. A nested call charges nothing, because the outer call includes its time."""
         turns = self._turns
         if turns.is_measuring:
             return work(*arguments)
@@ -382,7 +420,7 @@ class Share(_Entrant):
             return work(*arguments)
         finally:
             turns.is_measuring = False
-            del arguments  # a thrown exception refers to this frame through its traceback
+            del arguments  # avoids a reference cycle: an exception in `arguments` refers back to this frame
             cpu_ns = time.thread_time_ns() - cpu_began_ns
             self._credit_ns -= cpu_ns
             self._charge(cpu_ns, began)
@@ -440,7 +478,9 @@ class Share(_Entrant):
         if self.setup_turns:
             self.place = place
         if starter is not None and peer.lane is not self._turns.authenticated:
-            peer = starter  # or a member could use its own turns to run up the debt of the anonymous peers
+            # Charge the peer whose turn this was, even if the step has moved the connection to another. Otherwise a
+            # member could use its own turns to exhaust the anonymous peers' share.
+            peer = starter
         peer.lane.allowance.charge(held_ns, now)
         self._turns.charge(peer, cpu_ns, held_ns, now, starter is not None)
 
@@ -461,9 +501,9 @@ class Share(_Entrant):
 
 
 class _Metered(Coroutine[Any, Any, _Result]):
-    """A coroutine whose steps are charged to a connection, and wait for a turn if that has no credit left.
+    """A coroutine whose steps are charged to a connection. A step waits for a turn if the credit is used up.
 
-    An exception, such as a cancellation or a timeout, is not delayed.
+    An exception that is thrown into the coroutine, such as a cancellation or a timeout, never waits.
     """
 
     def __init__(self, work: Coroutine[Any, Any, _Result], share: Share) -> None:
@@ -490,7 +530,7 @@ class _Metered(Coroutine[Any, Any, _Result]):
         try:
             return self._share.measure(self._work.throw, *error)
         finally:
-            del error  # it refers to this frame through its traceback
+            del error  # avoids a reference cycle: the exception's traceback refers to this frame
 
     def close(self) -> None:
         self._end_delay()
