@@ -39,7 +39,7 @@ _CLAIM_RETRY_S = 0.02
 _RELEASE_WAIT_S = 0.5
 """How long to wait for another gateway to finish releasing a session."""
 REPLAY_LOOP_PERCENT = 80
-"""Share of a gateway's event loop for all catch-up, resends and replays together. Above it they pause."""
+"""The share of a gateway's event loop that backlogs, resends and replays may use together. Above it, they pause."""
 log = logger()
 
 
@@ -51,9 +51,9 @@ class SessionProfile(NamedTuple):
     start_positions: Mapping[str, int] = {}
     """By user stream: where the backlog of a new session starts."""
     ack_interval_s: int = 0
-    """See SessionSettings."""
+    """The longest wait before the client is asked to acknowledge a report. See SessionSettings."""
     sends_ahead: bool = False
-    """Whether output may run ahead of the journal, because the application has nothing to resend. See MessageStore."""
+    """Whether messages may be sent before they are journalled, because they are never resent. See MessageStore."""
 
 
 class SessionAcquirer:
@@ -87,17 +87,21 @@ class SessionAcquirer:
     ) -> OwnedSession:
         """Claim a session and rebuild it from its journal, for a client that uses the FIX version `begin_string`.
 
-        If `is_wanted` is set, the current owner checks whether its client is still alive. A new session treats `resets`
-        as already applied. Raises ClaimRejectedError if another gateway owns the session, unless `preempts` is set.
+        Raises ClaimRejectedError if another gateway owns the session. With `is_wanted`, that gateway is asked to check
+        whether its client is still alive. With `preempts`, the session is taken from it instead.
+
+        `resets` are the session's latest sequence resets. A session without a journal counts them as already applied.
         """
         writer = await self._claim(entry, is_wanted, preempts)
         try:
             state, reason = await self._recover_state(entry, writer, profile)
             if not writer.next:
-                # The loss may include this journal, so the member's sequence numbers may be ahead.
+                # The session looks new, so earlier resets do not concern it. A reset for a data loss still applies: the
+                # journal may be empty only because it was lost, and the member's numbers are then ahead.
                 state.mark_resets_applied({cause: number for cause, number in resets.items() if cause != LOSS})
             if LOSS in resets and resets[LOSS] >= state.applied_resets.get(LOSS, 0):
-                # Even a journal that looks complete may have lost its last records, as a backup's has.
+                # After a data loss, even a journal that looks complete may lack its last records, for example if it was
+                # restored from a backup.
                 await self._mark_poss_resend(state, cause_end=resets[LOSS])
             state.participant, state.application = entry.participant, entry.purpose
             wire_format = select_wire_format(begin_string, entry.dialect, entry.time_decimals)
@@ -112,11 +116,13 @@ class SessionAcquirer:
         except BaseException:
             writer.release()
             raise
-        if writer.lost:  # lost during a sequencer outage, before on_lost was set
+        if writer.lost:  # another gateway took over during a sequencer outage, before `on_lost` was set
             owned.stop()
             owned.close()
             raise ClaimRejectedError(ClaimRejectReason.FENCED, f"{entry.comp_id} was acquired by another gateway")
-        if not profile.sends_ahead:  # a journal that lags behind the output is complete in no epoch
+        # Recording the epoch tells the next owner that the journal lists every message sent. That is not true of a
+        # session that sends ahead, so it keeps NO_EPOCH.
+        if not profile.sends_ahead:
             journal.partition_epoch = self._epoch
             writer.on_resumed = partial(self._resume, journal)
         store.write_state(reason)
@@ -151,8 +157,8 @@ class SessionAcquirer:
     async def _claim(self, entry: entities.Session, is_wanted: bool, preempts: bool) -> ExclusivePublication:
         """Claim a session's journal, retrying while another gateway may be releasing it.
 
-        After a sequencer restart, the previous owner has `owner_grace_ms` to reclaim it. On JetStream, a claim with
-        `is_wanted` takes the journal over once its owner has been silent for that long.
+        This also retries after a sequencer restart, while the previous owner has `owner_grace_ms` to reclaim the
+        journal. On JetStream, a claim with `is_wanted` succeeds once the owner has been silent for `owner_grace_ms`.
         """
         deadline = asyncio.get_running_loop().time() + _RELEASE_WAIT_S
         while True:
@@ -188,13 +194,13 @@ class SessionAcquirer:
             new_state.acked_position, new_state.applied_resets = writer.next, state.applied_resets
             new_state.old_logons_from = FIRST_OLD_LOGON
             return new_state, StateChangeReason.RESET
-        if state.is_delivery_in_doubt:  # the previous owner has failed before it could do this
+        if state.is_delivery_in_doubt:  # the previous owner failed before it could requeue the messages
             state.requeue_unacked(writer.next)
         if self._is_journal_complete(last_state, is_last):
             return state, StateChangeReason.OPENED
         state.next_out += self._limits.unsettled_seq_nums + 1
         await self._mark_poss_resend(state)
-        # Only the monitor sees the numbers of a token's session, so nobody needs to be told of their jump.
+        # The jump needs no warning for a member token's session, because only the monitor sees its sequence numbers.
         report = log.warning if entities.find_token_name(entry.comp_id) is None else log.info
         report("outbound MsgSeqNum advanced after unclean failover", session=entry.comp_id, next_out=state.next_out)
         return state, StateChangeReason.JUMPED
@@ -202,11 +208,12 @@ class SessionAcquirer:
     async def _reset_after_loss(
         self, entry: entities.Session, payloads: list[bytes], lost: int, end: int
     ) -> JournalState:
-        """Reset a session whose last `lost` journal records are unusable, because its sequence numbers are unknown."""
+        """Reset a session whose last `lost` journal records are unusable, so that its sequence numbers are unknown."""
         state = recover(payloads)[0] if payloads else JournalState()
         if payloads and _has_changed_owner(entry, state):
             state = JournalState(state.sequence_index, acked_position=end)
-        # Each lost record may have been an application message, or a reset that used up a sequence index.
+        # Assume the worst of the lost records. Any may have held an application message, so requeue what is
+        # unacknowledged. Any may have been a reset, so skip one sequence index for each.
         state.last_application = state.next_out
         SessionJournal(state, end, self._epoch).reset(state.sequence_index + lost + 1)
         await self._mark_poss_resend(state)
@@ -214,9 +221,10 @@ class SessionAcquirer:
         return state
 
     async def _mark_poss_resend(self, state: JournalState, cause_end: int | None = None) -> None:
-        """Send reports of all events so far with PossResend(97)=Y: the journal may not list all that were sent.
+        """Mark the reports of all events so far to be sent with PossResend(97)=Y.
 
-        With `cause_end`, only the events below that position of their symbol partition are marked.
+        Use this if the journal may not list every report that was sent. With `cause_end`, only the events below that
+        position of their symbol partition are marked.
         """
         marked = state.poss_resend_below_cause
         for partition in self._symbol_partitions:
@@ -228,16 +236,20 @@ class SessionAcquirer:
     def _is_journal_complete(self, state: SessionState, is_last: bool) -> bool:
         """Return whether the journal has every sequence number that was used (architecture, sessions: owners).
 
-        It may not if the sequencer died after the previous owner: the last records of sent messages may be lost.
-        Nor does it if the owner sent ahead of the journal, and did not release the session.
+        It may be incomplete in two cases:
+
+        - The previous owner died, and then the sequencer. The last journal records may be lost, with nobody to
+          republish them.
+        - The previous owner sent ahead of the journal, and did not release the session.
         """
         # The epoch is 0 while the sequencer is down, and it is then unknown whether records were lost.
         return 0 < self._epoch <= state.partition_epoch or (is_last and state.reason == StateChangeReason.YIELDED)
 
     async def release(self, owned: OwnedSession, resets: Resets) -> None:
-        """Once a stopped session's requests are durable, apply `resets`, journal its final state and release it.
+        """Release a stopped session.
 
-        The session is released even if one of these steps fails.
+        This waits until its requests are durable, applies `resets`, and journals its final state. The session is
+        released even if one of these steps fails.
         """
         journal, store = owned.journal, owned.store
         try:
@@ -254,5 +266,8 @@ class SessionAcquirer:
 
 
 def _has_changed_owner(entry: entities.Session, state: JournalState) -> bool:
-    """Return whether the CompID last had another participant or purpose, whose messages must never be resent."""
+    """Return whether the CompID has been reassigned to another participant or purpose since it was journalled.
+
+    The messages in the journal must then never be resent.
+    """
     return (state.participant, state.application) != (entry.participant, entry.purpose)

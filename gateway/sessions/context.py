@@ -21,34 +21,40 @@ from gateway.transport.intake import Intake
 
 _REJECTED_LOGONS = 100
 _REJECTED_LOGON_NS = 15 * 60 * SECOND_NS
-"""How long a rejected Logon counts, even after a successful one: an engine can get in by skipping its queued orders."""
+"""How long a rejected Logon stays in the count of recent rejects.
+
+A successful Logon does not clear the count, because the engine may have got in only by skipping its queued orders.
+"""
 
 
 @dataclass(slots=True, weakref_slot=True, eq=False)
 class SessionContext:
     """A configured session, whether or not this gateway currently owns it.
 
-    `password_hash`: the one that the operator set last. The member may have replaced it since.
-    `intake`: the gateway's, or None if any number of requests may stay unanswered.
-    `level`: how many committers must hold a report's cause, if that is above the venue's `settle_level`.
-    `pending`: the entry and level that replace the current ones when the client disconnects.
-    `disabled`: whether the operator has disabled the session.
-    `connection`: set from an authenticated Logon until either side closes.
-    `owned`: None unless this gateway owns the session.
-    `releasing`: the task that releases it.
-    `classifying`: the task that was still looking up rejected News when the last connection ended.
-    `last_numbers`: (next_in, next_out) from when this gateway last owned it, or else from the journal at the start.
-    `last_journal_end`: the end of the journal to which `last_numbers` belong.
-    `in_flight`: published requests that the intake does not count as finished yet, whether or not the client has read
-    the responses. A request counts once for each of its partitions. Neither a new logon nor a reset clears it.
-    `rejections`: matcher rejects by code. The FIX session counts its own rejects.
-    `events`: what its clients have done on this gateway.
-    `next_order_list_at`: the earliest time for the next Logon's list of open orders.
-    `announced_reset`: the last reset announced to the client in advance.
-    `authentication_failed`: set by a Logon with invalid credentials and cleared by a successful Logon.
-    `logons_rejected_at`: the times of the latest Logons that were rejected despite valid credentials.
-    `logon_lock`: serializes Logons, because a rejected one also owns the session while its Logout is journalled.
-    `is_of_token`: whether a monitor uses it for a member token.
+    - `password_hash`: the hash that the operator set last. The member may have changed the password since.
+    - `intake`: the gateway's `Intake`, or None if the session's requests in flight are not limited.
+    - `level`: how many committers must hold a report's cause before the report is sent. None unless that is more than
+      the venue's `settle_level`.
+    - `pending`: the new `entry` and `level`, which take effect when the client disconnects.
+    - `disabled`: whether the operator has disabled the session.
+    - `connection`: set from an authenticated Logon until either side closes.
+    - `owned`: None unless this gateway owns the session.
+    - `releasing`: the task that releases the session.
+    - `classifying`: the `RejectClassifier` task of the last connection, if it was still running at the disconnect.
+    - `last_numbers`: (next_in, next_out) when this gateway last released the session. Until then, they are the numbers
+      that the journal had when the gateway started.
+    - `last_journal_end`: the end of the journal at the time of `last_numbers`.
+    - `in_flight`: the number of published requests that the partitions have not finished. It does not matter whether
+      the client has read the responses. A request counts once for each of its partitions. Neither a new Logon nor a
+      reset clears the count.
+    - `rejections`: the counts of matcher rejects, by code. The FIX session counts its own rejects.
+    - `events`: the counts of client events on this gateway, such as Logouts and ResendRequests.
+    - `next_order_list_at`: the earliest time at which a Logon may get another list of live orders.
+    - `announced_reset`: the time of the last scheduled reset of which the client got advance notice.
+    - `authentication_failed`: set by a Logon with invalid credentials and cleared by a successful Logon.
+    - `logons_rejected_at`: the times of the latest Logons that were rejected despite valid credentials.
+    - `logon_lock`: serializes Logons, because even a rejected Logon owns the session while its Logout is journalled.
+    - `is_of_token`: whether this is the session that a monitor holds for a member token.
     """
 
     entry: Session
@@ -91,7 +97,7 @@ class SessionContext:
 
     @property
     def journal_end(self) -> int:
-        """The end of the journal to which `numbers` belong."""
+        """The end of the session's journal at the time when `numbers` were valid."""
         return self.last_journal_end if self.owned is None else self.owned.store.writer.next
 
     @property
@@ -131,7 +137,11 @@ class SessionContext:
     def on_published(
         self, partition: str, participant: str, last: MessageKey, count: int, cost: int, now: MonotonicNs
     ) -> None:
-        """Put `count` requests for a participant in flight. They end with `last`, and cost as much as `cost` orders."""
+        """Count a batch of `count` published requests as in flight.
+
+        `last` is the last of them, and their answers arrive in the user stream of `participant`. In the intake, the
+        batch counts as `cost` plain orders.
+        """
         if self.intake is not None:
             self.in_flight += count
             key = self.entry.comp_id, *last
@@ -144,7 +154,7 @@ class SessionContext:
             self.check_in_flight()
 
     def on_throttled(self) -> None:
-        """Charge for a THROTTLED reject, so that a participant that ignores them is read more slowly."""
+        """Charge the allowance for a THROTTLED reject, so that a participant that keeps sending is read more slowly."""
         if self.connection is not None:
             self.connection.charge(REJECT_COST)
 

@@ -28,12 +28,15 @@ from gateway.transport.eviction import site_of
 from gateway.transport.failed_logons import FAILED_LOGONS_S, FailedLogons
 
 _hasher = PasswordHasher(time_cost=2, memory_cost=19 * 1024, parallelism=1)
-"""19 MiB and two passes, which a gateway can afford. Verification uses the parameters stored in each hash."""
+"""Hashes new passwords with 19 MiB and two passes, which a gateway can afford for each Logon.
+
+An existing hash is verified with the parameters that are stored in it.
+"""
 _HASH = re.compile(
     r"\$argon2(?:id|i|d)(?:\$v=1[69])?\$(m=([0-9]{1,10}),t=([0-9]{1,10}),p=([0-9]{1,10}))"
     r"\$[A-Za-z0-9+/]{11,128}\$[A-Za-z0-9+/]{6,256}"
 )
-# Anyone who knows a CompID can make a gateway verify its hash.
+# Limits on the cost of a password hash. Anyone who knows a CompID can make a gateway verify that session's hash.
 _MAX_MEMORY_KIB = 128 * 1024
 _MAX_PASSES = 10
 _MAX_LANES = 16
@@ -43,17 +46,20 @@ _Outcome = TypeVar("_Outcome")
 CREDENTIAL_CHECKS = 2
 """Maximum concurrent password checks at each priority, at most one per session. Further Logons are queued."""
 PRIORITY_GUESSES = 30
-"""Wrong passwords that a port hashes at normal priority in FAILED_LOGONS_S."""
+"""The number of wrong passwords that a port hashes at normal priority in FAILED_LOGONS_S. The rest get low priority."""
 PRIORITY_GUESSES_PER_ADDRESS = 3
 SHORT_PASSWORD_BYTES = 24
-"""A shorter password may be guessable. Those of `ordinal init` have this length."""
+"""The length below which a password counts as guessable. `ordinal init` generates passwords of exactly this length."""
 SHORT_PASSWORD_CHECKS_PER_S = 10
-"""Short passwords that are checked in a second for a member's own address, once that has exceeded `failed_logons`."""
+"""The rate at which short passwords are checked for a known address that has reached the limit `failed_logons`.
+
+An address is known once it has sent the session's valid password.
+"""
 _KNOWN_ADDRESSES = 64
-"""The most addresses that are remembered for one session."""
+"""The most addresses per session that are remembered as having sent the valid password."""
 _CLAIM_RETRY_S = 0.02
 TOKEN_HASH_PREFIX = "$sha256$"
-"""Precedes a token's hash in the password hash of its session."""
+"""The prefix of the `password_hash` of a member token's session. The token's hash follows it."""
 
 
 class WrongCredentialsError(Exception):
@@ -74,7 +80,10 @@ def hashed_password(password: str | bytes, salt: bytes | None = None) -> str:
 
 
 def find_hash_problem(text: str) -> str:
-    """Return why a text is not an argon2 hash that a gateway can afford to verify, or an empty string if it is one."""
+    """Return what is wrong with a password hash, or an empty string if nothing is.
+
+    It must be an argon2 hash, with parameters that a gateway can afford to verify.
+    """
     remedy = "create one with ordinal hash-password"
     if (match := _HASH.fullmatch(text)) is None:
         return f"not an argon2 hash; {remedy}"
@@ -101,19 +110,20 @@ def is_address_allowed(address: str, networks: Sequence[str]) -> bool:
 
 @dataclass(slots=True)
 class _ValidPassword:
-    """A session's last valid password as a keyed digest, and the addresses that have sent it, oldest first."""
+    """A cache of a session's last valid password, as an HMAC digest that is much faster to check than argon2."""
 
     password_hash: str
     digest: bytes
     addresses: dict[str | int, asyncio.Lock] = field(default_factory=dict)
-    """An address holds its lock while one of its checks is delayed."""
+    """The addresses that have sent this password, oldest first. Each lock serializes an address's delayed checks."""
 
 
 class HashingPool:
     """Hashes passwords in threads, so that Logons do not starve on a busy host, and guesses do not delay orders.
 
-    Only the hash tells a member from a guesser. So each hash at normal priority is charged to a small budget, and a
-    valid password gets the charge back. Without budget, hashes run in other threads, at low priority (decision 255).
+    A member cannot be told from a guesser until the password has been hashed. So the pool has a small budget of hashes
+    at normal priority. Every hash is charged to it, and the charge is refunded if the password is valid. Once the
+    budget is used up, hashes run in separate low-priority threads (decision 255).
     """
 
     def __init__(self) -> None:
@@ -124,10 +134,10 @@ class HashingPool:
         self._charges: Counter[str | int] = Counter()
         self._renewal_s = 0.0
         self.pending = 0
-        """The hashes that run or wait."""
+        """The number of hashes that are running or queued."""
 
     async def run(self, site: str | int, work: Callable[..., _Outcome], *arguments: str | bytes) -> _Outcome:
-        """Return the result of `work`, which is charged to `site` unless it is True."""
+        """Run `work` in a thread, and return its result. The charge to `site` is refunded if the result is True."""
         loop = asyncio.get_running_loop()
         self.pending += 1
         try:
@@ -153,12 +163,15 @@ class HashingPool:
 
 
 class Authenticator:
-    """Verifies passwords, one at a time for each session. Each takes tens of milliseconds.
+    """Verifies passwords, and limits guessing without locking out members (decision 171).
 
-    An attack on one session therefore does not delay the others. Addresses take turns at a session, so its member does
-    not wait for the guesses of others. At most `max_pending` checks run or wait. An address that has sent the valid
-    password needs no further hashing. It is slowed down after `max_failures`, and not blocked, so that an attacker at
-    the same address cannot lock out the member (decision 171).
+    A check takes tens of milliseconds, and at most `max_pending` checks run or wait. Each session runs one check at a
+    time, so an attack on one session does not delay the others. Within a session, addresses take turns, so the member
+    does not queue behind all the guesses from another address.
+
+    An address is normally blocked after `max_failures` wrong passwords. An address that has sent the valid password
+    before is treated differently. Its passwords are compared with a cached digest, without argon2. After `max_failures`
+    it is only slowed down, so that an attacker at the member's own address cannot lock out the member.
     """
 
     def __init__(self, max_pending: int, max_failures: int) -> None:
@@ -258,9 +271,9 @@ def _fingerprint(entry: Session, password_hash: str) -> str:
 
 
 class Passwords:
-    """Reads and writes the passwords that have replaced the operator's. They are looked up at every Logon.
+    """Reads and writes the passwords that members have chosen, which override those set by the operator.
 
-    `client` is connected to the session partition.
+    They are looked up at every Logon. `client` is connected to the session partition.
     """
 
     def __init__(self, client: StreamClient) -> None:
@@ -269,7 +282,10 @@ class Passwords:
         """By session: the epoch and end of its password stream when last read, and the last record."""
 
     async def find_hash(self, entry: Session, operator_hash: str) -> str:
-        """Return the hash in force: the operator's, unless the member has replaced it. Retries across restarts."""
+        """Return the session's current password hash: the member's own if it has set one, or else the operator's.
+
+        If the sequencer is down, this retries until it is back.
+        """
         changed = await self._last(entry.comp_id)
         if changed is None or changed.replaces != _fingerprint(entry, operator_hash):
             return operator_hash

@@ -26,16 +26,17 @@ class ConnectionEnd(Enum):
 class SessionHandler:
     """An application's side of one acquired session. As in asyncio.Protocol, each callback does nothing by default.
 
-    The callbacks are listed in the order of their first call. A session that is acquired only to reject a Logon or to
-    apply a reset gets just the last two. Output from `on_logon`, `on_messages` and `on_time` is flushed automatically.
+    The callbacks are listed in the order of their first call. If a session is acquired only to reject a Logon or to
+    apply a reset, only `on_logout` and `wait_until_durable` are called. Output from `on_logon`, `on_messages` and
+    `on_time` is flushed automatically.
     """
 
     reports: ReportSource | None = None
     """The source of messages rendered from user streams, or None if the application sends no such messages."""
     sends_order_reports = True
-    """Whether a message that the client rejects may have reported an order or a trade."""
+    """Whether the application reports orders or trades. If so, the client's rejects are checked for lost reports."""
     cancels_on_logout = False
-    """Whether even an orderly end of the connection cancels orders, so that it must not wait for a slow link."""
+    """Whether even a Logout cancels the session's orders. If so, the Logout gets no extra time on a slow link."""
 
     async def prepare_logon(self, logon: LogonReceived) -> None:
         """Do the work that must precede the reply to a valid Logon."""
@@ -50,7 +51,7 @@ class SessionHandler:
         """Handle the valid application messages of one read, in sequence. A batch never spans a sequence reset."""
 
     def on_resend_request(self) -> None:
-        """Note that the client has requested a resend, in which gap fills will replace the transient messages."""
+        """Note that the client has requested a resend. Transient messages are not resent, but replaced by gap fills."""
 
     def next_deadline(self) -> DeadlineNs | None:
         """Return when `on_time` is next due, or None."""

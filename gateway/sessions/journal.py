@@ -1,7 +1,7 @@
 """The journalled state of an owned FIX session, and the records from which another gateway recovers it. Sans-I/O.
 
-The records are defined in exchange.records.platform.session_journal. `streams` maps the stream numbers that the
-FIX session uses to user stream names.
+The records are defined in exchange.records.platform.session_journal. The FIX session refers to user streams by number,
+and the records refer to them by name. A `streams` argument lists the names by number.
 """
 
 from array import array
@@ -29,35 +29,43 @@ from gateway.fix.session.state import FIRST_OLD_LOGON, SequenceState
 from gateway.messages.dictionary.wire_format import CANONICAL, WireFormat
 
 _MAX_RUNS_BYTES = 65_536
-"""Maximum bytes of runs per record. A longer run gets a record of its own."""
+"""The most bytes of runs in one MessagesSent record. A single run that is longer gets a record of its own."""
 _POSITION_BYTES = 9
 """Maximum encoded size of one stream position."""
 _MIN_UNACKED_RECORDS = 16
-"""Up to this many unacknowledged records are tracked individually even if they have nothing to resend."""
+"""The number of unacknowledged records above which those with nothing to resend are merged, to save memory."""
 
 
 Resets = Mapping[str, int]
-"""The latest sequence reset of a session, by cause.
+"""The latest sequence reset of a session from each source, as a number that increases with each reset.
 
-An operator command maps its symbol partition to its stream position. The key `SCHEDULE` maps to the reset's number,
-and `LOSS` to the `next_id` of the latest RecordsLost.
+- For an operator command, the key is the command's symbol partition, and the value is its stream position.
+- For the reset schedule, the key is `SCHEDULE`, and the value is the number from `ScheduledResets`.
+- For a data loss, the key is `LOSS`, and the value is the `next_id` of the latest RecordsLost.
 """
 SCHEDULE = "schedule"
 LOSS = "loss"
 LOSS_NOTICE = "loss notice"
-"""The key of `applied_resets` that tracks the losses for which the session was sent a News(B). It causes no reset."""
+"""The key in `applied_resets` that tracks which data losses the client was told of in a News(B). It is not a reset."""
 _IN_DOUBT = "delivery in doubt"
-"""The key of `applied_resets` that stores `is_delivery_in_doubt`, because a released record cannot gain a field."""
+"""The key in `applied_resets` that stores the flag `is_delivery_in_doubt`.
+
+The flag has no field of its own, because the schema of SessionState is frozen (decision 45).
+"""
 NO_EPOCH = 0
-"""A `partition_epoch` before all real ones. The next owner then assumes that further messages may have been sent."""
+"""A `partition_epoch` below every real epoch. It tells the next owner that the journal may lack some sent messages."""
 MAX_UNACKED_RECORDS = 8_192
-"""At this many records, the older half is merged into the next. A reset may then resend more than necessary."""
+"""The most unacknowledged journal records that are tracked individually.
+
+At this limit, the older half is merged into one entry. A reset may then resend more messages than necessary.
+"""
 
 
 class ReadCursor:
     """A session's first unsent position in each user stream. Only the journal and ReportDelivery move it.
 
-    While the session is live, it may lag behind records that produced no report.
+    While the session is live, the cursor moves only when a report is journalled. It can therefore lag behind records
+    that produced no report for this session.
     """
 
     __slots__ = ("_ends",)
@@ -83,7 +91,7 @@ class ReadCursor:
             self._ends[stream] = end
 
     def rewind(self, ends: Mapping[str, int]) -> None:
-        """Move back to `ends`, and to 0 in the streams that it lacks."""
+        """Move back to the positions in `ends`. A stream that is not in `ends` goes back to 0."""
         self._ends = {stream: ends.get(stream, 0) for stream in self._ends}
 
 
@@ -91,7 +99,7 @@ class Receipts(NamedTuple):
     """What a session's client is known to have received, according to the journal."""
 
     is_used: bool
-    """Whether any message was exchanged. A reset by the venue clears this, unless a report had been sent."""
+    """Whether the session has ever been used. After a reset by the venue, it is true only if a report was ever sent."""
     acked_ends: dict[str, int]
     """By user stream: the end of the acknowledged reports."""
     application_state: bytes
@@ -120,7 +128,10 @@ class JournalState:
     announced_resets: dict[str, int] = field(default_factory=dict)
     old_logons_from: int = 0
     is_delivery_in_doubt: bool = False
-    """Whether the unacknowledged messages must be requeued if the connection ends now, or has ended (decision 28)."""
+    """Whether the client may have counted a Logout or a Reject in place of a report (decision 28).
+
+    If this is still set when the connection ends, the unacknowledged messages are requeued.
+    """
 
     @classmethod
     def of(cls, state: SessionState) -> "JournalState":
@@ -191,7 +202,7 @@ class JournalState:
         return ends
 
     def requeue_unacked(self, position: int) -> None:
-        """Have the unacknowledged messages before a journal position sent again, with PossResend(97)=Y."""
+        """Requeue the unacknowledged messages before a journal position, to be sent again with PossResend(97)=Y."""
         for stream, read in self.read.to_dict().items():
             self.poss_resend_below_position[stream] = max(read, self.poss_resend_below_position.get(stream, 0))
         if self.last_application > self.acked_seq_num:
@@ -199,11 +210,11 @@ class JournalState:
             first = self.acked_position if earlier is None else min(self.acked_position, earlier.first)
             self.requeued_range = JournalRange(first, position)
             self.read.rewind(self.acked_read)
-        self.acked_position = position  # or a second requeue would send each message twice
+        self.acked_position = position  # otherwise a second requeue would send each message twice
         self.is_delivery_in_doubt = False
 
     def mark_resets_applied(self, resets: Resets) -> None:
-        """Mark resets as applied, including those that predate the session."""
+        """Mark `resets`, and all earlier resets from the same sources, as applied."""
         for cause, number in resets.items():
             self.applied_resets[cause] = max(number + 1, self.applied_resets.get(cause, 0))
 
@@ -249,10 +260,11 @@ def recover(payloads: Iterable[bytes]) -> tuple[JournalState, SessionState, bool
 
 
 def mark_as_possibly_incomplete(tail: Iterable[bytes]) -> list[bytes]:
-    """Return the record that a move appends to the tail of a journal from one host, or none if it was released.
+    """Return the record that marks a journal as possibly incomplete, or an empty list if the session was released.
 
-    A power failure can lose the last records of a journal, which the next owner concludes from a later epoch. Epochs do
-    not move with a venue, so this record has none.
+    A move appends this to each journal that it copies from the local engine, where a power failure can lose a journal's
+    last records. Normally the next owner detects that risk because the epoch has increased. But a move does not
+    preserve epochs, so this record states the risk with NO_EPOCH.
     """
     state, last_state, is_last = recover(tail)
     if is_last and last_state.reason == StateChangeReason.YIELDED:
@@ -263,19 +275,28 @@ def mark_as_possibly_incomplete(tail: Iterable[bytes]) -> list[bytes]:
 class UnackedRecords:
     """The journal records whose messages the member has not acknowledged, oldest first.
 
-    It holds the last MsgSeqNum of each record, with the journal and user stream positions that follow it.
-    A busy session fills this between two acknowledgements, so it uses arrays: an object per record takes ten times the
-    memory.
+    For each record, this stores its last MsgSeqNum, and the positions in the journal and in the user streams after it.
+    An acknowledged MsgSeqNum can thus be converted to positions.
+
+    A busy session adds many records between two acknowledgements. They are kept in arrays, because an object per record
+    would take ten times the memory.
     """
 
     def __init__(self) -> None:
         self.seq_nums = array("Q")
         self._positions = array("Q")
         self._ends: dict[str, tuple[array[int], array[int]]] = {}
-        """By user stream: the last MsgSeqNum of each record that has its reports, and the stream's end after them."""
+        """By user stream: two parallel arrays, with an entry for each record that has reports from that stream.
+
+        The first has the record's last MsgSeqNum, and the second the stream position after its reports.
+        """
 
     def append(self, seq_num: int, position: int, ends: Mapping[str, int]) -> None:
-        """Add a record. `position` is the next journal position, and `ends` has the user streams that it advances."""
+        """Add a record whose last MsgSeqNum is `seq_num`.
+
+        `position` is the journal position after the record. `ends` has the position after its reports in each user
+        stream.
+        """
         if len(self.seq_nums) >= MAX_UNACKED_RECORDS:
             self._merge_oldest(MAX_UNACKED_RECORDS // 2)
         self.seq_nums.append(seq_num)
@@ -298,11 +319,14 @@ class UnackedRecords:
         return stream in self._ends and len(self._ends[stream][0]) > 0
 
     def merge_newest(self) -> None:
-        """Merge the newest record into the next one to be added."""
+        """Drop the entry of the newest record. Its messages then count as part of the next record that is added."""
         del self.seq_nums[-1], self._positions[-1]
 
     def pop_acked(self, acked_seq_num: int) -> tuple[int, int, dict[str, int]]:
-        """Remove the records up to a MsgSeqNum, which must cover the oldest. Return them merged, as for `append`."""
+        """Remove the records that `acked_seq_num` fully acknowledges. There must be at least one.
+
+        Return their last MsgSeqNum, the journal position after them, and their end in each user stream.
+        """
         count = bisect_right(self.seq_nums, acked_seq_num)
         seq_num, position = self.seq_nums[count - 1], self._positions[count - 1]
         del self.seq_nums[:count], self._positions[:count]
@@ -322,7 +346,7 @@ class SessionJournal:
         self.position = position
         self.partition_epoch = partition_epoch
         self.encode_application_state: Callable[[], bytes] | None = None
-        """Set by an application whose state changes too often to keep `state.application_state` up to date."""
+        """Encodes the application's state for each state record, if the state changes too often to store each time."""
         self._unacked = UnackedRecords()
         if state.next_out - 1 > state.acked_seq_num:
             self._unacked.append(state.next_out - 1, position, state.read.to_dict())
@@ -354,7 +378,11 @@ class SessionJournal:
         return encode(state.to_record(reason, self.partition_epoch))
 
     def record_used(self, used: Sequence[SentEntry], streams: Sequence[str]) -> list[bytes]:
-        """Return the records for used outbound sequence numbers. A message that can be resent keeps its own time."""
+        """Return the journal records for the outbound sequence numbers in `used`.
+
+        A record has one sending time. A resendable message with a different time starts a new record, so that a resend
+        can state its OrigSendingTime(122).
+        """
         payloads: list[bytes] = []
         runs: list[Run] = []
         sending_time = size = 0
@@ -376,7 +404,7 @@ class SessionJournal:
                 continue
             else:
                 run, run_bytes = AdministrativeRun(1), 0
-            # The size matters because thousands of orders may be rejected or canceled at once.
+            # Limit the record's size too, because thousands of orders may be rejected or canceled at once.
             if runs and (sent.sending_time != sending_time or size + run_bytes > _MAX_RUNS_BYTES):
                 self._record_runs(payloads, sending_time, runs)
                 runs, size = [], 0
@@ -397,8 +425,8 @@ class SessionJournal:
         payloads.append(encode(record))
         self.position += 1
         ends = state.apply(record)
-        # The new record is tracked in place of its predecessor if neither has anything to resend. Market data writes
-        # such records all day. Some are kept, so that acknowledgements still make progress.
+        # If neither this record nor the previous one has anything to resend, track them as one. Market data writes such
+        # records all day. A few stay separate, so that an older acknowledgement still advances the state.
         if (
             len(unacked_seq_nums) > _MIN_UNACKED_RECORDS
             and state.last_application <= unacked_seq_nums[-2]

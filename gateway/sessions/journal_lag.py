@@ -1,16 +1,16 @@
 """Decides what a session must pause while its journal lags. Sans-I/O.
 
-Two levels rise while the journal is behind, and each has a limit:
+Two quantities grow while the journal is behind, and each has a limit:
 
-- The output that waits for its journal records uses memory. Above `outbound_bytes`, the input pauses, or else the
-  replies to it would accumulate. Reports pause too. Other members cause them, and must not be able to keep the level
-  high, because the paused input may have a cancel.
-- The outbound sequence numbers that are not durable must stay within `unsettled_seq_nums`, because a failover skips
-  only that many. Reports pause above half of the limit, as they can wait in the log. The input pauses above four
-  fifths, as each reply consumes a number. The rest is reserved for work in progress and for heartbeats.
+- The bytes of output that wait for their journal records. They use memory. Above `outbound_bytes`, the input pauses, so
+  that no further replies accumulate. Reports pause too. Otherwise other members' trades could keep the buffer full, and
+  so block a cancel that waits in the paused input.
+- The outbound sequence numbers that are not durable yet. Their count must stay within `unsettled_seq_nums`, because a
+  failover skips only that many. Above half of the limit, reports pause, as they can wait in the log. Above four fifths,
+  the input pauses too, as each reply uses a number. The last fifth is reserved for work in progress and for heartbeats.
 
-These levels only start a pause. It ends at a lower one, so that a session does not pause again with its next message:
-once the output is below `find_resume_bytes`, or once the numbers that are not durable are back within `find_max_lag`.
+A pause ends at a lower threshold than it starts at, so that the next message does not start it again. The waiting
+output must fall below `find_resume_bytes`. The count of sequence numbers must fall to `find_max_lag`.
 """
 
 from typing import NamedTuple
@@ -19,7 +19,7 @@ from gateway.limits import GatewayLimits
 
 
 class Pauses(NamedTuple):
-    """The pauses that must start, unless they have already."""
+    """The pauses that the journal's lag requires. Some may be in effect already."""
 
     reports: bool
     input_until_journalled: bool
@@ -27,22 +27,26 @@ class Pauses(NamedTuple):
 
 
 def find_max_lag(limits: GatewayLimits) -> int:
-    """Return how far the output may run ahead of its durable journal records before reports wait."""
+    """Return how many outbound sequence numbers may wait to become durable before reports pause."""
     return limits.unsettled_seq_nums // 2
 
 
 def find_max_ahead(limits: GatewayLimits) -> int:
-    """Return how far market data may run ahead of its durable journal records, in sequence numbers."""
+    """Return by how many sequence numbers a market data session may send ahead of its durable journal."""
     return find_max_lag(limits) // 2
 
 
 def find_resume_bytes(limits: GatewayLimits) -> int:
-    """Return the size of the waiting output below which input and reports continue."""
+    """Return the size to which the output that waits for the journal must fall before input and reports resume."""
     return max(1, limits.outbound_bytes // 2)
 
 
 def find_pauses(held_bytes: int, not_durable: int, is_established: bool, limits: GatewayLimits) -> Pauses:
-    """Return the pauses for the output that waits for the journal, and the count of numbers not yet durable."""
+    """Return the pauses that a session needs.
+
+    `held_bytes` is its output that waits for the journal. `not_durable` counts its outbound sequence numbers that are
+    not durable yet.
+    """
     is_full = held_bytes > limits.outbound_bytes
     return Pauses(
         reports=is_full or not_durable > find_max_lag(limits),

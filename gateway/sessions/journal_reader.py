@@ -1,4 +1,4 @@
-"""Reads a session's latest state, or the use of a sequence number, without scanning its whole journal."""
+"""Reads a session's latest state, or what it sent under given sequence numbers, without scanning its whole journal."""
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
@@ -24,7 +24,7 @@ from gateway.messages.dictionary.wire_format import CANONICAL, WireFormat
 from gateway.sessions.journal import JournalState, recover
 
 _RETRY_S = 0.02
-"""Retry interval for records that must first be republished by their owner or recovered by the sequencer."""
+"""The wait before a read is retried, while records that a crash has lost are being republished or recovered."""
 
 _ALL_REMAINING = 2**63
 
@@ -62,9 +62,10 @@ async def read_records(client: StreamClient, partition: str, stream: str, first:
 
 
 async def tail(client: StreamClient, session: str, end: int) -> tuple[list[bytes], int]:
-    """Return the last readable SessionState of a journal with the records that follow it without a gap.
+    """Return the records from which a session's state is recovered, and the number of unusable records after them.
 
-    Also return the number of unusable records, from the gap to `end`: 0 unless the operator has accepted damage.
+    The records are the journal's last readable SessionState, and those that follow it up to `end` or the first gap. All
+    records from that gap on are unusable. There is a gap only if the operator has accepted damage to the log.
     """
     # A session that was released ends with a state, so the last record is usually enough.
     start, stop = end - 1, end
@@ -90,7 +91,7 @@ async def read_state(client: StreamClient, session: Session, end: int) -> Journa
     payloads, _ = await tail(client, session.comp_id, end)
     if payloads:
         journal, stored, _ = recover(payloads)
-        # Otherwise the journal is that of the CompID's previous owner.
+        # Ignore a journal that was written before the CompID was reassigned.
         if (stored.participant, stored.application) == (session.participant, session.purpose):
             return journal
     return JournalState()
@@ -111,7 +112,8 @@ async def read_runs_from(
     is_removed = False
     async for _, payload in read_retained(client, SESSION, session, position, end):
         if payload is None:
-            is_removed = True  # keep `state`: if it has the current sequence index, the gap contains no reset
+            # Keep `state`. If it already has the wanted sequence index, the missing records contain no reset.
+            is_removed = True
             continue
         record = decode_journal_record(payload)
         if isinstance(record, SessionState):
@@ -134,7 +136,8 @@ async def read_runs_between(
 ) -> AsyncIterator[tuple[Run | MissingRun, int]]:
     """Yield the runs in journal records [first, end), regardless of sequence index.
 
-    Each comes with the journal position from which to read the remaining runs. Missing records are one MissingRun.
+    Each run comes with the journal position at which to resume after it. That is the run's own record until the
+    record's last run. A range of missing records yields one MissingRun.
     """
     async for position, payload in read_retained(client, SESSION, session, first, end):
         if payload is None:
@@ -150,7 +153,10 @@ async def read_runs_between(
 async def read_retained(
     client: StreamClient, partition: str, stream: str, first: int, end: int
 ) -> AsyncIterator[tuple[int, bytes | None]]:
-    """Yield (position, payload) of a stream's records [first, end); (last position, None) for each missing range."""
+    """Yield (position, payload) for a stream's records [first, end).
+
+    A range of removed or lost records yields one item: (its last position, None).
+    """
     while first < end:
         try:
             async for payload in read_records(client, partition, stream, first, end):
@@ -167,9 +173,9 @@ async def _read_one(client: StreamClient, partition: str, stream: str, position:
 
 
 async def find_first_retained(read: Callable[[int], Awaitable[object]], removed: int, end: int) -> int:
-    """Return the position after the removed or lost range that holds `removed`, at most `end`.
+    """Return the first position after `removed` whose record still exists, or `end` if there is none before it.
 
-    `read` reads the record at a position, and raises HistoryRemovedError if it no longer exists.
+    `read` reads the record at a position, and raises HistoryRemovedError if the record was removed or lost.
     """
     search = LogSearch(removed, end, guess=removed)
     for position in search:
@@ -200,7 +206,7 @@ async def _find_state_before(client: StreamClient, session: str, end: int, seque
                 if (state.sequence_index, state.next_out) <= (sequence_index, number):
                     return position
         except RecordsLostError:
-            pass  # unlike retention, damage leaves the older states
+            pass  # keep searching: older states may have survived the damage
         except HistoryRemovedError:
             return position
         block, step = block - step, step * 2

@@ -1,8 +1,9 @@
 """Journals a session's outbound messages before they are sent (architecture, sessions: journal).
 
-Market data is the exception. It is never resent, so the next owner must only avoid its sequence numbers. A record for
-each update of each subscriber would fill the log, and keep the sequencer from the orders. Such a session therefore
-*sends ahead* of its journal, by fewer numbers than the next owner skips after a failure (decision 58).
+Market data is the exception. It is never resent, so after a failover the next owner only has to avoid reusing its
+sequence numbers. Journalling every update for every subscriber would fill the log and delay orders. A market data
+session therefore *sends ahead*: it sends first, and journals in batches. This is safe as long as it is ahead by fewer
+sequence numbers than the next owner skips after a failure (decision 58).
 """
 
 import asyncio
@@ -15,15 +16,17 @@ from gateway.fix.session.session import Session
 from gateway.sessions.journal import SessionJournal
 
 _RECORD_MESSAGES = 500
-"""A session that sends ahead writes a record for this many messages."""
+"""The most messages that a session that sends ahead collects before it journals them."""
 
 
 class MessageStore:
     """Writes one session's journal, and holds its output until the journal records are sequenced.
 
-    `journal_lag.py` decides what pauses if `held_bytes` grows. `stream_names` maps the stream numbers
-    in `Session.send_applications` to user stream names. Output is sent ahead of the journal while at most
-    `max_ahead` sequence numbers are not yet durable. That is 0 for a session that has reports.
+    `journal_lag.py` decides what pauses if `held_bytes` grows. `stream_names` maps the stream numbers in
+    `Session.send_applications` to user stream names.
+
+    If `max_ahead` is above 0, the session sends ahead: its output is not held while at most `max_ahead` sequence
+    numbers wait to become durable. It is 0 for a session that sends reports.
     """
 
     def __init__(
@@ -47,16 +50,19 @@ class MessageStore:
         self._progress = fix.progress
         self._stream_names = stream_names
         self._held: deque[tuple[int, bytes]] = deque()
-        """Pairs of (journal end that must be sequenced first, output)."""
+        """The held output. Each entry is (journal end that must be sequenced before sending, bytes to send)."""
         self._released: asyncio.Event | None = None
         """Exists only while a task waits in `wait_for_release`."""
         self._is_state_due = False
         self._update_state: Callable[[], None] | None = None
         self._pending_out: deque[tuple[int, int]] = deque()
-        """Pairs of (journal end, next outbound MsgSeqNum)."""
+        """The journal writes that may not be durable yet, each as (journal end, next outbound MsgSeqNum) after it."""
         self._durable_out = fix.next_out
         self._pending_in: deque[tuple[int, int, ExclusivePublication, int]] = deque()
-        """Per batch of inbound messages: (sequence index, first MsgSeqNum, its stream, the end after the batch)."""
+        """The published batches of inbound messages that may not be durable yet.
+
+        Each is (sequence index, first MsgSeqNum, writer of the order stream, the stream's end after the batch).
+        """
 
     # --- outbound messages
 
@@ -77,12 +83,13 @@ class MessageStore:
 
     def _is_record_due(self) -> bool:
         """Return whether a session that sends ahead should journal its messages now."""
-        # Journal new input at once, or the next owner would ask for it again, and the client would subscribe twice.
+        # Journal the inbound MsgSeqNum as soon as it changes. Otherwise, after a failover, the next owner would request
+        # a resend, and the client would subscribe twice.
         state = self.journal.state
         has_new_input = self._progress.next_in != state.settled_inbound_seq_num + 1
         if has_new_input or self._is_state_due or self._fix.sequence_index != state.sequence_index:
             return True
-        # In time for the records to become durable before the output would have to wait for them.
+        # Journal by half of `max_ahead` at the latest, so that the record is durable before output has to wait for it.
         return len(self._progress.sent) >= min(_RECORD_MESSAGES, self.max_ahead // 2)
 
     def pop_sendable(self) -> bytes:
@@ -100,7 +107,7 @@ class MessageStore:
     async def wait_for_release(self) -> None:
         """Wait until some of the held output is released, if there is any.
 
-        Never wait until none is held: the store of a busy session need not become empty.
+        Do not loop until `held_bytes` is 0. A busy session may always have some output held.
         """
         if self._held:
             self._released = self._released or asyncio.Event()
@@ -136,7 +143,7 @@ class MessageStore:
     # --- inbound messages
 
     def on_published(self, sequence_index: int, first_seq_num: int, writer: ExclusivePublication) -> None:
-        """Count the inbound messages from MsgSeqNum `first_seq_num` as pending until `writer` reports them durable."""
+        """Track the inbound messages from `first_seq_num` on, just published to `writer`, until they are durable."""
         self._pending_in.append((sequence_index, first_seq_num, writer, writer.next))
 
     def update_durable_inbound(self) -> None:
@@ -155,14 +162,15 @@ class MessageStore:
     # --- session state
 
     def request_state(self, update: Callable[[], None] | None = None) -> None:
-        """Journal the state directly after the messages sent so far.
+        """Have the next `record_sent` journal the state, directly after the messages sent so far.
 
-        `update` is called in between, to make changes that are valid only once those messages are in the journal.
+        `update` is called after those messages are journalled and before the state is. Use it for changes that are
+        valid only once the messages are in the journal.
         """
         self._is_state_due, self._update_state = True, update or self._update_state
 
     def write_state(self, reason: StateChangeReason) -> None:
-        """Journal the state now. Messages that it counts as sent must be in the journal already."""
+        """Journal the state now. The caller must first journal every message that the state counts as sent."""
         self.writer.stage([self.journal.record_state(reason)])
 
     def close(self) -> None:

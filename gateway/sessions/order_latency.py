@@ -14,10 +14,12 @@ MessageKey = tuple[int, int]
 class LatencyTracker:
     """Times the orders of one connection.
 
-    The orders of one read share a receive time, so the work is per read and not per order. A symbol partition answers
-    a session's requests in order, except for an order that waits for credit, which is not timed once an order of a
-    later read is answered. Only the last `max_reads` reads are kept for each partition: `in_flight_orders` covers all
-    that are unanswered.
+    All orders of one socket read have the same receive time, so the tracker keeps one entry per read, not per order. It
+    relies on a symbol partition answering a session's requests in order. An order that waits for credit is the
+    exception: if an order of a later read is answered first, the waiting order is not timed.
+
+    Only the last `max_reads` reads are kept for each partition. Pass `in_flight_orders`, which is enough for all reads
+    that can be unanswered.
     """
 
     def __init__(self, histogram: Histogram, max_reads: int) -> None:
@@ -26,7 +28,7 @@ class LatencyTracker:
         self._reads: dict[str, deque[tuple[MessageKey, MonotonicNs]]] = {}
         """By symbol partition: the first request of each read, and its receive time."""
         self.unwritten: deque[tuple[int, MonotonicNs, int]] = deque()
-        """Reports in the output that the message store holds: journal position, receive time and number of orders."""
+        """The reports that still wait for the journal, as (journal position, receive time, number of orders)."""
 
     def on_published(self, partition: str, first: MessageKey, received: MonotonicNs) -> None:
         """Record that the requests from `first` on were read at `received` and published to a partition."""
@@ -36,7 +38,7 @@ class LatencyTracker:
         reads.append((first, received))
 
     def skip_unreported(self) -> None:
-        """Do not time the orders that have no report yet, because they wait for the client and not for the venue."""
+        """Stop timing the orders that have no report yet. A slow client is delaying their reports, not the venue."""
         self._reads.clear()
 
     def on_reported(self, partition: str, orders: Sequence[MessageKey], journal_position: int) -> None:
@@ -56,7 +58,7 @@ class LatencyTracker:
             self.unwritten.append((journal_position, reads[0][1], len(orders) - start))
 
     def on_written(self, journal_end: int, now: MonotonicNs) -> None:
-        """Observe the latency of the orders whose reports are below `journal_end` and have just been written."""
+        """Record the latencies after a socket write, which has sent the reports journalled below `journal_end`."""
         unwritten = self.unwritten
         while unwritten and unwritten[0][0] < journal_end:
             _, received, count = unwritten.popleft()

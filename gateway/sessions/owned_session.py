@@ -8,15 +8,16 @@ which takes the same steps after every event:
 3. It sets the timer for the next deadline.
 4. It sends the output whose records are sequenced. The rest follows when the journal reports progress.
 
-A session always ends in the same way: its connection starts to close, and the registry calls `stop`. That tells the
-application the `ConnectionEnd`, on which cancel on disconnect depends. Only this class keeps that value:
+A session always ends in the same way: its connection starts to close, and the registry calls `stop`. `stop` passes the
+`ConnectionEnd` to the application, which uses it for cancel on disconnect. This class determines that value:
 
-- The venue states it when it asks for a Logout, and its latest request counts.
-- A client's Logout makes it LOGOUT, unless the venue has stated one.
-- Otherwise it is LOST. So is a sequence reset that has dropped some of the client's input.
+- If the venue logs the client out, the caller gives the value. With several such calls, the last one counts.
+- Otherwise, a Logout from the client makes it LOGOUT.
+- In all other cases it is LOST. RESET also becomes LOST if the reset has dropped some of the client's input.
 
-If the FIX session or the end of the input asks to close the connection, that waits until step 4 has sent everything.
-Cancel on disconnect waits as well, so `OrderEntryApplication.check_stalls` ends the wait if the journal has stalled.
+When the FIX session asks to disconnect, or the client stops sending, the connection stays open until step 4 has sent
+all output. That also delays cancel on disconnect. If the journal has stalled, `OrderEntryApplication.check_stalls`
+therefore aborts the connection.
 """
 
 import asyncio
@@ -60,17 +61,26 @@ from gateway.transport.fix_connection import SEND_WINDOW_BYTES, FixConnection
 from gateway.transport.held_input import PauseReason
 
 _JOURNAL_WINDOW_BYTES = 512 * 1024
-"""Output that a replay may queue ahead of the journal. Without a window, every batch would wait for a round trip."""
+"""The most output of a replay that may wait for the journal.
+
+Without this window, the replay would wait for a round trip to the sequencer after each batch.
+"""
 UNREAD_OUTPUT_S = 30
-"""How long a client may take none of its waiting output, unless _UNREAD_HEARTBEATS heartbeat intervals are longer."""
+"""How long a client may read none of its waiting output before it is disconnected.
+
+If _UNREAD_HEARTBEATS heartbeat intervals are longer, they apply instead.
+"""
 _UNREAD_HEARTBEATS = 3
 LONGEST_QUEUE_S = 180
-"""The maximum age of a client's queue of requests, if that is longer than the connection reads ahead.
+"""How long a client's requests may wait unprocessed, if they also fill the connection's read-ahead buffer.
 
-It is also the longest time for which a client that is writing requests may read nothing.
+After that, the client is logged out. This is also how long a client that is still writing requests may read nothing.
 """
 RESET_LOGOUT_S = 10
-"""The time to answer the Logout of a sequence reset. A slow handler must first get through the reports before it."""
+"""How long a client has to answer the Logout for a sequence reset, if it has unacknowledged messages.
+
+This is longer than usual, because a slow client must first process the reports that precede the Logout.
+"""
 log = logger()
 
 
@@ -92,7 +102,7 @@ class OwnedSession:
         self.active = False
         """True from the reply to the Logon until the connection closes."""
         self.live = False
-        """Whether new messages may be sent as they arise: no resend, backlog, slow client or lagging journal."""
+        """Whether new reports are sent at once. A resend, a backlog, a slow client or a lagging journal clears it."""
         self.reset_due_at: MonotonicNs | None = None
         """When a sequence reset was first found to be due."""
         self.has_received_logout = False
@@ -102,14 +112,14 @@ class OwnedSession:
         self.batch_size = batch_size(limits.unsettled_seq_nums)
         """The maximum number of backlog messages to send between two calls of `drained`."""
         self.latency: LatencyTracker | None = None
-        """Set by the order-entry application."""
+        """Measures the latency of orders. Only order-entry sessions have one."""
         self.event_counters: tuple[Counter[ClientEvent], ...] = ()
-        """Each of these counts the client's events."""
+        """The counters in which each client event is counted: the port's and the session's."""
         self.rejects = RejectClassifier(fix, store, pacer)
         self.find_delivered: Callable[[], int] | None = None
-        """Returns the MsgSeqNum up to which a sandbox's proxy, which injects faults, has delivered every message."""
+        """In a sandbox: returns the MsgSeqNum up to which the fault-injecting proxy has delivered every message."""
         self.on_published = store.on_published
-        """See MessageStore. It is bound here, to save a call on the order path."""
+        """`MessageStore.on_published`, bound directly to save a call on the order path."""
         self._limits = limits
         self._max_journal_lag = find_max_lag(limits)
         self._pacer = pacer
@@ -121,28 +131,34 @@ class OwnedSession:
         self._writing_at = MonotonicNs(0)
         """When the client was last known to be writing requests."""
         self._timed_early_request_at: DeadlineNs = 0
-        """The time of the request for an acknowledgement, when the timer was last set."""
+        """The deadline for requesting an acknowledgement, as it was when the timer was last set.
+
+        `flush` compares it with the current deadline, to see whether the timer must be set again.
+        """
         self._journalled_acked_ends = dict(self.journal.state.acked_read)
         self._changes_not_durable = 0
-        """The journalled resets, announcements and requeues that are not durable. All output waits for them."""
+        """The number of journalled resets, reset announcements and requeues that are not durable yet.
+
+        No output is sent while it is above 0.
+        """
         self._end: ConnectionEnd | None = None
         self._pending_close_reason: str | None = None
         """Set once the connection must close after its last output."""
 
     @property
     def fencing_token(self) -> int:
-        """A number above that of every previous owner. The session's other streams are claimed with it."""
+        """The journal's fencing token, which exceeds that of every earlier owner. Claim the order streams with it."""
         return self.store.writer.fencing_token
 
     def watch_ownership(self, on_lost: Callable[[], None]) -> None:
-        """Call `on_lost` if another gateway takes the session over, and probe the client if one wants to."""
+        """Call `on_lost` if another gateway takes the session over. If one asks for it, `probe` the client."""
         self.store.writer.on_lost = on_lost
         self.store.writer.on_wanted = self.probe
 
     async def accept_logon(self, now: Instant) -> list[Event]:
         """Journal the reply to a Logon, and return the events for `start` once it is durable.
 
-        It must be durable before it is sent, because another gateway may answer the next Logon.
+        The reply must be durable before it is sent, because another gateway may answer the next Logon.
         """
         events = self.fix.accept_logon(now)
         self.journal.state.wire_format = wire_format_of(self.fix)
@@ -151,7 +167,11 @@ class OwnedSession:
         return events
 
     async def reject_logon(self, reason: Reason) -> None:
-        """Send any Logout for a rejected Logon once it is durable. A reused MsgSeqNum would lock out a stock client."""
+        """Reject a Logon. If the FIX session replies with a Logout, send it once its journal record is durable.
+
+        If a crash lost the record, the Logout's MsgSeqNum would be used again. A standard engine would find that number
+        too low, and could not log on.
+        """
         reports = self.handler.reports
         has_backlog = self.journal.state.requeued_range is not None or (reports is not None and reports.has_backlog())
         self.fix.reject_logon(reason, instant(), has_backlog)
@@ -161,10 +181,11 @@ class OwnedSession:
             self.connection.write(logout)
 
     def _journal_doubt(self) -> bool:
-        """Journal any change of whether the client may count a Logout or a Reject in place of a report (decision 28).
+        """Journal `is_delivery_in_doubt` if it has changed, and return True if it has just been set.
 
-        Return whether that has just become possible. Output must then wait until the record is durable, so that the
-        reports are repeated even if the gateway fails.
+        Delivery is in doubt if the client may count a Logout or a Reject in place of a report (decision 28). After a
+        result of True, output must wait until the record is durable. The reports are then repeated even if this gateway
+        fails.
         """
         self.store.record_sent()
         is_in_doubt = self.fix.is_delivery_in_doubt
@@ -176,7 +197,7 @@ class OwnedSession:
         return is_in_doubt
 
     def requeue_unacked(self) -> None:
-        """Have the unacknowledged messages sent again, with new sequence numbers, when the session next catches up."""
+        """Requeue the unacknowledged messages. They are sent with new MsgSeqNums when the session next catches up."""
         self.suspend()
         self.store.record_sent()
         self.store.writer.stage([self.journal.requeue_unacked()])
@@ -187,7 +208,8 @@ class OwnedSession:
         self.connection.handler = self
         self.store.writer.on_appended = self._write_journalled
         self._handle_events(logon_events, now)
-        # Process pipelined messages only now: `settled_inbound_seq_num` must not pass unpublished messages.
+        # Process the messages that followed the Logon only now. If they had been received earlier, the journal's
+        # `settled_inbound_seq_num` could have counted them as durable before they were even published.
         self.on_data(b"", now)
 
     # --- ending
@@ -211,7 +233,7 @@ class OwnedSession:
         return True
 
     def queue_logout(self, reason: Reason, now: Instant, end: ConnectionEnd | None = None) -> None:
-        """Have the next `flush` send a Logout. Without `end`, any earlier cause of the end still counts.
+        """Queue a Logout for the next `flush`. If `end` is None, a `ConnectionEnd` that was set earlier is kept.
 
         Use this instead of `log_out` in the middle of a batch or a replay.
         """
@@ -236,7 +258,9 @@ class OwnedSession:
         has_dropped_input = self.connection.held_input.was_dropped
         if self._end is ConnectionEnd.RESET and has_dropped_input and not self.has_received_logout:
             log.warning("sequence reset has dropped queued messages", session=self.name, first=self.fix.next_in)
-            self._end = ConnectionEnd.LOST  # they may be cancels, and no ResendRequest reaches past a reset
+            # The dropped messages may be cancels, and cannot be resent after the reset. So let cancel on disconnect
+            # run.
+            self._end = ConnectionEnd.LOST
         self.handler.on_logout(self._end or ConnectionEnd.LOST)
 
     def close(self) -> None:
@@ -256,7 +280,7 @@ class OwnedSession:
         self.journal.state.application_state = state
 
     def set_state_encoder(self, encode: Callable[[], bytes]) -> None:
-        """Have `application_state` computed for each state record, because it changes too often to keep current."""
+        """Have `encode` compute `application_state` for each state record. Use this if the state changes often."""
         self.journal.encode_application_state = encode
 
     def request_state(self) -> None:
@@ -271,8 +295,8 @@ class OwnedSession:
     def announce_resets(self, resets: Resets) -> None:
         """Journal `resets`, and hold all output until that is durable, so that any next owner applies them.
 
-        A member that is told of a reset starts again at 1. If a crash then lost the record, the next owner would
-        continue the old sequence, and resend reports that the member would take for new ones.
+        A member that is told of a reset starts again at MsgSeqNum 1. If a crash then lost the record, the next owner
+        would continue the old sequence. It would resend old reports, and the member would take them for new ones.
         """
         self.store.writer.stage([self.journal.announce_resets(resets)])
         self._hold_output_until_durable()
@@ -287,7 +311,10 @@ class OwnedSession:
         self.flush()
 
     def send_notice(self, message: Message, mark_sent: Callable[[], None], now: Instant) -> None:
-        """Send a message, then journal what `mark_sent` changes. A failover may repeat it, but never omits it."""
+        """Send a one-time notice, then call `mark_sent` and journal the state.
+
+        In this order, a failover may repeat the notice, but can never skip it.
+        """
         self.fix.send_stored(*message, now)
         self.store.record_sent()
         self.store.request_state(mark_sent)
@@ -317,7 +344,8 @@ class OwnedSession:
     def renumber(self, next_in: int | None, next_out: int | None) -> None:
         """Change either sequence number, and journal it. Only a sandbox does this.
 
-        A lower number would identify two messages, so the earlier messages can then no longer be resent.
+        Lowering a number starts a new sequence index, because the same MsgSeqNum would otherwise identify two messages.
+        The earlier messages can then not be resent.
         """
         fix, store, state = self.fix, self.store, self.journal.state
         next_in, next_out = next_in or fix.next_in, next_out or fix.next_out
@@ -353,15 +381,16 @@ class OwnedSession:
         if fix.rejections and (rejects := fix.rejections.total() - self._charged_rejects):
             self._charged_rejects += rejects
             self.connection.charge(rejects * REJECT_COST)
-        if fix.progress.gap.highest:  # `has_inbound_gap`, without a call for each read
+        if fix.progress.gap.highest:  # `has_inbound_gap`, inlined because this runs for every read
             self.handler.on_input_delayed(now.monotonic)
         if fix.progress.acks.acked_seq_num > self._acked_seq_num:
             self._journal_ack(now)
         self.flush()
 
     def _journal_ack(self, now: Instant) -> None:
-        """Journal an acknowledgement of reports at once, for the next owner and for every gateway's UnreadMeter."""
-        if now.monotonic - self._acked_at < SECOND_NS:  # with tag 369, a client can do this far more often than we ask
+        """Journal the client's acknowledgement at once if it covers reports. The next owner and UnreadMeter need it."""
+        # Charge for frequent acknowledgements. With LastMsgSeqNumProcessed(369), every message can be one.
+        if now.monotonic - self._acked_at < SECOND_NS:
             self.connection.charge(REJECT_COST)
         state, previous = self.journal.state, self._acked_seq_num
         self._acked_seq_num, self._acked_at = self.fix.acked_seq_num, now.monotonic
@@ -373,7 +402,9 @@ class OwnedSession:
     def on_time(self, now: Instant) -> None:
         """See ConnectionHandler."""
         if self.connection.has_peer_worked is not None and self.connection.has_peer_worked():
-            self.fix.on_input_held(now.monotonic, now)  # the supervisor ends a monitor that only spins
+            # The peer is a monitor that is using the CPU, so count it as alive. If it is stuck in a loop, the
+            # supervisor ends it.
+            self.fix.on_input_held(now.monotonic, now)
         else:
             self._watch_output(now)
             if self.connection.held_input.is_paused or self.connection.held_input.since is not None:
@@ -383,10 +414,11 @@ class OwnedSession:
         self.flush()
 
     def _watch_output(self, now: Instant) -> None:
-        """Wait for a client that is taking its output, and disconnect one that has stopped, even if it still sends."""
+        """Extend the Logout timeout for a client that is still reading, and disconnect one that has stopped reading."""
         fix, connection = self.fix, self.connection
         if not fix.established:
-            # Any other Logout is meant to stop the client, which must not gain time by reading slowly.
+            # Only an orderly Logout gets more time. Any other is meant to stop the client, which must not be able to
+            # delay that by reading slowly.
             is_orderly = self._end in (ConnectionEnd.LOGOUT, ConnectionEnd.RESET)
             if is_orderly and not self.handler.cancels_on_logout and connection.poll_output(now.monotonic):
                 fix.extend_logout(now)
@@ -394,16 +426,18 @@ class OwnedSession:
             self._limit_unread_time(now.monotonic)
 
     def _limit_unread_time(self, now: MonotonicNs) -> None:
-        """Disconnect a client that reads nothing. Some engines write their whole queue first, so that gets more time.
+        """Disconnect a client that has read nothing for too long, even if it still sends.
 
-        That time is bounded too, because a program whose reader has hung may go on trading without seeing its fills.
+        A client that is still writing requests gets more time, because some engines write their whole queue before they
+        read. That time is limited too, because a program whose reader has hung may go on trading without seeing its
+        fills.
         """
         if self.connection.is_blocking_peer:
             self._writing_at = now
         limit_s = max(UNREAD_OUTPUT_S, _UNREAD_HEARTBEATS * self.fix.heart_bt_int)
         if now - self._writing_at < limit_s * SECOND_NS:
             limit_s = max(limit_s, LONGEST_QUEUE_S)
-        # A kernel reports free space only in large steps, so an acknowledgement can show progress sooner.
+        # An acknowledgement counts as progress too. The socket shows progress only in large steps, and so may lag.
         progress_at = max(self.connection.find_output_progress(now), self._acked_at)
         if now - progress_at >= limit_s * SECOND_NS:
             self.fix.close(GatewayRejectReason.OUTPUT_UNREAD.format(limit_s))
@@ -502,9 +536,9 @@ class OwnedSession:
     async def _reset_in_session(self) -> None:
         """Answer a Logon that resets the sequence numbers in mid-session.
 
-        Recovery does not look back past a reset, so earlier requests must first be durable in every partition.
-        Otherwise a mass cancel could remain incomplete (architecture, sessions). As for any Logon, the journal is
-        durable before the reply.
+        The earlier requests must first be durable in every partition. Recovery after a failover ignores requests from
+        before a reset, so it would not complete a mass cancel that had reached only some partitions (architecture,
+        sessions). As for any Logon, the reply is sent only once the journal is durable.
         """
         await self.handler.wait_until_durable()
         self._changes_not_durable += 1
@@ -514,7 +548,7 @@ class OwnedSession:
         await self.store.writer.drain()
         self._changes_not_durable -= 1
         if self.active:
-            self.on_data(b"", instant())  # pipelined messages, now that their sequence index is durable
+            self.on_data(b"", instant())  # process the messages behind the Logon, now that the reset is durable
             self.connection.resume_processing(PauseReason.RESET)
 
     # --- output
@@ -534,7 +568,8 @@ class OwnedSession:
     def flush(self, has_only_reports: bool = False) -> None:
         """Journal the session's output and send it once those records are sequenced. This may close the connection.
 
-        Pass `has_only_reports` if nothing but sending reports has happened, which seldom brings a deadline forward.
+        Pass `has_only_reports` if the session has only sent reports since the last flush. That seldom brings a deadline
+        forward, so the timer is then usually left alone.
         """
         if not self.active:
             return
@@ -546,7 +581,7 @@ class OwnedSession:
             self.connection.abort()
             return
         not_durable = store.count_not_durable()
-        # No pause starts below these two levels. Testing them here keeps `find_pauses` off the order path.
+        # No pause can start below these two thresholds. Checking them here saves a call on the order path.
         if not_durable > self._max_journal_lag or store.held_bytes > self._limits.outbound_bytes:
             self._pause_for_journal(not_durable)
         if progress.is_closing:
@@ -585,7 +620,8 @@ class OwnedSession:
 
     def _write_journalled(self) -> None:
         """Send the output that the store releases. Complete a pending close once all of it is sent."""
-        # A lost journal discards new records, so their output would appear to be journalled.
+        # If another gateway has taken the journal, the writer discards new records. Their output would look journalled,
+        # but must not be sent.
         if self._changes_not_durable or self.store.writer.lost:
             return
         self.connection.write(self.store.pop_sendable())
@@ -600,7 +636,7 @@ class OwnedSession:
 
     @property
     def room_bytes(self) -> int:
-        """How much new output the session accepts now. It is 0 for a slow client, a lagging journal or a resend."""
+        """The bytes of new output that the session can take now: 0 for a slow client, a lagging journal or a resend."""
         fix = self.fix
         if not fix.established or fix.resending or not self.connection.writable.is_set() or self._is_journal_lagging():
             return 0
@@ -647,12 +683,12 @@ class OwnedSession:
             self.fix.on_output_taken(instant())
             self.catch_up()
         else:
-            self.connection.find_output_progress(instant().monotonic)  # starts the time for OUTPUT_UNREAD
+            self.connection.find_output_progress(instant().monotonic)  # starts the clock for the OUTPUT_UNREAD timeout
             self.suspend()
 
     async def drained(self) -> None:
         """Wait until the journal and the socket can accept more output."""
-        # If the client is slower than the journal, running ahead would only lengthen the socket's queue.
+        # Use the smaller window if the client is the bottleneck. A larger one would only lengthen the socket's queue.
         window_bytes = SEND_WINDOW_BYTES if self.connection.has_waiting_output else _JOURNAL_WINDOW_BYTES
         while self.store.held_bytes >= min(window_bytes, find_resume_bytes(self._limits)):
             await self.store.wait_for_release()
@@ -665,14 +701,14 @@ class OwnedSession:
 
 
 def _log_reject(session: str, rejected: MessageRejected) -> None:
-    """Log a Reject(3) with the tag at fault and its value, also where the Reject has no RefTagID(371)."""
+    """Log a Reject(3) with the offending tag and its value. Without RefTagID(371), the reason implies the tag."""
     fields = rejected.fields
     is_sender_valid = fields.get(Tag.SENDER_COMP_ID) == session.encode()
     implied_tags = {
         SessionRejectReason.COMP_ID_PROBLEM.reason: Tag.TARGET_COMP_ID if is_sender_valid else Tag.SENDER_COMP_ID,
         SessionRejectReason.SENDING_TIME_ACCURACY.reason: Tag.SENDING_TIME,
         SessionRejectReason.INVALID_MSG_TYPE.reason: Tag.MSG_TYPE,
-        SessionRejectReason.VALUE_INCORRECT.reason: Tag.NEW_SEQ_NO,  # has no tag only for a SequenceReset
+        SessionRejectReason.VALUE_INCORRECT.reason: Tag.NEW_SEQ_NO,  # only a SequenceReset's reject has no tag
     }
     tag = rejected.tag or implied_tags.get(rejected.reason, b"")
     log.warning(

@@ -1,10 +1,12 @@
-"""Decides whether a client's Reject(3) or BusinessMessageReject(j) has kept a report from its application.
+"""Decides whether a client's Reject(3) or BusinessMessageReject(j) means that its application has missed a report.
 
-RefMsgType(372) decides that for all messages except News(B). Some News affects a member's books, such as a settlement
-or the end of a subscription, and other News does not. The journal tells them apart by RefSeqNum(45), also if the reject
-arrives after a reconnect or a failover: a News counts if a resend would repeat it, unless it is an operator's item.
+For most messages, RefMsgType(372) gives the answer. News(B) is the exception. Some News affects a member's books, such
+as a settlement or the end of a subscription, and so counts as a report. Other News does not.
 
-If in doubt, a reject counts, because a false alert does less harm than a missing one.
+To tell them apart, the gateway looks up RefSeqNum(45) in the journal, which also works after a reconnect or a failover.
+A News counts as a report if a resend would repeat it, unless it is an announcement by the operator.
+
+If in doubt, the message counts as a report, because a false alert does less harm than a missing one.
 """
 
 import asyncio
@@ -35,7 +37,7 @@ _REPORT_TYPES = frozenset({EXECUTION_REPORT, ORDER_CANCEL_REJECT, ORDER_MASS_CAN
 _REMEMBERED_HEARTBEATS = 64
 _MAX_LOOKUPS = 1_000
 _LOOKUP_TIMEOUT_S = 60
-"""The time for all waiting lookups together. It also bounds how long they outlive their connection."""
+"""The timeout for the whole queue of journal lookups. It also limits how long they continue after a disconnect."""
 
 
 class _MessageId(NamedTuple):
@@ -53,7 +55,7 @@ class RejectClassifier:
         self._heartbeats: deque[_MessageId] = deque(maxlen=_REMEMBERED_HEARTBEATS)
         self._lookups: deque[_MessageId] = deque()
         self.task: asyncio.Task[None] | None = None
-        """Runs while there are lookups. Canceling it counts the remaining ones as reports."""
+        """The task that does the queued journal lookups, if any. If it is canceled, the rest count as reports."""
 
     @property
     def is_busy(self) -> bool:
@@ -61,7 +63,7 @@ class RejectClassifier:
         return self.task is not None
 
     def note_feed_heartbeat(self) -> None:
-        """Note that the last message sent is a feed heartbeat. A client that rejects each one then causes no reads."""
+        """Remember that the last message sent is a feed heartbeat, so that a reject of it needs no journal lookup."""
         self._heartbeats.append(_MessageId(self._fix.sequence_index, self._fix.next_out - 1))
 
     def classify(self, reject: Fields, count_report: Callable[[], None]) -> None:
@@ -76,7 +78,7 @@ class RejectClassifier:
             count_report()
         else:
             self._lookups.append(message)
-            if not self.is_busy:  # not a task of the connection, which may close directly after the reject
+            if not self.is_busy:  # not `connection.run`: the connection may close right after the reject
                 self.task = spawn(self._run(count_report), log_failure)
 
     async def _run(self, count_report: Callable[[], None]) -> None:

@@ -38,19 +38,25 @@ from gateway.sessions.message_store import MessageStore
 log = logger()
 
 _NOT_REQUEUED = NOT_RESENT_AFTER_RESET | {REJECT, BUSINESS_MESSAGE_REJECT}
-"""Not requeued after a reset. A reject refers to a MsgSeqNum, which by then identifies a different message."""
+"""The MsgTypes that are not sent again after a sequence reset.
+
+They include rejects, because a reject's RefSeqNum(45) would identify a different message after the reset.
+"""
 _RECORDS_PER_BATCH = 100
 """Records replayed for one session between two checks of its socket and of the pacer."""
 
 
 class ReportSource(Protocol):
-    """One session's messages that are rendered from user streams, so that the journal stores only their positions."""
+    """Provides a session's reports, which are rendered from user streams. The journal stores only their positions."""
 
     def has_backlog(self) -> bool:
         """Return whether a session that is not live has unsent reports."""
 
     def has_requeued(self) -> bool:
-        """Return whether requeued reports remain. They must precede the stored messages that summarize them."""
+        """Return whether any requeued reports are still unsent.
+
+        They must go out before the requeued stored messages, which may summarize them, as a mass cancel report does.
+        """
 
     async def send_backlog(self) -> bool:
         """Send the next batch of the backlog. Return False, without waiting, if there is nothing to do now."""
@@ -87,14 +93,18 @@ def batch_size(unsettled_seq_nums: int) -> int:
 
 
 def _is_requeued(run: StoredRun) -> bool:
-    """Return whether a stored message is sent again after a reset. No subscription outlasts one."""
+    """Return whether a stored message is sent again after a reset.
+
+    The acknowledgement of a subscription is not, because a reset ends every subscription.
+    """
     return run.msg_type not in _NOT_REQUEUED and not is_subscription_ack(run.msg_type, run.body)
 
 
 class _RemovedMessages:
-    """A range of sequence numbers, first sent at `sending_time`, that retention has removed. One News replaces them.
+    """A range of messages that cannot be resent, because retention has removed their records. One News replaces them.
 
-    If `end` is given, the journal records up to that sequence number are missing too.
+    The range starts at MsgSeqNum `begin`, which was first sent at `sending_time`. Pass `end` if the journal records
+    themselves are missing up to that MsgSeqNum. If only the reports are missing, call `add` for each.
     """
 
     def __init__(self, begin: int, sending_time: UtcNs, end: int = 0) -> None:
@@ -116,7 +126,7 @@ class _RemovedMessages:
 
 
 class Replayer:
-    """Serves one session until it has caught up."""
+    """Sends one session's resends, requeued messages and backlog, until the session can go live."""
 
     def __init__(
         self, owned: _ReplayedSession, store: MessageStore, reports: ReportSource | None, pacer: Pacer
@@ -243,7 +253,8 @@ class Replayer:
                 state.requeued_range = requeued = JournalRange(following, requeued.end)
                 await self._finish_batch()
                 await self._owned.drained()
-                while (request := fix.next_resend()) is not None:  # the client queues all messages after a gap
+                # Serve resends first: until its gap is filled, the client only queues new messages.
+                while (request := fix.next_resend()) is not None:
                     await self._resend(request)
         if state.requeued_range == requeued:
             state.requeued_range = None

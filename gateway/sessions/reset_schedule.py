@@ -34,10 +34,11 @@ class ResetSchedule(NamedTuple):
     def around(self, now: UtcSeconds) -> tuple[UtcSeconds, UtcSeconds]:
         """Return the last reset time at or before `now`, and the next one.
 
-        A time skipped by a clock change is delayed by the size of the change. A repeated time means its first
-        occurrence (PEP 495).
+        When daylight saving time skips the scheduled time, the reset is later by the size of the jump: 02:30 becomes
+        03:30. When the scheduled time occurs twice, the first occurrence counts (PEP 495).
         """
-        # Search a week plus a day each way: clocks set back over midnight have already shown part of tomorrow.
+        # Search a week and a day in each direction. The extra day is for clocks that are set back across midnight,
+        # after which the last reset can have tomorrow's date.
         today = datetime.fromtimestamp(now, self.zone).date()
         days = (today + timedelta(distance) for distance in range(-_A_WEEK - 1, _A_WEEK + 2))
         chosen = (day for day in days if self.weekday in (None, day.weekday()))
@@ -58,8 +59,11 @@ def load_zone(name: str) -> ZoneInfo:
 class ScheduledResets:
     """Tracks scheduled resets across changes of the schedule and of venue time.
 
-    A reset's number is its time plus all the steps by which venue time was set back before it. Numbers therefore keep
-    increasing, and a reset that a wrong clock has caused does not hide the following ones.
+    Each reset has a number, and a session applies a reset only if its number is higher than the last one applied. The
+    number is the reset's time in seconds, plus the total by which venue time had been set back until then.
+
+    The time alone would not do. If a clock that was a year ahead caused a reset, sessions would ignore all resets for a
+    year after the clock was repaired.
     """
 
     def __init__(self) -> None:
@@ -76,7 +80,7 @@ class ScheduledResets:
         self._around = 0, 0
 
     def set_back(self, now: UtcSeconds, step_s: int) -> None:
-        """Follow venue time back by `step_s` seconds to `now`. Resets up to `now` remain due."""
+        """Note that venue time was set back by `step_s` seconds, to `now`. Resets up to `now` remain due."""
         self._before, self._since = self.last(now), now
         self._steps_back += step_s
 

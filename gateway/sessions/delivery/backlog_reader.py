@@ -19,7 +19,7 @@ _LEVEL_POLL_S = 0.02
 
 
 class PartitionLevel:
-    """Tracks one level of one partition without reading its records. `end` is 0 until it is known."""
+    """Tracks the `end` up to which a partition has reached a commit level, without reading records. It starts at 0."""
 
     def __init__(self, partition: str, level: int, client: StreamClient) -> None:
         self.end = 0
@@ -40,7 +40,7 @@ class PartitionLevel:
 
 
 class CommitLevels:
-    """The partition levels that this gateway's sessions wait for."""
+    """Tracks the commit levels that this gateway's sessions wait for, by partition."""
 
     def __init__(self, clients: Mapping[str, StreamClient]) -> None:
         self._clients = clients
@@ -55,9 +55,10 @@ class CommitLevels:
 
 
 class BacklogReader:
-    """Reads for one session, whose `level` is None unless it is above the venue's `settle_level`.
+    """Reads past records of user streams for one session.
 
-    `home` is the dispatcher of the session's own participant, and `dispatcher_of` returns that of any participant.
+    `level` is the commit level that the session requires, or None if the venue's `settle_level` is enough. `home` is
+    the dispatcher of the session's own participant, and `dispatcher_of` returns the dispatcher of any participant.
     """
 
     def __init__(
@@ -92,8 +93,9 @@ class BacklogReader:
     async def read(self, stream: str, first: int, count: int, for_replay: bool = False) -> list[bytes]:
         """Return between 1 and `count` payloads from position `first`. Raises HistoryRemovedError.
 
-        A replay has its own cache, because it alternates with the backlog at other positions of the same streams.
-        It does not read ahead, because most of its reads are the steps of a search.
+        Set `for_replay` when serving a client's request for history. Such a replay has its own cache, because it takes
+        turns with the backlog, which reads other positions of the same streams. It also does not read ahead, because
+        most of its reads are steps of a binary search.
         """
         if not self._is_cached(stream, first, for_replay):
             max_records = count if for_replay else None
@@ -123,9 +125,10 @@ class BacklogReader:
         return start <= position < start + len(payloads)
 
     async def _read_range(self, stream: str, first: int, max_records: int | None) -> list[bytes]:
-        """Read a range, waiting for the sequencer to restart or for a new epoch to restore the records.
+        """Read records from position `first`, and retry until some are available.
 
-        A report that was sent before is never gap-filled (architecture, sessions).
+        They are unavailable while the sequencer is down, and until a new epoch has restored them. Giving up is not an
+        option, because a resend must never replace a report with a gap fill (architecture, sessions).
         """
         dispatcher = self.dispatcher_of(stream.partition("/")[2])
         assert dispatcher is not None, "the session has been served from this stream"
@@ -149,8 +152,12 @@ class BacklogReader:
         return await find_first_retained(lambda position: self.read(stream, position, 1), removed, end)
 
     async def find_time(self, stream: ReportStream, since: UtcNs, batch_size: int) -> int:
-        """Return the first position that may be at or after `since`. Removed records may be."""
-        with suppress(HistoryRemovedError):  # most scopes are older than their streams, which one read shows
+        """Return the position after the last record that is known to be older than `since`.
+
+        The time of a removed record is unknown, so the result can be the position of a removed record.
+        """
+        # Usually the whole stream is newer than `since`. One read shows that, and saves the search.
+        with suppress(HistoryRemovedError):
             if stream.end and await self._read_time(stream, 0, batch_size) >= since:
                 return 0
         first, search = 0, LogSearch(0, stream.end)
@@ -189,7 +196,7 @@ class BacklogReader:
         return records
 
     def _level_end(self, stream: ReportStream) -> int:
-        """Return the symbol partition position below which causes may be reported."""
+        """Return the end up to which the stream's symbol partition has reached the session's commit level."""
         if self.level is None:
             return _NO_LIMIT
         return self._levels.end(stream.symbol_partition_name, self.level)

@@ -1,9 +1,11 @@
 """Delivers reports from a user partition to live FIX sessions.
 
-User partition records are derived from durable input, so they can be sent from the live edge. A new epoch restores them
-at the same stream positions, and those already sent are skipped (architecture, rule 3). Sent reports are therefore
-identified by (stream, stream position), never by partition position. Sessions with a backlog are served by
-gateway.sessions.delivery.report_delivery.
+A report is sent as soon as its record is sequenced in the user partition, before it is durable there. This is safe
+because the record is derived from durable input. If a crash loses it, it is published again at the same stream
+position, and the dispatcher skips it (architecture, rule 3). Its partition position may change, so sent reports are
+identified only by stream and stream position.
+
+Sessions with a backlog are served by gateway.sessions.delivery.report_delivery.
 """
 
 import asyncio
@@ -63,9 +65,15 @@ from gateway.transport.intake import Intake, RequestKey
 Records = Sequence[UserStreamPayload]
 
 _FLUSH_RECORDS = 1_000
-"""Flush before a run that would exceed this many unflushed records: one read may exceed `unsettled_seq_nums`."""
+"""The most records to deliver between two flushes of the sessions.
+
+A flush at the end of each read is not enough, because one read can have more reports than `unsettled_seq_nums`.
+"""
 _BULK_RECORDS = 100
-"""This many reports with one cause, as from a mass cancel, are sent as backlog so that they delay no other member."""
+"""The number of reports with one cause, such as a mass cancel, from which they are sent as backlog instead of live.
+
+A backlog is sent in paced batches, so it does not delay the reports of other members.
+"""
 ControlReport = MassCanceled | MassStatusReported | ConnectionStateReported
 """The records that the gateway consumes instead of rendering.
 
@@ -84,7 +92,11 @@ _TAKEN_OVER = CancelReason.TAKEN_OVER
 
 @dataclass(slots=True, eq=False)
 class ReportStream:
-    """A user or news stream, and the end received so far. `number` is its index in the gateway's `stream_names`."""
+    """A user stream or a news stream, with the sessions that read it.
+
+    `end` is the position up to which this gateway has received it. `number` is its index in the gateway's
+    `stream_names`.
+    """
 
     name: str
     number: int
@@ -92,7 +104,7 @@ class ReportStream:
     live: "dict[str, Recipient]"
     """The participant's live order-entry sessions, by name."""
     logged_on: dict[str, SessionContext]
-    """All of its order-entry sessions that are logged on at this gateway, including those with a backlog."""
+    """The participant's order-entry sessions that are logged on at this gateway, whether or not they are live."""
     watched: "dict[str, ConnectionStateCallback]"
     """Sessions that are logging on and waiting for connection state reports."""
     drop_copies: "dict[SessionContext, DropCopyCallback]"
@@ -113,7 +125,7 @@ class ReportBatch(msgspec.Struct, frozen=True, gc=False):
     messages: list[Message]
     causes: list[int]
     new_orders: list[MessageKey] = []
-    """The orders that these reports accept or reject."""
+    """The new orders that these reports accept or reject, for the latency measurement."""
 
 
 class Recipient(Protocol):
@@ -138,9 +150,9 @@ class ControlRecord(NamedTuple):
 ControlCallback = Callable[[ReportStream, ControlRecord, Instant], None]
 """Applies a control record, after the reports that precede it have been sent."""
 DropCopyCallback = Callable[[ReportStream, int, Records, list[Message | None], Instant], None]
-"""Receives a stream's records from a position, and each one's rendered report if that is available."""
+"""Called with a stream, a position, the records from there on, and each record's rendered report or None."""
 ConnectionStateCallback = Callable[[str, ConnectionStateReported], None]
-"""Receives a symbol partition's name and its report."""
+"""Called with the name of a symbol partition, and that partition's report on a session's connection."""
 
 
 class ReportDispatcher:
@@ -179,11 +191,14 @@ class ReportDispatcher:
         self._streams_of: dict[str, list[ReportStream]] = {}
         self._stream_names = stream_names
         self._touched: dict[SessionContext, bool] = {}
-        """The order-entry sessions that have output, and whether that is only reports."""
+        """The order-entry sessions that need a flush, each with whether its new output consists only of reports."""
         self._touched_drop_copies: dict[SessionContext, bool] = {}
         self._unflushed_records = 0
         self._max_live_records = limits.unsettled_seq_nums // 2
-        """A longer run is sent as backlog, because a live session may have used the other half of the limit."""
+        """The longest run of records that is delivered live. A longer run is sent as backlog.
+
+        It is half of `unsettled_seq_nums`, because a live session may already have used the other half.
+        """
         self._flush_records = min(_FLUSH_RECORDS, self._max_live_records)
         self._subscription = client.subscribe(partition, self, SEQUENCED, None)
 
@@ -212,7 +227,7 @@ class ReportDispatcher:
         if self._unflushed_records + count > self._flush_records:
             self._flush()
         if count > self._max_live_records or (count >= _BULK_RECORDS and _is_bulk(payloads)):
-            _start_backlogs(stream)  # before the end advances, so that they start with this run
+            _start_backlogs(stream)  # before `stream.end` advances, so that the backlogs include this run
         stream.end += count
         if self._intake.backpressure.is_enabled:
             self._intake.backpressure.on_reports(payloads)
@@ -246,7 +261,10 @@ class ReportDispatcher:
         self._unflushed_records += len(records)
 
     def _finish_requests(self, stream: ReportStream, newest_first: Iterable[UserStreamPayload]) -> None:
-        """Tell the intake of the latest answer that it awaits, whether or not its session can be sent it now."""
+        """Find the newest record that answers a request that the intake awaits, and tell the intake.
+
+        The request is finished even if its session is not live, and so cannot be sent the answer yet.
+        """
         if awaited := self._intake.awaited.get(stream.name):
             for record in newest_first:
                 if (request := _find_request(record)) in awaited:
@@ -269,12 +287,12 @@ class ReportDispatcher:
             self.stalls.on_heartbeat(partition, heartbeat.sequencing_time, sequencing_time, now)
 
     async def read_stored_heartbeats(self, symbol_partitions: Iterable[str]) -> None:
-        """Pass each partition's last heartbeat to the stall detector, so that a start need not wait for a tick."""
+        """Pass each partition's last stored heartbeat to the stall detector, so that start-up need not wait for one."""
         for partition in symbol_partitions:
             stream = self._streams.get(user_stream(partition, ALL_PARTICIPANTS))
             if stream is None or not stream.end:
                 continue
-            with suppress(ConnectionError, LogError):  # the next heartbeat serves as well
+            with suppress(ConnectionError, LogError):  # harmless: the gateway then waits for the next heartbeat
                 batch = await self.client.read_stream(self.partition, stream.name, StreamPosition(stream.end - 1))
                 if batch.payloads and isinstance(heartbeat := decode_user_stream(batch.payloads[-1]), FeedHeartbeat):
                     now = instant()
@@ -351,7 +369,7 @@ class ReportDispatcher:
             del self._drop_copies[participant][session]
         else:
             del self._live[participant][session.name]
-            self._control_callbacks.pop(session, None)  # it has one for all of its subscriptions
+            self._control_callbacks.pop(session, None)  # a session's subscriptions share one callback
 
     @contextmanager
     def watch_connection_state(self, session: SessionContext, on_report: ConnectionStateCallback) -> Iterator[None]:
@@ -369,9 +387,10 @@ class ReportDispatcher:
 
 
 def _is_bulk(payloads: Sequence[bytes]) -> bool:
-    """Return whether the _BULK_RECORDS records in the middle of a run have one cause.
+    """Return whether a run looks like the result of one bulk event, such as a mass cancel.
 
-    The length alone would also select the runs of a busy member, for whom live delivery is cheaper.
+    The test is whether the _BULK_RECORDS records in its middle have the same cause. The run's length alone would not
+    do: a busy member has long runs too, and is cheaper to serve live.
     """
     start = (len(payloads) - _BULK_RECORDS) // 2
     first, last = decode_user_stream(payloads[start]), decode_user_stream(payloads[start + _BULK_RECORDS - 1])
@@ -379,7 +398,11 @@ def _is_bulk(payloads: Sequence[bytes]) -> bool:
 
 
 def _charge_for_throttled(stream: ReportStream, records: Records) -> None:
-    """Charge for THROTTLED rejects as they arrive, and not as they are sent, which a client can put off."""
+    """Charge the sessions' allowances for their THROTTLED rejects.
+
+    This happens when a reject reaches the gateway, not when it is sent. Otherwise a client could put off the charge by
+    not reading.
+    """
     for record in records:
         if type(record) is not OrderRejected and type(record) is not ReplaceRejected:
             continue
@@ -402,9 +425,10 @@ def _forward_connection_states(stream: ReportStream, payloads: Sequence[bytes]) 
 
 
 def recipients(record: UserStreamPayload) -> tuple[tuple[str, int | None], ...]:
-    """Return (session, sequence index of the request answered, or None) for each recipient of a record.
+    """Return the sessions that receive a record, each as (session, sequence index).
 
-    Reports go to the session that entered the order, and responses to the requester. Only a Report has recipients. A
+    The sequence index is that of the session's request which the record answers, or None if the record is unsolicited.
+    Reports go to the session that entered the order, and responses go to the requester. Only a Report has recipients. A
     request has exactly one response record in each symbol partition that received it.
     """
     if type(record) is Fill:
@@ -440,9 +464,11 @@ def render_reports(
 ) -> Collection[tuple[str, ReportBatch | ControlRecord]]:
     """Render a stream's records, starting at position `first`, for `sessions`, and count their rejects.
 
-    Return (session name, output) in the order in which to send. A reject is counted once, even if it is sent again.
-    `reports` has a slot for each record, and receives the report to the record's own session for drop copies to reuse,
-    unless it has routing fields.
+    Return (session name, output) pairs in sending order. A reject is counted once, even if it is sent again.
+
+    `reports` is an output list with one slot per record. A slot receives the report that was rendered for the record's
+    own session, so that drop copies can reuse it. A report with routing fields is left out, because a drop copy must
+    not have them.
     """
     if records and type(records[0]) is NewsDelivered:
         return _render_news(records, first, sessions)
@@ -455,10 +481,10 @@ def render_reports(
             if recipient is not None:
                 is_response = request_sequence_index is not None and not recipient.is_requeued(stream.name, position)
             elif (name := find_recipient(name)) in sessions:
-                recipient, is_response = sessions[name], False  # the session has not requested a close-out
+                recipient, is_response = sessions[name], False  # a close-out order's reports are unsolicited
             else:
                 continue
-            # The exact types come first, because a test for a base class of a schema is slower.
+            # Test the common exact types first, because `isinstance` with a base class is slower.
             if not (type(record) is Fill or type(record) is OrderAccepted or isinstance(record, OrderReport)):
                 if isinstance(record, ControlReport):
                     if name in batches:  # the session's earlier reports must be sent first

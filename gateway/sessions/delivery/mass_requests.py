@@ -1,15 +1,18 @@
 """Builds the responses to a session's mass cancel and mass status requests. Sans-I/O.
 
-Each target symbol partition reports the affected orders, then their count in a MassCanceled or MassStatusReported. The
-counts are summed from user partition records, so every gateway computes the same response. It is sent when the last
-target has answered. If that takes longer than `mass_timeout_s`, a partial response is sent first.
+A request has one or more *targets*: the symbol partitions to which it is published. Each target reports the affected
+orders, and then their count in a MassCanceled or MassStatusReported. When the last target has answered, the gateway
+sends one response with the sum of the counts. The counts come from the log, so every gateway computes the same
+response. If the targets take longer than `mass_timeout_s`, a partial response is sent first.
 
-A mass status response ends with a separate report that has LastRptRequested(912)=Y and describes no order. Setting 912
-on the last order's report would delay it, and all later reports, until every partition had answered. A resend could not
-reproduce the flag either, because the record does not show that it was the last.
+A mass status response ends with a separate report that has LastRptRequested(912)=Y and describes no order. The flag is
+not set on the last order's report, for two reasons. That report, and all later ones, would have to wait until every
+target had answered. And a resend could not reproduce the flag, because the order's record does not show that it was the
+last.
 
-A session can have its live orders listed at each Logon. The gateway then issues a mass status request itself. That
-request belongs to the connection: the next Logon issues a new one, and the old one gets no final response.
+A session can be configured to get a list of its live orders at each Logon. The gateway then issues a mass status
+request itself. This request ends with the connection: if it is still open then, it gets no final response, and the next
+Logon issues a new one.
 """
 
 from collections.abc import Mapping
@@ -30,7 +33,7 @@ from gateway.limits import DEFAULT_GATEWAY_LIMITS
 from gateway.messages.rejects import format_request_reject
 
 MAX_STATE_BYTES = 32_768
-"""Maximum bytes of open requests in the session state. The state is one record, and thousands may be open."""
+"""The most bytes that open requests may take in a journal's state record. Thousands of requests can be open."""
 # MassCancelRejectReason(532): 0 not supported, 1 unknown security (FIX 4.4 vol. 4, OrderMassCancelReport).
 _MASS_CANCEL_REJECT_REASONS: Mapping[int | None, int] = {
     int(RejectReason.UNSUPPORTED_SCOPE): 0,
@@ -85,7 +88,7 @@ class _OpenRequest:
             return b"58=PARTIAL: %b pending\x01" % ", ".join(self.pending).encode("latin-1"), None
         rejected = [(target, response) for target, response in responses if response.reject_reason is not None]
         if not rejected and self.request.scope == MassScope.AT_LOGON:
-            # FIX 4.2 has none of 584, 911 and 912.
+            # State this in Text(58) too, because FIX 4.2 lacks MassStatusReqID, TotNumReports and LastRptRequested.
             return b"58=LISTED: live orders of the session: %d\x01" % sum(
                 response.orders for _, response in responses
             ), None
@@ -162,7 +165,7 @@ class MassRequests:
     def awaits_order_list(self) -> bool:
         """Whether the order list for the Logon is incomplete, so that later reports must wait.
 
-        The wait also ends with a partial response.
+        It is also false once the request has timed out and a partial response has been sent.
         """
         return self._at_logon is not None and self._at_logon.requested_at is not None
 
@@ -173,8 +176,8 @@ class MassRequests:
     def on_record(self, symbol_partition: str, response: _Response, now: MonotonicNs) -> Message | None:
         """Handle the response of `symbol_partition`, after the reports that precede it have been sent.
 
-        Return the final response if this was the last pending target. A request unknown to this gateway is
-        reconstructed from its first response.
+        Return the final response if this was the last pending target. If the request is not being tracked, for example
+        after a failover, it is reconstructed from this response.
         """
         if response.session != self._session:
             return None
@@ -208,7 +211,7 @@ class MassRequests:
         return min(times) + self._timeout_ns if times else None
 
     def restart_timeouts(self, now: MonotonicNs) -> None:
-        """Give each request that has not timed out its whole time again."""
+        """Restart the timeout of each request that has not timed out yet."""
         for request in self._unanswered():
             if request.requested_at is not None:
                 request.requested_at = now
@@ -231,8 +234,8 @@ class MassRequests:
     def state(self, max_bytes: int = MAX_STATE_BYTES) -> bytes:
         """Encode the open requests, for failover. The result is empty if there are none.
 
-        The newest requests are omitted if they exceed `max_bytes`. For those, the next owner counts only the responses
-        that have yet to arrive.
+        The newest requests are omitted if they do not fit into `max_bytes`. For an omitted request, the next owner does
+        not know of the responses that have arrived so far, and counts only the later ones.
         """
         kept: list[_SavedRequest] = []
         for request in self._open.values():

@@ -15,11 +15,12 @@ from gateway.messages.value_texts import join_symbols
 _REOPEN_DELAY_NS = 250 * MILLISECOND_NS
 """The least time from the first timely heartbeat of a stalled partition to the reopening of the gate.
 
-If the gateway itself was suspended, this lets it read and reject the orders that waited in its sockets. Heartbeats that
-waited there may be old, so reopening also takes another heartbeat, or a last tick that is recent by the wall clock.
+The stall may have been a suspension of the gateway itself. This delay then lets the gateway read and reject the old
+orders in its sockets. The heartbeats in its sockets may be old too. So the gate reopens only after a further heartbeat,
+or if the last tick is recent by the wall clock.
 """
 _RECHECK_NS = 10 * MILLISECOND_NS
-"""How long all reads of a gateway share the finding that no partition is stalled."""
+"""How long `is_any_stalled` caches the result that no partition is stalled."""
 _SYMBOLS_LISTED = 50
 
 
@@ -28,7 +29,7 @@ class PartitionSettings(Protocol):
 
     @property
     def stall_timeout_ms(self) -> int | None:
-        """None until reference data sets it. Without a timeout, the partition never counts as stalled."""
+        """The timeout for heartbeats, or None until reference data sets it. With None, the partition never stalls."""
 
     @property
     def instruments(self) -> Mapping[str, object]:
@@ -41,7 +42,10 @@ class StallDetector:
     def __init__(self, partitions: Mapping[str, PartitionSettings]) -> None:
         self._partitions = partitions
         self._last_tick_at: dict[str, MonotonicNs] = {}
-        """By partition: the estimated monotonic time of the last acknowledged tick. `_tick_times` has it in UTC."""
+        """By partition: the estimated monotonic time of the clock tick that the last timely heartbeat answered.
+
+        `_tick_times` has the same tick's time in UTC.
+        """
         self._recovering_since: dict[str, MonotonicNs] = {}
         self._reopened_at: dict[str, MonotonicNs] = {}
         self._tick_times: dict[str, UtcNs] = {}
@@ -62,12 +66,12 @@ class StallDetector:
         self._tick_times[partition] = tick_time
 
     def on_stored_heartbeat(self, partition: str, tick_time: UtcNs, wall_time: UtcNs, now: MonotonicNs) -> None:
-        """Record the last heartbeat from before the gateway's start, if it is recent and no other has arrived."""
+        """Record a heartbeat that was read from the log at start-up, unless it is old or a live one has arrived."""
         if partition not in self._tick_times and self._is_recent(partition, tick_time, wall_time):
             self.on_heartbeat(partition, tick_time, wall_time, now)
 
     def reopen_recovered(self, wall_time: UtcNs, now: MonotonicNs) -> None:
-        """Reopen the gate, without waiting for another heartbeat, for recovering partitions with a recent tick."""
+        """Reopen the gate of each recovering partition whose last tick is recent, without waiting for its next one."""
         for partition in list(self._recovering_since):
             if self._is_recent(partition, self._tick_times[partition], wall_time):
                 self._reopen_after_delay(partition, now)
@@ -85,7 +89,8 @@ class StallDetector:
     def stalled_partitions(self, now: MonotonicNs, since: MonotonicNs | None = None) -> list[str]:
         """Return the symbol partitions for which new orders and replaces must be rejected.
 
-        `since` is when the orders began to wait in the gateway. Partitions that recovered after that are included.
+        `since` is when the orders began to wait in the gateway. A partition that has recovered since then is included,
+        because the orders have waited through its stall.
         """
         return [
             partition
@@ -105,7 +110,7 @@ class StallDetector:
 
     def _is_overdue(self, partition: str, now: MonotonicNs) -> bool:
         timeout_ms = self._partitions[partition].stall_timeout_ms
-        # A new partition has one timeout, from the first check, to deliver its first heartbeat.
+        # For a new partition, the timeout for the first heartbeat starts at the first check.
         return (
             timeout_ms is not None and now - self._last_tick_at.setdefault(partition, now) > timeout_ms * MILLISECOND_NS
         )
@@ -121,8 +126,8 @@ class StallDetector:
     def receive_time(self, partition: str, wall_time: UtcNs) -> UtcNs:
         """Return the event time for an order received now.
 
-        It is never earlier than the last tick. Venue time does not follow a wall clock that is set back, so
-        the matcher would otherwise reject every order as late.
+        This is the wall time, but never earlier than the partition's last tick. If the wall clock is set back, venue
+        time stays ahead of it. Every order would then look old, and the matcher would reject it as late.
         """
         tick_time = self._tick_times.get(partition, 0)
         return wall_time if wall_time > tick_time else tick_time

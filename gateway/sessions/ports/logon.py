@@ -46,15 +46,18 @@ class LogonPolicy(NamedTuple):
 
     comp_id: str
     demo_password: bytes | None
-    """Stands in for a missing Password(554). It is checked like any other, so it opens only a session that has it."""
+    """The password to assume if a Logon has no Password(554). It opens only sessions that have this password."""
     has_play_money: bool
-    """Whether the venue has `accept_clock`, as only demos, games and sandboxes should."""
+    """Whether no real money is at stake.
+
+    This is inferred from the setting `accept_clock`, which only demos, games and sandboxes should have.
+    """
     is_in_safe_mode: Callable[[], bool]
     find_other_port: Callable[[str], str | None]
-    """Describes the port of a SenderCompID, or returns None unless that names a session of another port."""
+    """Returns a description of the port to which a SenderCompID belongs, if that is another port, or else None."""
 
     def is_demo_logon(self, logon: LogonReceived) -> bool:
-        """Return whether an authenticated Logon has opened a session with play money by the published password."""
+        """Return whether an authenticated Logon is to a play-money venue, and uses and keeps the demo password."""
         is_published = self.demo_password is not None and logon.password in (None, self.demo_password)
         return self.has_play_money and is_published and Tag.NEW_PASSWORD not in logon.fields
 
@@ -156,7 +159,8 @@ class LogonHandler:
             self._start_check(session, logon)
 
     def _start_check(self, session: SessionContext, logon: LogonReceived) -> None:
-        # Keep reading until more data arrives, to detect a client that disconnects while it waits.
+        # Pause only if messages already follow the Logon. A pause stops socket reads, and the gateway would then not
+        # notice a client that disconnects during the check.
         if self._unidentified.framing.unread_bytes:
             self._pause_processing()
         self._session_name = session.name
@@ -168,7 +172,8 @@ class LogonHandler:
             if not session.is_client_leaving:
                 self._reject_duplicate(session)
                 return
-            # A client can return before its last requests and the reply to its Logout are journalled.
+            # The client has reconnected while its previous connection is still finishing. That connection may be
+            # waiting for the journal to store its last requests and the reply to its Logout.
             self._restart_timer()
             await session.connection.closing.wait()
         try:
@@ -235,7 +240,7 @@ class LogonHandler:
         self._registry.attach(session, connection)  # from here on, a second Logon is rejected
         if connection.message_log is not None:
             connection.message_log.authenticate(session.entry.purpose)
-        await connection.wait_for_allowance()  # a Logon writes records, even if it is then rejected
+        await connection.wait_for_allowance()  # rate-limit Logons: even a rejected one writes records
         connection.charge(BULK_COST)
         try:
             async with session.logon_lock:
@@ -245,7 +250,7 @@ class LogonHandler:
         except ClaimRejectedError:
             self._reject_duplicate(session)
             return
-        self._restart_timer()  # each step has its own time, because a busy venue is slow in all of them
+        self._restart_timer()  # each step gets a full timeout, because a busy venue is slow in all of them
         owned.watch_ownership(self._on_ownership_lost)
         reason = _validate_version(session.entry, owned.journal.state, logon)
         reason = reason or owned.fix.validate_logon(logon, instant())
@@ -268,7 +273,7 @@ class LogonHandler:
         if self._paused_since is not None:
             owned.handler.on_input_delayed(self._paused_since)
         owned.start(logon.msg_seq_num, events, instant())
-        self._registry.announce_losses(owned, instant())  # before the backlog, which a task sends
+        self._registry.announce_losses(owned, instant())  # precedes the backlog, whose task has not run yet
         connection.resume_processing(PauseReason.CREDENTIALS)
 
     async def _change_password(self, session: SessionContext, logon: LogonReceived) -> None:
@@ -309,12 +314,16 @@ class LogonHandler:
         self._reject(None, GatewayRejectReason.UNKNOWN_SENDER_COMP_ID.format(detail=detail))
 
     async def _reject_credentials(self, session: SessionContext, logon: LogonReceived, fault: str) -> None:
-        """Record the fault for the operator. The client learns only what its own Logon shows."""
+        """Reject a Logon with invalid credentials.
+
+        Only the operator sees `fault`. The client gets no detail, unless its Logon had no password at all.
+        """
         missing = "Password(554) is missing" if logon.password is None else ""
         self._record_reject(session.name, GatewayRejectReason.LOGON_REJECTED.format(detail=missing or fault))
         reason = GatewayRejectReason.LOGON_REJECTED.format(detail=missing)
-        # A Logout costs the session a MsgSeqNum and journal records, so only the first failure gets one.
-        # Nor may a stranger make this gateway read further user partitions, which it would never close.
+        # A Logout uses up a MsgSeqNum and writes journal records, so only the first failure gets one. The Logout is
+        # also skipped if the gateway would have to open another user partition for it. Those are never closed, so an
+        # unauthenticated peer must not cause that.
         if not session.authentication_failed and self._registry.is_prepared(session):
             session.authentication_failed = True
             await self._reject_by_logout(session, logon, reason)
@@ -327,7 +336,11 @@ class LogonHandler:
             session.owned.probe()
 
     async def _reject_by_logout(self, session: SessionContext, logon: LogonReceived, reason: Reason) -> None:
-        """Reject a Logon with a sequenced Logout, without blocking the real client. Skip it if that is connected."""
+        """Reject a Logon with a Logout, for which the session is acquired briefly.
+
+        The session is not reserved for this connection, so the real client can still log on. If a client is already
+        connected, nothing is sent.
+        """
         async with session.logon_lock:
             if session.connection is None:
                 with suppress(ClaimRejectedError):  # another gateway owns the session
@@ -341,10 +354,12 @@ class LogonHandler:
 
 
 class HopLogonHandler(LogonHandler):
-    """Accepts a monitor's Logon for a member token. The hop has authenticated the monitor, and gives its name.
+    """Accepts a monitor's Logon for a member token.
 
-    A token's session has no other client than that monitor, which logs on again only after it has given up its last
-    connection. The newest Logon therefore takes the session, on whichever gateway it is (decision 138).
+    The hop has already authenticated the monitor, and the connection's `address` is the monitor's name.
+
+    That monitor is the only client of the token's session, and logs on again only after it has abandoned its previous
+    connection. So a new Logon always takes the session over, from whichever gateway has it (decision 138).
     """
 
     _preempts = True
@@ -356,12 +371,12 @@ class HopLogonHandler(LogonHandler):
             self._reject_unknown(logon)
 
     def _restart_timer(self) -> None:
-        """Set no deadline. The monitor leaves a gateway that is lost, and would only start a slow Logon again."""
+        """Apply no logon timeout. The monitor detects a dead gateway itself, and a timeout would only cause a retry."""
         self._connection.stop_timer()
 
     async def _check(self, session: SessionContext, logon: LogonReceived) -> None:
         self._restart_timer()
-        # The Logon has the token's hash. A monitor that lags must not use a session whose token has been replaced.
+        # The Logon's password is the token's hash. This keeps out a monitor that has not yet seen the token replaced.
         if self._registry.sessions.get(session.name) is not session:
             self._reject_unknown(logon)
         elif not hmac.compare_digest(logon.password or b"", session.password_hash.encode()):

@@ -27,7 +27,7 @@ from gateway.transport.held_input import PauseReason
 from gateway.transport.intake import Intake
 
 RESET_WAIT_S = 60
-"""The longest time for which a sequence reset waits until a session's queue has been processed, or its resend sent."""
+"""The longest delay of a due sequence reset while the session still has queued input or a resend in progress."""
 log = logger()
 
 
@@ -50,9 +50,11 @@ class Application(Protocol):
 class SessionRegistry:
     """The sessions that may log on to `application`, by SenderCompID.
 
-    `resets_of` returns a session's latest resets, and `list_losses` every accepted loss with its symbol partition.
-    `prepare` is awaited before a session is acquired, and opens the user partitions that it needs. `is_prepared` says
-    whether they are all open already. `intake` is None for a port whose input causes no requests to a symbol partition.
+    - `resets_of` returns a session's latest resets.
+    - `list_losses` returns every accepted data loss, with its symbol partition.
+    - `prepare` opens the user partitions that a session needs. It is awaited before the session is acquired.
+    - `is_prepared` returns whether those partitions are all open already.
+    - `intake` is None for a port whose input causes no requests to a symbol partition.
     """
 
     def __init__(
@@ -77,7 +79,7 @@ class SessionRegistry:
         self._resets_of = resets_of
         self._list_losses = list_losses
         self._allowances: defaultdict[str, Allowance] = defaultdict(partial(Allowance, messages_per_s))
-        """By participant. An allowance outlasts connections, or a new Logon would renew it."""
+        """Each participant's allowance. It outlasts connections, so that reconnecting does not refill it."""
         self._rejections: Counter[str] = Counter()
         """Reject counts by code, for released or removed sessions."""
         self._removed: dict[str, SessionContext] = {}
@@ -99,7 +101,8 @@ class SessionRegistry:
         await self._prepare(session)
         removed = self._removed.get(session.name)
         if removed is not None and removed.connection is not None:
-            removed.connection.abort()  # already logged out; both would write to the same journal
+            # The removed session of this name was logged out, but is still connected. It has the same journal.
+            removed.connection.abort()
         for former in (removed, session):
             if former is not None and former.releasing is not None:
                 await asyncio.wait((former.releasing,))
@@ -113,7 +116,8 @@ class SessionRegistry:
             owned.event_counters = self.events, session.events
             if owned.journal.has_applied_resets(self._resets_of(session.entry)):
                 return owned
-            # The session had no owner when the reset was due, or its owner died before journalling it.
+            # A reset is outstanding: the session had no owner when it was due, or the owner died before journalling it.
+            # Releasing the session applies the reset. Then acquire it again.
             self.release(session)
             assert session.releasing is not None
             await asyncio.shield(session.releasing)
@@ -127,7 +131,8 @@ class SessionRegistry:
             if session.pending is not None:
                 session.update(*session.pending)
 
-        # Lookups share their time with all resends, so a client must not multiply its share by reconnecting.
+        # Cancel the previous connection's journal lookups for rejected News. They share a CPU budget with all resends,
+        # and a client must not get more of it by reconnecting.
         if session.classifying is not None:
             session.classifying.cancel()
             session.classifying = None
@@ -145,7 +150,7 @@ class SessionRegistry:
         session.last_numbers = owned.fix.next_in, owned.fix.next_out
         session.last_journal_end = owned.store.writer.next
         self._rejections.update(owned.fix.rejections)
-        self._rejections.update(session.rejections)  # so that no status adds up those of every idle session
+        self._rejections.update(session.rejections)  # keeps `rejections` cheap: idle sessions have none to add up
         session.rejections.clear()
         releasing = self._acquirer.release(owned, self._resets_of(session.entry))
         session.releasing = spawn(releasing, log_failure)
@@ -160,9 +165,11 @@ class SessionRegistry:
     def reset_sessions(self) -> None:
         """Log out clients whose sequence reset is due. Their messages are processed until they disconnect.
 
-        A disconnected session is reset when it is next acquired. One that is logging on is handled by a later call.
-        So is one with a queue, which could not be resent after the reset, and one that is taking a resend, which
-        could not acknowledge it.
+        A disconnected session is reset when it is next acquired. A session that is logging on is left to a later call.
+        Two more cases are postponed, for at most RESET_WAIT_S:
+
+        - The session has queued input, which the client could not resend after the reset.
+        - A resend to the client is in progress, and the client could not acknowledge it before the reset.
         """
         now = instant().monotonic
         for session in self.sessions.values():
@@ -193,7 +200,7 @@ class SessionRegistry:
                 owned.flush()
 
     def announce_losses(self, owned: OwnedSession, now: Instant) -> None:
-        """Send a session that has just logged on a News(B) with the accepted losses that it has not been sent yet."""
+        """After a Logon, send a News(B) that lists the accepted data losses of which the client has not been told."""
         state = owned.journal.state
         announced_end = state.applied_resets.get(LOSS_NOTICE, 0)
         losses = [(partition, loss) for partition, loss in self._list_losses() if loss.next_id >= announced_end]
